@@ -258,8 +258,8 @@ impl<C: Command> Core<C> {
         }
     }
 
-    /// Whether this replica has cast a vote that is not durable yet. The election may still succeed after the sync, so
-    /// until then the replica starts no new election and grants no pre-vote.
+    /// Whether this replica has cast a vote that is not durable yet. Until it is, the replica starts no new election
+    /// and grants no pre-vote, because that could disrupt the election that is waiting for this vote.
     pub(super) fn is_storing_vote(&self) -> bool {
         self.vote_write.is_some()
     }
@@ -507,8 +507,8 @@ impl<C: Command> Core<C> {
             .hash(hasher);
         (snapshot, is_snapshot_new, incoming).hash(hasher);
         (*transfer_term == Some(log.last().term)).hash(hasher);
-        // The leader's commit index has no effect once this replica has caught up with it, so the model checker then
-        // ignores it.
+        // Hash the commit index received from the leader only while it is ahead of this replica's own. After that it
+        // has no effect, and would only make the model checker explore more states.
         let news = Some(leader_commit).filter(|(_, index)| *index > log.commit_index());
         news.hash(hasher);
         log.fingerprint(scale, options, hasher);
@@ -526,8 +526,8 @@ impl<C: Command> Core<C> {
             let age = heard_at.map(|at| scale.age(at, lately));
             (id, age, incarnation).hash(hasher);
         }
-        // A new leader that uses routes prefers the followers that it has heard from most recently. So the order of
-        // these times must be hashed, even where the capped ages above are equal.
+        // Also hash the order in which the peers were last heard from, which the capped ages can hide. It matters
+        // because a new leader prefers the most recently heard followers for its routes.
         hash_order(peers.values().map(|peer| peer.heard_at).zip(0..), hasher);
     }
 

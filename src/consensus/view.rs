@@ -103,8 +103,7 @@ impl<C: Command> Consensus<C> {
         super::lease::duration(&self.core)
     }
 
-    /// Whether this leader has been waiting at least `response_timeout` for `follower` to respond. `false` on other
-    /// replicas.
+    /// Whether this leader has been waiting at least `timeout` for `follower` to respond. `false` on other replicas.
     pub fn is_silent(&self, follower: Id, timeout: Duration) -> bool {
         let progress = self.replicator().and_then(|it| it.find(follower));
         progress.is_some_and(|it| it.contact.is_silent(self.core.now, timeout))

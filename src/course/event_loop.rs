@@ -18,8 +18,8 @@ use crate::replica::{Input, Options, Output, Replica, Restored};
 
 /// The maximum number of datagrams read per iteration of the event loop. The limit keeps a flood from starving timers.
 ///
-/// The limit is larger than a Linux socket buffer's capacity. So a replica that was paused catches up on all waiting
-/// messages before it answers a client.
+/// A Linux socket buffer holds fewer datagrams than this. So a replica that was paused reads all waiting messages in
+/// one iteration, before it answers a client.
 const MAX_RECEIVED_AT_ONCE: usize = 512;
 
 /// Runs a replica until the network simulator, which relays its messages, exits. The callback `open` returns the

@@ -431,8 +431,9 @@ impl Files for SimulatedDisk {
             // A simulated crash interrupted the sync. The sectors stay dirty, so a power loss may keep or lose them.
             Completion::Partial(_) if *is_stopped => {}
             Completion::Partial(_) => {
-                // A failed sync saves a random subset of the dirty sectors, but not the file's new length. Leave out
-                // the sector at the old end of the file: it would be cut short, and sector writes must be atomic.
+                // A failed sync saves a random subset of the dirty sectors, but the durable length stays the same. Skip
+                // the sector in which that length ends: only its first part would be saved, but a real disk writes a
+                // sector completely or not at all.
                 it.dirty.remove(&(it.durable.len() / SECTOR_BYTES));
                 it.flush_dirty(it.durable.len(), || rng.random());
             }

@@ -13,7 +13,8 @@ pub(crate) const FAILURE_PRIOR: f64 = 0.003;
 /// below this value.
 ///
 /// The value is very low because of two departures from standard Raft:
-/// - Followers answer some clients. After giving up, the leader answers instead, so a mistake can cause two answers.
+/// - Followers answer some clients. The leader answers in place of a follower that it has given up on, so if that
+///   follower is in fact alive, a client can get two answers.
 /// - Followers relay appends to each other, so a healthy follower can be silent because another one has failed.
 const GIVE_UP_PROBABILITY: f64 = 1e-5;
 
@@ -69,8 +70,8 @@ impl DeliveryRate {
 
     /// The probability that message loss alone makes replication fail `attempts` times in a row.
     ///
-    /// Unlike in standard Raft, an append usually travels along a chain of followers, so one lost message can silence
-    /// them all. The result is therefore about right for any single follower too.
+    /// This also approximates the probability that one healthy follower stays silent for that long. An append usually
+    /// travels along a chain of followers with one response for all, so one lost message can silence each of them.
     pub(crate) fn silence_probability(self, attempts: u32) -> f64 {
         power(1.0 - self.success_rate(), attempts)
     }
@@ -136,7 +137,8 @@ mod tests {
             (1..100).find(is_no_chance).expect("some time")
         };
         assert_eq!([0, 4, 7].map(timeout), [3, 10, 25]);
-        // Even if no message has ever arrived, a long silence eventually counts as a failure.
+        // Even if all attempts are lost, a long silence eventually counts as a failure. The success rate is clamped to
+        // at least 0.1, and 88 is the first number of attempts n with 0.9^n < 1e-4.
         assert_eq!(timeout(10), 88);
     }
 

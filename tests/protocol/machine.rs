@@ -30,8 +30,8 @@ pub(crate) trait Machine {
         now: Time,
     ) -> Self;
     fn receive(&mut self, now: Time, from: Id, peer_message: Self::PeerMessage);
-    /// Takes the pending changes to the Raft state, for writing to disk. They come with the log index up to which all
-    /// puts have been answered.
+    /// Takes the pending changes to the Raft state, for writing to disk. The `Index` is stored with them: all puts up
+    /// to that log index have been answered, so a restarted replica does not answer them again.
     fn writes(&mut self) -> Option<(Write<Self::Command>, Index)>;
     /// Takes the next snapshot to write to disk, if there is one.
     fn snapshot_to_store(&mut self) -> Option<Snapshot>;
@@ -40,8 +40,8 @@ pub(crate) trait Machine {
     fn advance(&mut self, now: Time) -> Outputs<Self>;
     fn deadline(&self) -> Time;
     fn consensus(&self) -> &Consensus<Self::Command>;
-    /// When this node, as leader, will suspect that it is cut off, unless a quorum responds first. `None` if it is not
-    /// the leader, or too few messages have gone unanswered.
+    /// The time at which this leader will suspect that it is cut off, unless a quorum responds first. `None` if it is
+    /// not the leader, is not waiting for a quorum, or can still explain the missing responses by message loss.
     fn doubts_from(&self) -> Option<Time>;
     /// The name of a message's type.
     fn kind(peer_message: &Self::PeerMessage) -> &'static str;

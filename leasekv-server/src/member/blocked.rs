@@ -69,7 +69,7 @@ impl Blocked {
         wait: BlockingRequest,
         is_empty: bool,
     ) -> bool {
-        // The keys may still hold data, so recheck the other requests that are blocked on them.
+        // This command may have left data in its keys, so recheck the other requests that are blocked on them.
         self.note_changes(wait.keys.iter().copied().map(Some));
         let Some(&(position, since)) = self.positions.get(&request.connection).filter(|_| is_empty)
         else {

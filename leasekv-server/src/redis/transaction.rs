@@ -18,7 +18,8 @@ pub fn commands<'a>(
     requests(args.get(1)).map_while(|args| Some((find(split_prefix(&args).1[0])?, args)))
 }
 
-/// Returns the `watch` requests of a transaction, in order.
+/// Returns the `WATCH` requests that the client sent before this transaction, in order. Copies of them are encoded in
+/// `args[2]`.
 pub fn watches<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = Args<'a>> + use<'a> {
     requests(args.get(2))
 }

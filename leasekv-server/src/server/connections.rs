@@ -52,7 +52,7 @@ pub struct Connection {
 pub struct BufferUsage {
     /// The memory for what the client has sent, such as unprocessed input, queued MULTI commands and subscriptions.
     pub requests: usize,
-    /// The memory for unsent replies, including the estimated size of replies that are still to come.
+    /// The memory for unsent replies, plus an estimate for the replies to requests that are not answered yet.
     pub replies: usize,
 }
 

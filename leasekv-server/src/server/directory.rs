@@ -12,11 +12,11 @@ use leasekv::consensus::{Time, Write};
 use leasekv::disk::{Failure, Job, Writer};
 use leasekv::stored::{codec, jobs, opening};
 
-/// A snapshot is due when it would free more than this many bytes on disk, and more than 75% of the keyspace's size. A
-/// lower threshold causes more snapshots. A higher one leaves more log to replay at startup.
+/// A snapshot is due when the stored snapshot and log together exceed the keyspace's size by this many bytes, or by 75%
+/// if that is more. A lower value causes more snapshots. A higher one leaves more log to replay at startup.
 const MIN_EXCESS_BYTES: usize = 64 << 20;
-/// On a nearly full disk, a snapshot is due sooner: when it would free more than this many bytes, and more than 12.5%
-/// of the keyspace's size.
+/// On a nearly full disk, a snapshot is due sooner: when the stored snapshot and log together exceed the keyspace's
+/// size by this many bytes, or by 12.5% if that is more.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
 
 /// Identifies one submission to the disk thread. Later submissions have higher tickets.
@@ -29,7 +29,8 @@ pub struct Directory {
     writer: Writer,
     /// The ticket of the latest submission to the disk thread.
     submitted: Ticket,
-    /// The highest on-disk format version that this process has asked the disk thread for. Starts at 0.
+    /// The format version in the latest `Job::RaiseFormat`, which upgrades the directory; 0 until this process has
+    /// submitted such a job.
     format: u32,
     /// Metadata that is stored outside the Raft log, such as the list of this member's startups. It is read once, when
     /// the directory is opened.

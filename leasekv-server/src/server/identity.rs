@@ -19,9 +19,9 @@ pub struct Identity {
     pub cluster: u128,
     /// The seed for hashing keys, derived from the founding members' IDs.
     pub seed: u64,
-    /// The cluster's initial members and their addresses, used until the log has a configuration entry. They come from
-    /// `--peers`, plus this server. Empty if the cluster was in fact created with a different set of members, for
-    /// example because this member joined later.
+    /// The cluster's initial members and their addresses, used until the log has a configuration entry. They are this
+    /// server and those in `--peers`. Empty if those are not the members that founded the cluster, for example because
+    /// this server joined later.
     pub initial_members: BTreeMap<Id, String>,
 }
 
@@ -47,8 +47,8 @@ impl Identity {
         let derived =
             opening::directory_owner(id, member::initial_members(id, &initial_members).peers())
                 .cluster;
-        // Use the stored cluster ID and seed if both exist. A new directory has neither, and older releases stored no
-        // seed. In those cases, derive both from the members' IDs.
+        // Use the stored cluster ID and key-hashing seed if both exist. A new directory has neither, and older releases
+        // stored no seed. In those cases, derive both from the members' IDs.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
         let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
         if seed != derived as u64 {
@@ -62,13 +62,14 @@ impl Identity {
         })
     }
 
-    /// Whether the cluster was created with `id` as its only member. The seed reveals this, because it is derived from
-    /// the initial members' IDs.
+    /// Whether the cluster was created with `id` as its only member. The seed for hashing keys is derived from the
+    /// founding members' IDs, so this compares it with the seed that `id` alone would give.
     pub fn is_only_initial_member(&self, id: Id) -> bool {
         opening::directory_owner(id, &[]).cluster as u64 == self.seed
     }
 
-    /// Returns what is needed to open the data directory: its owner, the initial members and an empty keyspace.
+    /// Returns what is needed to open the data directory: the identity that its header must contain, the initial
+    /// members and an empty keyspace.
     pub fn starting(&self) -> RecoveryOptions<Keyspace> {
         RecoveryOptions {
             owner: DirectoryOwner {

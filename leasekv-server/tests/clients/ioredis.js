@@ -1,6 +1,6 @@
 // Sets and gets keys with ioredis until stdin ends, and then reads all of them once more.
 //
-// Usage: ioredis.js cluster|sentinel PORT... The first argument selects Cluster or Redis with the option `sentinels`.
+// Usage: ioredis.js cluster|sentinel PORT... The first argument selects ioredis' Cluster mode or its Sentinel mode.
 // Prints its requests and replies to stdout, as lines of a history. `embedded.rs` does the same in Rust.
 
 const { Cluster, Redis } = require("ioredis");

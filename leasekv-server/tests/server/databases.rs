@@ -87,9 +87,9 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
         check(&mut client);
         assert_eq!(sizes(&mut client), expected);
     }
-    // Restore a dump into a server that has only database 0, because `--hold-version` keeps it on the old data format.
-    // Selecting another database fails, so all keys land in database 0. Where key names clash, the value from the
-    // original database 0 wins, because it comes last in the dump.
+    // Check what happens if a dump is restored into a server that has only database 0 (`--hold-version` keeps it on the
+    // old data format). The `SELECT`s for databases 1, 7 and 15 fail, so all keys land in database 0. Where key names
+    // clash, the value from the original database 0 wins, because it comes last in the dump.
     let other = Cluster::start(1, &["--hold-version"]);
     let mut client = other.client(0);
     assert_eq!(restore(&mut client, &cluster.dump(0)), 3);

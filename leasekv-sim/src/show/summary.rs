@@ -103,8 +103,8 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     text
 }
 
-/// Writes a table of how many tiers each config's runs are below the best possible grade, on average. A run is graded
-/// on each metric with one of four tiers: bonus, full, partial or no credit.
+/// Writes a table of each config's average loss of tiers. For each metric, a run earns one of four tiers: bonus, full,
+/// partial or no credit. A run that earns partial where bonus was possible has lost 2 tiers.
 ///
 /// Latency is left out, because in virtual time it depends only on the simulated network.
 fn lost_tiers(sweeps: &[Sweep], text: &mut String) {

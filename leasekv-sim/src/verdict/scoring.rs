@@ -200,9 +200,9 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_put_fail_fraction,
         "puts drawn",
     );
-    // A client with no key to read yet replaces a get with a put. Too many replaced gets fail the run. But some gets
-    // are replaced even with correct replicas, so apply the limit only if the replicas ignored a put that they could
-    // have answered.
+    // A client that has not stored any key yet sends a put instead of a planned get. Too many such replacements fail
+    // the run, because they suggest that puts go unanswered. But some happen even with correct replicas. So they count
+    // only if a put did go unanswered, and kills of replicas do not explain all unanswered requests.
     let unanswered = evidence.unanswered_get + evidence.unanswered_put;
     let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
     let without_key = match evidence.any_put_acknowledged && !all_answered {
@@ -333,8 +333,8 @@ mod tests {
         assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("at most 20% of"));
         assert_eq!(error_of(|_, evidence| evidence.unanswered_put = 2), "");
         assert!(error_of(|_, evidence| evidence.unanswered_put = 3).contains("3 puts unanswered"));
-        // A client's get was due before the client had stored any key. The replicas have answered every put, so they
-        // are not to blame and the run passes.
+        // One get was replaced by a put, because its client had no key to read yet. That exceeds the limit, but the
+        // limit applies only if a put went unanswered, so the run passes.
         assert_eq!(
             error_of(|counters, _| counters.failed_to_generate_get = 1),
             ""

@@ -123,7 +123,8 @@ impl ReplicaStates {
         Some(wiped)
     }
 
-    /// Whether the replica's restart is planned or under way. Also `true` if its process has exited by itself.
+    /// Whether the replica's restart is planned, or its new process has not sent `hello` yet. A process that has exited
+    /// by itself is not told apart from the second case, so the result is `true` for it too.
     pub fn is_restarting(&self, replica: usize) -> bool {
         let standing = &self.all[replica];
         standing.restart.is_some() || standing.dead && !standing.silenced

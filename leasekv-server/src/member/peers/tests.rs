@@ -19,7 +19,8 @@ struct Member {
 }
 
 impl Member {
-    /// Starts a member of a three-member cluster. `metadata` is the content of its data directory.
+    /// Starts a member of a three-member cluster. `metadata` is the content of its data directory. `mark` is the ID of
+    /// this startup, which a real server chooses at random.
     fn start(id: u16, metadata: &Metadata, mark: u32) -> Member {
         let peers: Vec<Id> = (1..=3).filter(|it| *it != id).map(Id).collect();
         let peers = Peers::start(
@@ -322,8 +323,9 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
     }
 }
 
-/// While a member writes, it regularly increments a counter on disk. If the counter goes back, peers know that a backup
-/// was restored. On a slow disk the increments must be rarer, to leave time for other writes.
+/// As long as a member writes Raft state, it increments a counter on disk, so that peers can recognize a restored
+/// backup by its lower counter. This happens every 100 ms, but may take at most a tenth of the disk's time. So in 10 s
+/// there are about 100 increments if a sync takes 1 ms, and about 10 if it takes 100 ms.
 #[test]
 fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() {
     let mut one = Member::start(1, &Metadata::new(), 1);

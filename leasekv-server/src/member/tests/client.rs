@@ -67,7 +67,8 @@ pub(super) enum PendingRequest {
     /// Reads the length of the watched list. Holds the `WATCH` request, because the member expects a copy of it with
     /// the later `EXEC`.
     ReadLength(Request),
-    /// Runs a transaction on the watched list. It appends the list's length, as the client last read it.
+    /// Appends the length that `ReadLength` returned to `WATCHED_LIST`, in a transaction. The transaction must abort if
+    /// the list has changed since the `WATCH`.
     PushLength,
     AcquireLock,
     ReleaseLock,
@@ -97,7 +98,8 @@ pub(super) struct Client {
     /// except at the very start of a run.
     pub(super) is_readonly: bool,
     waiting: VecDeque<PendingRequest>,
-    /// The inputs for the client's next transaction: the length of the list that it watches, and its `WATCH` request.
+    /// What the client's next transaction needs: the length of `WATCHED_LIST` as last read (in decimal), and the
+    /// `WATCH` request that preceded the read.
     watched: Option<(String, Request)>,
     unique_count: u32,
     /// The time of the last successful reply.
@@ -307,7 +309,8 @@ impl Clients {
         {
             return request;
         }
-        // Keep lock tests fast: apart from locking, clients only get and set small values.
+        // Kinds 0 and 1 are `SET` and `GET` of a small value; the others use lists and write-once keys. Runs that test
+        // locks leave out the others, to stay fast.
         let kinds = if self.has_locks { 2 } else { 5 };
         let key = cluster.rng.random_range(0..KEYS);
         let kind = cluster.rng.random_range(0..kinds);

@@ -61,9 +61,11 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Node>,
     /// The number of founding members.
     pub(super) initial_members: usize,
-    /// The start of the current period in which the clock for key expiry is reliable; `None` while it may be wrong.
-    /// Leaders pass that clock on in log entries. A leader that has not learned it falls back on its own wall clock,
-    /// which the simulation sets wrong. The tests check expiry times only for keys written in this period.
+    /// The time since which the members' clock for key expiry has been correct; `None` while it may be wrong. The tests
+    /// check expiry times only for keys written since then.
+    ///
+    /// Members learn that clock from timestamps in new log entries. A leader that has seen no such entry since its
+    /// startup uses its own wall clock instead, which the simulation deliberately sets wrong.
     pub(super) trusted_since: Option<Duration>,
     /// The time at which members are allowed to use the latest version of the log format.
     upgrades_at: Duration,
@@ -145,7 +147,7 @@ impl Cluster {
         &self.nodes[usize::from(id.0)]
     }
 
-    /// The latest committed membership, as seen from outside the cluster: every member counts as a peer.
+    /// The latest committed membership. Its own ID is `Id::UNKNOWN`, so its `peers()` are all members, not all but one.
     pub(super) fn members(&self) -> Members {
         let initial_members = (0..self.initial_members).map(|index| (id(index), String::new()));
         let first = Configuration::initial(initial_members, Duration::ZERO);
@@ -369,8 +371,8 @@ impl Cluster {
         self.log(|| format!("{index} ends"));
         self.nodes[index].end_process();
         if self.nodes.iter().all(|node| !node.knows_time) {
-            // Members learn the time for key expiry from new log entries, and no running member has received one. The
-            // next leader must fall back on its wall clock, which may be wrong.
+            // Suspend the checks of expiry times. No running member has learned the clock for key expiry from a new log
+            // entry, so the next leader will use its wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.break_connections(index);
@@ -668,8 +670,8 @@ impl Cluster {
         }
         let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
         if leads_anew && !self.nodes[index].knows_time {
-            // Members learn the time for key expiry from new log entries, and this leader has received none since its
-            // startup. It must fall back on its wall clock, which may be wrong.
+            // Suspend the checks of expiry times. This leader has not learned the clock for key expiry from a log entry
+            // since its startup, so it uses its wall clock, which may be wrong.
             self.trusted_since = None;
         }
         self.update_links(index);
@@ -845,8 +847,9 @@ impl Cluster {
         self.log(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
         for index in 0..self.nodes.len() {
             self.nodes[index].disk.clear_faults();
-            // A member that is shutting down accepts no writes as leader, and only a fault would restart it. Crash it
-            // now, so that the loop below restarts it.
+            // Also crash a member that is in an orderly shutdown, so that the loop below restarts it. Only
+            // `inject_fault` completes a shutdown, so the member would otherwise stay in that state, in which it
+            // accepts no writes.
             let member = self.nodes[index].member.as_ref();
             if member.is_some_and(|member| {
                 lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()

@@ -117,8 +117,8 @@ fn replace_directory(
     let members = cluster.members();
     let others = cluster.nodes.iter().enumerate();
     let others = others.filter(|(other, node)| *other != index && node.has_lost_data);
-    // The cluster cannot recover unless a majority of the voters keep their data. During a membership change, members
-    // can disagree on the number of voters, so use the lowest number.
+    // Skip this fault unless a majority of the voters would still have their data; otherwise the cluster could not
+    // recover. During a membership change, members can disagree on the number of voters, so use the lowest number.
     let voters = members
         .voters()
         .iter()
@@ -143,8 +143,8 @@ fn replace_directory(
     nodes[index].has_lost_data = true;
     match copy {
         Some((copy, _)) => nodes[index].disk.restore(copy),
-        // A server that was started with `--join` takes a new ID after losing its data. The old ID never returns, so
-        // switch this member off for good.
+        // Switch this member off for good, because it cannot return under its ID with an empty directory. A server that
+        // was started with `--join` would take a new ID, and a cluster's only founder would found another cluster.
         None if index >= cluster.initial_members || cluster.initial_members == 1 => {
             cluster.switch_off(index)
         }

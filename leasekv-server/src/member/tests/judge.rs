@@ -172,8 +172,8 @@ fn check_lists(world: &World) -> Result<(), String> {
             (WriteOutcome::NotDone | WriteOutcome::Fenced, Some(_)) => {
                 return Err(format!("{element} was refused and is there"));
             }
-            // A push to this list does nothing unless the client holds a lock. So a missing element does not prove that
-            // the server skipped the request.
+            // A push to a list that a lock guards does nothing unless the client holds the lock. So a missing element
+            // does not prove that the server skipped the request.
             (WriteOutcome::Unknown, None) if locks::is_guarded(list) => {}
             (WriteOutcome::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);

@@ -73,9 +73,10 @@ impl<'a> Boundary<'a> {
                 .ranked()
                 .partition_point(|it| it.score < score || with_equal && it.score == score),
             Boundary::Name(name, with_equal) => {
-                // Binary-search by rank, not with `partition_point`, so that all servers get the same result. If the
-                // scores differ, the names are not sorted, and the result depends on which elements the search
-                // examines. `partition_point` chooses those by the tree's shape, which varies between servers.
+                // Members are sorted by score first, so their names are in order only if all scores are equal.
+                // Otherwise the result of a binary search depends on which members it examines. `partition_point`
+                // chooses those by the tree's shape, which varies between servers. Search by rank instead, so that all
+                // servers get the same result.
                 let is_below =
                     |it: &ScoredMember| *it.name < *name || with_equal && *it.name == *name;
                 let mut rest = 0..set.len();

@@ -124,8 +124,8 @@ impl Writer<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let (mut count, mut highest) = (0, 0);
         let (mut has_only_indexes, mut has_order) = (true, true);
-        // Visit every key, even after an invalid one. Each visit counts towards the script's work limit. That count
-        // must be the same on all members, so it must not depend on the iteration order.
+        // Do not stop at a key that cannot be packed, such as a table. Each visited key counts towards the script's
+        // work limit, and that count must be the same on all members, although their iteration orders may differ.
         for pair in table.pairs::<Value, Value>() {
             self.budget.spend(VALUE_STEPS)?;
             count += 1;

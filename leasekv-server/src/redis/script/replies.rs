@@ -31,10 +31,11 @@ pub(super) fn status_table(lua: &Lua, text: &[u8]) -> Result<Table> {
 }
 
 /// Converts the first reply in `bytes` to a Lua value, and advances `bytes` past that reply. `version` is the log
-/// format version.
+/// format version: null arrays and doubles are converted as in Redis only from version 4 on.
 ///
 /// # Panics
-/// If the bytes were not encoded by [`Reply`]. Before log format 4, also for a double that is not an integer.
+/// If the bytes were not encoded by [`Reply`], or if `version` is below 4 and they hold a double that is not an
+/// integer.
 pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget, version: u32) -> Result<Value> {
     budget.spend(VALUE_STEPS)?;
     let kind = bytes[0];

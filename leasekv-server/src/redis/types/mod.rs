@@ -76,8 +76,9 @@ impl Collection {
         }
     }
 
-    /// The number of [rows] that encode this collection in a snapshot: one per element, plus some for a stream's
-    /// metadata. A key whose collection has no rows is deleted.
+    /// The number of [rows] (records) that encode this collection in a snapshot: one per element, plus at least one for
+    /// a stream's metadata. A key is deleted when this count reaches 0, so an empty list is deleted but an empty stream
+    /// is kept.
     pub(super) fn row_count(&self) -> usize {
         match self {
             Collection::List(list) => list.len(),

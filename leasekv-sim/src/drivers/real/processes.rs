@@ -92,9 +92,9 @@ pub struct RunSpec<'o> {
 /// The reason why a run could not be made.
 #[derive(Debug)]
 pub enum RunError {
-    /// The program cannot be started.
+    /// The replica's program cannot be started.
     Program(io::Error),
-    /// The operating system reported another error.
+    /// Any other error from the operating system, such as a failure to create a socket.
     System(io::Error),
 }
 
@@ -248,8 +248,8 @@ struct Driver<'s> {
     lateness: HostDelays,
     terminal: &'s mut Terminal,
     show_notes: bool,
-    /// Whether client requests may pile up while the main loop waits for a datagram, and then go out in a burst. If
-    /// `false`, each request is sent on time.
+    /// Whether client requests may be late and come in bursts, as in the course's simulator; the opposite of the
+    /// config's `punctual`. The requests of a burst are sent `REQUEST_GAP` apart.
     in_bursts: bool,
 }
 
@@ -369,8 +369,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Tells the simulation which replicas have exited. `may_report` can postpone the report for a replica by returning
-    /// `false`. Its argument is whether datagrams from that replica are still unread.
+    /// Tells the simulation which replicas have exited. For each of them, `may_report` is passed whether the replica's
+    /// socket still has unread datagrams. If it returns `false`, the report is postponed to a later call.
     fn report_exits(&mut self, may_report: impl Fn(bool) -> bool) {
         let endings = std::mem::take(&mut self.exit_events);
         for (replica, ending) in endings {

@@ -1,5 +1,5 @@
-// The texts beside the diagram: the causes of the run's result, the replicas' output, and the details of a band. Links
-// in these texts call `hooks` to move the diagram.
+// The texts beside the diagram: the causes of the run's result, the replicas' output, and the details of a band (a
+// group of similar messages that is drawn as one shape). Links in these texts call `hooks` to move the diagram.
 L.causes = (model, hooks) => {
   const { data, end } = model;
   const { el } = L;

@@ -240,8 +240,8 @@ pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Cause> {
         dead.any(|it| it.id == id)
     };
     let to_the_living = most.hops.iter().filter(|(_, to)| !dead(*to)).count();
-    // Report a loop only if the request was redirected many times, and at most half of its latest redirects led to dead
-    // replicas.
+    // Report a loop only if the request was redirected many times, and at least half of its latest redirects led to
+    // living replicas. Redirects to dead replicas have their own rule, `redirects_to_the_dead`.
     let least = match input.failed() {
         true => LOOP_REDIRECTS_IF_FAILED,
         false => LOOP_REDIRECTS_IF_PASSED,

@@ -23,9 +23,10 @@ pub use cause::{Cause, Evidence, RuleInput};
 pub(super) use cause::{join_with_and, milliseconds, plural, seconds};
 pub(super) use traffic::by_count;
 
-/// Diagnoses a run. Returns the definite causes, root cause first, and then the hints. If a failed run has no definite
-/// cause, the verdict's first error is added after the hints. For a failed run the list is never empty, and its first
-/// item is the best explanation.
+/// Diagnoses a run. Returns the definite causes, root cause first, and then the hints (causes that are only likely).
+///
+/// For a failed run the list is never empty, and its first item is the best explanation. If no rule finds a definite
+/// cause of the failure, the list has the hints, if any, followed by the verdict's first error.
 pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     type Rule = fn(&RuleInput<'_>) -> Option<Cause>;
     const RULES: [Rule; 22] = [
