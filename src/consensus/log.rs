@@ -37,7 +37,8 @@ pub struct Log<C> {
     configurations: Vec<(Index, Configuration)>,
     /// The lowest index after which the log was truncated, if any. [`Log::take_truncation`] resets it.
     truncated_after: Option<Index>,
-    /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
+    /// The record of how far the log has been submitted to storage, and how far it is durable; `None` if the log is
+    /// only kept in memory.
     write_tracker: Option<LogWriteTracker>,
 }
 
@@ -89,7 +90,8 @@ impl<C> Log<C> {
         write_tracker.map_or(self.last_index(), LogWriteTracker::durable)
     }
 
-    /// The part of the log that is on stable storage; `None` if the log is only kept in memory.
+    /// The record of how far the log has been submitted to storage, and how far it is durable; `None` if the log is
+    /// only kept in memory.
     pub(super) fn write_tracker_mut(&mut self) -> Option<&mut LogWriteTracker> {
         self.write_tracker.as_mut()
     }

@@ -37,7 +37,8 @@ pub trait Restorable {
     /// An empty store with the same settings.
     fn empty(&self) -> Self;
 
-    /// Loads one part of a snapshot into the store. Start with an empty store, and pass the parts in order.
+    /// Loads one part of a snapshot, as produced by `encode_part`, into the store. Start with an empty store, and pass
+    /// the parts in order.
     ///
     /// # Errors
     ///
@@ -74,7 +75,7 @@ impl Hash for Snapshot {
     }
 }
 
-/// A snapshot of which a follower has received some parts.
+/// A snapshot that a follower is receiving. The leader sends it in several messages, called parts.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct IncomingSnapshot {
     /// The term of the leader that sends the snapshot.
@@ -99,11 +100,11 @@ pub(super) struct IncomingSnapshot {
 pub(super) struct Parts {
     /// The last log entry that the snapshot covers.
     pub last: LogId,
-    /// Whether these are the first items of the snapshot.
+    /// Whether this data is the beginning of the snapshot.
     pub are_first: bool,
-    /// The encoded items, in order.
+    /// The data, in order. Each element is the content of one message from the leader, ready for `load_part`.
     pub items: Vec<Vec<u8>>,
-    /// Whether the snapshot is complete with these items.
+    /// Whether this data completes the snapshot.
     pub are_last: bool,
 }
 

@@ -56,15 +56,17 @@ pub struct Directory<F: Files> {
     access: Access<F>,
     owner: DirectoryOwner,
     format: u32,
-    /// The segments of the log. Frames are appended to the last one.
+    /// The log's files, oldest first. Each write appends one frame (a checksummed block) to the last file.
     segments: VecDeque<Segment>,
     /// The open file of the last log segment, to which frames are appended.
     file: Handle<F::File>,
-    /// A lower bound on the file size of the last log segment, including the zeros preallocated at its end.
+    /// The file size of the last log segment, including the zeros preallocated at its end. Right after opening, the
+    /// zeros are not counted, so the file may be longer.
     file_bytes: u64,
     hard_state: Option<HardState>,
     metadata: BTreeMap<u8, Vec<u8>>,
-    /// Upper bound for the index of the log's last entry.
+    /// The index of the log's last entry. It can be too high: a truncation sets it to the truncation's index, even if
+    /// the log was shorter.
     last_index: u64,
     next_frame: u64,
     bounds: Bounds,

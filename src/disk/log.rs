@@ -1,5 +1,7 @@
-//! Reads the log from disk to recover the entries, the term, the vote and other metadata. Only one segment file is in
-//! memory at a time.
+//! Reads the log from disk to recover the entries, the term, the vote and other metadata.
+//!
+//! The log is a series of files, called *segments*. Only one is in memory at a time. A segment is a series of *frames*:
+//! checksummed blocks, one for each synced write, that are numbered consecutively across all segments.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,8 +20,9 @@ use super::recovered::{Entry, RecoveredItem, Visitor};
 pub(super) struct Bounds {
     /// The index of the last entry that the snapshot covers.
     pub(super) snapshot_index: u64,
-    /// The number of the first frame whose entries are replayed. A snapshot from the leader can invalidate the whole
-    /// log, even entries after the snapshot's index. So the entries in all earlier frames are skipped.
+    /// The number of the first frame (checksummed block) whose entries recovery replays. A snapshot from the leader can
+    /// invalidate the whole log, even entries after the snapshot's index. The frames written before such a snapshot
+    /// have lower numbers, so their entries are skipped.
     pub(super) log_from: u64,
 }
 
@@ -30,7 +33,8 @@ pub(super) struct Segment {
     pub(super) number: u64,
     /// The number of the segment's first frame.
     pub(super) first_frame: u64,
-    /// An upper bound on the log's last index at the time when this segment was created.
+    /// An upper bound on the log's last index at the time when this segment was created. Once a snapshot covers this
+    /// index, the earlier segments are no longer needed.
     pub(super) last_index: u64,
     /// The length of the segment's intact frames, in bytes.
     pub(super) bytes: u64,
@@ -45,7 +49,8 @@ pub(super) struct Log {
     pub(super) hard_state: Option<HardState>,
     /// The latest value of each metadata key; see [`Batch::set_metadata`](super::Batch::set_metadata).
     pub(super) metadata: BTreeMap<u8, Vec<u8>>,
-    /// An upper bound on the index of the last entry, whether that entry is in the log or in the snapshot.
+    /// The index of the last entry, whether that entry is in the log or in the snapshot. It can be too high: a stored
+    /// truncation sets it to the truncation's index, even if the log was shorter.
     pub(super) last_index: u64,
     /// The number of the next frame to be written.
     pub(super) next_frame: u64,

@@ -202,7 +202,7 @@ pub(super) fn read<F: Files>(
     unreachable!("frames are counted without an end")
 }
 
-/// The part of a snapshot's file that is in memory.
+/// A buffered reader for a snapshot's file. Only the section in `bytes` is in memory.
 struct SnapshotReader<'a, F> {
     access: &'a Access<F>,
     name: &'a str,

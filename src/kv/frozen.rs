@@ -82,7 +82,7 @@ impl SnapshotState for FrozenStore {
     }
 }
 
-/// One part of a serialized snapshot, filled with items up to a size limit.
+/// A size-limited piece of a snapshot's text. It is filled with whole items: request hashes and key-value pairs.
 struct Part {
     text: String,
     bytes: usize,
@@ -90,7 +90,8 @@ struct Part {
 }
 
 impl Part {
-    /// Appends `item` if it fits, and returns whether it did. An empty part accepts an item of any size.
+    /// Appends the encoded `item` if the text then stays within `max_bytes`, and returns whether it did. The first item
+    /// is always appended, whatever its size.
     fn add(&mut self, item: &str) -> bool {
         let bytes = escaped_size_bound(item);
         let has_room = self.text.is_empty() || self.bytes + bytes <= self.max_bytes;
@@ -102,7 +103,7 @@ impl Part {
     }
 }
 
-/// Parses serialized snapshot data into items. Stops after the first error.
+/// Parses a snapshot's text into request hashes and key-value pairs. Stops after the first error.
 pub(super) fn parse_items(text: &str) -> impl Iterator<Item = Result<Item<'_>, String>> {
     let mut rest = text;
     std::iter::from_fn(move || {

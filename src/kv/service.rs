@@ -40,8 +40,8 @@ pub struct Service {
     /// Whether the last step hit the limit `MAX_APPLIED_PER_STEP` and left committed entries unapplied. If so, the next
     /// step must run immediately.
     has_apply_backlog: bool,
-    /// The commit index as of the last search for puts that another leader has overwritten. Only a new commit can make
-    /// such a put fail for good, so the search is skipped until the commit index changes.
+    /// The commit index at the last call of `redirect_overwritten`, which looks for proposed puts that can no longer be
+    /// committed. Only a new commit can rule out a put, so that call does nothing while the commit index is unchanged.
     checked_commit: Index,
     replies: Replies,
     /// Requests that have arrived since the last step.
@@ -260,8 +260,9 @@ impl Service {
     ///
     /// Stops early at a put that is not yet safe to answer, for example because its entry is not yet on disk.
     fn apply(&mut self, consensus: &Consensus<Command>) {
-        // A follower answers the puts assigned to it as it applies them, but a later entry can reassign those puts to
-        // the leader. So apply nothing until this replica has caught up with the leader's commit index.
+        // Apply nothing until this replica has caught up with the leader's commit index. Applying a put answers its
+        // client if this replica is the answerer. But a committed entry that is still missing here could be a
+        // `TakeOver`, after which the leader answers that put, and the client would get two answers.
         if !consensus.has_reached_leader_commit() {
             self.has_apply_backlog = false;
             return;

@@ -136,8 +136,9 @@ impl Minimiser<'_> {
     /// Whether, for each get in `kept`, all puts that could have written its value are in `kept` too.
     fn has_all_source_puts(&self, kept: &[usize]) -> bool {
         let kept_operations = || kept.iter().map(|&index| &self.history[index]);
-        // Build a table of pairs `(a, b)`, each meaning: by time `a`, every value written before time `b` has been
-        // overwritten. For example, a put that runs from time 5 to time 8 gives `(8, 5)`.
+        // A get cannot have read a value that was overwritten before the get began. To rule out such values, build a
+        // table of pairs `(a, b)`, each meaning: by time `a`, every value written before time `b` has been overwritten.
+        // For example, a put that runs from time 5 to time 8 gives `(8, 5)`.
         let mut overwritten: Vec<(u64, u64)> = kept_operations()
             .filter(|operation| operation.is_put)
             .filter_map(|put| Some((put.returned_ns?, put.invoked_ns)))

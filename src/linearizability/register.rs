@@ -112,7 +112,8 @@ pub(super) struct Search {
     values: Vec<Value>,
     /// The values that the in-flight gets will return, according to the history.
     awaited: Vec<usize>,
-    /// A bitmask that selects the in-flight puts in a search state.
+    /// A bitset of the slots that in-flight puts occupy. Linearizing a put marks all these puts as skippable, because
+    /// it may have overwritten them.
     puts_in_flight: Vec<u64>,
     /// The length of each bitset in a search state, in 64-bit words. A bitset has one bit per in-flight operation.
     words: usize,
@@ -407,14 +408,15 @@ impl Search {
         slots.filter(|&slot| has(&state[1..], slot))
     }
 
-    /// Whether some in-flight get still needs to read `value` in this search state.
+    /// Whether some in-flight get that returns `value` is not yet linearized in `state`.
     fn is_awaited(&self, state: &[u64], value: usize) -> bool {
         let gets = &self.values[value].gets;
         gets.iter().any(|&slot| !has(&state[1..], slot))
     }
 
-    /// Whether a put of `value` is still available, in flight or in the future. The first `used` in-flight ones do not
-    /// count.
+    /// Whether some put could still write `value`: a put that starts later, or an in-flight put that is not yet
+    /// linearized in `state`. `used` is the number of these in-flight puts that the caller is about to linearize or
+    /// skip; they do not count.
     fn can_be_written_again(&self, state: &[u64], value: usize, used: usize) -> bool {
         self.values[value].puts_to_come > 0 || self.open_puts(state, value).nth(used).is_some()
     }

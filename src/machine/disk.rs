@@ -173,8 +173,9 @@ impl<C: Storable> Disk<C> {
         self.sync_ms = ms * 0.8..=ms * 1.2;
     }
 
-    /// Queues `write` and the result of `snapshot()` for the next sync. The bytes in `write` are the caller's metadata,
-    /// such as a commit index. `snapshot` is not called while an earlier snapshot is still being saved.
+    /// Queues a write and a snapshot for the next sync. Both are optional.
+    /// - `write`: changes to the Raft state, and encoded metadata to store with them, such as a commit index.
+    /// - `snapshot`: returns the snapshot to save. It is not called while an earlier snapshot is still being saved.
     pub fn submit(
         &mut self,
         now: Duration,

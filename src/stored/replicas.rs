@@ -78,7 +78,8 @@ impl Storable for Command {
 
 impl Recoverable<Command> for Store {
     fn ends_with_whole_item(_: &[u8]) -> bool {
-        // A put is under 64 KiB, too small to be split across snapshot chunks.
+        // Only snapshot chunks of more than 1 MiB were ever split within an item. This store's chunks are far smaller,
+        // because a key and its value take less than 64 KiB.
         true
     }
 

@@ -58,8 +58,9 @@ impl Record {
     /// Reads the first record. Returns the record and the remaining bytes, or `None` if the bytes do not begin with a
     /// record.
     fn unpack(bytes: &[u8]) -> Result<Option<(Record, &[u8])>, String> {
-        // Most requests can be ruled out without unpacking them. A record starts with one byte for its word count and
-        // one for the length of its name, so its third byte is always the `#` of the name.
+        // A quick test that spares unpacking most requests. A record is packed like a command whose name begins with
+        // `#`, such as `#version`. Its word count and the length of its name take one byte each, so its third byte is
+        // always `#`.
         if bytes.get(2) != Some(&b'#') {
             return Ok(None);
         }
@@ -226,8 +227,9 @@ mod tests {
 
     #[test]
     fn a_request_of_many_words_is_taken_for_no_record() {
-        // Build a request that looks like a metadata record, by having `#` (ASCII 35) as its third byte. A word count
-        // of 200 takes two bytes, so the third byte is the length of the first word.
+        // `Record::unpack` first tests whether the third byte is `#` (ASCII 35). An ordinary request that passes this
+        // test must still be read as a request. Here the word count, 200, is packed into two bytes, so the third byte
+        // is the length of the first word: 35.
         let name = [b'x'; 35];
         let mut words = vec![&name[..]];
         words.resize(200, b"");

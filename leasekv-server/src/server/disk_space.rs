@@ -17,7 +17,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// How many bytes of disk space the server keeps free by default. This reserve leaves room for the data that is written
 /// before the server notices a shortage.
 const RESERVE_BYTES: u64 = 128 << 20;
-/// By default, the server keeps at most one eighth of the disk free as a reserve.
+/// The divisor that limits the default reserve on small disks: the server keeps `RESERVE_BYTES` or `disk size /
+/// RESERVE_PER_DISK` free, whichever is less.
 const RESERVE_PER_DISK: u64 = 8;
 
 /// The free space on the disk that contains the data directory.
@@ -32,7 +33,8 @@ pub struct DiskSpace {
 /// What the background thread found when it last checked the data directory and its disk.
 #[derive(Debug)]
 struct Measurement {
-    /// The available disk space in bytes. Space taken by unfinished or obsolete snapshots counts as available.
+    /// The disk space that is available for the next snapshot, in bytes. It includes the space of an unfinished
+    /// snapshot, and of obsolete snapshots that are about to be removed.
     free_bytes: AtomicU64,
     /// Whether the directory is empty or does not exist.
     is_emptied: AtomicBool,

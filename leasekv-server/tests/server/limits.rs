@@ -68,7 +68,8 @@ fn writes_that_need_memory_are_refused_beyond_the_limit() {
     assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
 }
 
-/// Some members get an impossibly large `--disk-reserve`, so that they are short of space from the start.
+/// Writes that need space must succeed while one of three members is short of disk space, and be refused while two are.
+/// To cause a shortage, the test restarts a member with an impossibly large `--disk-reserve`.
 #[test]
 fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     const ENDLESS: &[&str] = &["--disk-reserve", "1000000gb"];

@@ -44,8 +44,8 @@ fn a_script_is_known_by_its_sha1_after_it_was_seen() {
     assert_eq!(client.submit(&["EXEC"]), Value::List(replies));
 }
 
-/// Every member runs each script itself. A restarted member either replays the scripts from its log, or loads their
-/// results from a snapshot.
+/// Every member runs each script itself, and all must store the same results. That includes a member that was down
+/// while some of the scripts ran, and has to catch up after its restart.
 #[test]
 fn all_members_have_the_same_results_after_restarts_and_snapshots() {
     let mut cluster = Cluster::start(3, &[]);
@@ -131,8 +131,8 @@ fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
     let mut client = cluster.leader_client();
-    // When memory is full, the server refuses scripts that may add data, for example with APPEND. Name the lock
-    // "append" to check that a key is not mistaken for a command.
+    // When memory is full, the server refuses scripts that may add data, for example with APPEND. A script that only
+    // releases a lock must still run. The lock's key is "append", to check that a key is not mistaken for a command.
     assert_eq!(client.submit(&["SET", "append", "me"]), Value::ok());
     assert_eq!(
         client.submit(&["SET", "large", &"x".repeat(1 << 20)]),

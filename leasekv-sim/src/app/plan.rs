@@ -22,7 +22,10 @@ use crate::trace::compile::Invocation;
 use leasekv::course::arguments::OPTIONS_VARIABLE;
 use leasekv::replica::Options;
 
-/// A planned run and its output files. With `--seeds` and in-process replicas, one `Task` covers all seeds of a config.
+/// A planned run and its output files.
+///
+/// If the replicas run inside the simulator, `--seeds` does not create a task for each seed. Each config then has one
+/// task, which `perform::run` plays with every seed.
 #[derive(Debug)]
 pub struct Task {
     /// The course's test that this task runs. `None` unless the user has asked for `all`.

@@ -47,8 +47,8 @@ pub(super) struct Band {
     pub(super) count: usize,
 }
 
-/// Messages can be merged if they agree in all of these: sender, receiver, type, delivery outcome, effect on the
-/// client, and time window.
+/// The properties that messages must share to be merged: sender, receiver, type, fate (such as delivered or lost), what
+/// an answer means to its client (such as a retry), and the number of the time window in `merge_in_windows`.
 type GroupKey<'a> = (Id, Id, &'a str, Fate, Option<Effect>, u64);
 
 /// Selects the messages that the HTML page draws individually, and merges the rest into groups. `limit` is a soft limit

@@ -127,12 +127,12 @@ impl Observer {
         first.get_or_insert((now, by));
     }
 
-    /// Records that a planned event killed a replica.
+    /// Records that the simulator killed a replica on purpose, as one of the config's faults.
     pub fn note_kill(&mut self, replica: usize, now: Duration) {
         self.observed.replicas[replica].killed.get_or_insert(now);
     }
 
-    /// Records that a replica restarts after a planned kill. The replica must send `hello` again.
+    /// Records that a replica restarts after the simulator killed it on purpose. The replica must send `hello` again.
     pub fn note_restart(&mut self, replica: usize, now: Duration) {
         let seen = &mut self.observed.replicas[replica];
         (seen.started, seen.hello, seen.killed) = (now, None, None);

@@ -21,8 +21,8 @@ pub(super) struct Plan {
     pub(super) lease: Option<Duration>,
     /// Whether there are random faults.
     pub(super) has_faults: bool,
-    /// Whether membership changes are enabled from the start. A run with random faults then also changes the membership
-    /// at random.
+    /// Whether the run may change the cluster's members. If so, the latest log format is allowed from the start. If
+    /// `has_faults` is also set, simulated operators request changes at random.
     pub(super) has_changes: bool,
     /// Whether a wrong reply to a follower read (on a `READONLY` connection) fails the test.
     pub(super) checks_follower_reads: bool,

@@ -49,7 +49,8 @@ fn check(keyspace: &Keyspace) {
         .for_each(|(_, items)| items.check());
 }
 
-/// The encoded snapshot of a keyspace, in parts of up to `max_bytes`. A larger item gets a part of its own.
+/// The encoded snapshot of a keyspace, in chunks of up to `max_bytes`. Data that is larger and cannot be split, such as
+/// a long string, gets a chunk of its own.
 fn snapshot_chunks(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
     let frozen = keyspace.freeze();
     let (mut parts, mut next) = (Vec::new(), 0);
@@ -311,7 +312,8 @@ fn scan_sees_every_key_that_is_there_all_the_time() {
         if cursor == "0" {
             break;
         }
-        // Disturb the scan: delete an odd-numbered key, add new keys, and reload the keyspace from a snapshot.
+        // Disturb the scan: delete a key, add new keys, and reload the keyspace from a snapshot. Only odd-numbered keys
+        // are deleted, so the scan must still return all even-numbered ones.
         run(&mut keyspace, &format!("del {}", changes * 2 + 1));
         run(
             &mut keyspace,
@@ -615,8 +617,8 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     assert_eq!(write(spec, &once, Protocol::Resp3), "*2 :2 _ ");
     assert_eq!(write(spec, &once, Protocol::Resp2), "*2 :2 $-1 ", "again");
 
-    // When EVALSHA fails with NOSCRIPT, a client retries with EVAL. `ONCE` must not treat that retry as a duplicate,
-    // although both requests carry the same token, `u`.
+    // `ONCE token command` runs only one of several requests with the same token. But an EVALSHA that fails with
+    // NOSCRIPT must not use up its token (here `u`), because the client then retries with EVAL and the same token.
     let unknown: [&[u8]; 5] = [b"once", b"u", b"evalsha", &[b'0'; 40], b"0"];
     assert_eq!(
         write(spec, &unknown, Protocol::Resp2),
@@ -635,7 +637,7 @@ fn scripts_wait_for_the_second_version_of_the_log() {
     }
 }
 
-/// An empty keyspace at the given log version.
+/// An empty keyspace that runs commands by the rules of this version of the log format.
 fn of_version(version: u32) -> Keyspace {
     let mut keyspace = keyspace_after(&[]);
     let mut clock = keyspace.clock();
@@ -759,7 +761,8 @@ fn damaged_collections_in_a_snapshot_are_refused_or_usable() {
     assert!(refused > 100);
 }
 
-/// Entries of version 3 must keep their results, even wrong ones. Otherwise an upgrade would change stored data.
+/// Version 4 of the log format corrects the results of some scripts. A script in a log entry of version 3 must still
+/// give the old, wrong result. Otherwise, replaying the log after an upgrade would change stored data.
 #[test]
 fn corrections_of_scripts_apply_from_version_4_on() {
     for (script, before, after) in [

@@ -1,11 +1,12 @@
-//! The encoding of collections in snapshots. A collection is stored as a letter that names its type, and a sequence of
-//! *rows*. A large collection can be split between rows. Rows with several parts are serialized with `postcard`.
+//! The encoding of collections in snapshots. A collection is stored as a letter that names its type, followed by
+//! *rows*, usually one per element. The rows of a large collection can be spread over several chunks of a snapshot. A
+//! row with several values is serialized with `postcard`.
 //!
 //! | letter | type | a row |
 //! | --- | --- | --- |
 //! | `l` | list | an element |
 //! | `e` | set | a member |
-//! | `h` | hash | a field, its value, its sequence number, and the hash's next sequence number |
+//! | `h` | hash | a field, its value, its number in the order of creation, and the number for the next new field |
 //! | `z` | sorted set | a score and its member |
 //! | `x` | stream | a [`Row`] |
 
@@ -47,7 +48,7 @@ impl Collection {
         })
     }
 
-    /// Encodes the collection as rows for a snapshot. Skips the first `start` rows.
+    /// Encodes the collection for a snapshot, as rows (usually one per element). Skips the first `start` rows.
     pub(crate) fn rows_from(&self, start: usize) -> Box<dyn Iterator<Item = Cow<'_, [u8]>> + '_> {
         let rest = start..usize::MAX;
         match self {
@@ -94,8 +95,8 @@ impl Collection {
 /// A list of Redis command arguments.
 pub(crate) type Words = Vec<Vec<u8>>;
 
-/// Converts a collection from a snapshot to the Redis command that recreates it. `type_tag` names the collection's
-/// type, which must not be a stream. `rows` are the encoded elements.
+/// Converts a collection from a snapshot to the Redis command that recreates it. `tag` is the letter for the
+/// collection's type, which must not be a stream. `rows` are the encoded elements.
 ///
 /// Returns the command's name and the arguments for each element: for a hash, `HSET` and `[field, value]` pairs.
 pub(crate) fn restore_command(
@@ -134,7 +135,7 @@ pub(crate) fn restore_command(
     })
 }
 
-/// Builds the Redis requests that restore one part of the stream `key`. `row` is that part, such as an entry or group.
+/// Builds the Redis requests that restore one encoded `row` of the stream `key`, such as an entry or a consumer group.
 ///
 /// `is_first` marks the stream's first row. `to_unix_ms` converts stored times to Unix milliseconds.
 pub(crate) fn restore_stream_requests(

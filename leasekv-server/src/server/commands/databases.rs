@@ -34,8 +34,8 @@ fn is_cluster(shared: &Shared) -> bool {
     !members.is_sole_voter() || !members.peers().is_empty()
 }
 
-/// Whether the store was created as a single server, and therefore supports several databases. Later membership changes
-/// make no difference.
+/// Whether the store supports several databases. As in Redis, a single server does and a cluster does not. What counts
+/// is how the store was created: later membership changes make no difference.
 fn has_databases(shared: &Shared) -> bool {
     let node = &shared.node;
     match node.member.consensus().log().configuration() {

@@ -33,8 +33,9 @@ const ABORTED: Error =
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The error for `SELECT` in a transaction that follows `WATCH`. Such a transaction may or may not run. Until that is
-/// decided, the server would not know which database the client's next request is for.
+/// The error for `SELECT` in a transaction that follows `WATCH`. The server switches the client's database as soon as
+/// it submits the transaction. But whether a watched key has changed, and so whether the `SELECT` runs at all, is known
+/// only later, when the log entry is applied.
 const NO_SELECT_AFTER_WATCH: Error =
     Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
@@ -49,7 +50,8 @@ pub struct Transaction {
     database: usize,
     /// Whether the transaction must go through the Raft log. True if it contains a write or a `SELECT`.
     ///
-    /// `SELECT` counts because the read-only path checks just one database for expired keys.
+    /// After a `SELECT`, a transaction may read from several databases. A read that bypasses the log is checked for
+    /// expired keys in only one database, so it could return an expired key from another.
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
@@ -200,8 +202,8 @@ fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
     keys.iter().all(|key| watched.contains(key))
 }
 
-/// Removes a client's watches from the replicated state. It submits an empty transaction, because every `EXEC` clears
-/// the watches that it carries.
+/// Removes a client's watches from the replicated state. There is no separate request for that. Instead, this submits a
+/// transaction with these watches and no commands, because applying a transaction removes its watches.
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
         return;
@@ -311,7 +313,8 @@ pub fn note_refusal(client: &mut Client, name: &[u8]) {
         Some(_) if ends => client.transaction = None,
         Some(transaction) => transaction.abort(),
         None if name.eq_ignore_ascii_case(b"multi") => {
-            // Without a transaction, the commands that follow in the pipeline would run one by one.
+            // Begin a transaction that is already aborted. The client may have pipelined commands after the refused
+            // `MULTI`, and outside a transaction they would run one by one.
             client.transaction = Some(Box::new(Transaction {
                 database: client.database,
                 is_aborted: true,
@@ -319,8 +322,8 @@ pub fn note_refusal(client: &mut Client, name: &[u8]) {
             }));
         }
         None if name.eq_ignore_ascii_case(b"watch") => {
-            // The client relies on this `WATCH`, so the next `EXEC` must abort. Force that with a fake watch (ID 0),
-            // which `EXEC` treats like a changed key.
+            // The keys of the refused `WATCH` could change unnoticed, so the next `EXEC` must abort. To force that, add
+            // a watch (ID 0) that the keyspace does not have. `EXEC` treats a missing watch like a changed key.
             let mut unknown = Vec::new();
             pack(&[b"watch", b"", &[0; 8]], &mut unknown);
             if !client.watches.ends_with(&unknown) {

@@ -7,7 +7,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::types::rows::{Words, restore_command, restore_stream_requests};
 use crate::redis::{Frozen, Keyspace, unpack};
 
-/// The keyspace is dumped in parts of about this many bytes.
+/// The approximate number of bytes of the keyspace that a dump encodes at a time, before converting them to requests.
 const PART_BYTES: usize = 1 << 18;
 /// The size limit for one request in a dump. A larger value is split across requests, so that a restore does not stall
 /// the target server. Long keys get a higher limit: see [`MAX_BYTES_PER_KEY_BYTE`].
@@ -72,8 +72,9 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             rest = after;
             let (database, item) = split_prefix(&item);
             // An item is one record of the snapshot: a letter for its type, the expiry time, the key, and all or part
-            // of the value. Dump only keys. Skip the server's own bookkeeping: its clock (`t`), `ONCE` tokens (`o`) and
-            // watches (`w`).
+            // of the value.
+            // Some items hold the server's own state instead of a key, and are skipped: the clock (`t`), the tokens by
+            // which the command `ONCE` detects repeated requests (`o`), and watches (`w`).
             let &[tag, expiry, key, ref rows @ ..] = item else {
                 continue;
             };
@@ -259,7 +260,8 @@ mod tests {
         assert_eq!(at, written.len());
         assert!(items(&restored) == items(&keyspace), "other keys");
     }
-    /// A huge key must not bloat the dump, although the key is repeated with each part of its value.
+    /// A long string is dumped as a `SET` and several `APPEND`s, each of which repeats the key. Even with a huge key,
+    /// the dump must be less than twice as long as the key and the value together.
     #[test]
     fn what_is_written_is_hardly_longer_than_the_keys_and_values() {
         let mut keyspace = Keyspace::new(7);

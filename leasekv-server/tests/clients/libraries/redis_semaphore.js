@@ -1,4 +1,4 @@
-// redis-semaphore: its mutex and its semaphores, which refresh themselves.
+// redis-semaphore: a library of distributed locks. This example acquires and releases its mutex and its semaphores.
 
 const assert = require("node:assert");
 const { randomUUID } = require("node:crypto");

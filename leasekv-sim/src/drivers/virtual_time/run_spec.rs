@@ -15,7 +15,7 @@ pub struct RunSpec {
     /// The replicas' storage settings, used only in runs with disks. `None` means the defaults, but with a random log
     /// segment size for each replica.
     pub directories: Option<Settings>,
-    /// Whether to keep a transcript of everything that happens.
+    /// Whether to keep a transcript: a text with one line for each event of the run.
     pub keep_transcript: bool,
     /// Whether to keep the clients' history in the report.
     pub keep_history: bool,

@@ -190,7 +190,7 @@ fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
     // The three sets of options cover:
     // - snapshots that fit in one message
     // - snapshots that are split into many messages
-    // - a log that may hold a few entries despite compaction
+    // - a log that is compacted only once it has 700 bytes, instead of as soon as possible
     let ways = [
         SNAPSHOTS,
         "log_floor=0,log_percent=0,max_append_bytes=400",

@@ -275,6 +275,8 @@ fn a_replica_that_dies_before_its_second_hello_ends_the_run() {
     );
 }
 
+/// The report notes that a replica ignored SIGTERM only if the replica was being stopped for a restart. Here that is
+/// replica 1, but not replica 2 (the leader, which is killed for good) or replica 3 (which no fault hits).
 #[test]
 fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
     let mut stage = with_leader(json!([
@@ -285,7 +287,6 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
         stage.advance_to(time);
         stage.input(Input::HadToBeKilled(1));
         stage.input(Input::HadToBeKilled(2));
-        // Only replica 1 is being restarted. So the report must not say that replicas 2 and 3 had to be killed.
         stage.input(Input::HadToBeKilled(3));
     }
     let seen = stage.report().observed.replicas;
