@@ -10,8 +10,8 @@ use crate::routes::Plan;
 
 const MAX_DURATION: Duration = Duration::from_secs(3_600);
 
-/// The default heartbeat interval of earlier releases. It replaces today's longer default if the user's timeouts are
-/// too short for that one, so that options written for those releases stay valid.
+/// The heartbeat interval to use if the user sets none, and the default is too long for the timeouts that the user has
+/// set. Options that were written for a default of 1.5 s thus stay valid.
 const FALLBACK_HEARTBEAT: Duration = Duration::from_millis(1_500);
 
 /// Obsolete option names, as (old name, new name). The new name is `None` if the option no longer has any effect.
@@ -40,8 +40,8 @@ fn is_lowered(name: &str, value: &str) -> bool {
             .is_ok_and(|bytes: usize| MAX_ENTRY_BYTES < bytes && bytes <= EARLIER_MAX)
 }
 
-/// One warning for each obsolete option name and each lowered size in `text`. The text must be valid for
-/// [`Options::from_text`].
+/// Returns one warning for each obsolete option name in `text`, and for each size that is too large for a datagram and
+/// is therefore reduced. The text must be valid for [`Options::from_text`].
 pub fn warnings(text: &str) -> impl Iterator<Item = String> {
     let settings = text.split(',').filter_map(|part| part.split_once('='));
     settings.filter_map(|(name, value)| {
@@ -164,8 +164,9 @@ impl Options {
     }
 
     /// Applies the preset `prompt`, which cuts tail latency but costs about a third more messages on a lossy network.
-    /// - The leader resends a lost message without waiting for the next entry.
-    /// - If a follower that has the job of answering clients goes silent, the leader takes over that job sooner.
+    /// - The leader resends a lost append soon. By default, it often waits for the next put, whose append carries the
+    ///   lost entries at no extra cost.
+    /// - If an answerer goes silent, the leader starts sooner to answer clients in its place.
     fn apply_prompt_preset(&mut self) {
         self.routes.message_price = Duration::from_millis(1);
         self.kv.timing.answerer_doubt = self.kv.timing.answerer_patience;

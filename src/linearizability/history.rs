@@ -118,7 +118,7 @@ struct Event<'a> {
     value: Option<Option<Cow<'a, str>>>,
 }
 
-/// Deserializes a field that is present but may be `null`.
+/// Deserializes `null` as `Some(None)`. By default, serde gives `None` for both `null` and a missing field.
 fn perhaps_null<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Option<Cow<'de, str>>>, D::Error> {

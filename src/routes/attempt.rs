@@ -36,8 +36,8 @@ pub(crate) struct Attempt {
 /// The leader's decision when an acknowledgement is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetryDecision {
-    /// Retry in full: resend the unacknowledged entries. If a quorum has them all, ask the follower that answers the
-    /// clients how far it has applied the log.
+    /// Retry in full: resend the unacknowledged entries and ask for a response. If a quorum already has all entries,
+    /// the retry instead asks the answerer how far it has applied the log.
     Retry,
     /// Retry cheaply, by sending the unacknowledged entries to a single follower. The caller must then ask for the next
     /// decision at once, because further retries may be due.
@@ -63,8 +63,8 @@ impl Attempt {
     /// Decides whether the leader resends entries whose acknowledgement is overdue. Returns the decision and the
     /// updated retry state.
     ///
-    /// - `retry`: the cost and benefit of a full retry.
-    /// - `copy`: the cost and benefit of resending to a single follower.
+    /// - `retry`: the cost and benefit of resending to enough followers for a quorum, and asking for a response.
+    /// - `copy`: the cost and benefit of resending to a single follower, without a response. `None` rules that out.
     /// - `price`: how much client waiting time a message must save to be worth sending.
     /// - `timeout`: the minimum wait before the next decision.
     pub(crate) fn decide_retry(
@@ -120,8 +120,8 @@ impl Attempt {
         } = self;
         scale.age(*sent_at, timeout).hash(hasher);
         (scale.until(*retry_at), delay, failures, copies).hash(hasher);
-        // To save states, the model checker ignores `began` if `message_price` is 0, and `has_failed` if
-        // `remembered_attempts` is 0. These fields then have no effect.
+        // Leave out fields that have no effect, so that the model checker has fewer distinct states to explore: `began`
+        // if `message_price` is 0, and `has_failed` if `remembered_attempts` is 0.
         let has_price = !options.message_price.is_zero();
         let waited = has_price.then(|| scale.age(*began, Duration::MAX));
         let has_failed = *has_failed && options.remembered_attempts > 0;

@@ -6,8 +6,8 @@
 //! > P(the original was lost) × P(the retransmission arrives) × (expected wait without a retransmission)
 //! > ≥ (number of messages) × (price of a message)
 //!
-//! Delays to reads and unreplicated entries are weighted more heavily. Only the leader knows about these requests, so
-//! they are lost if it fails.
+//! A delay counts for more if the waiting request is a read, or a put that no follower has received. Only the leader
+//! knows about such a request, so it is lost if the leader fails.
 //!
 //! The expected wait is estimated as follows:
 //!
@@ -22,12 +22,12 @@ use super::delivery::{DeliveryRate, FAILURE_PRIOR, power};
 /// The penalty for the risk of losing an entry that only the leader holds. Each second at risk counts as this many
 /// seconds of latency.
 ///
-/// The value assumes that the leader fails with probability 0.1 per second, and that losing a request is as bad as
-/// delaying it by 180 s.
+/// The value is 0.1 × 180. It assumes that the leader fails with probability 0.1 per second, and that losing a request
+/// is as bad as delaying it by 180 s.
 const SINGLE_COPY_COST: f64 = 18.0;
 
-/// How many times worse it is to delay a read than a write. Reads are not replicated, so a waiting read is lost if the
-/// leader fails.
+/// How many times worse it is to delay a read than a write. Each second of a read's wait counts once as latency, and
+/// `SINGLE_COPY_COST` times as risk: reads are not replicated, so a waiting read is lost if the leader fails.
 const READ_WEIGHT: f64 = 1.0 + SINGLE_COPY_COST;
 
 /// The inputs for deciding whether to resend entries that have not been acknowledged.
@@ -37,8 +37,8 @@ pub(crate) struct RetryModel {
     pub delivery: DeliveryRate,
     /// The probability that a single message arrives.
     pub arrival_probability: f64,
-    /// The number of followers that the leader needs for a quorum. Unlike in standard Raft, the leader sends an append
-    /// to just one of them, and each relays it to the next.
+    /// The number of followers on a route, which is as many as the leader needs for a quorum. An append passes through
+    /// them one after the other.
     pub route_len: u32,
     /// The number of times that the leader has sent the entries and received no acknowledgement.
     pub failures: u32,
@@ -62,8 +62,8 @@ pub(crate) struct RetryEstimate {
     /// The benefit to each uncommitted entry: the latency that resending is expected to save, as a multiple of the
     /// entry's remaining wait. For example, 0.5 saves 50 ms if the entry would otherwise wait for another 100 ms.
     pub gain_per_entry: f64,
-    /// The benefit to each waiting read: the probability that resending unblocks the read, times the weight of a read
-    /// relative to a write.
+    /// The benefit to each waiting read, as a multiple of its remaining wait. It is the probability that resending
+    /// unblocks the read, times `READ_WEIGHT`, because a delayed read is worse than a delayed write.
     pub gain_per_read: f64,
 }
 
@@ -179,8 +179,10 @@ mod tests {
             silence.no_quorum_probability(),
             silence.leader_only_probability(),
         ];
-        // An append is relayed leader -> A -> B, and B acknowledges it. Each hop delivers 85 % of the messages. So:
+        // An append travels leader -> A -> B, and B's acknowledgement is the third hop. Each hop delivers 85 %.
         // P(A misses it) = 0.15, P(B misses it) = 1 - 0.85² = 0.2775, P(no acknowledgement) = 1 - 0.85³ = 0.386.
+        // `unserved` is P(B misses it), and `alone` is P(A misses it), both given that no acknowledgement has arrived.
+        // That condition is why they are divided by 0.386.
         assert!((unserved - 0.2775 / 0.386).abs() < 0.02, "{unserved}");
         assert!((alone - 0.15 / 0.386).abs() < 0.02, "{alone}");
     }
@@ -203,7 +205,8 @@ mod tests {
             with_a_read.break_even_wait(silence.estimate_route(), Duration::from_millis(50))
                 <= wait
         );
-        // A request that has waited for 1 s is expected to wait for 1 s more. That is long enough to justify resending.
+        // A retry that was too expensive above becomes worthwhile as time passes. The expected wait is at least the
+        // time waited so far, and 1 s justifies the retry even at 50 ms per message.
         let long = silence.expected_wait(Duration::from_secs(1));
         assert!(
             silence.break_even_wait(silence.estimate_route(), Duration::from_millis(50)) < long

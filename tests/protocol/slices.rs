@@ -14,7 +14,8 @@ use crate::machine::{Machine, submit};
 use crate::pinned;
 
 const PUTS: u64 = 3_000;
-/// The most entries that the replica may apply in one step. This is half of the test's backlog.
+/// The most entries that the test lets the replica apply in one step. It is half of `PUTS`, so applying all puts must
+/// take several steps.
 const MAX_APPLIED_PER_STEP: u64 = 1_500;
 
 fn request(number: u64, operation: Operation) -> Request {

@@ -7,7 +7,7 @@ const [clients, keys, ...ports] = process.argv.slice(2).map(Number);
 const members = ports.map((port) => ({ host: "127.0.0.1", port }));
 const empty = () => ({ writes: 0, longest_ms: 0, errors: {} });
 const VALUE = "v".repeat(100);
-// The start of each client's present write.
+// For each client, the time at which its current write began.
 const starts = [];
 let tally = empty();
 

@@ -217,7 +217,7 @@ impl System {
         self.load_with(load, || kind.codec())
     }
 
-    /// Benchmarks the leader like [`System::load`], but with custom requests. `codec` creates their codec.
+    /// Benchmarks the leader like [`System::load`], but with custom requests, encoded by the codecs from `new_codec`.
     pub(crate) fn load_with(
         &mut self,
         load: &Load,

@@ -40,8 +40,8 @@ impl Freshness {
 
     /// How stale this member's data may be; `None` if the member has not caught up since it started.
     ///
-    /// An idle leader confirms its leadership only every few seconds. In between, it assumes that its data is current,
-    /// unless it suspects that it has lost its quorum.
+    /// An idle leader renews its lease only every few seconds, so it cannot prove that its data is current. It still
+    /// reports zero, unless a renewal is overdue or it suspects that it has lost its quorum.
     pub(super) fn staleness(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
         let age = self.fresh_at.map(|at| now.since(at))?;
         let has_no_doubt = consensus.is_leader() && !consensus.doubts_quorum();

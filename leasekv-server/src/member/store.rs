@@ -16,10 +16,12 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Recoverable;
 
-/// The in-memory log may always grow to 1/16 of the keyspace's size, so that snapshots of a large keyspace are rare.
-/// Snapshots are copy-on-write, so each one slows down the writes that follow it.
+/// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. That makes
+/// snapshots of a large keyspace rare. Each snapshot slows down later writes, which must copy the data that they share
+/// with it.
 const SHARE_OF_KEYS: usize = 16;
-/// Large collections are stored as trees. After one is deleted, each call of `compact` frees this many branches.
+/// The number of inner tree nodes that each call of `compact` frees. Large collections are stored as trees, and a
+/// deleted one is freed gradually, to avoid a long pause.
 const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
@@ -70,8 +72,10 @@ impl Store {
         );
     }
 
-    /// Takes a snapshot if the log has become too long. Also does a little cleanup on each call, freeing old log
-    /// entries and old snapshots. `log_bytes` is how much log to keep in memory. With a large keyspace, more is kept.
+    /// Keeps the in-memory log short: takes a snapshot if one is due, and frees a little of the old entries, old
+    /// snapshots and deleted collections.
+    ///
+    /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see `SHARE_OF_KEYS`.
     pub(super) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
         let limit = log_bytes.max(self.keyspace.bytes() / SHARE_OF_KEYS);
         if self.compactor.is_due(consensus, limit) {
@@ -115,7 +119,8 @@ pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     });
 }
 
-/// Applies the batch's timestamp and metadata records to the keyspace's clock.
+/// Advances the clock by which keys expire to the batch's timestamp. The batch may also carry a new version of the log
+/// format or the leader's wall-clock time, both of which are stored with that clock.
 fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     let mut clock = keyspace.clock();
     batch.update_clock(&mut clock);
@@ -190,7 +195,7 @@ impl Recoverable<Batch> for Keyspace {
     }
 
     fn commit_index(metadata: &[u8]) -> Result<Option<Index>, String> {
-        // The bytes are empty if they come from an older release, which did not store the commit index.
+        // `metadata` is empty if the log was written by a release that does not store the commit index.
         match metadata.is_empty() {
             true => Ok(Some(Index::ZERO)),
             false => codec::read_index(metadata).map(Some),

@@ -12,7 +12,8 @@ use leasekv::consensus::Time;
 /// The reply to a request that was refused because the clients' unread replies take too much memory.
 const NO_ROOM: Error =
     Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
-/// The maximum number of "not run" errors that are added to a connection's output buffer at once.
+/// The maximum number of `NO_ROOM` errors that are added to a connection's output buffer at once. Further errors follow
+/// when the buffer is empty again.
 const REFUSED_AT_ONCE: usize = 10_000;
 
 #[derive(Debug)]
@@ -46,9 +47,11 @@ pub struct Client {
     pub last_command: (&'static str, Time),
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
-    /// The unanswered requests, oldest first. Replies must be sent in order: in the pipeline `SET`, `PING`, the reply
-    /// to `PING` is ready first, but waits in `held_replies` until `SET` is answered. The `usize` is the size in bytes
-    /// of the waiting replies that directly follow the request.
+    /// The unanswered requests, oldest first, each with the number of bytes in `held_replies` to send right after its
+    /// reply.
+    ///
+    /// Replies must be sent in order. In the pipeline `SET`, `PING`, the reply `+PONG\r\n` is ready first but must
+    /// wait, so the queue holds `(SET, 7)`.
     pending: VecDeque<(PendingRequest, usize)>,
     /// The estimated total size of the replies to all unanswered requests.
     expected_bytes: usize,
@@ -82,7 +85,7 @@ pub struct PendingRequest {
 /// the maximum of each part is stored. When the older part runs out, the newer part takes its place.
 #[derive(Clone, Copy, Debug, Default)]
 struct QueueMax {
-    /// The number of values left in the older part of the queue.
+    /// The number of values that must still be popped before the maximum `of_older` can be forgotten.
     older: usize,
     of_older: usize,
     of_newer: usize,
@@ -175,8 +178,9 @@ impl Client {
             + self.transaction.as_ref().map_or(0, |it| it.bytes())
     }
 
-    /// Adds a request to the queue of unanswered requests. For a write, `request_bytes` bounds the size of the value
-    /// that it stores.
+    /// Adds a request to the queue of unanswered requests. For a write, `request_bytes` is an upper bound on the size
+    /// of the value that it stores. The bound helps to estimate the replies to later reads, which may return that
+    /// value.
     pub fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
         self.longest_write
             .add(if request.is_write { request_bytes } else { 0 });

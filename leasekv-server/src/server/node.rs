@@ -56,8 +56,9 @@ pub struct Node {
 impl Node {
     /// Opens the data directory, and starts the member from the recovered state.
     ///
-    /// Each startup is recorded on disk, so that peers can detect an outdated copy of the directory. The record must be
-    /// durable before any peer is contacted, so this function waits for it.
+    /// Each startup adds a record to the directory, and the peers remember that record. They can thus recognize an
+    /// older copy of the directory, which lacks it. This function waits until the record is durable, because no peer
+    /// may be contacted before that.
     ///
     /// The disk thread calls `wake` when data has become durable or the disk has failed.
     ///
@@ -222,8 +223,8 @@ impl Node {
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub fn send_messages(&mut self, links: &mut Links) {
         let now = self.now();
-        // Send the status update before any vote, so that the peers know of this startup. They can then refuse an older
-        // backup of the data directory, which lacks the vote and would let this member vote twice.
+        // Send the status update before any vote. It tells the peers how recent this data directory is. If an older
+        // backup is restored later, they can refuse it: it lacks the vote, and would let this member vote twice.
         if let Some(notice) = self.peers.take_status_update(now) {
             links.broadcast_status(&notice);
         }
@@ -275,8 +276,8 @@ impl Node {
 
     /// Whether client requests should fail immediately instead of waiting for a leader.
     ///
-    /// This is normally true only after a long time without a working leader. The wait is skipped if a peer has
-    /// rejected this member's handshake, because this member may have lost its data and must not serve an empty store.
+    /// This is normally true only after a long time without a working leader. It is true at once if a peer has rejected
+    /// this member for having lost its data or having been removed, because the member then takes no part in Raft.
     pub fn is_down(&self, now: Time) -> bool {
         !self.has_working_leader()
             && (now.since(self.working_leader_at.unwrap_or(Time::ZERO)) >= FAIL_FAST_AFTER
@@ -314,8 +315,9 @@ impl Node {
         if !consensus.is_leader() {
             return (!self.member.is_fresh(now)).then_some(Problem::Behind);
         }
-        // Once a leader counts as cut off, it stays so until a majority answers. The timeout in `doubts_quorum` is not
-        // enough for that, because each retransmission restarts the timeout.
+        // A leader that counts as cut off stays so until a majority responds, even if its connections are back.
+        // `doubts_quorum_at` is `Some` during the whole wait for responses; `doubts_quorum` is true only after a
+        // timeout.
         let was_cut_off = matches!(self.problem, Some(Problem::NoMajority(_)));
         let is_cut_off = consensus.doubts_quorum()
             || !self.peers.reaches_majority()

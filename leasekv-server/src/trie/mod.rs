@@ -259,8 +259,8 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Returns mutable access to the leaf for a hash, and the number of branches above the leaf. Copies those branches
-    /// if they are shared. The leaf's entries are copied only when they are changed.
+    /// Returns mutable access to the leaf for a hash. Copies the branches above the leaf if another trie shares them.
+    /// The leaf's entries are copied only when they are changed.
     fn leaf_mut(&mut self, hash: u64) -> &mut Leaf<T> {
         let (mut node, mut level) = (self, 0);
         loop {
@@ -307,7 +307,8 @@ impl<T: Item> Node<T> {
         let item = nodes[slot(hash, level)].remove(hash, at, level + 1);
         branch.len -= 1;
         if branch.len as usize <= MIN_BRANCH {
-            // This branch has too few items to contain another branch, so all its children are leaves.
+            // Merge the children into one leaf. They are all leaves: a child branch would have more than `MIN_BRANCH`
+            // items, which is more than this whole branch has.
             let leaves = branch.nodes_mut().iter_mut().flat_map(|node| match node {
                 Node::Leaf(leaf) => leaf.take(),
                 Node::Branch(_) => unreachable!("a branch has more items"),
@@ -317,8 +318,8 @@ impl<T: Item> Node<T> {
         item
     }
 
-    /// Does one step of freeing this subtree: drops its rightmost leaf, or a whole branch if another trie shares it.
-    /// Returns whether another step is needed.
+    /// Does one step of freeing this subtree: drops its rightmost leaf. A branch that another trie shares is dropped in
+    /// one step, because that only decrements a reference count. Returns whether another step is needed.
     fn free_some(&mut self) -> bool {
         match self {
             Node::Leaf(leaf) => leaf.touch_items(),

@@ -448,7 +448,7 @@ pub(crate) fn compare(protocol: Protocol) {
                     String::from_utf8_lossy(&ours),
                     String::from_utf8_lossy(&theirs),
                 ));
-                // The script may also have written different data to the two stores, so skip the rest of this seed.
+                // After different replies, the two stores may hold different data. So skip the rest of this seed.
                 break;
             }
         }

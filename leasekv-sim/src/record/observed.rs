@@ -294,7 +294,8 @@ pub enum Origin {
     Pending(u32),
     /// The value comes from a put to another key.
     OtherKey(u32),
-    /// The client that sent the get never wrote this value to any key.
+    /// The value comes from none of this client's puts. Other clients' puts are not searched, because values are
+    /// checked only if each client has its own keys.
     Unknown,
 }
 

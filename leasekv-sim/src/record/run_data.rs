@@ -18,8 +18,8 @@ pub struct RunData {
     /// The seed of all random numbers.
     pub seed: u64,
     pub duration: Duration,
-    /// `false` if the run was aborted: by Ctrl-C, a broken invariant, a panic or the limit of steps. A run that the
-    /// simulation itself ends early, as in a message storm, counts as complete.
+    /// `false` if the run was aborted: by Ctrl-C, a broken invariant, a panic, or too many replica steps in virtual
+    /// time. A run that the simulation itself ends early, for example because of too many messages, counts as complete.
     pub complete: bool,
     /// The leader that the simulator knew at the end, or [`Id::UNKNOWN`].
     pub leader: Id,

@@ -29,7 +29,7 @@ use crate::record::stats::Counters;
 use crate::record::status::Status;
 use leasekv::id::Id;
 
-/// A run is aborted after this many client retries. Otherwise a redirect loop among the replicas could use up all
+/// A run ends early after this many client retries. Otherwise a redirect loop among the replicas could use up all
 /// memory.
 const MAX_RETRIES: usize = if cfg!(test) { 10_000 } else { 1_000_000 };
 
@@ -326,8 +326,8 @@ impl<P: Clone> Simulation<P> {
             self.output.observer.note_hello(from, self.output.now);
             return;
         }
-        // Each message says which replica its sender regards as the leader. Adopt that view unless the sender is cut
-        // off from the majority. This applies even if the message is invalid or names no leader.
+        // The simulator learns who leads from the `leader` field of each message, unless the sender is cut off from the
+        // majority. The field counts even if the rest of the message is invalid, or if it says that no leader is known.
         if self.network.is_on_majority_side(src) {
             self.set_leader(leader);
         }

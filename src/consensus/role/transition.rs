@@ -12,8 +12,8 @@ pub(crate) enum Transition {
     BecomePreCandidate {
         /// Whether there is a sign, other than a timeout, that the old leader has failed.
         leader_suspected: bool,
-        /// The replicas that voted for this one in the election that has just timed out, if any. Late votes may
-        /// still complete the quorum.
+        /// The votes collected so far, if this replica is a candidate whose election has timed out. A pre-candidate
+        /// stays in the same term, so it can still win that election if the missing votes arrive late.
         votes: Vec<Id>,
     },
     /// Stand for election in a new term.

@@ -112,8 +112,8 @@ impl<C: Command> Disks<C> {
             Body::AppendResponse(response) => &response.receipts,
             _ => return Ok(()),
         };
-        // A message is held back until its write is durable, and the sender has entered a new term meanwhile. So its
-        // log may have changed, and the receipts can no longer be checked against that log.
+        // Skip a message from an earlier term: the sender's term has changed while the message waited for a disk write.
+        // The sender's log may have changed too, so the receipts cannot be checked against it.
         if message.term != sender.term() {
             return Ok(());
         }

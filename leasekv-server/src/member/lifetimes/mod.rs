@@ -61,7 +61,8 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     assert_eq!(machines.versions(), [LATEST_VERSION; 3]);
     assert_eq!(machines.formats(), [5; 3]);
     assert_eq!(machines.submit("ttl a"), ":99");
-    // The log format is never downgraded, even if the members are now configured to allow only version 1.
+    // The log format is never downgraded, even if the members now allow only version 1. So the data directories stay in
+    // format 5, which is the one for the latest log format.
     machines.allow_version(FIRST_VERSION);
     machines.restart_all(SECOND);
     assert_eq!(machines.formats(), [5; 3]);
@@ -125,7 +126,8 @@ fn restarted_members_know_which_watched_keys_have_changed() {
     }
 }
 
-/// `INCRBYFLOAT` needs log format 2. A new server must switch formats in time to accept it as the very first request.
+/// A new server's log starts in format version 1, which does not allow `INCRBYFLOAT`. The server must upgrade the
+/// format early enough to accept that command as its very first request.
 #[test]
 fn a_single_server_accepts_all_writes_from_the_start() {
     let mut machines = Machines::new(1);
@@ -157,8 +159,8 @@ fn keys_from_before_the_switch_live_as_long_as_they_should_behind_it() {
     machines.submit("set a 1");
     machines.set_wall_offsets(0);
     machines.submit("set lock 1 ex 2");
-    // The key outlives its TTL. The wall clocks have jumped back by an hour, and in log format 1 that suspends key
-    // expiry for an hour.
+    // Before the upgrade, the key outlives its TTL of 2 s. In version 1 of the log format, keys expire by the highest
+    // wall-clock time seen so far, and the wall clocks have jumped back by an hour.
     machines.run(5 * SECOND);
     assert_eq!(machines.submit("get lock"), "$1 1");
     machines.allow_version(LATEST_VERSION);

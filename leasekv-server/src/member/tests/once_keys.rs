@@ -11,8 +11,8 @@ use super::event::Request;
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// The tolerance when checking expiry times. Each election delays key expiry a little, because the new leader counts
-/// time from a timestamp that reached it with a delay.
+/// How early or late a key may expire without failing the test. A new leader continues the clock for key expiry from
+/// the last timestamp that it received. So at each election, that clock falls behind by the timestamp's travel time.
 const TOLERANCE: Duration = Duration::from_millis(2_000);
 /// The maximum staleness of a read from a follower.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
@@ -134,8 +134,9 @@ impl OnceKey {
 
     /// Checks the reply to a read of this key. The reply arrived at `now`.
     ///
-    /// Expiry times can be checked only while the cluster's clock for key expiry is reliable. `trusted_since` is when
-    /// it became reliable. If the key was written earlier, or with `None`, its expiry is not checked.
+    /// The time of the key's expiry is checked only if the key was written at or after `trusted_since`, and never if
+    /// that is `None`. Before that time, a leader may have expired keys by its wall clock, which the simulation sets
+    /// wrong.
     pub(super) fn check(
         &mut self,
         read: KeyRead,

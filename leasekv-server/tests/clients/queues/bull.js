@@ -4,7 +4,8 @@ const Queue = require("bull");
 const jobs = require("../jobs");
 const { viaSentinel } = require("../members");
 
-// If the reply to a fetch is lost, the job is requeued when its lock expires. Both settings default to 30 seconds.
+// If a worker takes a job but the reply is lost, Bull requeues the job only after the job's lock has expired and a
+// periodic check has noticed that. Shorten the lock and the interval of the check; both default to 30 seconds.
 const settings = { lockDuration: 10_000, stalledInterval: 2000 };
 const queue = new Queue("example", { redis: viaSentinel, settings }).on("error", console.error);
 

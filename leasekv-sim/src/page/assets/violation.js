@@ -53,12 +53,12 @@ L.violations = (model, hooks) => {
       const entries = states.map((state) => at(state, index)).filter(Boolean);
       return entries.every((entry) => JSON.stringify(entry) === JSON.stringify(entries[0]));
     };
-    // With many replicas, not all columns fit on screen. Put the replicas that the violation mentions first.
+    // With many replicas, not all columns fit on screen. So start with the replicas that the violation names.
     const columns = states.map((_, replica) => replica);
     const isNamed = (replica) => new RegExp(`\\b${model.name(replica)}\\b`).test(violation.text);
     if (columns.length > 7) columns.sort((a, b) => isNamed(b) - isNamed(a) || a - b);
-    // Choose the indexes to show. One is where the logs first differ. The other is the index in the violation's text
-    // or, failing that, the last entry with a MID from that text.
+    // Choose up to two log indexes to show: where the logs first differ, and the index that the violation's text names.
+    // If the text names none, use the last entry whose message ID is in `mids`, the IDs that the text names.
     const places = new Set();
     for (let index = 1; index <= longest && !places.size; index += 1) {
       if (!same(index)) places.add(index);

@@ -18,8 +18,8 @@ const STILL_ACTIVE_AFTER: Duration = Duration::from_secs(1);
 pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Cause> {
     let first = input.observed.misdirected.as_ref()?;
     let all = &input.observed.replicas;
-    // A replica may use types such as `ok` for its own messages. So report a wrong address only if the run failed and
-    // this replica never answered any client.
+    // The message need not be meant for a client: replicas may also use types such as `ok` among themselves. So
+    // report a wrong address only if the run failed and this replica never answered any client.
     let answers = all.iter().any(|it| it.id == first.by && it.answers > 0);
     if answers || !input.failed() {
         return None;

@@ -29,7 +29,7 @@ pub(crate) fn with_leader(options: &Options, common_clock: bool) -> State {
 }
 
 /// Replica 0 leads, and holds a lease because it has just committed a put. The lease counts from when the put was sent,
-/// one clock tick ago. Replica 1 has the put, but replica 2 does not.
+/// which was 1 ms (`TICK`) ago. Replica 1 has the put, but replica 2 does not.
 pub(crate) fn just_leased(options: &Options) -> State {
     let state = with_leader(options, true).put(0).deliver_to(1);
     gain_lease(state, options)
@@ -42,7 +42,7 @@ pub(crate) fn leased_by_one_that_restarted(options: &Options) -> State {
     gain_lease(state.step(&Action::Crash(Id(1), 0)), options)
 }
 
-/// Advances the clock by one tick, and delivers the pending acknowledgement to the leader, which thereby gains a lease.
+/// Lets 1 ms (`TICK`) pass, and delivers the pending acknowledgement to the leader, which thereby gains a lease.
 fn gain_lease(state: State, options: &Options) -> State {
     let state = state.step(&Action::Elapse).deliver_to(0);
     let leader = state.view(Id(0));
