@@ -31,11 +31,12 @@ use crate::id::Id;
 ///
 /// 1. Pass all inputs: [`receive`](Self::receive) for messages, [`on_durable`](Self::on_durable) for finished writes.
 /// 2. Call [`advance`](Self::advance) once, and apply the committed entries of the [`log`](Self::log).
-/// 3. If the replica leads, [`propose`](Self::propose) commands, [`propose_configuration`](Self::propose_configuration)
-///    the members or [`transfer_leadership`](Self::transfer_leadership) the leadership.
+/// 3. If the replica leads, call [`propose`](Self::propose), [`propose_configuration`](Self::propose_configuration) or
+///    [`transfer_leadership`](Self::transfer_leadership) as needed.
 /// 4. Call [`flush`](Self::flush), which sends new entries to every follower. (A caller that uses
 ///    [`routes`](crate::routes) to save messages calls `Routes::flush` instead.)
-/// 5. Send the messages in the [`drain_outbox`](Self::drain_outbox), and store the [`take_write`](Self::take_write).
+/// 5. Send the messages from [`drain_outbox`](Self::drain_outbox), and store what [`take_write`](Self::take_write)
+///    returns.
 #[derive(Clone, Debug)]
 pub struct Consensus<C> {
     pub(super) core: Core<C>,
@@ -432,8 +433,9 @@ impl<C: Command> Consensus<C> {
             return leader.replicator.note_seeks_leader(from);
         }
         if core.is_storing_vote() {
-            // Do not respond while this replica's vote is still being written to disk. A rejection would reveal the new
-            // term, and the sender might then start a competing election.
+            // Do not respond while this replica's vote is still being written to disk. A rejection would move the
+            // sender to the new term, whose election may not be over. Finding no leader there, it might start a
+            // competing one.
             return;
         }
         let refusal = core.vote_response(false);

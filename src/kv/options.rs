@@ -35,8 +35,9 @@ pub struct Timing {
     /// the put already, so a short wait would risk a second answer. A long wait has a cost, too: until the put is known
     /// to be answered, the leader holds back that client's gets of the same key.
     pub answerer_doubt: Duration,
-    /// How long the leader waits before it answers a put from an earlier term, if the replica assigned to answer it is
-    /// silent. The wait is long because the client probably has its answer already.
+    /// How long the leader waits for a silent answerer before it answers that replica's puts from earlier terms. The
+    /// wait is long because the replica has probably answered these older puts already, and clients would get two
+    /// answers.
     pub answerer_return: Duration,
 }
 

@@ -6,8 +6,9 @@ use super::delivery::DeliveryRate;
 use crate::consensus::{Index, Progress, Time};
 use crate::id::Id;
 
-/// A sort key for choosing followers, best first: (seems unavailable, was just sent a message, last heard from, last
-/// sent to).
+/// A sort key that puts the best followers for a route first. In order of importance, it prefers a follower that is
+/// available, that was not sent a message at this instant, that responded most recently, and that was least recently
+/// sent to.
 type Rank = (bool, bool, Reverse<Time>, Time);
 
 /// Whether a follower seems to have failed: it has been silent for longer than message loss is likely to explain.
@@ -41,7 +42,8 @@ fn rank(progress: &Progress, now: Time, delivery: DeliveryRate) -> Rank {
     // A follower that is receiving a snapshot cannot store new entries yet, so it ranks like a failed follower.
     let gone = seems_dead(progress, delivery) || progress.transfer().is_some();
     let trusted = has_acknowledged(progress) && !gone;
-    // Treat all healthy followers as just heard from, so that this criterion only ranks the doubtful ones.
+    // The time of the last response should rank only the doubtful followers. So all healthy ones get the same time,
+    // `now`, and take turns by when they were last sent a message.
     let heard_at = if trusted {
         now
     } else {

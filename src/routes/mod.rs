@@ -56,8 +56,8 @@ pub struct Routes {
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: DeliveryRate,
-    /// The last append that was counted as lost, as (its send time, the value of `delivery` before it was counted). If
-    /// its response turns out to be only late, that value is restored.
+    /// The send time of the last append that was counted as lost, and the estimate `delivery` from before that loss. If
+    /// a response to that append arrives after all, `delivery` is reset to the saved estimate.
     presumed_lost: Option<(Time, DeliveryRate)>,
     intervals: EntryIntervals,
     /// The follower to which the leader has delegated answering the pending puts, and the index of the first such put.
@@ -181,10 +181,9 @@ impl Routes {
 
     /// Records which client requests are pending, so that the leader can plan its appends and retries.
     ///
-    /// - `awaited_answerer`: the follower to which the leader has delegated answering the pending puts, and the index
-    ///   of the first such put. While this follower seems alive, the leader sends it all new entries and polls its
-    ///   applied index.
-    /// - `waiting_reads`: the number of reads that wait for a lease or a commit.
+    /// - `awaited`: the follower that must answer the pending puts, and the index of the first such put. While this
+    ///   follower seems alive, the leader sends it all new entries, and keeps asking how far it has applied the log.
+    /// - `reads`: the number of reads that wait for a lease or a commit.
     pub fn set_awaited<C: Command>(
         &mut self,
         consensus: &Consensus<C>,
@@ -322,9 +321,9 @@ impl Routes {
     /// Whether to keep polling a silent answerer, that is, asking it for its applied index to learn which puts it has
     /// answered.
     ///
-    /// Giving up risks duplicate answers, because the leader then answers those clients itself. So polling normally
-    /// continues until a crash is almost certain. It stops sooner if the network was lossy or the follower has never
-    /// responded.
+    /// If the leader stops asking, it later answers those clients itself, so they may get two answers. It therefore
+    /// normally asks until a crash is almost certain. A probable crash is enough if the follower has never responded,
+    /// or if the network was lossy, where near certainty takes many more messages.
     fn is_worth_polling(&self, id: Id, progress: &Progress) -> bool {
         match progress.contact.missing || self.was_lossy(id, progress) {
             true => !choice::seems_dead(progress, self.delivery),
@@ -477,14 +476,14 @@ impl Routes {
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
     }
 
-    /// Handles the retry timer. Resends the entries that have not reached a quorum. If there are none, asks the
-    /// answerer of the pending puts for its applied index, which shows whether it has answered them.
+    /// Handles the retry timer: resends the entries that have not reached a quorum. If a quorum has all entries, the
+    /// leader instead asks the answerer how far it has applied the log, to learn which puts are answered.
     ///
     /// To save messages, the leader may postpone the retry, or send the entries without asking for a response.
     fn retry<C: Command>(&mut self, consensus: &mut Consensus<C>) {
         let lacks_quorum = consensus.held_by_quorum() < consensus.log().last_index();
-        // If a follower has the job of answering the pending puts, the leader keeps asking for its applied index. That
-        // is pointless if the follower seems to have failed, or while the previous leader's lease still blocks commits.
+        // Decide whether to ask the answerer which puts it has answered. Asking is pointless if the answerer seems to
+        // have failed, or while the previous leader's lease still blocks commits.
         let awaited = self.route_end(consensus);
         let may_commit = |now| {
             let replicator = consensus.replicator();
@@ -530,8 +529,8 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the answerer of the pending puts went silent before `time`, while the network was reliable. Such a
-    /// follower has probably crashed, so its timeouts must not count as message loss.
+    /// Whether the answerer of the pending puts had already gone silent, on a reliable network, when the current
+    /// attempt began at `time`. It has then probably crashed, so the attempt's timeout must not count as message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
         let silence = self
             .awaited_answerer
@@ -606,8 +605,8 @@ impl Routes {
             is_announced,
             attempt,
             delivery,
-            // Not hashed: this only serves to correct the estimated loss rate, which never changes in the model
-            // checker.
+            // Not hashed: this only serves to correct the estimated loss rate, and the model checker turns that
+            // estimate off (`remembered_attempts` is 0).
             presumed_lost: _,
             intervals,
             awaited_answerer,

@@ -7,11 +7,12 @@ use std::time::Duration;
 pub struct Options {
     /// The strategy for sending new entries.
     pub plan: Plan,
-    /// The maximum number of routes (chains of followers that forward entries) used at once. A batch of n entries is
-    /// sent in full along up to n routes. In a cluster of five, two routes reach all followers.
+    /// The maximum number of routes (chains of followers) along which the same append is sent. An append with one new
+    /// entry takes one route, an append with two takes two, and so on up to this limit. In a cluster of five, two
+    /// routes reach all followers.
     ///
-    /// This program must pass a university course's tests, which demand a minimum number of messages as proof of
-    /// replication. A limit of 1 sends too few.
+    /// The extra routes exist for the course's tests, which demand a minimum number of messages per put as proof of
+    /// replication. With a limit of 1, puts that share an append may cause too few messages.
     pub burst_routes: u32,
     /// How much latency one extra message must save to be worth sending. At 150 ms, for example, the leader sends a
     /// retry that takes two messages only if it expects to save 300 ms. At 0, every retry is sent.

@@ -40,7 +40,8 @@ pub(crate) fn forge_log<M: Subject>(
         };
         let append = Append {
             entries: vec![Entry { term, payload }],
-            // Keep the forged entries uncommitted, so that the test's real leader decides when they commit.
+            // Forbid the replica to commit the forged entry on its own. The entry must stay uncommitted until a leader
+            // that the script elects later commits it.
             deferred: true,
             ..empty_append(previous)
         };
@@ -121,7 +122,8 @@ pub(crate) fn forge_message<M: Subject>(
         Body::AppendResponse(AppendResponse {
             receipts: vec![receipt],
             commit,
-            // Pretend that the append being acknowledged was sent just now.
+            // A response repeats the send time of its append. There was no real append, so use the present time on the
+            // clock of the replica that gets the response.
             sent_at: asker.clock.reading_at(harness.cluster.now),
         })
     };

@@ -34,7 +34,8 @@ impl Member {
                 for (request, args) in reads.each_read() {
                     self.serve(*request, &args);
                 }
-                // A read that hit an expired key is back in the queue. Propose a log entry to delete that key.
+                // `serve` queues a read again if it needs a log entry first, for example because its key has expired.
+                // Propose that entry now.
                 if self.requests.gathered.needs_entry {
                     self.propose();
                 }
@@ -65,15 +66,16 @@ impl Member {
         may_lead_on && self.requests.proposed().len() < self.options.max_in_flight
     }
 
-    /// Whether a log format upgrade is waiting for this leader's first commit. Requests are held back meanwhile,
-    /// because they may need the new format.
+    /// Whether the log may be switched to a newer format, but this leader must first commit an entry of its term.
+    /// Requests are held back meanwhile, because they may need the new format.
     fn awaits_format_upgrade(&self) -> bool {
         self.log_time.version() < self.allowed_version && !self.must_upgrade_format()
     }
 
-    /// Whether this leader must now append an entry that upgrades the log format.
+    /// Whether this leader must now append an entry that switches the log to a newer format, which all members can
+    /// read.
     ///
-    /// The upgrade waits until the leader is sure of its quorum: it has committed in this term, or is the only voter.
+    /// The leader first makes sure that it has a quorum: it must have committed in this term, or be the only voter.
     pub(super) fn must_upgrade_format(&self) -> bool {
         matches!(self.leadership, Leadership::Leading(_))
             && self.log_time.version() < self.allowed_version
@@ -96,7 +98,7 @@ impl Member {
     /// must do so if:
     ///
     /// - Keys are due to expire.
-    /// - Some keys have a TTL, and a peer may have seen no timestamp since it restarted.
+    /// - Some keys have a TTL, and a peer may have restarted. That peer needs a new entry to learn the leader's time.
     /// - The wall clock has jumped, and some keys have a TTL.
     /// - A leadership transfer is about to happen, and the next leader needs the current time.
     fn must_log_time(&self) -> bool {
@@ -105,11 +107,11 @@ impl Member {
         self.must_inform_successor() || self.next_timestamp_ms().is_some_and(is_due)
     }
 
-    /// The time at which the leader must next write a timestamp to the log, so that keys expire. `None` if no key has a
-    /// TTL.
+    /// The time at which the leader must next append an entry, because keys expire only by the timestamps in log
+    /// entries. `None` if no key has a TTL.
     ///
-    /// Normally this is when the next key is due. It is sooner if a peer has seen no timestamp since restarting: if
-    /// elected, that peer would have to trust its own wall clock.
+    /// Normally this is when the next key is due. It is sooner if a peer may have restarted since its last entry. That
+    /// peer does not know how old its entries are. If elected, it would have to expire keys by its own wall clock.
     fn next_timestamp_ms(&self) -> Option<u64> {
         let keyspace = &self.store.keyspace;
         let next_end_ms = keyspace.next_expiry_ms()?;

@@ -14,7 +14,7 @@ use super::transaction::commands;
 pub enum Command {
     /// A command that needs no special handling, and so has no variant of its own.
     Plain,
-    /// A keyspace command with subcommands, such as XGROUP.
+    /// A command whose subcommands read or write keys, such as XGROUP.
     Container,
     Append,
     Get,

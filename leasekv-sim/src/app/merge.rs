@@ -38,9 +38,8 @@ pub fn merge(files: &[PathBuf], outputs: BatchOutputs) -> Result<Outcome, String
         was_interrupted: false,
     };
     let mut outcome = report_summary(&batch, outputs, None, Written::default());
-    // `report_summary` tolerates runs that fail the course's test without a safety violation. That is meant only for
-    // the built-in replica in virtual time. For any other replica, and in real time, one failed run fails the whole
-    // batch.
+    // One failed run fails the whole batch, unless it is a run of the built-in replica in virtual time.
+    // `report_summary` looks only for safety violations and regressions, so check for failed runs here.
     let mut failed = sweeps.iter().filter(|sweep| sweep.failed() > 0);
     if failed.any(|sweep| !sweep.run_mode.is_virtual || replay::names_other_replica(&sweep.command))
     {

@@ -167,8 +167,8 @@ fn sample(line: Line) -> Result<Sample, String> {
     };
     let tiers = by_name.map(|metric| tier(line.tiers.get(metric.name())));
     let best = by_name.map(|metric| line.reachable.get(metric.name()));
-    // The file should state the best grade that was reachable in this run. If that grade is missing, or worse than
-    // the run's actual grade, use the actual grade.
+    // `reachable` has, for each metric, the grade that ideal replicas would have earned in this run. If the file lacks
+    // that grade, or the actual grade is better, use the actual grade.
     let reachable = std::array::from_fn(|position| tiers[position].min(tier(best[position])));
     let latency = &line.request_latency_ms;
     let latency = match (latency.p50, latency.p99, latency.max) {
@@ -226,7 +226,8 @@ mod tests {
         };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
-            // The parser never lets the best reachable grade be worse than the actual grade.
+            // `reachable` has the grades that ideal replicas would have earned. Reading the file replaces such a grade
+            // by the actual one if that is better.
             reachable: std::array::from_fn(|at| {
                 report.verdict.reachable[at].min(report.verdict.tiers[at])
             }),

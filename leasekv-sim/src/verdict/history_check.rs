@@ -64,8 +64,8 @@ pub enum Linearizability {
 impl Linearizability {
     /// Checks whether the history of a run is linearizable.
     ///
-    /// Puts that were answered with `redirect` or `fail` are left out. If such a put takes effect after that answer,
-    /// the checker attributes the value to the retry, which the client sends at once.
+    /// Puts that were answered with `redirect` or `fail` are left out. Such a put may still take effect later. That
+    /// causes no false alarm: the client at once retries with the same value, and the retry is in the history.
     pub fn of(history: &[HistoryEvent]) -> Linearizability {
         match check(&operations(history)) {
             Outcome::Linearizable { .. } => Linearizability::Holds,

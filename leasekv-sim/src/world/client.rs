@@ -347,8 +347,8 @@ impl Clients {
         }
     }
 
-    /// Records that the receiver of the attempt `mid` was killed before it could answer. The mark counts only if no
-    /// other replica answers the attempt either.
+    /// Records that the request with the message ID `mid` reached a replica just before that replica was killed. If the
+    /// request stays unanswered, it is counted in `Unanswered::doomed`.
     pub fn doom(&mut self, mid: Mid) {
         if let Some(attempt) = self.attempts.get_mut(&mid) {
             attempt.doomed = true;

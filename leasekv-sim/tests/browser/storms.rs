@@ -67,8 +67,9 @@ fn a_storm_is_drawn_as_bands() {
         assert!(took <= expected, "the page took {took:?}");
     }
     assert_eq!(browser.console_errors(), json!([]));
-    // The page must count every message. Exactly one message in this trace was lost, and the page must show that one
-    // individually. In the page's data, fate 1 means lost, and effect 0 means that a message completed a request.
+    // The page must count every message, and the diagram must cover nearly all of them, singly or in groups. Two kinds
+    // must stay single messages in the page's data: the only lost one (fate 1), and those that completed a request
+    // (effect 0).
     let shown = browser.number("leasekv.diagram.shown()");
     assert!(shown >= number as f64 * 0.99, "{shown} of {number}");
     assert_eq!(browser.number("leasekv.model.total"), f64::from(number));

@@ -378,7 +378,7 @@ fn a_sweep_of_the_built_in_replica_has_a_thread_for_each_job() {
         let names = tasks.flat_map(|task| fs::read_to_string(task.path().join("comm")));
         names.filter(|name| name == "run\n").count()
     };
-    // End the sweep even if the wait fails.
+    // `wait_until` panics on a timeout. Catch that, so that the simulator is killed in any case.
     let waited = std::panic::catch_unwind(|| wait_until("three threads", || threads() == 3));
     child.kill().unwrap();
     child.wait().unwrap();

@@ -1,7 +1,8 @@
 //! Receives a snapshot from the leader (Raft §7). A follower needs one if the leader has compacted entries that the
 //! follower lacks.
 //!
-//! The follower must keep its log if it already has the snapshot's last entry, or has committed up to that index.
+//! Installing a snapshot replaces the whole log. So a follower must not install one if it already has the snapshot's
+//! last entry, or has committed up to that index.
 //!
 //! Leases depend on when entries arrive: a new leader waits out the old leader's lease, counting from the arrival of
 //! its own last entry. Entries in a snapshot count as arriving when the snapshot is installed. That is safe, because a

@@ -201,8 +201,9 @@ impl PreCandidate {
         from: Id,
         response: VoteResponse,
     ) -> Option<Transition> {
-        // A log entry of this term proves that another replica has won the election, so stop counting votes. If the
-        // winner has changed the membership, our votes could form a second quorum and give the term two leaders.
+        // A log entry of this term proves that another replica has won the election, so stop counting votes. The winner
+        // may have changed the set of voters since. Our votes could be a quorum of that new set, and the term would
+        // have two leaders.
         let is_decided = core.log.last().term == core.term;
         if is_decided || self.votes.is_empty() || !response.granted || self.votes.contains(&from) {
             return None;
@@ -306,8 +307,8 @@ impl Candidate {
     }
 
     pub(crate) fn request_votes<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
-        // Randomize the election timeout, so that a split vote is unlikely to repeat. The allowance for slow disks is
-        // added afterwards, because doubling it would only prolong the outage.
+        // Choose a random timeout of up to twice `campaign_timeout`, so that a split vote is unlikely to repeat. The
+        // time for disk syncs is added afterwards: doubling that time too would only prolong the outage.
         let timeout = core.options.timing.campaign_timeout;
         let timeout = core.random_duration(timeout, 2 * timeout);
         let gives_up_at = core.now + core.plus_two_syncs(timeout);

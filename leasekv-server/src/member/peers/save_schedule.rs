@@ -11,26 +11,28 @@ use std::time::Duration;
 
 use leasekv::consensus::Time;
 
-/// The minimum interval between increments of the member's write counter. Peers detect a restore from backup by seeing
-/// this counter go down, so they may miss a restore that loses less than one interval of writes.
+/// The minimum interval between increments of the counter that grows with a member's disk writes. Peers detect a
+/// restored backup when this counter goes down, so they may miss a backup that lacks less than one interval of writes.
 const COUNTING_INTERVAL: Duration = Duration::from_millis(100);
 /// Saving the member's write counter may use at most one tenth of the disk's time. For example, if a save takes 50 ms,
 /// saves start at least 500 ms apart.
 const COUNTING_SHARE: u32 = 10;
 
-/// The schedule for saving write counters: this member's own, and those that its peers report. A counter that goes down
-/// reveals that a data directory was restored from an old backup.
+/// The schedule for saving write counters: this member's own, and those that its peers report.
+///
+/// A *write counter* is a number that a member increments as it writes to its data directory. If a member reports a
+/// lower number than before, its peers know that the directory was restored from an old backup.
 #[derive(Debug)]
 pub(super) struct SaveSchedule {
-    /// Whether the member's list of startups must be saved. Also set when `Peers::is_bootstrapped` changes, because
-    /// that flag is stored in the same record.
+    /// Whether the `History`, which has an entry for each start of this member, has changed and must be saved. Also set
+    /// when `Peers::is_bootstrapped` changes, because that flag is saved with the history.
     pub(super) has_new_history: bool,
-    /// Whether the member has written to disk since it last incremented its write counter.
+    /// Whether the member has written to disk since `count` was last incremented.
     pub(super) has_written: bool,
     /// The deadline for saving the write counters that peers have reported; `None` if there is nothing new to save.
     save_stamps_at: Option<Time>,
-    /// This member's write counter, which lets peers detect a restore from backup. Its latest value may not be durable
-    /// yet.
+    /// This member's write counter: a number that grows with its disk writes, so that peers can recognise an old copy
+    /// of its directory. The latest value may not be durable yet.
     count: u64,
     /// The earliest time at which `count` may be incremented again.
     next_count_at: Time,

@@ -111,7 +111,8 @@ pub(super) fn sample<'a, T: TableBacked>(
     if count >= slots.len() {
         return all.members();
     }
-    // A partial Fisher-Yates shuffle that stores only the swapped positions.
+    // Draw `count` different positions with the first steps of a Fisher-Yates shuffle. To avoid building the whole
+    // array `0..len`, `moved` holds only the elements that a swap has changed.
     let mut moved = BTreeMap::new();
     let positions = (0..count).map(|first| {
         let drawn = first + items.random(slots.len() - first);

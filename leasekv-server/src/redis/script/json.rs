@@ -538,8 +538,8 @@ impl Reader<'_> {
     }
 }
 
-/// Reads `NaN` or `Infinity` at the beginning of a text, and returns its value and length. These are not valid JSON,
-/// but Python's `json` writes them.
+/// Reads `NaN`, `Inf` or `Infinity` at the beginning of a text, and returns its value and length. These are not valid
+/// JSON, but a script may have to decode data from a client in Python, whose `json` module writes such numbers.
 fn not_finite(text: &[u8]) -> Option<(f64, usize)> {
     let names = [
         ("infinity", f64::INFINITY),

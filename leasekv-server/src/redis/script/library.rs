@@ -50,10 +50,12 @@ const SHARED: [&str; 11] = [
     "unpack",
     "xpcall",
 ];
-/// A Lua state is not reused after a script that ran more instructions than this. Such a script may have recursed
-/// deeply, and Lua would then let later scripts recurse deeper than on a member with a new state.
+/// A Lua state is not reused after a script that ran more instructions than this, because the script may have
+/// overflowed the call stack. Lua keeps a larger stack after an overflow, so later scripts could recurse deeper than on
+/// a member with a new state.
 const MAX_KEPT_INSTRUCTIONS: u32 = 10_000;
-/// The memory limit for reusing a Lua state, in bytes. Garbage collection is off, so a state grows with each script.
+/// A Lua state that uses more bytes than this is not reused. Garbage collection is off, so a state grows with each
+/// script.
 const MAX_KEPT_BYTES: usize = 4 << 20;
 /// The name under which Lua's registry stores the running script's table of globals.
 const ENVIRONMENT: &str = "environment";
@@ -72,8 +74,8 @@ pub(super) struct Host {
     /// The RESP version in which the script gets replies from `redis.call`.
     pub(super) protocol: Cell<Protocol>,
     pub(super) json: Cell<json::Settings>,
-    /// The right operand of a `..` or `^` in progress. We implement these operators as two metamethod calls, and the
-    /// first call saves the operand here for the second.
+    /// The `b` of an `a .. b` or `a ^ b` that is being evaluated. Scripts are rewritten so that each of these operators
+    /// calls Rust twice, first with `b` and then with `a` (see `operands`).
     operand: Cell<Option<Value>>,
     /// The error that has ended the script.
     failure: RefCell<Option<Failure>>,
@@ -380,8 +382,8 @@ impl Interpreter {
         host.operand.take();
         host.failure.replace(None);
         let run = || {
-            // This hook counts the script's instructions. Reinstall it for each script, so that Lua's internal counter
-            // starts from zero.
+            // This hook counts the script's instructions. Reinstalling it resets Lua's internal counter, so that the
+            // count does not depend on which scripts this member ran before.
             let counting = Rc::clone(host);
             let every = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_BATCH);
             self.lua.set_hook(every, move |_, _| {
@@ -458,8 +460,8 @@ impl Interpreter {
 
     /// Whether this Lua state can be reused for the next script. It cannot in two cases:
     ///
-    /// - The last script ran long enough that it may have recursed deeply. Lua would then let later scripts recurse
-    ///   deeper than in a new state, so servers could get different results.
+    /// - The last script ran long enough to have overflowed the call stack. Lua keeps a larger stack after an overflow,
+    ///   so later scripts could recurse deeper than in a new state, and members could get different results.
     /// - The state uses too much memory.
     pub(super) fn is_reusable(&self) -> bool {
         self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS

@@ -1,4 +1,5 @@
-// rate-limiter-flexible: six points for a user, who consumes two at a time.
+// Tests the library rate-limiter-flexible. A user has a quota of six points and each request costs two, so the fourth
+// request must be refused.
 
 const assert = require("node:assert");
 const { randomUUID } = require("node:crypto");

@@ -20,7 +20,8 @@ jobs.main(
   (number) => queue.createJob({ number }).setId(`job-${number}`).save(),
   () => {
     queue.process((job) => jobs.run(job.data.number));
-    // Without this, a job whose reply was lost would stay active.
+    // If the reply that hands a job to this worker is lost, the job counts as active but never runs. This check queues
+    // such jobs again.
     queue.checkStalledJobs(1000);
   },
 );

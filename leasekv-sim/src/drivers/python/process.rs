@@ -288,7 +288,8 @@ impl Process {
         }
     }
 
-    /// Waits for the end of the process. Returns its exit status as text, or the reason why it is killed.
+    /// Waits for the process to exit, and returns its exit status as text. A process that has sent too much or does not
+    /// exit is killed, and the text then gives that reason.
     pub(super) fn wait_for_exit(mut self) -> String {
         if self.has_flooded {
             return format!(
@@ -314,7 +315,7 @@ impl Drop for Process {
     }
 }
 
-/// Returns a placeholder result for a process that exited without notifying the simulator.
+/// Returns an empty last `Turn`, for a process that has exited without sending one itself.
 fn ended(now: Duration) -> Turn {
     Turn {
         now,
@@ -337,7 +338,8 @@ mod tests {
             has_begun: true,
             has_flooded: false,
         };
-        // The type byte and two times come before the number of datagrams.
+        // Send the start of a report that announces one datagram too many. The 17 bytes before that number are the
+        // report's type (1 byte) and two times (8 bytes each).
         theirs.write_all(&[0; 17]).unwrap();
         theirs
             .write_all(&(MAX_OUTPUTS_PER_TURN + 1).to_le_bytes())

@@ -102,7 +102,8 @@ impl<'a> XreadArgs<'a> {
         self.keys.iter().zip(self.ids).map(start).collect()
     }
 
-    /// Returns how many clients blocked on this exact request could be served from the new stream entries.
+    /// Returns an upper bound on how many clients could be served now if they all waited with this request. With
+    /// XREADGROUP, each client takes up to `COUNT` of the new entries. With XREAD, one new entry serves all clients.
     ///
     /// Returns an error if the request must now fail:
     /// - XREADGROUP: a stream or the group no longer exists.
