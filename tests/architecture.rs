@@ -121,7 +121,8 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
-/// In the tables of `docs/architecture.md`, each file name is followed by functions of that file.
+/// The tables "The way of …" in `docs/architecture.md` name source files, each followed by some of its functions.
+/// Checks that those files really define these functions.
 #[test]
 fn the_tour_names_real_files_and_functions() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

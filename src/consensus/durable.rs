@@ -271,8 +271,8 @@ pub(super) struct PendingReceipt {
     /// Other followers' acknowledgements, to be sent together with this one. When an append is relayed along a chain of
     /// followers, the last follower responds for the whole chain.
     pub receipts: Vec<Receipt>,
-    /// Whether this follower may commit the entries on its own, if `receipts` shows that a quorum has them. It must not
-    /// while an old leader may still hold a lease.
+    /// Whether this follower may commit the entries on its own, if `receipts` shows that a quorum has them. This is
+    /// `false` while an old leader may still hold a lease.
     pub may_commit: bool,
     /// Whether the leader requires a response even if the append succeeded.
     pub response_wanted: bool,

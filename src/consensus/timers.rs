@@ -13,8 +13,8 @@ pub(super) enum Timer {
     Election,
     /// Candidate or pre-candidate: resend the vote or pre-vote request to replicas that have not responded.
     Request,
-    /// Pre-candidate: stop waiting if only one pre-vote response is missing and the old leader seems dead. The missing
-    /// response is presumably that leader's.
+    /// Pre-candidate: stop waiting for the old leader's pre-vote response. This timer fires before `OtherResponses`. It
+    /// counts only if that leader seems dead and just one voter, presumably the leader, has not responded.
     LeaderResponse,
     /// Pre-candidate: settle for a quorum of pre-votes. Until this timer fires, the replica waits for all voters, in
     /// case one of them is the leader or has a longer log.

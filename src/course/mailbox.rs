@@ -11,7 +11,7 @@ use mio::{Events, Interest, Registry, Token};
 
 use super::MAX_DATAGRAM_BYTES;
 
-/// How many bytes of answers may be queued while the socket's buffer is full. Further answers are dropped.
+/// How many bytes of answers to clients may be queued while the socket's buffer is full. Further answers are dropped.
 const MAX_UNSENT_BYTES: usize = 16 << 20;
 
 /// The replica exits once the simulator's port has been closed for this long.
@@ -19,7 +19,8 @@ const GONE_AFTER: Duration = Duration::from_secs(1);
 
 /// Two "connection refused" errors count as the same outage of the simulator if they are at most this far apart.
 ///
-/// Keep this well above 6 s: only a send can cause the error, and a replica can go 6 s without sending.
+/// Keep this well above the longest election timeout, 6 s by default. Only a send can cause the error, and a follower
+/// that hears from no leader may send nothing for that long.
 const MAX_REFUSAL_GAP: Duration = Duration::from_secs(60);
 
 /// A socket connected to the simulator's port. It exchanges datagrams only with the simulator.

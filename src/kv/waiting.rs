@@ -126,8 +126,8 @@ impl Waiting {
         } = self;
         held.fingerprint(scale, timing, hasher);
         reads.fingerprint(scale, timing, hasher);
-        // Request timeouts grow with the time spent without a leader. If the options leave them no room to grow, that
-        // time has no effect and need not be hashed.
+        // The time without a leader determines how long a new request may wait, between `client_hold` and
+        // `client_hold_max`. If these two are equal, that time has no effect and need not be hashed.
         if timing.client_hold < timing.client_hold_max {
             scale
                 .age(*leader_known_at, 8 * timing.client_hold_max)

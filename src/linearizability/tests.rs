@@ -177,8 +177,8 @@ fn a_retried_put_explains_a_value_that_comes_back() {
 
 #[test]
 fn equal_values_are_used_in_the_order_that_works() {
-    // There are two puts of `a`, and only the second lasts long enough to explain the last get. So the checker must use
-    // the first put for the first get.
+    // Either put of `a` could explain the first get, and the checker must choose the shorter one. The longer one is
+    // needed for the last get, because only that put can take effect after `put b`.
     assert_linearizable(
         "
         put a   |-------|
@@ -330,7 +330,8 @@ fn keys_are_independent_and_violated_ones_are_counted() {
         panic!("no violation found");
     };
     assert_eq!(violation.violated_keys, 10);
-    // Keys 7, 17, ..., 97 have violations. The checker reports the one that comes first in the reversed history.
+    // Keys 7, 17, ..., 97 have violations. The checker reports the key that appears first in its input. The operations
+    // were reversed above, so that is key 97.
     assert_eq!(&*violation.key, "key 97");
 }
 

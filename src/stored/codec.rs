@@ -28,7 +28,7 @@ pub trait Storable: Command {
     fn read(bytes: &[u8]) -> Result<Self, String>;
 }
 
-/// The on-disk form of two additions to Raft's persistent state. Both guard against replicas that have lost their data.
+/// The on-disk form of the part of the hard state that guards against replicas that have lost their data.
 #[derive(Debug, Serialize, Deserialize)]
 struct DataLossGuard {
     is_newcomer: bool,

@@ -21,7 +21,7 @@ pub(crate) struct Harness<M: Machine> {
     last_states: BTreeMap<Id, RaftState>,
     losses: Rc<RefCell<Losses>>,
     delay_rules: Rc<RefCell<DelayRules>>,
-    /// The number of messages of each type since the last `count` command.
+    /// The number of messages of each type since the test script last printed them with its command `count`.
     counts: BTreeMap<&'static str, usize>,
     pub(crate) shows_messages: bool,
     transcript: String,

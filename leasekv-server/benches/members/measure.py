@@ -24,7 +24,7 @@ from redis.retry import Retry
 
 CLIENTS = 32
 LONGEST_MS = 500
-# How long to keep measuring after each procedure, to catch delayed effects.
+# How long to keep measuring after each upgrade or replacement of a member, to catch delayed effects.
 SETTLING_SECONDS = 3
 FOUNDERS = (1, 2, 3)
 

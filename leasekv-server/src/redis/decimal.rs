@@ -47,8 +47,8 @@ impl Fraction {
     fn rounded(numerator: BigInt, denominator: BigUint) -> Fraction {
         let (sign, numerator) = numerator.into_parts();
         let divided = |bits: i64| (&numerator << (-bits).max(0), &denominator << bits.max(0));
-        // The fraction is between 2^(bits - 1) and 2^(bits + 1). Comparing it with 2^bits tells whether it is in the
-        // upper half, where it needs one more bit.
+        // Find how many low bits to round away. The fraction is between 2^(bits - 1) and 2^(bits + 1), so its leading 1
+        // is bit number `bits` if the fraction is at least 2^bits, and bit number `bits - 1` otherwise.
         let bits = numerator.bits() as i64 - denominator.bits() as i64;
         let (above, below) = divided(bits);
         let insignificant = bits + i64::from(above >= below) - SIGNIFICANT_BITS;

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-/// The error for an unknown command quotes at most this many bytes of its name, and as many of its arguments.
+/// The maximum number of bytes that the error for an unknown command quotes from the command's name. The same limit
+/// applies to all of its arguments together.
 const MAX_QUOTED_BYTES: usize = 128;
 
 /// The text of an error reply: a code in capital letters, a space and a sentence, without line ends.

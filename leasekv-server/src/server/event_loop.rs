@@ -537,7 +537,7 @@ impl Server {
 
     /// Copies finished replies to the clients' output buffers.
     ///
-    /// `take_replaced` means that this member has just learned who replaced it as the leader. A client that would get
+    /// `is_replaced` means that this member has just learned who replaced it as the leader. A client that would get
     /// `MOVED` is then disconnected instead, unless it is `READONLY`. See
     /// [`disconnect_leader_clients`](Self::disconnect_leader_clients) for the reason.
     fn answer(&mut self, is_replaced: bool) {

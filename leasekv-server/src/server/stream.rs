@@ -126,8 +126,8 @@ impl Output {
         self.len() == 0
     }
 
-    /// Sends as many bytes as the connection accepts. Returns whether everything is sent. If not, an event follows when
-    /// the connection accepts more.
+    /// Sends as many bytes as the connection accepts. Returns whether everything is sent. If not, call this again once
+    /// the poll reports an event for the socket.
     ///
     /// # Errors
     ///

@@ -13,7 +13,7 @@
 //! | `SET … IFEQ`, `ONCE` | unknown to version 7.0 | supported |
 //! | a zero byte in an option (`ex\0y`) | ends the option | is a part of the option |
 //! | `INCRBYFLOAT` with hexadecimal numbers, more than 400 characters, or 2^1024 and more | supported | an error |
-//! | `SET` with an expiry time in the past | DBSIZE counts the key for a while | the same, for another duration |
+//! | `SET` with an expiry time in the past | DBSIZE counts the key for a while | counts it too, for a different time |
 //! | KEYS, SCAN | keys in the order of Redis' hash table | another order, and other cursors |
 //! | SCAN with an empty or negative cursor | accepted | an error |
 //! | more than 1,048,576 arguments | waits for them | an error |

@@ -6,7 +6,8 @@ use crate::cluster::{Cluster, wait_until};
 
 /// The maximum length of a request and of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// The size of a snapshot chunk in the old storage format. The tests use values that straddle this boundary.
+/// The size at which older releases split snapshot chunks. Recovery treats a chunk of exactly this size specially, so
+/// the tests use values of about this size.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// The string lengths to test, from zero up to the maximum. Most are close to the size of a snapshot chunk.
@@ -56,7 +57,7 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts() {
     cluster.kill(late);
     let elements = write_list(&cluster);
     lengths().into_iter().for_each(|it| write(&cluster, it));
-    // These writes make the log long enough for a snapshot to be stored.
+    // Make the log long enough to be compacted, so that the stopped member has to catch up from a snapshot.
     for _ in 0..16 {
         write(&cluster, MAX_BYTES);
     }

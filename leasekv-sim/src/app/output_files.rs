@@ -28,8 +28,8 @@ impl OutputFile {
     pub fn check_writable(path: &Path) -> Result<OutputFile, String> {
         let opened = match std::fs::metadata(path) {
             _ if input::is_stdio(path) => take_stdout().map(Some),
-            // There is no such file: create it as a trial, and remove it again. Resolve the path first, because it may
-            // be a dangling symbolic link, and the link must stay.
+            // There is no such file: create it as a trial, and remove it again. The path may be a dangling symbolic
+            // link, so resolve it before the removal. That removes the new file and keeps the link.
             Err(_) => File::create(path)
                 .and_then(|_| std::fs::canonicalize(path))
                 .and_then(std::fs::remove_file)

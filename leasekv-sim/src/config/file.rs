@@ -51,8 +51,8 @@ pub struct Config {
     pub shared_keys: usize,
     /// The total number of gets and puts that the clients make, not counting retries.
     pub requests: u32,
-    /// Whether client requests and planned events happen exactly on schedule. If `false`, they wait until the simulator
-    /// next wakes up, so they can be late and come in bursts.
+    /// Whether client requests and planned events happen exactly on schedule. If `false`, the simulator sleeps between
+    /// them and may wake up too late, so they can be delayed and come in bursts.
     pub punctual: bool,
     /// The share of gets among the requests.
     pub mix: f64,
@@ -81,8 +81,8 @@ pub struct Config {
     /// The largest tolerated share of planned gets that are replaced by puts. A client replaces a get if no put has
     /// given it a key to read yet.
     pub maximum_get_generation_fail_fraction: f64,
-    /// The share of replication messages that batching may save. With 0, a run fails unless the replicas exchange at
-    /// least one message per put and replica. With 0.5, half as many are enough.
+    /// The share by which batching may lower the minimum number of messages between replicas. A run below that minimum
+    /// fails. With 0, the minimum is (expected puts) × (replicas). With 0.5, it is half that.
     pub maximum_appends_batched_fraction: f64,
 }
 

@@ -404,8 +404,8 @@ pub fn failure_explanation(
         Some(time_ns) => {
             let before = report.timeline.faults.iter().rev();
             let mut before = before.filter(|fault| {
-                // Keep the faults that happened up to the moment when the run failed. Skip a replica's death at exactly
-                // that moment: the death is what failed the run.
+                // Find the last fault up to the moment when the run failed, to name it in the `When:` line. Skip a
+                // replica's death at exactly that moment: that death is the failure itself.
                 let at = nanoseconds(fault.time);
                 at < time_ns || at == time_ns && !matches!(fault.kind, FaultKind::Died { .. })
             });
@@ -414,7 +414,7 @@ pub fn failure_explanation(
                 Some(fault) => {
                     let ago = (time_ns - nanoseconds(fault.time)) as f64 / 1e9;
                     let who = match fault.kind {
-                        // Name who acted. A death's description already names the replica that died.
+                        // Other faults' texts begin with a verb, so they need a subject. A death's text has one.
                         FaultKind::Died { .. } => "",
                         _ => "the simulator ",
                     };

@@ -143,8 +143,8 @@ impl Replicator {
             .max(timing.retry_min)
     }
 
-    /// The time at which the leader will suspect that it is cut off, unless a quorum responds first. `None` if a quorum
-    /// has already responded.
+    /// The time at which the leader will suspect that it is cut off, unless its outstanding requests are answered
+    /// first. `None` if the leader and the voters that owe it no response form a quorum.
     pub(in crate::consensus) fn doubts_quorum_at<C: Command>(
         &self,
         core: &Core<C>,

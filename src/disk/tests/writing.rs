@@ -21,7 +21,7 @@ fn open(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
     (directory, state)
 }
 
-/// Starts a writer. The returned channel receives a message each time the writer calls its callback.
+/// Starts a writer. The returned channel receives a message each time the writer's progress changes.
 fn start(directory: Directory<SimulatedDisk>) -> (Writer, mpsc::Receiver<()>) {
     let (woken, wakes) = mpsc::channel();
     let writer = Writer::start(directory, move || {
@@ -177,7 +177,8 @@ fn a_full_disk_is_a_failure() {
         }
     };
     assert_eq!(failure.kind, std::io::ErrorKind::StorageFull);
-    // Extending a file allocates no space, so the full disk is noticed only when the data is written.
+    // The writer first extends the log file, and then writes to it. Extending allocates no space, so the write is the
+    // operation that fails.
     assert_eq!(failure.operation, "write to it");
     let durable = writer.close().durable;
     disk.lose_power();
@@ -195,7 +196,7 @@ fn a_segment_may_be_as_long_as_anybody_wants() {
     assert_eq!(open(&disk).1.log.len(), 1);
 }
 
-/// A batch that is too long to be written together with another one.
+/// A batch that takes up a sixteenth of the writer's queue. It is too large to share a sync with another batch.
 fn large() -> Job {
     Job::Write(batch(&[Change::Entry(
         1,
@@ -226,9 +227,10 @@ fn a_number_is_durable_only_after_the_last_of_its_batches() {
 
 #[test]
 fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
-    // 16 large batches fill the queue, so the next `submit` blocks. It must return in both of these cases:
-    // - The disk writes a batch, which makes room in the queue.
-    // - The disk fails. Here a 17th batch keeps the queue full, so that only the failure can unblock `submit`.
+    // The writer's queue is full with 16 large batches, so the next `submit` blocks. It must return in both cases:
+    // - The disk works. The writer takes one batch out of the queue, which makes room.
+    // - The disk fails. The writer takes one batch out before it notices that. So this case queues 17: the other 16
+    //   keep the queue full, and only the failure can unblock `submit`.
     for (count, fail_at) in [(16, None), (17, Some(1))] {
         let disk = SimulatedDisk::new(0);
         let (writer, wakes, go) = start_stepwise(&disk);
@@ -265,7 +267,7 @@ fn a_snapshot_is_finished_while_batches_never_stop_coming() {
     writer.compact(meta, Box::new(pieces.into_iter()));
     let mut last = 1;
     while writer.progress().snapshot.is_none() {
-        // Submit the next batch early, so that the disk always has one waiting.
+        // Keep two batches outstanding, so that the next one is already waiting when the writer finishes the first.
         if writer.progress().durable + 2 > last {
             last += 1;
             writer.submit(last, write(last));

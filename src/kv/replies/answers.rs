@@ -459,8 +459,8 @@ impl Replies {
                 time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
-                // The replica seems dead. Take over only the current term's puts. It has probably answered those of
-                // earlier terms already, so they get the longer timeout `answerer_return`.
+                // Replica `from` seems dead. Take over only the current term's puts. `from` has probably answered those
+                // of earlier terms already, so for these the leader waits longer (`answerer_return`).
                 (false, true) => answered.max(self.term_start),
                 (false, false) => continue,
             };
@@ -506,8 +506,8 @@ impl Replies {
     }
 }
 
-/// The timeout for a silent follower that was chosen to reply to clients in this term. After it, the leader sends those
-/// replies itself. `None` as long as message loss could explain the silence.
+/// How long a follower may stay silent before the leader answers the current term's puts in its place. Returns `None`
+/// if the follower has ignored so few messages that they may all have been lost.
 fn take_over_timeout(silence: Silence, timing: &Timing) -> Option<Duration> {
     let timeout = match silence.was_lossy {
         true => timing.answerer_doubt,

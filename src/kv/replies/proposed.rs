@@ -34,7 +34,8 @@ impl ProposedPuts {
         self.0.remove(&(at.index, at.term));
     }
 
-    /// Stops tracking the puts that are included in the log's snapshot, and those that are too old to check.
+    /// Stops tracking the puts that are included in the log's snapshot. Also drops a put if the log no longer knows the
+    /// term at the put's index, because it is then impossible to tell whether the put was committed or overwritten.
     pub(super) fn remove_covered(&mut self, log: &Log<Command>) {
         let base = log.base().index;
         self.0.retain(|&(index, term), _| {

@@ -68,7 +68,8 @@ fn any_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// Generates a linearizable history, and then sometimes overwrites one operation's value at random.
+/// Generates a history that is linearizable or nearly so: it starts from a linearizable history, and sometimes
+/// overwrites one operation's value at random.
 fn likely_history() -> impl Strategy<Value = Vec<Operation>> {
     let falsified = prop::option::of((any::<prop::sample::Index>(), 0..5_usize));
     (any_history(), falsified).prop_map(|(mut operations, falsified)| {

@@ -45,7 +45,8 @@ pub(crate) enum Event {
     /// A replica should answer the client of a committed put, but waits: an uncommitted `TakeOver` entry may give that
     /// job to another replica.
     Waits,
-    /// The leader chose a replica to answer a put's client. That replica applies the put, but sends no answer.
+    /// The replica that was chosen to answer a put's client applies the put without answering, for example because a
+    /// `TakeOver` entry has given that job to another replica.
     KeptQuiet,
     /// A former leader finds that a put it appended was overwritten, and redirects the put's client.
     Overwritten,

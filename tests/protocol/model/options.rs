@@ -68,7 +68,8 @@ pub(crate) fn with_disks(mut options: Options) -> Options {
     options
 }
 
-/// Options in which a lease (three ticks) outlasts an election (two ticks).
+/// Options in which a new leader can be elected while the old one still has a lease. The lease lasts 3 ms, and the
+/// election timeout at most 2 ms.
 pub(crate) fn leased() -> Options {
     let mut options = coarse();
     options.consensus.timing.lease = TICK * 3 - TINY_TIMEOUT;
@@ -84,8 +85,8 @@ pub(crate) fn batched() -> Options {
     options
 }
 
-/// Options that make the leader slower to stand in for a silent follower. Unlike in standard Raft, followers reply to
-/// some puts. Here, the leader waits two ticks instead of one before it replies to an earlier term's put itself.
+/// Options in which the leader waits longer before it answers an earlier term's put in place of a silent follower. It
+/// waits two `TICK`s, instead of one as for the puts of its own term.
 pub(crate) fn slow_take_over() -> Options {
     let mut options = batched();
     options.kv.timing.answerer_return = TICK + ALMOST_A_TICK;

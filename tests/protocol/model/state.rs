@@ -416,7 +416,8 @@ impl State {
             return;
         }
         // Real send times would multiply the model checker's states, so replace them:
-        // - In an append, by the commit index. Followers use the time only to tell which commit index is the newest.
+        // - In an append, by the commit index. Followers compare send times to tell which of the leader's commit
+        //   indices is the newest. A commit index never decreases, so it gives the same order.
         // - In a response, by zero. The leader uses the time only to measure round trips, which the model ignores.
         match &mut peer_message.message.body {
             Body::Append(append) => {

@@ -38,7 +38,7 @@ fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u
 
 impl Keyspace {
     /// Returns the keys and the timeout of a blocking request such as `BLPOP`, or `None` if the request cannot block.
-    /// Run the request before calling this.
+    /// Call this right after running the request, so that XREAD's `$` is resolved against the same data.
     pub fn blocking_request(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<BlockingRequest> {
         let (database, args) = split_prefix(prefixed);
         let items = self.databases.get(database);
@@ -67,8 +67,8 @@ impl Keyspace {
         words.extend(ids.iter().map(String::as_bytes));
         let mut request = Vec::new();
         pack(&words, &mut request);
-        // Hash with database 0. The request's database may not exist yet, and the empty one that `get` then returns has
-        // another seed.
+        // All databases hash keys with the same seed, so use database 0, which always exists. For a database that does
+        // not exist yet, `get` returns an empty placeholder whose hashes would not match the later ones.
         let keys = sources(spec, args)
             .map(|key| (database, self.databases.get(0).hash(key)))
             .collect();

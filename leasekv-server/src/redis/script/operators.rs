@@ -32,6 +32,7 @@ enum ParamsPosition {
 }
 
 /// Rewrites a Lua script so that `..`, `^` and `...` go through our own functions. `version` is the log format version.
+/// It affects where comments and strings end, because old log entries must replay with their original results.
 ///
 /// # Errors
 /// If the script uses a reserved name. The error is that name.

@@ -1,4 +1,4 @@
-// connect-redis: a page of Express that counts a browser's visits.
+// Tests the session store connect-redis with an Express app that counts a browser's visits in its session.
 
 const assert = require("node:assert");
 const { once } = require("node:events");

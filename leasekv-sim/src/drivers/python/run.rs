@@ -471,7 +471,7 @@ impl<'o> Driver<'o> {
         Ok(())
     }
 
-    /// Sends a datagram to a replica, with an extra network delay of `delay`. Datagrams without an extra delay arrive
+    /// Sends a datagram to a replica, with an extra network delay of `after`. Datagrams without an extra delay arrive
     /// in order. Delayed ones may be reordered.
     fn post(&mut self, to: usize, bytes: Rc<[u8]>, number: MessageNumber, after: Duration) {
         let hop = self.draw_hop();

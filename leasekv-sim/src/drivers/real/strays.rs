@@ -1,11 +1,11 @@
 //! Finds processes that a replica has started and that have left its process group.
 //!
 //! For example, a wrapper script that calls `timeout` or `setsid` moves the real replica to another process group.
-//! Signals to the original group then miss it. So each replica gets a *mark*: an environment variable with a unique
-//! value, which its descendants inherit. This module scans `/proc` for that mark.
+//! Signals to the original group then miss it. So each replica gets a *tag*: an environment variable with a unique
+//! value, which its descendants inherit. This module scans `/proc` for that tag.
 //!
 //! An unrelated process must never be signalled, even if it reuses a PID. So the scan first opens a pidfd, then checks
-//! the mark, and then signals through the pidfd.
+//! the tag, and then signals through the pidfd.
 //!
 //! Limits: a process that leaves its group *and* clears its environment is not found. On systems without Linux's
 //! `/proc`, no process is found.

@@ -187,8 +187,8 @@ impl Driver {
         self.fire();
     }
 
-    /// Returns the time at which the simulator wakes up if no datagram arrives. Like a real process, it may oversleep
-    /// its deadline.
+    /// Returns the time at which the simulator wakes up if no datagram arrives. This is its next deadline, plus a small
+    /// random delay like that of a real process. There is no delay if the config sets `punctual`.
     fn wait_ends_at(&self) -> Duration {
         let deadline = self.simulation.next_deadline();
         match &self.oversleep {
@@ -339,8 +339,8 @@ impl Driver {
         self.outputs = outputs;
     }
 
-    /// Sends a message to a replica. `delay` is added to the normal latency. Messages arrive in order only if they have
-    /// no such extra delay.
+    /// Sends a message to a replica. `after` is an extra delay, which is added to the normal latency. Messages arrive
+    /// in order only if they have no extra delay.
     fn post(&mut self, delivery: Delivery, after: Duration) {
         let hop = self.hop_latency.sample(&mut self.hop_rng);
         let link = &mut self.nodes[delivery.0].last_arrival;
@@ -533,9 +533,11 @@ impl Driver {
     // The next functions check durability at the end of a run: they restart all replicas from disk, and verify that no
     // committed entry is lost.
 
-    /// Restarts all replicas from their disks, in a network without faults. Does nothing if the run has no disks or has
-    /// already broken an invariant. Also does nothing if half or more of the disks were wiped, because recovery needs a
-    /// majority.
+    /// Checks that no committed entry is lost when all replicas crash and restart from their disks. The restart happens
+    /// in a network without faults.
+    ///
+    /// Does nothing if the run has no disks or has already broken an invariant. Also does nothing if half or more of
+    /// the disks were wiped, because recovery needs a majority.
     pub(super) fn check_full_restart(&mut self) {
         let has_disks = self.nodes.iter().all(|node| node.disk.is_some());
         let kept = self.nodes.iter().filter(|node| !node.is_wiped).count();
@@ -559,8 +561,9 @@ impl Driver {
 
     /// Runs the cluster until every replica has all committed entries.
     ///
-    /// If any disk was wiped, waits only for a majority. A wiped replica has forgotten its votes, so peers that knew it
-    /// before the wipe ignore its messages. If it becomes the leader, those peers never catch up.
+    /// If any disk was wiped, waits only for a majority, because some replicas may never catch up. Peers that knew a
+    /// replica before its wipe ignore its messages. The remaining replicas may still elect it, and then those peers
+    /// receive no entries.
     fn run_until_caught_up(&mut self) {
         let (through, end) = (self.checks.committed(), self.now + RECOVERY_TIMEOUT);
         while !self.checks.have_failed() && !self.enough_have_committed(through) {

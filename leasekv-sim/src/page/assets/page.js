@@ -210,7 +210,8 @@
     diagram.mark(null);
     if (!steps.length) return;
     const times = steps.flatMap((s) => [s.time, s.message === undefined ? s.time : model.finish[s.message]]);
-    // End the view at the client's answer. Followers may learn of the commit much later, with the next append.
+    // Zoom to the time from the request until the client got its answer. Leave out later steps, because followers may
+    // learn of the commit much later, with the next append.
     const dones = list.map((a) => requestOf(a).done);
     const last = dones.every((done) => done !== null) ? Math.max(...dones) : Math.max(...times);
     const begin = Math.min(...times);
@@ -410,7 +411,8 @@
     followRequest: (id) => { if (model.requests.has(id)) followAttempts(model.requests.get(id).attempts); },
   });
   const violationEvents = model.events.filter((event) => event.kind === "violation");
-  // Limits the event list. If replicas disagree about who leads, every answer can look like a change of leader.
+  // The maximum number of buttons for violations, and for all other events. A run can have far more events: if replicas
+  // disagree about who leads, every answer to a client can look like a change of leader.
   const MOST_EVENTS = 200;
   const others = model.events.filter((event) => event.kind !== "violation");
   const zoomButtons = [["−", "Zoom out", () => diagram.zoom(2)], ["+", "Zoom in", () => diagram.zoom(0.5)],

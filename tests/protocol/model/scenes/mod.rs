@@ -57,8 +57,8 @@ impl State {
         self.step(&Action::Deliver(envelopes[0].clone()))
     }
 
-    /// Makes sure that every replica has heard from every other. To do so, each follower broadcasts a pre-vote request.
-    /// The responses are dropped, so no election starts.
+    /// Makes every replica hear from every other, so that each can detect if a peer later loses its data. To do so,
+    /// each follower broadcasts a pre-vote request. The responses are dropped, so no election starts.
     pub(crate) fn introduce_all(mut self) -> State {
         for id in self.ids().skip(1) {
             self = self.wake_at_deadline(id.0);
