@@ -11,7 +11,7 @@ use leasekv::id::Id;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FaultKind<R = Id, P = Partition> {
-    /// The simulator terminates a replica. Any unread datagrams from that replica are lost.
+    /// The simulator terminates a replica, and discards the datagrams that it has not yet read from that replica.
     Kill {
         replica: R,
         /// How the replica is terminated, and whether it restarts. Traces do not store this field.

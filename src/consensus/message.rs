@@ -122,12 +122,12 @@ pub enum AppendOutcome {
 pub struct SnapshotPart {
     /// The last log entry that the snapshot covers.
     pub last: LogId,
-    /// The number of the first item in this part; items are numbered from 0.
+    /// The position in the snapshot at which this message's data begins; 0 in the first message.
     pub start: u64,
-    /// The exclusive end of this part's range of item numbers.
+    /// The position in the snapshot at which this message's data ends (exclusive).
     pub end: u64,
-    /// `Some` only in the snapshot's last part. Lists the first log entry of each recent term, so that the follower can
-    /// look up the terms of compacted entries.
+    /// The first log entry of each recent term, so that the follower can look up the terms of compacted entries. `Some`
+    /// only in the message that completes the snapshot.
     pub whole: Option<Vec<LogId>>,
     /// The cluster configuration as of the snapshot. `Some` only in the last part, and only if the snapshot covers a
     /// configuration entry.
@@ -138,7 +138,7 @@ pub struct SnapshotPart {
     /// Whether the leader suspects that it has lost its quorum. If so, this message does not reset the follower's
     /// election timer.
     pub in_doubt: bool,
-    /// The snapshot data in this part: the items `start..end`, encoded.
+    /// The encoded snapshot data from position `start` to `end`.
     #[serde(with = "bytes")]
     pub items: Vec<u8>,
     /// The time on the leader's clock at which it sent this part.

@@ -62,9 +62,9 @@ pub struct Timing {
     /// If the leader seems dead, one missing response is to be expected. The wait for that last response is only an
     /// eighth of this time.
     pub objection_time: Duration,
-    /// The initial delay before a candidate repeats an unanswered request. The delay grows with each retry, so that an
-    /// isolated candidate does not flood the network. The factor is 16 in a pre-vote that no quorum has responded to,
-    /// and 4 otherwise.
+    /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, up to
+    /// `campaign_retry_max`. If fewer than a quorum have responded to a pre-vote, the candidate is probably cut off, so
+    /// it multiplies the delay by 16 to save messages.
     pub campaign_retry_min: Duration,
     /// The maximum time before a candidate repeats its request to replicas that have not responded.
     pub campaign_retry_max: Duration,
@@ -155,8 +155,8 @@ impl Timing {
     /// How long the response to an append may take before it counts as overdue. This is the upper limit of the leader's
     /// adaptive response timeout.
     ///
-    /// With the `routes` module, a new append normally restarts the retry timer. That stops once replication has been
-    /// stalled for this long, so that the timer fires even under steady load.
+    /// The `routes` module uses it too. There, each new append repeats the uncommitted entries, and so postpones their
+    /// retry. Once they have waited this long, the retry is no longer postponed, or steady load would prevent it.
     pub(crate) fn max_response_timeout(&self) -> Duration {
         self.retry_max / 5
     }

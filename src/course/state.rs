@@ -153,8 +153,8 @@ impl StateWatch {
         let before = self.log.len();
         let at = |position: usize| view.entry(Index(first + position as u64));
         self.log.truncate(length);
-        // Discard reported entries that the replica has since overwritten. Stop at the first match from the end: by
-        // Raft's Log Matching property, all earlier entries match too.
+        // `self.log` is a copy of the log as last reported. Remove the entries that the replica has since overwritten.
+        // Stop at the first match from the end: by Raft's Log Matching property, all earlier entries match too.
         while let Some(last) = self.log.back()
             && at(self.log.len() - 1) != Some(last)
         {
@@ -173,10 +173,11 @@ impl StateWatch {
         })
     }
 
-    /// Compacts this watcher's copy of the log, up to and including the entry `base`.
+    /// Mirrors the replica's log compaction in `self.log`, the copy of the log as last reported. `base` is the last
+    /// entry that the replica has compacted.
     ///
     /// If the copy lacks that entry, a snapshot has replaced the log. In that case, clears the copy and returns the
-    /// entry's term for the next report.
+    /// term of `base`, to be reported as `LogChange::covered`.
     fn follow_base(&mut self, base: LogId) -> Option<u64> {
         let mut last = self.base;
         while last.index < base.index

@@ -24,7 +24,8 @@ pub(super) enum Item<'a> {
         segment: u64,
         /// The length of the previous segment, in bytes.
         previous_bytes: u64,
-        /// An upper bound for the log's last index at the time when this segment was created.
+        /// An upper bound for the log's last index when this segment was created. Once a snapshot covers this index,
+        /// the earlier segments can be deleted.
         last_index: u64,
     },
     /// The new hard state, which replaces the previous one.
@@ -58,7 +59,6 @@ pub(super) enum Item<'a> {
     },
     /// A piece of metadata, stored in a numbered slot. It replaces the slot's previous value.
     Metadata {
-        /// The slot's number.
         key: u8,
         bytes: &'a [u8],
     },

@@ -8,8 +8,8 @@ pub(super) type PrehashedSet = HashSet<u64, BuildHasherDefault<IdentityHasher>>;
 /// A map whose keys are already hashes.
 pub(super) type PrehashedMap<T> = HashMap<u64, T, BuildHasherDefault<IdentityHasher>>;
 
-/// Hashes `text` with `seed`, which is a client's ID or 0. The chance of any collision among a thousand
-/// strings is below 10^-13.
+/// Hashes `text`. For a message ID, `seed` is the client's ID, so that equal message IDs of two clients hash
+/// differently; for a key it is 0. The chance of any collision among a thousand strings is below 10^-13.
 ///
 /// Each round mixes eight bytes into the hash: a multiplication spreads low bits upwards, and a shift spreads high bits
 /// downwards.
@@ -73,7 +73,7 @@ mod tests {
             assert!(all.insert(hash(0, &format!("key {number:06} of many"))));
             assert!(all.insert(hash(1, &format!("{number}"))));
         }
-        // These two strings differ only in a zero byte at the end.
+        // A trailing zero byte must change the hash.
         assert!(all.insert(hash(2, "a")) && all.insert(hash(2, "a\0")));
     }
 }

@@ -46,8 +46,7 @@ struct Before {
     leader_term: Option<Term>,
     commit: Index,
     time: Duration,
-    /// When the replica's lease expires, in simulation time; `None` without a lease. Despite the struct's name, this is
-    /// the value after the step.
+    /// The end of the lease that the replica holds after the step, in simulation time; `None` without a lease.
     lease_end: Option<Duration>,
 }
 
@@ -56,8 +55,8 @@ struct Before {
 pub struct Promises {
     raft: RaftChecker<Command>,
     answers: Answers,
-    /// For each replica, the highest index that it has ever applied, across restarts. An answerer answers a put when it
-    /// applies the put, so a replica owes no answers up to this index.
+    /// For each replica, the highest index that it has ever applied, across restarts. It shows which puts a replica
+    /// skips by installing a snapshot. An answerer answers a put when applying it, so skipped puts may go unanswered.
     answered: Vec<Index>,
 }
 
@@ -176,8 +175,9 @@ impl Promises {
             return broken("lease", what);
         }
         let term = before.leader_term.unwrap_or(view.term());
-        // The leader has answered a get. Without a lease, it may do so only in a step that commits an entry, which
-        // proves that it still leads. So treat an answer in any other step as a read under a lease.
+        // Check that no read under a lease follows a newer leader's commit. Without a lease, a leader may answer a get
+        // only in a step that commits an entry, which proves that it still leads. So an answer in a step without a
+        // commit also counts as a read under a lease.
         let is_leased = view.lease_left().is_some() || view.commit_index() == before.commit;
         match is_leased && term < self.raft.last_commit_term() {
             true => broken(

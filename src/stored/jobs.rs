@@ -64,7 +64,7 @@ pub fn jobs<C: Storable>(write: &Write<C>, attachment: &[u8]) -> Vec<Job> {
 ///
 /// # Panics
 ///
-/// If the number is below [`FIRST_METADATA_KEY`], or the value is longer than [`Batch::MAX_METADATA_BYTES`].
+/// If `key` is below [`FIRST_METADATA_KEY`], or `bytes` is longer than [`Batch::MAX_METADATA_BYTES`].
 pub fn set_metadata(key: u8, bytes: &[u8]) -> Job {
     assert!(key >= FIRST_METADATA_KEY, "{key} is reserved for consensus");
     let mut batch = Batch::new();

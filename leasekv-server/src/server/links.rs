@@ -460,9 +460,9 @@ impl Link {
         }
     }
 
-    /// Closes the link, and schedules the next attempt to open it. If opening has failed and the peer has another
-    /// address, that address is tried at once. Otherwise the link starts over with the first address after a backoff.
-    /// Logs the problem only if it is new and concerns the first address.
+    /// Closes the link, and schedules the next attempt to open it. A link tries the peer's `addresses` in turn: if
+    /// opening has failed, the next one is tried at once. After the last one, or if the link was open, it waits for the
+    /// backoff and starts over. Only problems with `addresses[0]` are logged, and not twice in a row.
     fn close_and_retry(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
         let text = problem.to_string();
         if self.problem != text && self.address == self.addresses[0] {

@@ -138,8 +138,9 @@ impl<T: Item> Leaf<T> {
         entry.map_or(0, |entry| entry.hash)
     }
 
-    /// Loads the leaf's reference count into the CPU cache by reading the entry next to it. This speeds up a later
-    /// clone or drop. Pass the result to `black_box`.
+    /// Loads the leaf's reference count into the CPU cache, to speed up a later clone or drop. It reads the first
+    /// entry, which the `Arc` stores right after its counts. Pass the result to `black_box`, or the read may be
+    /// optimized away.
     pub(super) fn touch(&self) -> u64 {
         self.slots.first().map_or(0, |entry| entry.hash)
     }

@@ -102,7 +102,8 @@ fn command(templates: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
         }
     }
     match rng.random_range(0..40) {
-        // Drop the last argument. Skip SPOP: without a count it pops a random member, so the replies could differ.
+        // Now and then, test error handling and case: drop the last argument, add one, or capitalize the name. SPOP
+        // keeps its arguments: without a count it pops a random member, so the replies could differ.
         0 if command[0] != b"spop" => drop(command.pop()),
         1 => command.push(b"x".to_vec()),
         2 => command[0].make_ascii_uppercase(),

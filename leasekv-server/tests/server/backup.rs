@@ -119,7 +119,7 @@ fn a_running_cluster_is_dumped_through_any_member_and_restored() {
     for number in 0..500 {
         client.submit(&["SET", &format!("key {number}"), "value", "EX", "1000"]);
     }
-    // The value gets 16 MiB, which is too long for one request. So write it in two parts.
+    // Include a value of the maximum size, 16 MiB. It is too long for one request, so write it in two halves.
     let part = "x".repeat(8 << 20);
     client.submit(&["SET", "long", &part]);
     client.submit(&["APPEND", "long", &part]);
@@ -271,7 +271,8 @@ fn encrypted_servers_are_dumped_with_the_files_that_they_were_started_with() {
             1
         );
     }
-    // A server without peers can be started and dumped without `--tls-ca`.
+    // A server without peers needs no `--tls-ca`, and neither does `--dump` for it. But without a CA, `--dump` fails
+    // once the certificate on disk differs from the one that the server uses.
     let single = Cluster::start_with(1, &alone, Some(authority.client_config()));
     assert_eq!(expect_dump(dump(&single, 0, 1, &alone)), b"");
     authority.issue(directory.path(), "127.0.0.1");

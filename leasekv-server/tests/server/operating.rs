@@ -88,7 +88,8 @@ fn idle_connections_are_probed() {
         let lines = table
             .lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>());
-        // Column 3 is the TCP state, and 01 means ESTABLISHED.
+        // Look for an established connection (column 3 is 01) on the server's port (column 1) whose keep-alive timer is
+        // running (column 5 begins with 02).
         let mut own = lines.filter(|words| words[1].ends_with(&port) && words[3] == "01");
         own.any(|words| words[5].starts_with("02:")).then_some(())
     });

@@ -42,8 +42,8 @@ impl Turn {
         self.has_input = true;
     }
 
-    /// Whether the main loop is done waiting for a datagram, either because one has arrived or because the wait has
-    /// timed out. Only then may it send client requests and trigger planned events.
+    /// Whether the simulator may now send client requests and trigger planned events. Like the course's simulator, it
+    /// first waits in each loop iteration until a datagram arrives or the wait times out.
     pub fn may_fire(&self, now: Duration) -> bool {
         self.has_input || now >= self.wait_deadline()
     }
@@ -72,7 +72,7 @@ impl Turn {
         self.sent_requests.push((replica, attempt));
     }
 
-    /// Returns the message IDs of the client requests that a replica received in this loop iteration.
+    /// Returns the message IDs of the client requests that were sent to `replica` in this loop iteration.
     pub fn requests_sent_to(&self, replica: usize) -> impl Iterator<Item = Mid> {
         let of = self
             .sent_requests

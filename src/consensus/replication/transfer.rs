@@ -22,7 +22,8 @@ pub(crate) struct SnapshotTransfer {
     confirmed_items: u64,
     /// When the leader sent the latest message of this transfer; `None` if the leader is not waiting for a response.
     sent_at: Option<Time>,
-    /// The number of messages sent for the current snapshot part: the part itself, plus any follow-up queries.
+    /// The number of messages sent since the follower's last accepted response. The first has snapshot data; the later
+    /// ones only ask how much has arrived.
     tries: u32,
 }
 

@@ -128,8 +128,8 @@ fn every_changed_byte_is_refused_with_its_file_and_place() {
 fn a_changed_byte_beside_a_torn_tail_loses_nothing_durable() {
     let disk = SimulatedDisk::new(2);
     let (mut directory, state) = small_directory(&disk);
-    // Writing the batch takes two calls of the simulated disk: the first one extends the file, and the second one
-    // writes. Stop the machine during the second one.
+    // Produce a torn write at the end of the log. Writing a batch takes two calls of the simulated disk: the first
+    // extends the file, and the second writes the data. Stop the machine during the second.
     disk.set_faults(Faults {
         stop_at: Some(2),
         ..Faults::default()
@@ -238,7 +238,8 @@ fn zeros_behind_the_end_are_room() {
             .expect("written");
         assert_eq!(reopen(&torn).expect("it is sound"), state, "{zeros} zeros");
     }
-    // This garbage after the last frame has no blank sector, so it counts as damage and not as a torn write.
+    // In contrast, nonzero garbage after the last frame must be reported as damage. It cannot be a torn write, which
+    // would have left zeros where the data is missing.
     let mut bad = disk.copy(0);
     let mut file = bad.open(name).expect("it is there");
     bad.write(&mut file, *length as u64, &[9; 600])

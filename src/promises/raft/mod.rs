@@ -360,8 +360,8 @@ impl<C: Command> RaftChecker<C> {
                 .expect("what is committed is in the log");
             self.committed.push(entry);
         }
-        // Record the term even if this replica is a follower: the last follower on a route commits an entry before the
-        // leader does.
+        // The lease check needs the latest term with a committed entry. Update it for followers too, because the last
+        // follower on a route commits an entry before the leader does.
         self.last_commit_term = self.last_commit_term.max(own.0);
         if commit > through {
             self.check_quorum(replica, at)?;
@@ -409,15 +409,13 @@ impl<C: Command> RaftChecker<C> {
     }
 
     /// Hashes this state, so that the model checker can recognise states that it has already visited.
-    ///
-    /// The record of overwritten entries is left out. That record could only catch a leader that writes two different
-    /// entries at one index, and a separate check already ensures that leaders only append.
     pub fn fingerprint(&self, hasher: &mut impl Hasher) {
         let RaftChecker {
             // Not hashed: this is a copy of the replicas' state, which the model checker already hashes.
             replicas: _,
             leaders,
-            // Not hashed: this is the record of all entries ever seen, including overwritten ones. See above.
+            // Not hashed: this has all entries ever seen, even overwritten ones. Those could only expose a leader that
+            // writes two different entries at one index, and another check already ensures that leaders only append.
             entries: _,
             committed,
             // Not hashed: this can be derived from `committed`.
@@ -438,8 +436,9 @@ impl<C: Command> RaftChecker<C> {
     }
 }
 
-/// Checks that `sender` does not grant a pre-vote shortly after hearing from a leader. Such a pre-vote could help to
-/// depose a working leader. `before` is the time of the sender's previous step.
+/// Checks that a replica does not grant a pre-vote shortly after hearing from a leader, which could help to depose a
+/// working leader. `sender` is the voter, which sends `message` to `candidate`. `before` is the time of its previous
+/// step.
 fn check_leader_stickiness<C: Command>(
     sender: &Consensus<C>,
     before: Time,

@@ -47,7 +47,8 @@ pub(super) struct Node {
     pub(super) clock: Clock,
     pub(super) wall_clock: TimeOfDay,
     pub(super) disk: Disk<Batch>,
-    /// The time at which the simulated disk is next scheduled to run; `Duration::MAX` if it is idle.
+    /// The time of the disk event that is already scheduled, such as the end of a sync; `Duration::MAX` if there is
+    /// none.
     pub(super) disk_at: Duration,
     /// The last log index that the member found on disk at startup.
     restored_index: Index,
@@ -139,7 +140,8 @@ impl Node {
         self.member.is_some() && self.peers.takes_part(self.clock.read(now))
     }
 
-    /// The peers whose addresses the member knows.
+    /// The peers to which the member should have a connection: those that already have one, and those whose address it
+    /// knows.
     pub(super) fn wanted_links(&self) -> Vec<Id> {
         let has_address = |id: &Id| {
             self.linked.contains(id)
@@ -159,7 +161,7 @@ impl Node {
         self.member = Some(member);
     }
 
-    /// Whether this member would notice that `peer` was restored from an old backup, and reject it. `backup` is the
+    /// Whether this member would notice that `peer` was restored from an old backup, and reject it. `copy` is the
     /// metadata in that backup.
     ///
     /// Uses only what this member has on disk, so the result also holds after a power loss.

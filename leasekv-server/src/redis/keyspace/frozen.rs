@@ -1,7 +1,7 @@
 //! Immutable copies of a keyspace, and their encoding in snapshots.
 //!
-//! A snapshot is a sequence of *items*. An item is a list of byte strings, [packed](crate::redis::pack) like the
-//! arguments of a request. The first string is the item's type:
+//! A snapshot is a sequence of *records*. A record is a list of byte strings, [packed](crate::redis::pack) like the
+//! arguments of a request. The first string is the record's type:
 //!
 //! | type | meaning | remaining strings |
 //! | --- | --- | --- |
@@ -18,7 +18,7 @@
 //! The encoding depends on the log format version:
 //!
 //! - From version 2 on, the header also holds the version and the leader's Unix time.
-//! - From version 3 on, a large collection is split into consecutive items with the same key.
+//! - From version 3 on, a large collection is split into consecutive records with the same key.
 //!
 //! Keys outside database 0 carry a database [prefix](crate::redis::database). Database 0 is written last, so that its
 //! keys win any name collision when a backup is restored into a store with only one database.
@@ -40,7 +40,7 @@ use crate::trie::Trie;
 /// The number of trie leaves to free at a time when a snapshot is discarded.
 const LEAVES_FREED_PER_STEP: usize = 128;
 
-/// The target size of one item (record) in a snapshot, in bytes. A larger collection is split into several items.
+/// The target size of one snapshot record, in bytes. A larger collection is split into several records.
 const ITEM_BYTES: usize = 64 << 10;
 
 /// An immutable copy of a keyspace. It shares memory with the original.
@@ -49,7 +49,7 @@ pub struct Frozen {
     clock: Clock,
     seed: u64,
     tokens: VecDeque<Arc<StoredReply>>,
-    /// The databases that are not empty, with their numbers, the highest number first.
+    /// The databases that are not empty, with their numbers, in the order of the snapshot: the highest number first.
     databases: Vec<(usize, Trie<Item>)>,
     /// The watches on keys that are still unchanged, as (database, key hash, ID of the `WATCH` request).
     watched: Vec<[u64; 3]>,
@@ -72,17 +72,18 @@ impl Frozen {
         }
     }
 
-    /// Returns the item number that marks the end of the snapshot. It can far exceed the count of items, because the
-    /// numbers are not consecutive: see `row_bits`.
+    /// Returns the position of the snapshot's end: `encode_chunk` returns it after the last chunk. It is not a count of
+    /// records, because positions are not consecutive (see `row_bits`).
     pub fn end_number(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
             << self.row_bits()
     }
 
-    /// A position in a snapshot is one number, so that encoding can resume in the middle of a large collection. Its
-    /// high bits count whole keys (and the header, tokens and watches), and its low bits count the rows of the current
-    /// collection. Returns how many low bits there are: 0 in old formats, which never split a collection.
+    /// Returns how many low bits of a snapshot position hold an offset into a collection. The offset lets encoding
+    /// resume in the middle of a large collection: `(n << 32) + 500` is element 500 of the key at place `n`. The
+    /// header, each token, each key and each watch take one place. Old formats never split a collection, so they use 0
+    /// bits.
     fn row_bits(&self) -> u32 {
         if self.clock.version() < TYPES_VERSION {
             0
@@ -91,14 +92,15 @@ impl Frozen {
         }
     }
 
-    /// Encodes as many items as fit into `max_bytes`, starting at item number `start`. Returns the bytes, and the
-    /// `start` for the next call. The first item is always included, even if it exceeds `max_bytes`.
+    /// Encodes the next chunk of the snapshot: as many records as fit into `max_bytes`, but at least one. `start` is
+    /// the position at which to begin, 0 for the first chunk. Returns the bytes, and the `start` for the next call.
     pub fn encode_chunk(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         let mut part = Vec::new();
         let (mut next, bits) = (start, self.row_bits());
         let (start, mut row) = (start >> bits, (start % (1 << bits)) as usize);
-        // Appends an item to `part`, and returns `false` if there is no room. If the item ends in the middle of a
-        // collection, `rest` is the index of the collection's next element.
+        // Appends one snapshot record to the output and advances the position `next`, or returns `false` if there is no
+        // room. If the record holds only a slice of a collection, `rest` is the index of the element after that slice;
+        // it is `None` for a key's last record.
         let mut add = |args: &[&[u8]], rest: Option<usize>| {
             let bytes: usize = args.iter().map(|arg| arg.len() + 5).sum();
             let has_room = part.is_empty() || part.len() + bytes <= max_bytes;
@@ -165,8 +167,9 @@ impl Frozen {
     }
 }
 
-/// Encodes one key as snapshot items, and calls `add` for each. If the key holds a collection, encoding starts at
-/// offset `row`. Stops and returns `false` as soon as `add` returns `false`.
+/// Encodes one key as snapshot records of about `item_bytes` each, skipping the first `row` elements of a collection.
+/// Passes each record to `add`, with the index of the collection's next element if any remain. Stops and returns
+/// `false` as soon as `add` returns `false`.
 fn encode_key(
     item: &Item,
     mut row: usize,
@@ -182,8 +185,8 @@ fn encode_key(
     let mut rest = collection.rows_from(row);
     loop {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        // A large collection is split into several items, and each one repeats the key. If the key is very long, make
-        // the items larger, so that the copies of the key do not dominate the snapshot.
+        // A large collection is split into several records, and each one repeats the key. If the key is very long, make
+        // the records larger, so that the copies of the key do not dominate the snapshot.
         while bytes < item_bytes.max(item.key().len())
             && let Some(next) = rest.next()
         {
@@ -201,7 +204,7 @@ fn encode_key(
     }
 }
 
-/// Adds the next items of a snapshot to the keyspace. If they are invalid, the error describes the problem.
+/// Decodes one chunk of a snapshot, and adds its contents to `databases` and `tokens`. Fails if the chunk is invalid.
 pub(super) fn load_chunk(
     packed: &[u8],
     databases: &mut Databases,

@@ -22,7 +22,7 @@ const OVERHEAD_BYTES: usize = 128;
 #[derive(Debug, Eq, PartialEq)]
 pub(super) struct StoredReply {
     pub(super) token: Arc<[u8]>,
-    /// The reply, in RESP3 or in the superset of it that `Reply::for_storage` writes.
+    /// The encoded reply. `Reply::replay` converts it to RESP2 or RESP3, whichever the retrying client uses.
     pub(super) reply: Box<[u8]>,
 }
 

@@ -338,7 +338,8 @@ fn format(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 host.budget.spend_on_string(text.len())?;
                 match options.precision.is_none() && text.len() >= 100 {
                     true => text.to_vec(),
-                    // Standard Lua formats this case with C's `sprintf`, which stops at the first zero byte.
+                    // Cut the string at its first zero byte, as standard Lua does: it passes a string to C's `sprintf`
+                    // if the string is short or the format has a precision.
                     false => options.text(until_nul(&text)),
                 }
             }

@@ -18,13 +18,13 @@ async def task(context: object, number: int) -> None:
 
 
 def add(number: int) -> None:
-    # If the connection is lost during the transaction, arq assumes a conflict and returns None.
+    # arq adds a job with WATCH and MULTI. It mistakes a lost connection for a WATCH conflict, and returns None.
     if loop.run_until_complete(pool.enqueue_job("task", number)) is None:
         raise ConnectionError("the job may not have been added")
 
 
 def work() -> None:
-    # If a worker exits, its job can run again 10 seconds after the job's timeout.
+    # Keep `job_timeout` short: if a worker exits, arq keeps its job locked for that timeout plus 10 seconds.
     Worker([task], redis_pool=pool, max_jobs=1, job_timeout=1, poll_delay=0.01).run()
 
 

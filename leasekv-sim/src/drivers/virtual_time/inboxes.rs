@@ -44,7 +44,7 @@ impl<T> Inboxes<T> {
         Some(what)
     }
 
-    /// Discards all queued messages from `replica`, including those still in flight.
+    /// Discards all messages that `replica` has sent and the simulator has not yet taken, even those still in flight.
     pub(in crate::drivers) fn close(&mut self, replica: usize) {
         self.sockets[replica].clear();
         self.update_next_at();

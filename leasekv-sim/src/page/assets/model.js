@@ -18,7 +18,7 @@ L.model = (data) => {
   // Returns the lane of a replica or client. All clients share lane 0.
   const lane = (party) => (isReplica(party) ? party + 1 : 0);
 
-  // The time at which each message's line ends. If the simulator dropped the message, the line ends shortly after that.
+  // The time at which each message's line ends in the diagram: at its arrival, or shortly after it was dropped.
   const finish = new Float64Array(count);
   const lasts = [];
   for (let n = 0; n < count; n += 1) {
@@ -184,7 +184,7 @@ L.model = (data) => {
     const stop = lives[leader]?.downs.find(([from]) => from >= change.time_ns)?.[0] ?? lives[leader]?.dead ?? end;
     const to = Math.min(data.leaders[index + 1]?.time_ns ?? end, stop);
     if (leader === undefined || to <= change.time_ns) return;
-    // Find the leader's term, because the term determines the colour, here as on the lanes.
+    // Find the leader's term, because the page colours each period by its term.
     const stretch = toldAnything && roles[leader]?.findLast((it) => it.role === "leader" && it.from < to);
     // If the replicas do not report their state, use the term in the leader's messages.
     const told = termAt(leader, change.time_ns, to);
@@ -236,9 +236,10 @@ L.model = (data) => {
     });
   });
 
-  // Returns the `[replica, log index]` pairs that message `n` acknowledges. Acknowledgements carry no MID. A direct
-  // reply has the sender's index in `matched`. A relayed one has a receipt from each replica on its route:
-  // `[replica, ..., {"matched": index}]`. A message that still carries entries is outbound and does not count yet.
+  // Returns the `[replica, log index]` pairs that message `n` acknowledges. Acknowledgements do not name a client's
+  // request, so they are linked to puts by log index. A direct reply has the index in `matched`. A reply for a whole
+  // route has a receipt from each replica on it: `[replica, ..., {"matched": index}]`. A message with entries is an
+  // append that is still on its route, so its receipts do not count yet.
   const acknowledged = (n) => {
     const { matched, receipts, entries } = messages.data[n] ?? {};
     if (typeof matched === "number") return [[messages.from[n], matched]];
@@ -285,7 +286,7 @@ L.model = (data) => {
         if (acked.has(to) || messages.sent[n] < place.time - 1e3) continue;
         if (index >= place.index) {
           acked.add(to);
-          // An acknowledgement more than 3 s after the append is taken to be for later entries.
+          // Leave out an acknowledgement sent more than 3 s after the put was stored: it is probably for later entries.
           if (messages.sent[n] > place.time + 3e9) continue;
           const all = acknowledged(n).map(([party]) => name(party));
           const on = all.length > 1 ? ` for ${all.join(" and ")}` : "";
@@ -423,7 +424,8 @@ L.model = (data) => {
   data.violations.forEach((violation, index) => {
     const operations = violation.operations ?? [];
     const mids = [...new Set(violation.text.match(/[0-9A-Za-z]+/g) ?? [])].filter((mid) => byMid.has(mid));
-    // The violation's text may name only a key and no MID. Find the wrong answer for that key at that time.
+    // The page needs a message ID (MID) to show the offending request. If the violation's text names none, take it from
+    // a wrong answer that arrived within 1 ms of the violation, and whose key appears in the text.
     if (violation.kind === "incorrect" && !mids.length) {
       const wrong = wrongs.find((n) => Math.abs(messages.end[n] - violation.time_ns) < 1e6
         && violation.text.includes(attempts.key[messages.attempt[n]]));

@@ -5,7 +5,8 @@ L.plots = (model, hooks) => {
   const RIGHT = 14;
   const scale = (width) => (time) => LEFT + (time / end) * (width - LEFT - RIGHT);
   const registered = [];
-  // Sets up a plot and caches its image. When the diagram moves, only the frame that marks its range is redrawn.
+  // Sets up a plot of the whole run. A frame on it marks the time range that the space-time diagram shows. The image
+  // from `paint` is cached, so that panning or zooming the diagram only has to redraw the frame.
   const plot = (canvas, height, framed, paint) => {
     canvas.style.height = `${height}px`;
     let wanted = false;
@@ -124,11 +125,12 @@ L.plots = (model, hooks) => {
         if (!last || from >= last.from + wide(last.text) + (isDeath(fault) ? 12 : 6)) {
           labels.push({ from, text, kind: fault.kind });
         } else if (isDeath(fault) && last.kind === fault.kind) {
-          // There is no room to label both deaths. Merge the labels, and put the result after the later cross.
+          // This death's label would overlap the previous death's. Merge them, as in "kill 0001, 0002", and put the
+          // merged label after the cross that marks this death.
           last.text = fault.kind === "kill" ? `${last.text}, ${fault.replica}` : `${fault.replica}, ${last.text}`;
           last.from = from;
         } else if (isDeath(fault)) {
-          // There is room for only one label, and a death takes priority over the earlier fault.
+          // This death's label would overlap the previous fault's. A death matters more, so replace that label.
           labels.splice(-1, 1, { from, text, kind: fault.kind });
         }
       }
@@ -264,7 +266,8 @@ L.plots = (model, hooks) => {
     rates[messages.kind[n]][Math.min(Math.floor(messages.sent[n] / step), bins - 1)] += 1e9 / step;
     totals[messages.kind[n]] += 1;
   }
-  // Add the messages that bands summarise. Their send times are not in the page, so spread them evenly over the band.
+  // Add the bands: groups of similar messages of which the page has only the first, the last and a count. Those two
+  // were counted above. The send times of the others are unknown, so spread them evenly between the two.
   for (const band of model.bands) {
     if (!model.isReplica(band.from) || !model.isReplica(band.to)) continue;
     const last = messages.sent[band.last];
@@ -308,7 +311,8 @@ L.plots = (model, hooks) => {
           const { colour } = L.theme.style(data.kinds[kind]);
           context.fillStyle = colour;
           context.fillRect(a, base - h, w, h);
-          // Hatch every second layer of the stack, alternating the direction of the hatching.
+          // Hatch every second message type in the stacked bar, in alternating directions, so that neighbours differ in
+          // more than colour.
           if (index % 2) L.hatch(context, a, base - h, w, h, chrome.back, 5, index % 4 === 3);
           base -= h;
         });

@@ -20,7 +20,7 @@ L.story = (model, plots, told, hooks) => {
     });
     if (data.violations.length > 4) lines.push(el("li", { class: "bad" }, `✗ and ${data.violations.length - 4} more violations`));
     if (!data.end.complete && !data.violations.length) {
-      // List no errors for an interrupted run: they may only mean that it ended early.
+      // List no errors for an interrupted run, because the interruption itself may have caused them.
       lines.push(el("li", { class: "bad" }, `‖ The run was interrupted at ${L.seconds(end, 3e10)} and is not judged.`));
     } else if (!data.violations.length) {
       const texts = told.causes.flatMap((cause) => [cause.text, ...(cause.evidence ?? []).map((it) => it.text)]);

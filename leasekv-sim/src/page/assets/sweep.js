@@ -52,7 +52,8 @@
     const whole = !unit;
     if (!log && least >= 0 && least < most / 2) least = 0;
     if (least === most) [least, most] = [least && least * 0.9, least ? least * 1.1 : 1];
-    // If the largest value equals a threshold, its bar lies to the right of that line. Extend the axis by one bar.
+    // A value that equals a threshold is counted in the bar to the right of the threshold's line. If that value is the
+    // end of the axis, extend the axis to make room for the bar.
     if (most === list.at(-1) && limits.some(({ value }) => value === most)) most = back(to(most) + (to(most) - to(least)) / BINS);
     const x = (value) => left + ((to(value) - to(least)) / (to(most) - to(least))) * (width - left - right);
     // Each threshold is an edge between two bars, so that no bar mixes two tiers. The other edges are evenly spaced,
@@ -75,7 +76,8 @@
       const text = `${TIERS[tier]} < ${number(value, unit)}`;
       const w = text.length * 6;
       const at = Math.min(Math.max(x(value), left), width - right - w);
-      // If a label does not fit in the first row, try the second. Otherwise omit it: the table has the threshold too.
+      // Threshold labels go into two rows above the bars. Use the first row in which this label overlaps no other. If
+      // there is none, omit the label: the table below the histogram lists the thresholds too.
       const row = at >= free[0] ? 0 : at >= free[1] ? 1 : -1;
       if (row >= 0) free = free.map((end, index) => (index === row ? at + w + 8 : end));
       return [svg("line", { class: "threshold", x1: x(value), x2: x(value), y1: top - 4, y2: bottom,

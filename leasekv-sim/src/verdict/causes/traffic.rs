@@ -151,7 +151,8 @@ pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Cause> {
     let silent = silent.filter(|it| it.silence.as_millis() >= SILENT_MS);
     let silent: Vec<_> = silent.collect();
     let first = silent.first()?;
-    // A correct leader can also seem silent: while it waits for its disk, or now and then if messages are lost.
+    // A correct leader can also seem silent: while it waits for its disk, or now and then if messages are lost. So
+    // report nothing in runs with disks, and only repeated cases in runs with message loss.
     if input.config.has_disks() || input.config.drops > 0.0 && silent.len() < MIN_OCCURRENCES {
         return None;
     }
@@ -172,8 +173,8 @@ pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Cause> {
     Some(Cause::hint("silent_leader", text).with_evidence(evidence, silent.len() as u64))
 }
 
-/// Reports replicas that print so much that it may slow them down. This is only a hint, unless the run failed and such
-/// a replica left requests unanswered.
+/// Reports replicas that print so much that it may slow them down. If the run failed and such a replica left requests
+/// unanswered, the printing is reported as a cause of the failure; otherwise only as a hint.
 pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Cause> {
     let loud = input.observed.replicas.iter();
     let loud = loud.filter(|it| it.printed.bytes >= MUCH_PRINTED_BYTES);
