@@ -260,7 +260,8 @@ impl Replica {
             routes,
             service,
         } = self;
-        // Timestamps older than the service's longest timeout all have the same effect, so they get the same hash.
+        // `answerer_return` is the service's longest timeout. For any older timestamp, all of its timeouts have
+        // expired, so the exact age does not matter and need not be hashed.
         let horizon = service.options().timing.answerer_return;
         let scale = TimeScale::new(now, step, horizon);
         consensus.fingerprint(scale, hasher);
@@ -328,8 +329,8 @@ impl<'a> View<'a> {
         &self.replica.consensus
     }
 
-    /// When this replica, as leader, will suspect that it is cut off, unless a quorum responds first. `None` if it is
-    /// not the leader, or too few messages have gone unanswered.
+    /// The time from which this leader will suspect that it has lost its quorum, unless a quorum responds first. `None`
+    /// if the replica does not lead, or if ordinary message loss can still explain its unanswered appends.
     pub fn doubts_quorum_at(&self) -> Option<Time> {
         self.replica.routes.doubts_quorum_at(self.consensus())
     }

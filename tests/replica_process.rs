@@ -295,7 +295,7 @@ fn absurd_replacements(value: &Value) -> Vec<Value> {
 #[test]
 fn large_values_are_stored_and_those_beyond_the_limit_refused() {
     let mut net = Net::start(3, "", None);
-    // Quotes and line ends take two bytes each in JSON.
+    // Quotes and line ends take two bytes each in JSON. So this value takes 56,000 bytes, most of a datagram.
     let large = "\"\n".repeat(14_000);
     net.put("large", &large);
     assert_eq!(net.get("large"), large);

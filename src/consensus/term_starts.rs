@@ -2,8 +2,8 @@
 
 use super::types::{Index, LogId, Term};
 
-/// The maximum number of terms for which the first entry is remembered. Older terms are forgotten, because the list
-/// must fit into one message together with a snapshot's last part.
+/// The maximum number of terms for which the first entry is remembered. Older terms are forgotten to keep the list
+/// short: when a leader sends a snapshot, the whole list must fit into the last message of the transfer.
 pub const MAX_TERM_STARTS: usize = 32;
 
 /// The ID of the first entry of each recent term, in ascending order. For example, if term 2 starts at index 5 and term

@@ -126,8 +126,8 @@ pub fn parse_options(value: Option<OsString>) -> Result<Options, String> {
     Options::from_text(text).map_err(|error| format!("{OPTIONS_VARIABLE}: {error}"))
 }
 
-/// Returns a warning for each option in `value` that is renamed, lowered or ignored. `value` must be a valid
-/// setting of [`OPTIONS_VARIABLE`].
+/// Returns a warning for each outdated option in `value`: one that has been renamed, has no effect any more, or sets a
+/// size that must be lowered to fit into a datagram. `value` must be a valid setting of [`OPTIONS_VARIABLE`].
 pub fn option_warnings(value: Option<OsString>) -> Vec<String> {
     let value = value.unwrap_or_default();
     let warnings = options::warnings(value.to_str().unwrap_or_default());

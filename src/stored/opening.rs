@@ -52,9 +52,9 @@ pub struct Recovered<C, S> {
 
 /// A state machine that recovery can rebuild from the snapshot and the log on disk.
 pub trait Recoverable<C>: Restorable {
-    /// Whether these snapshot bytes end with a complete item, such as a key and its value. Earlier releases split long
-    /// pieces at [`LEGACY_PIECE_BYTES`], even within an item. So recovery asks this after each piece of exactly that
-    /// size.
+    /// Whether these snapshot bytes can be decoded on their own, that is, do not end in the middle of a key or a value.
+    /// Files from earlier releases may continue a value in the next chunk, but only after a chunk of exactly
+    /// [`LEGACY_PIECE_BYTES`]. After such a chunk, recovery calls this to decide whether to wait for the next one.
     fn ends_with_whole_item(items: &[u8]) -> bool;
 
     /// Decodes the commit index from `attachment`, the application's metadata in a stored write. Recovery may apply the
@@ -81,7 +81,8 @@ pub struct RecoveryOptions<S> {
     pub members: Members,
     /// An empty store.
     pub store: S,
-    /// How many bytes of the latest committed entries stay in the log after recovery; usually [`LOG_BYTES`].
+    /// The maximum size of the committed entries that recovery keeps in the in-memory log, so that they can be sent to
+    /// a lagging follower; usually [`LOG_BYTES`].
     pub log_bytes: usize,
 }
 
@@ -207,7 +208,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
                 self.held_bytes -= gone.map(|(_, bytes)| bytes).sum::<usize>();
             }
             // Files from earlier releases have an empty record in place of the commit index. If this replica is the
-            // only voter, all its stored entries are committed anyway.
+            // only voter, all its stored entries are committed, so the largest index lets recovery apply any of them.
             RecoveredItem::Metadata(ATTACHMENT_KEY, []) if self.options.members.is_sole_voter() => {
                 self.commit = Some(Index(u64::MAX));
             }

@@ -18,7 +18,7 @@ pub(crate) const WARM_UP: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
-    /// Whether keys are set; otherwise they are read.
+    /// Whether the requests are writes; otherwise they are reads.
     pub is_put: bool,
     pub connections: usize,
     /// The number of requests that a connection sends before it waits for their responses.

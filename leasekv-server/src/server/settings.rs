@@ -65,8 +65,8 @@ pub struct Settings {
 pub enum Purpose {
     /// Run a server.
     Serve,
-    /// Run `--dump` or `member recover`. On a stopped server, both must work without the password file, because systemd
-    /// removes that file when the service stops.
+    /// Run `--dump` or `member recover`. An unreadable password file is not an error here: these commands must work on
+    /// a stopped server, whose file may be gone. (With `LoadCredential=`, systemd removes it when the service stops.)
     Dump,
     /// Act as a client of a running server. No data directory is needed.
     Client,
@@ -238,7 +238,8 @@ impl Settings {
     }
 
     /// Chooses the address at which others reach this member. `configured` is the member's address in the Raft
-    /// configuration, if it has one. The first rule that applies wins:
+    /// configuration, if it has one. The options may override it, so that a member can move to a new address by
+    /// restarting with other options. The first rule that applies wins:
     ///
     /// 1. `--advertise`, if given.
     /// 2. If `configured` is `None`: this member's address in `--peers`, or else `--listen`.

@@ -103,7 +103,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     let tasks = match (&options.seeds, options.runs) {
         (Some(seeds), _) if is_embedded || seeds.count() == 1 => {
-            // One task per config is enough: either there is only one seed, or `perform::run` loops over the seeds.
+            // Do not plan a separate task for each seed: either there is only one seed, or the replicas are embedded,
+            // and `perform::run` itself loops over all seeds of a config.
             let first = seeds.iter().next();
             tasks
                 .iter_mut()

@@ -34,8 +34,8 @@ pub struct Outcome {
 /// The overall result of the planned runs, or the reason why they ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchStatus {
-    /// All tests have passed, without a violation, and nothing is worse than the baseline. One exception: with
-    /// `--seeds` or `--merge`, in-process replicas may fail a test, as long as there is no violation.
+    /// All tests have passed, without a violation, and nothing is worse than the baseline. For the built-in replica in
+    /// virtual time, `--seeds` and `--merge` are more lenient: a run may fail its test, as long as it has no violation.
     Passed,
     /// A test has failed, has a violation, or is worse than the baseline.
     Failed,

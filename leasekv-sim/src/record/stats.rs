@@ -81,7 +81,7 @@ impl Counters {
     }
 }
 
-/// Returns the median. If there are two middle values, returns the higher one, to match the original Python simulator.
+/// Returns the median. If there are two middle values, returns the higher one, as the course's own simulator does.
 pub fn median(times: &[Duration]) -> Option<Duration> {
     nth_smallest(times, times.len() / 2)
 }

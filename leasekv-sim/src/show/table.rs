@@ -69,7 +69,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
             .set_content_arrangement(ContentArrangement::Dynamic)
             .set_width(columns),
     };
-    // If the terminal is narrow, replaces a separator in `text` with line breaks.
+    // Makes a cell fit a narrow terminal, by turning each `otherwise` in `text` into a line break.
     let or_line = |text: &str, otherwise: &str| match narrow {
         None => text.to_owned(),
         Some(_) => text.replace(otherwise, "\n"),

@@ -123,7 +123,7 @@ pub fn json_line_of_panic(
     format!("{object}\n")
 }
 
-/// Maps each metric's name to the `value` of its index in [`Metric::ALL`].
+/// Builds a map from each metric's name to `value(index)`, where `index` is the metric's position in [`Metric::ALL`].
 fn by_metric(value: &dyn Fn(usize) -> Value) -> BTreeMap<&'static str, Value> {
     Metric::ALL
         .iter()

@@ -2,8 +2,8 @@
 //!
 //! If a request and an event are due at the same time, their order depends on the config:
 //!
-//! - By default, the order matches that of the Python simulator on which this one is modelled. Both keep Unix times
-//!   as floats, so rounding errors decide. If the floats are equal, the request comes first.
+//! - By default, the order is the same as in the course's own simulator. Like that program, this module keeps Unix
+//!   times as floats, so rounding errors decide. If the floats are equal, the request comes first.
 //! - With `punctual`, times are exact, and the event comes first.
 //!
 //! This module must not depend on what a request or an event does, nor on any clock.
@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use crate::config::Config;
 
-/// A made-up Unix time for the start of every run, in seconds. It makes our `f64` times round like real Unix times. Any
-/// date from 2004 to 2038 (2^30 to 2^31 seconds) would give the same rounding.
+/// A made-up Unix time for the start of every run, in seconds. The course's own simulator computes its schedule with
+/// Unix times in `f64`, and this offset gives our times the same rounding errors. Any date from 2004 to 2038 (2^30 to
+/// 2^31 seconds) would do.
 const START_UNIX_TIME: f64 = 1.8e9;
 
 /// An item of the schedule: a request, an event, or the end of the run.
@@ -43,8 +44,8 @@ pub struct Schedule {
 /// The method by which the times of requests are calculated.
 #[derive(Clone, Debug)]
 enum RequestTiming {
-    /// Each request's time is the previous request's time plus `step`. Rounding errors accumulate on purpose, to match
-    /// the Python simulator on which this one is modelled.
+    /// Each request's time is the previous request's time plus `step`. Rounding errors accumulate on purpose, as they
+    /// do in the course's own simulator.
     Accumulated {
         /// The time of the next request.
         next: f64,
@@ -179,7 +180,8 @@ mod tests {
         }))
     }
 
-    /// The tie is between request 2 and event 0, which are both due 3 s into the run.
+    /// Checks the order of a request and an event that are due at the same time. Here these are request 2 and event 0,
+    /// both due 3 s into the run.
     #[test]
     fn of_what_coincides_the_request_comes_first_and_in_a_punctual_run_the_event() {
         let first = [(3, Due::Request(2)), (3, Due::Event(0))];
@@ -203,8 +205,9 @@ mod tests {
         }
     }
 
-    /// Request times must be rounded exactly as in the Python simulator on which this one is modelled. The expected
-    /// values were computed in Python: start at `1.8e9 + 5`, and add `30 / requests` for each request.
+    /// Request times must be rounded exactly as in the course's own simulator, a Python program. The expected values
+    /// were computed in Python: start at `START_UNIX_TIME` plus the default `start_wait` of 5 s, and add
+    /// `lifetime / requests` for each request.
     #[test]
     fn times_are_added_up_and_rounded_as_the_program_does() {
         let of = |requests: u32, number: u32| {

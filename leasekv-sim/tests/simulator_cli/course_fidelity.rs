@@ -118,13 +118,14 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     assert_eq!(arrivals.len(), 250, "{text}");
     let gaps = arrivals.windows(2).map(|pair| pair[1] - pair[0]);
     let long = gaps.filter(|gap| *gap > Duration::from_millis(60)).count();
-    // The simulator wakes every 0.1 s, so the 250 requests arrive in about 50 bursts, or fewer on a busy machine.
+    // Each long gap separates two bursts. The simulator wakes every 0.1 s during the 5 s of requests, so there are
+    // about 50 bursts, or fewer on a busy machine.
     assert!((30..=52).contains(&long), "{long}");
     let bursts = result["bursts"].as_object().unwrap();
     let turns: u64 = bursts.values().map(|turns| turns.as_u64().unwrap()).sum();
     assert!((31..=53).contains(&turns), "{result}");
-    // A request is "doomed" if it was sent to the leader just as the leader was killed. That affects only one burst of
-    // about five requests. Allow up to ten, for busy machines.
+    // No request is answered, but only those sent to the leader just as it was killed count as "doomed". That is at
+    // most one burst: 250 requests / 50 bursts = 5 requests. Allow up to ten, for busy machines.
     assert_eq!(result["unanswered"], 250);
     assert!(result["doomed"].as_u64().unwrap() <= 10, "{result}");
 }

@@ -105,8 +105,8 @@ impl Follower {
 
     /// Records that the leader is working, and restarts the election timeout.
     ///
-    /// Unlike in plain Raft, not every append counts. A leader that suspects it has lost its quorum marks its messages,
-    /// and marked messages must not delay an election.
+    /// Unlike in plain Raft, this is not called for every append. A leader that suspects it has lost its quorum sets
+    /// `in_doubt` in its messages, and such messages must not delay an election.
     pub(crate) fn on_leader_message<C: Command>(&mut self, core: &mut Core<C>) {
         self.heard_at = Some(core.now);
         self.suspected = false;
@@ -122,8 +122,8 @@ impl Follower {
 
     /// Marks the leader as probably failed, and shortens the election timeout.
     ///
-    /// The suspicion may be wrong, so the leader must still be silent for a short time before the election starts. That
-    /// time is four times as long if this replica has already suspected the leader in this term.
+    /// The suspicion may be wrong, so the election starts only once `suspicion_patience` has passed since the leader's
+    /// last message. If this replica has already suspected the leader in this term, it waits four times as long.
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
         let timeout = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
         let heard_at = self.heard_at.take().unwrap_or(core.now);

@@ -30,7 +30,8 @@ impl<C: Command> RaftChecker<C> {
         self.disks.snapshot_synced(id, snapshot);
     }
 
-    /// Records a restart, and checks the recovered Raft state. It does not notice missing log entries.
+    /// Records a restart, and checks the recovered Raft state. Whether all durable log entries have survived is not
+    /// checked here.
     ///
     /// # Errors
     ///

@@ -26,8 +26,8 @@ fn wipe_limits() -> BoundedModel {
     }
 }
 
-/// A scenario in which any replica may time out or be wiped. All replicas have heard from each other before, so they
-/// can recognize a wiped peer and ignore its messages.
+/// A scenario in which any replica may time out, or be wiped (restart without any state). All replicas have heard from
+/// each other before, so they can recognize a wiped peer and ignore its messages.
 fn introduced() -> BoundedModel {
     BoundedModel {
         scenes: vec![with_committed_put(&coarse(), true)],

@@ -1,7 +1,7 @@
 //! The handshake and status messages between members.
 //!
-//! It is safe to add fields at the end of these messages, because older releases ignore extra fields. A peer that runs
-//! the previous release (commit 3f83848) sends no handshake or status at all.
+//! It is safe to add fields at the end of these messages, because older releases ignore extra fields. Release 3f83848
+//! does not know these messages, so a peer that runs it sends none of them.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +42,7 @@ pub struct Status {
     pub lacks_room: bool,
 }
 
-/// The response to a `Handshake`, the first message on a connection between members.
+/// The receiver's response to a `Handshake`: it accepts or refuses the member that has opened the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandshakeResponse {
     /// The reason why the connecting member is refused; `None` if it is accepted.

@@ -15,7 +15,7 @@ pub const MAX_STARTS: usize = 200;
 struct Start {
     /// A random ID for this run of the process.
     mark: u32,
-    /// A counter that grows as this process writes to the data directory.
+    /// A counter that grows as this run writes to the data directory, so that an older copy can be recognized.
     count: u64,
 }
 
@@ -26,7 +26,8 @@ pub struct VersionStamp {
     start: u64,
     /// The random ID that was chosen when the process started.
     mark: u32,
-    /// A counter that is 0 at startup, and grows as the member writes to its data directory.
+    /// A counter that starts at 0 with each startup, and grows as the member writes to its data directory. It tells
+    /// apart the directory's versions between two restarts.
     count: u64,
 }
 
@@ -56,7 +57,7 @@ impl History {
         self.starts.push(Start { mark, count: 0 });
     }
 
-    /// Updates the counter that tracks disk writes since the latest startup.
+    /// Sets the counter in the latest startup's record, which shows how far the directory has advanced since then.
     pub fn set_count(&mut self, count: u64) {
         if let Some(last) = self.starts.last_mut() {
             last.count = count;

@@ -90,7 +90,8 @@ pub struct Peers {
     /// Whether any peer was ever seen with a non-empty log, which proves that the cluster has been bootstrapped.
     /// Survives restarts.
     is_bootstrapped: bool,
-    /// The time when this member began to wait for its peers to accept it; `None` until its first disk write is done.
+    /// The time when this member began to wait for its peers to answer its handshakes. `None` until this startup is
+    /// recorded on disk, because no peer may be contacted before that.
     started_at: Option<Time>,
     /// The schedule for saving the persistent fields of this struct to disk.
     save_schedule: SaveSchedule,
@@ -147,7 +148,8 @@ pub type Metadata = BTreeMap<u8, Vec<u8>>;
 
 /// The storage key for the list of this member's startups, and for whether the cluster has been bootstrapped.
 const HISTORY: u8 = 3;
-/// The storage key for the counter of disk writes. The counter has its own key because it changes often.
+/// The storage key for the counter in this member's version stamp, which grows as the member writes to its directory.
+/// It is stored apart from the list of startups, because it changes often.
 const COUNT: u8 = 4;
 /// The storage key for the last known version of each peer's data directory, used to detect that a peer has lost data.
 const STAMPS: u8 = 5;
@@ -258,8 +260,9 @@ impl Peers {
     /// Whether the sender `from` could be a current or former member. Check this before calling
     /// [`receive_handshake`](Self::receive_handshake).
     ///
-    /// An unknown sender may have just joined. It passes if its handshake has an address, which shows that its log
-    /// contains a cluster configuration. The number of such senders is limited.
+    /// A sender that is not in this member's configuration may have just joined. It counts as a possible member if its
+    /// handshake has an address, because only a server whose log contains a cluster configuration sends one. Once
+    /// `2 * MAX_MEMBERS` peers are known, no more such senders are admitted.
     pub fn may_be_member(&self, from: Id, handshake: Option<&Handshake>) -> bool {
         let is_other = from != self.members.own_id() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
@@ -494,9 +497,9 @@ impl Peers {
         awaited.next()
     }
 
-    /// Whether writes must be refused because disks are nearly full. Two conditions must hold:
-    /// - At least one reachable voter is short of disk space.
-    /// - The reachable voters with enough space are not a majority.
+    /// Whether writes must be refused because disks are nearly full: the reachable voters with enough space are not a
+    /// majority, and at least one reachable voter is short of space. Without the second condition, a mere loss of
+    /// connections would be reported as full disks.
     pub fn lacks_disk_space(&self) -> bool {
         let is_short = |id: Id| match self.peers.get(&id) {
             Some(peer) => peer

@@ -67,8 +67,8 @@ impl Value<'_> {
 }
 
 impl Item {
-    /// Creates an item with a string. `expiry_ms` is the expiry time in milliseconds on the keyspace's clock, or `None`
-    /// if the key never expires.
+    /// Creates an item with a string. `expiry_ms` is the expiry time in milliseconds, or `None` if the key never
+    /// expires. It is not a Unix time, but a reading of the clock that log entries advance (see `clock.rs`).
     pub(super) fn string(key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Item {
         if key.len() + value.len() > MAX_PACKED_BYTES {
             return Item::large(key, OwnedValue::String(value.to_vec()), expiry_ms);

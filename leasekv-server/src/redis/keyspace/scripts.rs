@@ -33,7 +33,8 @@ impl Keyspace {
         script::eval(version, args, false, unix_ms, &mut run, reply)
     }
 
-    /// Runs EVAL_RO. `now_ms` estimates the current time on the keyspace's clock, for commands such as TTL and TIME.
+    /// Runs EVAL_RO. Commands such as TTL and TIME need the current time, but the clock that expires keys advances only
+    /// with log entries. So the caller passes `now_ms`, an estimate of what that clock would read now.
     pub(super) fn eval_ro(
         &self,
         database: usize,
@@ -70,8 +71,8 @@ impl Keyspace {
                 let bytes: usize = values
                     .map(|item| match item.collection() {
                         None => item.bytes(),
-                        // Older versions of the Raft log format charge a script for the size of a list. Old log entries
-                        // must replay under the old rules.
+                        // In entries of an older log format, a command costs more steps the larger the list is. Keep
+                        // that rule, so that a replayed script runs out of steps where it first did.
                         Some(all @ Collection::List(list))
                             if self.clock().version() < TYPES_VERSION =>
                         {

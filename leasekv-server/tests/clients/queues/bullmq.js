@@ -5,7 +5,8 @@ const jobs = require("../jobs");
 const { viaSentinel: connection } = require("../members");
 
 const queue = new Queue("example", { connection }).on("error", console.error);
-// If the reply to a fetch is lost, the job is requeued when its lock expires. Both settings default to 30 seconds.
+// If a worker takes a job but the reply is lost, the job stays locked until `lockDuration` has passed. A check that
+// runs every `stalledInterval` then requeues it. Shorten both from their default of 30 seconds.
 const recovery = { lockDuration: 10_000, stalledInterval: 500 };
 
 jobs.main(

@@ -9,7 +9,7 @@ app = Celery("example", broker=url, backend=url)
 app.conf.update(
     broker_transport_options={"master_name": "mymaster"},
     result_backend_transport_options={"master_name": "mymaster"},
-    # A repeated push could add a job twice.
+    # Do not resend a job after a lost connection: the first attempt may have queued it already.
     task_publish_retry=False,
     worker_prefetch_multiplier=1,
 )

@@ -7,7 +7,8 @@ import jobs
 from dramatiq.brokers.redis import RedisBroker
 from members import sentinel
 
-# Speed up recovery. By default, the heartbeat timeout is a minute, and is checked in one of 1,000 requests.
+# Requeue the jobs of an exited worker sooner. A worker counts as dead after 100 ms without a heartbeat (default: a
+# minute), and every fetch checks for dead workers (`maintenance_chance` is out of a million; default: 1,000).
 recovery = {"heartbeat_timeout": 100, "maintenance_chance": 1_000_000} if jobs.IS_WORKER else {}
 broker = RedisBroker(client=sentinel.master_for("mymaster"), **recovery)
 dramatiq.set_broker(broker)

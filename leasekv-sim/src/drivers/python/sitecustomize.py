@@ -169,7 +169,8 @@ if _SETTINGS:
                 raise OSError(errno.EMSGSIZE, os.strerror(errno.EMSGSIZE))
             self._own_port = self._own_port or 40_000 + INDEX
             if port == PORT:
-                # The bench delivers all datagrams to the first socket that sends one.
+                # A replica may open several sockets. The first one that sends to the bench becomes `home`: the socket
+                # that receives all datagrams from the bench.
                 bench.home = self.fileno() if bench.home is None else bench.home
                 bench.post(datagram)
             return len(datagram)
@@ -464,7 +465,8 @@ if _SETTINGS:
         _seed(self, _chance.getrandbits(128) if a is None else a, version)
 
     _replace(random.Random, seed=_seeded)
-    # `random.seed` is a bound method of a hidden global generator. Bind it again to pick up the patched method.
+    # The function `random.seed` is the original `Random.seed`, bound to a hidden global generator. Bind it again, so
+    # that it calls `_seeded` too.
     _shared = random.random.__self__  # type: ignore[attr-defined]
     _replace(random, seed=_shared.seed)
     random.seed()

@@ -93,8 +93,8 @@ impl<'w> Children<'w> {
         })
     }
 
-    /// Starts a new replica and returns its process ID. The replica's output goes to `reader`. If `reader` collects
-    /// reports of the Raft state, the replica is asked to print them.
+    /// Starts a new replica and returns its process ID. The replica's output goes to `reader`. If `reader.states` is
+    /// set, an environment variable asks the replica to also print each change of its Raft state, for the run's trace.
     ///
     /// # Errors
     ///

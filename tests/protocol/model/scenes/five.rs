@@ -44,9 +44,9 @@ fn put_on_route(options: &Options, reached: Reached) -> State {
     state.lose_all()
 }
 
-/// Returns a state in which a put is committed, but the follower that has the job of answering the client is down.
+/// Returns a state in which a put is committed, but its answerer (the follower that must answer the client) is down.
 ///
-/// 1. Leader 0 sends the put along the chain 0 → 1 → 2, and assigns the job to replica 2. Replicas 0 and 2 then fail.
+/// 1. Leader 0 sends the put along the route 0 → 1 → 2, with replica 2 as the answerer. Replicas 0 and 2 then fail.
 /// 2. Replica 1 is elected and commits the put. Replicas 3 and 4 learn of the commit.
 /// 3. Replica 1 is about to append a `TakeOver` entry, in order to answer the client itself.
 pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
@@ -72,10 +72,9 @@ pub(crate) fn answerer_absent(options: &Options, reached: Reached) -> State {
     state.into_scene()
 }
 
-/// Returns a state with two pending puts. Followers 2 and 4 each have the job of answering one, but both are down.
-/// Replica 1 is the leader.
+/// Returns a state with two unanswered puts whose answerers, followers 2 and 4, are both down. Replica 1 is the leader.
 ///
-/// Each put was forwarded along a chain of two followers. `first` and `second` say how far the two puts got.
+/// Each put was sent along a route of two followers. `first` and `second` say how far the two puts got.
 pub(crate) fn two_answerers_absent(options: &Options, first: Reached, second: Reached) -> State {
     let state = answerer_absent(options, first);
     let state = state.reconnect(0).put(1).deliver_to(3);

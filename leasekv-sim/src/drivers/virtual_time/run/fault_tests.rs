@@ -74,7 +74,7 @@ fn transcript(config: &Arc<Config>, seed: u64) -> String {
     run(&order).transcript.expect("it was asked for")
 }
 
-/// Returns the lines of `transcript` from second `from` to second `to`, with the timestamps stripped.
+/// Returns the lines of a run's transcript from second `from` to second `to`, with the timestamps stripped.
 fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
     let lines = trace.lines().filter_map(|line| line.split_once(' '));
     lines
@@ -83,7 +83,7 @@ fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
         .collect()
 }
 
-/// Finds the first line of `transcript` that contains `beginning`. Returns the line's last word, a replica ID.
+/// Finds the first line of a run's transcript that contains `beginning`. Returns the line's last word, a replica ID.
 fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
     let line = trace.lines().find(|line| line.contains(beginning));
     line.and_then(|line| line.split_whitespace().last())
@@ -203,7 +203,7 @@ fn with_duplicate_1_every_message_arrives_twice() {
             && line.contains(" 000")
     };
     let arrived = trace.lines().filter(between_replicas).count();
-    // Allow for a few messages that are still in flight when the run ends.
+    // Each message must arrive twice. Up to 20 arrivals may be missing, for messages still in flight when the run ends.
     assert!(
         sent > 300 && (2 * sent - 20..=2 * sent).contains(&arrived),
         "{sent} {arrived}"

@@ -3,8 +3,8 @@
 
 use super::*;
 
-/// Creates a run with a request due every 0.1 s, starting at 1 s. The main loop does not wake up just because a request
-/// or a fault is due, so these may happen late.
+/// Creates a run with a request due every 0.1 s, starting at 1 s. The run is not `punctual`: a request or a fault that
+/// is due waits until the main loop next wakes up, so it may happen late.
 fn in_turns(changes: Value) -> Stage {
     let mut all = json!({"requests": 50, "punctual": false});
     let changes = changes.as_object().expect("an object").clone();
@@ -109,8 +109,8 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
     stage.fire();
-    // This request is sent and retried well before the leader is killed. The leader has time to answer, so the request
-    // must not count as lost to the kill.
+    // A request is "doomed" if it reaches a replica just before that replica is killed, too late to be answered. This
+    // one is sent and retried well before the kill, so it must not count as doomed.
     let (to, early) = requests(&stage.turn(1.0)).remove(0);
     let (_, retried) = requests(&stage.answer(to, &early, AnswerKind::Redirect)).remove(0);
     stage.fire();
@@ -128,7 +128,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
         leader_had_one_of_before,
         "that of the turn before might have been answered"
     );
-    // Once another replica has answered the requests, they must no longer count as lost to the kill.
+    // Only unanswered requests count as doomed. So once another replica has answered them, the count must be 0.
     for (_, request) in &fired {
         stage.answer(0, request, AnswerKind::Ok);
     }
@@ -277,8 +277,8 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
     assert_eq!(known, None);
 }
 
-/// The simulator must note the leader that an answer names, even if it then rejects the answer. The test sends a
-/// duplicate, an answer with an unknown message ID, and one without any ID.
+/// The simulator learns who leads from the `leader` field of messages. It must do so even from an answer that it
+/// rejects. The test sends three such answers: a duplicate, one with an unknown message ID, and one without any ID.
 ///
 /// None of them may count as a failed put, or towards the latency.
 #[test]
