@@ -14,11 +14,11 @@ pub struct Members {
 }
 
 impl Members {
-    /// A cluster of the replica `own_id` and its peers, which may be in any order. All of them vote.
+    /// A cluster of the replica `own` and its peers, which may be in any order. All of them vote.
     ///
     /// # Panics
     ///
-    /// If `peers` contains `own_id` or a duplicate, or the cluster would have more than [`MAX_MEMBERS`] members.
+    /// If `peers` contains `own` or a duplicate, or the cluster would have more than [`MAX_MEMBERS`] members.
     pub fn new(own: Id, peers: &[Id]) -> Members {
         let mut sorted = peers.to_vec();
         sorted.sort_unstable();

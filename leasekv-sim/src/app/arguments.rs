@@ -140,7 +140,7 @@ pub struct Options {
     pub(super) runs: Option<u64>,
 
     /// Make J runs at the same time [default: 1; in virtual time, one for each processor]. In real
-    /// time they slow each other down, so their latencies are marked
+    /// time they slow each other down, so the table marks their latencies with `*`
     #[arg(
         long,
         value_name = "J",
