@@ -48,7 +48,8 @@ impl<S: Restorable> Compactor<S> {
     /// covers at most half of its entries.
     pub fn is_due<C: Command>(&self, consensus: &Consensus<C>, limit: usize) -> bool {
         let (log, base) = (consensus.log(), consensus.log().base().index);
-        // If the existing snapshot covers most of the log, trimming the log is enough and no new snapshot is needed.
+        // A snapshot is due if the log has twice the allowed size, and the existing snapshot covers at most half of it.
+        // If that snapshot covers more, removing the covered entries is enough.
         let covered = consensus.snapshot_last().index.0 - base.0;
         log.bytes() > limit.saturating_mul(2)
             && covered.saturating_mul(2) <= log.last_index().0 - base.0

@@ -35,7 +35,7 @@ pub struct HardState {
     /// replica has lost its data.
     pub incarnation: Incarnation,
     /// Whether the replica started with an empty disk and has not caught up yet. Such a replica may have lost an
-    /// earlier log and vote, so it votes only in the first election of a new cluster.
+    /// earlier log and vote, so until it has caught up, it votes only in the first election of a new cluster.
     pub is_newcomer: bool,
     /// Each peer's incarnation: a random ID that lasts as long as the peer's data. A peer that shows up with a
     /// different incarnation has forgotten its votes, so its messages are ignored.

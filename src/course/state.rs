@@ -43,7 +43,7 @@ pub struct StateChange {
     /// The index of the last committed entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<u64>,
-    /// The expiry time of the replica's lease, in nanoseconds on the replica's clock; 0 without a lease.
+    /// The expiry time of the replica's lease, in nanoseconds on the replica's clock. `Some(0)` means no lease.
     ///
     /// In the simulator's traces, the time counts from the start of the run instead.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -58,10 +58,7 @@ pub(super) enum Item<'a> {
         log_from: u64,
     },
     /// A piece of metadata, stored in a numbered slot. It replaces the slot's previous value.
-    Metadata {
-        key: u8,
-        bytes: &'a [u8],
-    },
+    Metadata { key: u8, bytes: &'a [u8] },
 }
 
 const OWNER: u8 = 1;

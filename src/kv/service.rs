@@ -179,7 +179,7 @@ impl Service {
     /// Takes a snapshot if the log has grown too long, and removes the entries that the latest snapshot covers.
     ///
     /// A follower may have the job of answering a put, and does so when it applies the put's entry. Installing a
-    /// snapshot would skip that entry. So a snapshot is handed to Raft only once all puts in it have been answered.
+    /// snapshot would skip that entry. So a snapshot may be sent to followers only once all puts in it are answered.
     fn compact(&mut self, consensus: &mut Consensus<Command>) {
         let limits = &self.options.limits;
         let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;

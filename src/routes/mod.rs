@@ -109,7 +109,8 @@ impl Routes {
         }
         let remembered = match options.plan {
             Plan::Route => options.remembered_attempts,
-            // A leader that sends directly to every follower does not estimate message loss, so it needs no history.
+            // A leader that sends directly to every follower does not estimate message loss, so it remembers no
+            // attempts.
             Plan::Star => 0,
         };
         Routes {

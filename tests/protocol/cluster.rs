@@ -257,7 +257,7 @@ impl<M: Machine> Cluster<M> {
         due.min()
     }
 
-    /// Runs the next event or deadline, if it is due by `end`, and returns the machine's outputs.
+    /// Runs the next event or deadline, if it is due by `end`, and returns the outputs of the replica that handled it.
     pub(crate) fn next(
         &mut self,
         end: Duration,

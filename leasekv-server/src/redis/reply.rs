@@ -20,7 +20,8 @@ pub enum Protocol {
 #[derive(Debug)]
 pub struct Reply<'a> {
     protocol: Protocol,
-    /// Whether to write an internal format that can later be converted to either RESP2 or RESP3.
+    /// Whether the reply is kept for `ONCE` to repeat later. It is then written in an internal format, because the
+    /// repeating client may use either RESP2 or RESP3.
     is_stored: bool,
     /// The approximate size of the reply so far, in bytes; see [`approx_bytes`](Self::approx_bytes).
     approx_bytes: usize,

@@ -318,8 +318,8 @@ impl<T: Item> Node<T> {
         item
     }
 
-    /// Does one step of freeing this subtree: drops its rightmost leaf. A branch that another trie shares is dropped in
-    /// one step, because that only decrements a reference count. Returns whether another step is needed.
+    /// Frees the rightmost leaf of this subtree, and returns whether anything is left to free. A branch that another
+    /// trie shares is dropped as a whole, because that only decrements a reference count.
     fn free_some(&mut self) -> bool {
         match self {
             Node::Leaf(leaf) => leaf.touch_items(),

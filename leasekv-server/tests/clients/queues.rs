@@ -43,7 +43,7 @@ enum Restart {
     Never,
     /// The worker may exit, and must then be restarted.
     IfEnded,
-    /// The worker keeps running, but some jobs may be stuck until it is restarted.
+    /// The worker must be restarted although it is still running, because some jobs may be stuck until then.
     ToFreeJobs,
 }
 

@@ -241,8 +241,8 @@ impl Observer {
             let seen = &self.observed.replicas[before];
             let alive = seen.death.is_none() && seen.killed.is_none() && !self.paused[before];
             let silence = now.saturating_sub(seen.last_leader_claim.unwrap_or_default());
-            // The sender is taking over from another leader. If both had already claimed to lead a moment ago, their
-            // claims alternate, so report two simultaneous leaders.
+            // The sender claims to lead, but the previous claim came from another replica. Usually that is a change of
+            // leader. If the claims went "sender, other, sender" within a short time, report two simultaneous leaders.
             let recent =
                 |time: Option<Duration>| time.is_some_and(|at| now < at + TWO_LEADERS_WINDOW);
             if alive

@@ -109,8 +109,8 @@ impl SnapshotTransfer {
     pub(crate) fn on_response(&mut self, response: SnapshotResponse) {
         let is_latest = self.sent_at == Some(response.sent_at);
         let is_news = is_latest || response.have > self.confirmed_items;
-        // A follower that has the whole snapshot sends an `AppendResponse` instead. So this response must report fewer
-        // items than the total, or 0 if the snapshot is empty.
+        // A `SnapshotResponse` always reports an incomplete snapshot, because a follower confirms a complete one with
+        // an `AppendResponse`. `max(1)` allows a report of 0 items for an empty snapshot.
         let is_possible = response.have < self.snapshot.state.item_count().max(1);
         if response.last == self.snapshot.last && is_news && is_possible {
             self.confirmed_items = response.have;

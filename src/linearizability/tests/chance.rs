@@ -91,7 +91,7 @@ fn likely_history() -> impl Strategy<Value = Vec<Operation>> {
 }
 
 /// Asserts that the linearizability checker agrees with brute force. If the checker reports a counterexample, brute
-/// force must reject that counterexample, but accept it once any single get is removed.
+/// force must confirm that it is not linearizable, and that removing any single get makes it linearizable.
 fn agrees_with_brute_force(operations: &[Operation]) -> Result<(), TestCaseError> {
     match check(operations) {
         Outcome::Linearizable { .. } => prop_assert!(brute_force(operations)),

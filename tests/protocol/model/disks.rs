@@ -41,7 +41,7 @@ fn leading(mistake: Option<Mistake>) -> BoundedModel {
     BoundedModel {
         must_happen: vec![
             Event::Elected,
-            Event::StoredOnRoute,
+            Event::AnsweredOnRoute,
             Event::LostUnsynced,
             Event::LeaderRestarted,
             Event::CommittedBeforeLeader,
@@ -64,7 +64,7 @@ fn leading(mistake: Option<Mistake>) -> BoundedModel {
 /// A model check in which a follower receives a put and then crashes, with or without having synced it.
 fn following() -> BoundedModel {
     BoundedModel {
-        must_happen: vec![Event::Elected, Event::Stored, Event::LostUnsynced],
+        must_happen: vec![Event::Elected, Event::Answered, Event::LostUnsynced],
         may_crash: vec![Id(1)],
         ..BoundedModel {
             scenes: vec![with_leader(&with_disks(coarse()), false).with_slow_disks(&[1])],

@@ -23,14 +23,14 @@ pub(crate) enum Event {
     /// follower to follower, so a follower can be the first to see a quorum.
     CommittedOnRoute,
     /// A client is told that its put took effect.
-    Stored,
+    Answered,
     /// Followers pass a put along a chain, and the last one completes the quorum. That follower answers the client
     /// without waiting for the leader.
-    StoredOnRoute,
+    AnsweredOnRoute,
     /// The leader chose one replica to answer a put's client, but a different replica answers.
-    StoredByAnother,
+    AnsweredByAnother,
     /// A put is answered a second time.
-    StoredTwice,
+    AnsweredTwice,
     /// A put is appended in one term, but committed only in a later term.
     CommittedInherited,
     /// The leader has delegated some client replies to a follower, which is now unreachable. The leader appends a
@@ -162,16 +162,16 @@ pub(crate) fn detect_events(
             },
             Output::Answer(answer) => match &answer.outcome {
                 Outcome::Stored => {
-                    note(Event::Stored);
+                    note(Event::Answered);
                     if before.history.is_stored(request_number(&answer.mid)) {
-                        note(Event::StoredTwice);
+                        note(Event::AnsweredTwice);
                     }
                     let mut puts = puts(after);
                     let put = puts.find(|(_, put)| put.mid == answer.mid);
                     if put.is_some_and(|(_, put)| put.answerer != id) {
-                        note(Event::StoredByAnother);
+                        note(Event::AnsweredByAnother);
                     } else if is_first && !leads {
-                        note(Event::StoredOnRoute);
+                        note(Event::AnsweredOnRoute);
                     }
                 }
                 Outcome::Value(_) => {

@@ -51,7 +51,7 @@ fn route() -> BoundedModel {
         must_happen: vec![
             Event::Relayed,
             Event::CommittedOnRoute,
-            Event::StoredOnRoute,
+            Event::AnsweredOnRoute,
             Event::CommittedInherited,
             Event::TookOver,
             Event::Overwritten,
@@ -74,10 +74,10 @@ fn wiped_on_route() -> BoundedModel {
     BoundedModel {
         must_happen: vec![
             Event::Forgot,
-            Event::StoredOnRoute,
+            Event::AnsweredOnRoute,
             Event::CommittedInherited,
             Event::TookOver,
-            Event::StoredByAnother,
+            Event::AnsweredByAnother,
         ],
         candidates: ids(&[1]),
         electorates: electorates(2..=2),
@@ -93,8 +93,8 @@ fn answerer_returns() -> BoundedModel {
     BoundedModel {
         must_happen: vec![
             Event::TookOver,
-            Event::StoredByAnother,
-            Event::StoredTwice,
+            Event::AnsweredByAnother,
+            Event::AnsweredTwice,
             Event::Waits,
             Event::KeptQuiet,
             Event::LostTakeOver,
@@ -119,8 +119,8 @@ fn two_answerers_return() -> BoundedModel {
     BoundedModel {
         must_happen: vec![
             Event::TookOver,
-            Event::StoredByAnother,
-            Event::StoredTwice,
+            Event::AnsweredByAnother,
+            Event::AnsweredTwice,
             Event::Waits,
             Event::KeptQuiet,
         ],
@@ -139,8 +139,8 @@ fn two_answerers_return() -> BoundedModel {
     }
 }
 
-/// Follower 2 is cut off while it has the job of answering a put's client. Later, follower 2 reconnects and is elected
-/// leader. It may fail again before committing anything.
+/// Follower 2 is cut off while it has the job of answering a put's client. The search starts once replica 0 is
+/// connected again. It may reconnect follower 2 and elect it, and 2 may then fail again before committing anything.
 fn absent_answerer_leads() -> BoundedModel {
     let scene = |reached| {
         answerer_absent(&batched(), reached)
@@ -148,7 +148,7 @@ fn absent_answerer_leads() -> BoundedModel {
             .into_scene()
     };
     BoundedModel {
-        must_happen: vec![Event::TookOver, Event::StoredByAnother, Event::KeptQuiet],
+        must_happen: vec![Event::TookOver, Event::AnsweredByAnother, Event::KeptQuiet],
         max_term: 4,
         max_timeouts: 1,
         max_elections: 2,
@@ -165,7 +165,7 @@ fn absent_answerer_leads() -> BoundedModel {
 fn take_over_is_overwritten() -> BoundedModel {
     let scene = |reached, hops| taking_over(&batched(), reached, hops);
     BoundedModel {
-        must_happen: vec![Event::LostTakeOver, Event::StoredTwice],
+        must_happen: vec![Event::LostTakeOver, Event::AnsweredTwice],
         max_term: 3,
         max_timeouts: 1,
         max_elections: 1,

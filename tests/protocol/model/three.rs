@@ -25,10 +25,10 @@ fn elections() -> BoundedModel {
 fn succession() -> BoundedModel {
     BoundedModel {
         must_happen: vec![
-            Event::StoredOnRoute,
+            Event::AnsweredOnRoute,
             Event::CommittedInherited,
             Event::TookOver,
-            Event::StoredByAnother,
+            Event::AnsweredByAnother,
             Event::Overwritten,
         ],
         max_term: 3,
@@ -62,7 +62,7 @@ fn contest() -> BoundedModel {
 /// replicas share one clock, and their timers may fire late.
 fn reads() -> BoundedModel {
     BoundedModel {
-        must_happen: vec![Event::Read, Event::ReadFromDeposed, Event::StoredTwice],
+        must_happen: vec![Event::Read, Event::ReadFromDeposed, Event::AnsweredTwice],
         max_term: 3,
         max_entries: 4,
         max_timeouts: 1,

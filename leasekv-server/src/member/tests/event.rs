@@ -51,7 +51,7 @@ pub(super) enum Event {
         life: u64,
         peer: usize,
     },
-    /// A member's disk completes a sync, or the member restarts after a failure of its disk.
+    /// A member's disk is due to act. A working disk completes a sync. After a disk failure, the member restarts.
     Disk {
         index: usize,
     },

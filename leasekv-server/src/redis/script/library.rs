@@ -52,7 +52,7 @@ const SHARED: [&str; 11] = [
 ];
 /// A Lua state is not reused after a script that ran more instructions than this, because the script may have
 /// overflowed the call stack. Lua keeps a larger stack after an overflow, so later scripts could recurse deeper than on
-/// a member with a new state.
+/// a member with a new state, and the members would get different results.
 const MAX_KEPT_INSTRUCTIONS: u32 = 10_000;
 /// A Lua state that uses more bytes than this is not reused. Garbage collection is off, so a state grows with each
 /// script.

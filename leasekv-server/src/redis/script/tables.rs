@@ -100,8 +100,8 @@ fn remove(args: &Arguments, host: &Host) -> Result<MultiValue> {
     removed.into_lua_multi(args.lua)
 }
 
-/// The fast path of `table.sort`, for tables of only strings or only numbers. Returns `true` if it sorted the table,
-/// and `false` if the caller must use the general algorithm.
+/// The fast path of `table.sort`, for tables of only strings or only numbers. The Lua code in `library.lua` calls it,
+/// and gets `true` if the table is now sorted, or `false` if it must use the general algorithm.
 fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let table = args.table(1)?;
     let len = table.raw_len();
