@@ -127,6 +127,28 @@ fn the_reply_to_a_transaction_counts_what_it_writes_itself() {
 }
 
 #[test]
+fn writes_that_return_the_old_value_have_long_replies() {
+    let keyspace = keyspace_after(&[&format!("set a {}", "x".repeat(5_000))]);
+    for (line, is_long) in [
+        ("getdel a", true),
+        ("getset a b", true),
+        ("set a b NX GET", true),
+        ("once token set a b get", true),
+        ("set a get", false),
+        ("set get b", false),
+    ] {
+        let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        let spec = find(args[0]).expect("a command");
+        assert_eq!(spec.returns_values(&args), is_long, "{line}");
+        assert_eq!(
+            keyspace.reply_bytes(spec, &args) >= 5_000,
+            is_long,
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn many_keys_that_end_at_once_are_removed_in_steps_and_not_seen_meanwhile() {
     let mut keyspace = keyspace_after(&[]);
     for number in 0..2_500 {
