@@ -620,7 +620,7 @@ fn write(what: &impl Serialize) -> Vec<u8> {
 fn read<T: DeserializeOwned + Default>(metadata: &Metadata, key: u8) -> Result<T, String> {
     let read = metadata.get(&key).map(|bytes| postcard::from_bytes(bytes));
     let read = read.transpose();
-    let read = read.map_err(|error| format!("what is kept under {key}: {error}"))?;
+    let read = read.map_err(|error| format!("the metadata under {key}: {error}"))?;
     Ok(read.unwrap_or_default())
 }
 
