@@ -267,7 +267,7 @@ impl<C: Command> Consensus<C> {
     pub fn step_down(&mut self) {
         if self.is_leader() {
             self.core.leader = None;
-            self.change_role(Some(Transition::BecomeFollower));
+            self.change_role(Some(Transition::Follower));
         }
     }
 
@@ -562,7 +562,7 @@ impl<C: Command> Consensus<C> {
         }
         core.transfer_term = Some(core.term);
         let voters = core.members.other_voters();
-        self.change_role(Some(Transition::BecomeCandidate {
+        self.change_role(Some(Transition::Candidate {
             leader_suspected: true,
             voters,
             last_log_ids: Default::default(),
@@ -579,7 +579,7 @@ impl<C: Command> Consensus<C> {
     }
 
     fn become_follower(&mut self) {
-        self.change_role(Some(Transition::BecomeFollower));
+        self.change_role(Some(Transition::Follower));
     }
 
     /// Changes the role. One change can trigger the next: a sole voter, for example, wins its election at once.
@@ -593,14 +593,14 @@ impl<C: Command> Consensus<C> {
     fn enter_role(&mut self, transition: Transition) -> Option<Transition> {
         let core = &mut self.core;
         match transition {
-            Transition::BecomePreCandidate { .. } | Transition::BecomeCandidate { .. }
+            Transition::PreCandidate { .. } | Transition::Candidate { .. }
                 if !core.may_campaign() =>
             {
                 core.leader = None;
                 self.role = Role::Follower(Follower::begin(core));
                 None
             }
-            Transition::BecomeFollower => {
+            Transition::Follower => {
                 if matches!(self.role, Role::Leader(_)) {
                     info!("stepping down in term {}", core.term);
                 }
@@ -608,14 +608,14 @@ impl<C: Command> Consensus<C> {
                 None
             }
             // Skip the pre-vote in term 0: there is no leader yet that an election could disrupt.
-            Transition::BecomePreCandidate {
+            Transition::PreCandidate {
                 leader_suspected, ..
-            } if core.term == Term(0) => Some(Transition::BecomeCandidate {
+            } if core.term == Term(0) => Some(Transition::Candidate {
                 leader_suspected,
                 voters: core.members.other_voters(),
                 last_log_ids: Default::default(),
             }),
-            Transition::BecomePreCandidate {
+            Transition::PreCandidate {
                 leader_suspected,
                 votes,
             } => {
@@ -625,7 +625,7 @@ impl<C: Command> Consensus<C> {
                 self.role = Role::PreCandidate(candidate);
                 next
             }
-            Transition::BecomeCandidate {
+            Transition::Candidate {
                 leader_suspected,
                 voters,
                 last_log_ids,
@@ -643,7 +643,7 @@ impl<C: Command> Consensus<C> {
                 self.role = Role::Candidate(candidate);
                 next
             }
-            Transition::BecomeLeader { last_log_ids } => {
+            Transition::Leader { last_log_ids } => {
                 self.role = Role::Leader(Box::new(Leader::begin(core, &last_log_ids)));
                 None
             }

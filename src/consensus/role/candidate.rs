@@ -211,7 +211,7 @@ impl PreCandidate {
         self.votes.push(from);
         core.members
             .is_quorum(|id| self.votes.contains(&id))
-            .then(|| Transition::BecomeLeader {
+            .then(|| Transition::Leader {
                 last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
             })
     }
@@ -241,7 +241,7 @@ impl PreCandidate {
         if !self.campaign.has_quorum(core) || self.saw_longer_log || !self.is_done_waiting(core) {
             return None;
         }
-        Some(Transition::BecomeCandidate {
+        Some(Transition::Candidate {
             leader_suspected: self.campaign.leader_suspected,
             voters: std::mem::take(&mut self.campaign.supporters),
             last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
@@ -320,7 +320,7 @@ impl Candidate {
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
         if core.timers.take_expired(Timer::Candidacy, core.now) {
             info!("not elected in term {}: asking for pre-votes", core.term);
-            return Some(Transition::BecomePreCandidate {
+            return Some(Transition::PreCandidate {
                 leader_suspected: self.campaign.leader_suspected,
                 votes: match core.options.storage {
                     Storage::Memory => Vec::new(),
@@ -352,11 +352,9 @@ impl Candidate {
     }
 
     fn lead_with_quorum<C: Command>(&mut self, core: &Core<C>) -> Option<Transition> {
-        self.campaign
-            .has_quorum(core)
-            .then(|| Transition::BecomeLeader {
-                last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
-            })
+        self.campaign.has_quorum(core).then(|| Transition::Leader {
+            last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
+        })
     }
 
     /// Hashes the candidate for the model checker.

@@ -81,7 +81,7 @@ impl Follower {
             Some(leader) => info!("nothing heard from leader {leader}: asking for pre-votes"),
             None => info!("no leader in term {}: asking for pre-votes", core.term),
         }
-        Some(Transition::BecomePreCandidate {
+        Some(Transition::PreCandidate {
             leader_suspected: self.suspected,
             votes: Vec::new(),
         })

@@ -9,7 +9,7 @@ use crate::id::Id;
 #[derive(Clone, Debug)]
 pub(crate) enum Transition {
     /// Become a pre-candidate: ask the peers whether they would vote for this replica, without starting a new term.
-    BecomePreCandidate {
+    PreCandidate {
         /// Whether there is a sign, other than a timeout, that the old leader has failed.
         leader_suspected: bool,
         /// The votes collected so far, if this replica is a candidate whose election has timed out. A pre-candidate
@@ -17,7 +17,7 @@ pub(crate) enum Transition {
         votes: Vec<Id>,
     },
     /// Stand for election in a new term.
-    BecomeCandidate {
+    Candidate {
         /// Whether there is a sign, other than a timeout, that the old leader has failed.
         leader_suspected: bool,
         /// The replicas to ask for votes.
@@ -26,10 +26,10 @@ pub(crate) enum Transition {
         last_log_ids: BTreeMap<Id, LogId>,
     },
     /// Lead the current term, in which a quorum has voted for this replica.
-    BecomeLeader {
+    Leader {
         /// The index and term of each peer's last log entry, which peers include in their vote and pre-vote responses.
         last_log_ids: BTreeMap<Id, LogId>,
     },
     /// Become a follower that knows no leader yet.
-    BecomeFollower,
+    Follower,
 }

@@ -280,7 +280,7 @@ impl State {
         let node = Node::start(id, self.nodes.len() as u16, &self.options, now, starts);
         self.nodes[usize::from(id.0)] = Arc::new(node);
         Arc::make_mut(&mut self.promises).note_state_lost(id);
-        self.promises_fingerprint = fingerprint(&*self.promises);
+        self.promises_fingerprint = fingerprint(&self.promises);
         self.events.push(Event::Forgot);
     }
 

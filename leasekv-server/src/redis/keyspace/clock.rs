@@ -70,13 +70,13 @@ impl Clock {
     }
 
     /// Converts a reading of this clock to Unix time in milliseconds.
-    pub fn to_unix_ms(&self, ms: u64) -> u64 {
+    pub fn to_unix_ms(self, ms: u64) -> u64 {
         ms.saturating_add_signed(self.unix_offset_ms)
     }
 
     /// Converts Unix time to a reading of this clock, both in milliseconds. Returns 0 for a time before this clock's
     /// zero, and `u64::MAX` on overflow.
-    pub fn to_log_ms(&self, unix_ms: u64) -> u64 {
+    pub fn to_log_ms(self, unix_ms: u64) -> u64 {
         let ms = i64::try_from(unix_ms)
             .ok()
             .and_then(|ms| self.to_signed_log_ms(ms));
@@ -85,7 +85,7 @@ impl Clock {
 
     /// Converts Unix time to a reading of this clock, both in milliseconds. The result is negative for a time before
     /// this clock's zero, and `None` on overflow.
-    pub(super) fn to_signed_log_ms(&self, unix_ms: i64) -> Option<i64> {
+    pub(super) fn to_signed_log_ms(self, unix_ms: i64) -> Option<i64> {
         unix_ms.checked_sub(self.unix_offset_ms)
     }
 }
