@@ -48,6 +48,7 @@ use super::errors::Error;
 use super::keyspace::clock::LATEST_VERSION;
 use super::number::integer;
 use super::reply::Reply;
+use super::table::{Spec, look_up};
 use commands::CallContext;
 pub use commands::RunCommand;
 use library::{Host, Interpreter};
@@ -56,6 +57,56 @@ use replies::{Writer, until_nul};
 
 /// A slice of a request's arguments.
 type Words<'a> = &'a [&'a [u8]];
+
+/// A script to run.
+#[derive(Clone, Copy, Debug)]
+pub struct Script<'a> {
+    /// The SHA-1 of `text`, in lower-case hex.
+    pub sha1: &'a str,
+    pub text: &'a [u8],
+}
+
+/// Runs a script's commands, and sets its limits.
+pub trait Runner {
+    /// Runs a command that the script has called, and writes its reply. That is a read, a write, `SELECT` or `INFO`.
+    fn call(&mut self, spec: &'static Spec, args: &[&[u8]], reply: &mut Reply<'_>);
+
+    /// Returns the most memory that the script may use, or `None` if it must stop now. It uses `script_bytes` now.
+    fn allowance(&mut self, script_bytes: usize) -> Option<usize>;
+}
+
+/// Why a script has no result.
+#[derive(Debug)]
+pub enum Failure {
+    /// An ordinary error, which is the reply.
+    Error(Error),
+    /// [`Runner::allowance`] has returned `None`.
+    Stopped,
+    /// The script needed more memory than it was allowed.
+    OutOfMemory,
+}
+
+/// Runs a script. `args` is the whole request, `EVAL x numkeys [key ...] [arg ...]`, of which `x` is ignored.
+///
+/// # Errors
+/// If the script has not run to its end. The caller must then remove what has been written to `reply`.
+pub fn run(
+    script: Script<'_>,
+    args: &[&[u8]],
+    is_readonly: bool,
+    unix_ms: u64,
+    runner: &mut dyn Runner,
+    reply: &mut Reply<'_>,
+) -> Result<(), Failure> {
+    let mut args = args.to_vec();
+    args[1] = script.text;
+    runner.allowance(0).ok_or(Failure::Stopped)?;
+    let mut run = |_: &Spec, args: &[&[u8]], reply: &mut Reply<'_>| {
+        runner.call(look_up(args).expect("a known command"), args, reply);
+        0
+    };
+    eval(4, &args, is_readonly, unix_ms, &mut run, reply).map_err(Failure::Error)
+}
 
 /// Returns the SHA-1 of a text in hexadecimal digits.
 pub fn sha1(text: &[u8]) -> String {
