@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use subtle::ConstantTimeEq;
 
@@ -48,6 +49,8 @@ pub struct Settings {
     pub max_clients: usize,
     /// The maximum length of a request in bytes.
     pub max_request_bytes: usize,
+    /// The longest that one script, transaction or costly command may run.
+    pub max_request_time: Duration,
     /// The memory limit for all clients' buffers together, in bytes. It applies separately to requests and to replies.
     pub max_buffer_bytes: usize,
     /// The memory limit for the keyspace, in bytes. `None` if there is no limit.
@@ -169,6 +172,8 @@ impl Settings {
         let most = format!("1024 to {MAX_REQUEST_BYTES_LIMIT}");
         let max_request =
             given.take("max-request", &most, bytes(1_024..=MAX_REQUEST_BYTES_LIMIT))?;
+        let seconds = "seconds above 0, such as 20 or 0.5, and 1000000 at most";
+        let max_request_time = given.take("max-request-time", seconds, read_seconds)?;
         let max_buffers = "a number of bytes, 1048576 at least";
         let max_buffers = given.take("max-buffers", max_buffers, bytes(1 << 20..=usize::MAX))?;
         let size = "a number of bytes, such as 512mb or 2gb";
@@ -229,6 +234,7 @@ impl Settings {
             http,
             max_clients: max_clients.unwrap_or(10_000),
             max_request_bytes: max_request.unwrap_or(16 << 20),
+            max_request_time: max_request_time.unwrap_or(Duration::from_secs(20)),
             max_buffer_bytes: max_buffers.unwrap_or(256 << 20),
             max_memory: max_memory.filter(|bytes| *bytes > 0),
             disk_reserve: disk_reserve.map(|bytes| bytes as u64),
@@ -309,6 +315,12 @@ fn read_bytes(text: &str) -> Option<usize> {
         _ => return None,
     };
     number.parse::<usize>().ok()?.checked_mul(unit)
+}
+
+/// Parses a positive number of seconds, which may have a fraction. The upper bound keeps sums of times from overflowing.
+fn read_seconds(text: &str) -> Option<Duration> {
+    let time = Duration::try_from_secs_f64(text.parse().ok()?).ok()?;
+    (!time.is_zero() && time <= Duration::from_secs(1_000_000)).then_some(time)
 }
 
 /// Parses a list of members and their addresses. Returns `None` if the list is invalid or contains an ID twice.
@@ -465,6 +477,18 @@ mod tests {
             (settings.max_memory, settings.max_buffer_bytes),
             (None, 2 << 20)
         );
+    }
+
+    #[test]
+    fn the_time_of_a_request_is_a_positive_number_of_seconds() {
+        let time = |option: &str| read(&format!("--data d {option}"), None);
+        let millis = |option| time(option).expect("sound").max_request_time.as_millis();
+        assert_eq!(millis(""), 20_000);
+        assert_eq!(millis("--max-request-time 0.25"), 250);
+        for value in ["0", "-1", "1e-30", "1e30", "nan", "inf", "5s"] {
+            let problem = time(&format!("--max-request-time {value}")).expect_err(value);
+            assert!(problem.contains("expected seconds above 0"), "{problem}");
+        }
     }
 
     #[test]

@@ -68,7 +68,7 @@ fn description(option: &str) -> String {
         .lines()
         .filter_map(|it| it.strip_prefix("| ")?.split_once(" | "));
     let rows: Vec<_> = rows
-        .filter(|it| it.0.contains(&format!("`--{option}")))
+        .filter(|it| it.0.split(['`', ' ']).any(|it| it == format!("--{option}")))
         .collect();
     assert_eq!(rows.len(), 1, "docs/server.md: the rows of --{option}");
     rows[0].1.to_owned()
