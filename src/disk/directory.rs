@@ -10,7 +10,7 @@ use super::batch::Batch;
 use super::errors::{Damage, Failure, OpenError, TornTail};
 use super::files::Files;
 use super::frame::{self, FrameOwner};
-use super::header::{self, DirectoryOwner, LATEST_FORMAT};
+use super::header::{self, DirectoryOwner, LATEST_FORMAT, SEEDED_FORMAT};
 use super::item::{HardState, Item};
 use super::listing::Listing;
 use super::log::{self, Bounds, Log, Segment};
@@ -231,14 +231,15 @@ impl<F: Files> Directory<F> {
         Ok(())
     }
 
-    /// Changes the directory's cluster ID. Also upgrades the directory to the latest format version.
+    /// Changes the directory's cluster ID. Also raises the format to [`SEEDED_FORMAT`], because the seed can no longer
+    /// be derived from the members.
     ///
     /// # Errors
     ///
     /// If the file system reports an error. After one such error, all further writes fail too.
     pub fn move_to_cluster(&mut self, cluster: u128) -> Result<(), Failure> {
         self.owner.cluster = cluster;
-        self.format = LATEST_FORMAT;
+        self.format = self.format.max(SEEDED_FORMAT);
         header::write(&mut self.access, self.owner, self.format)
     }
 

@@ -18,7 +18,7 @@ pub const FIRST_FORMAT: u32 = 2;
 /// snapshots may contain.
 pub const LATEST_FORMAT: u32 = 5;
 /// The first format whose header can contain [`DirectoryOwner::seed`].
-const SEEDED_FORMAT: u32 = 4;
+pub const SEEDED_FORMAT: u32 = 4;
 
 const TITLE: &str = "leasekv directory, format ";
 /// The sequence number of the frame in a header file of this format. It serves as a check of the format version, which

@@ -9,7 +9,7 @@ use log::info;
 use super::{COMMAND, TRY_AGAIN};
 use crate::server::remote::{RequestError, Server};
 use crate::server::settings::{Settings, read_address, read_id};
-use leasekv::disk::header::LATEST_FORMAT;
+use leasekv::disk::header::SEEDED_FORMAT;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{self, Directory, DirectoryOwner};
 
@@ -93,11 +93,12 @@ pub fn join(settings: &Settings) -> Result<(), String> {
     let reply = cluster.submit_with_retries(&request, |reason| info!("waiting to join: {reason}"));
     let reply = reply.map_err(|problem| format!("--join: {problem}"))?;
     let owner = read_owner(&reply).ok_or_else(|| format!("--join: unexpected reply {reply:?}"))?;
-    let latest = disk::Settings {
-        first_format: LATEST_FORMAT,
+    // The header must hold the seed. The format is raised further only if the cluster's log needs that.
+    let seeded = disk::Settings {
+        first_format: SEEDED_FORMAT,
         ..disk::Settings::default()
     };
-    Directory::open_in(files, owner, latest, |_| Ok(())).map_err(|error| error.to_string())?;
+    Directory::open_in(files, owner, seeded, |_| Ok(())).map_err(|error| error.to_string())?;
     let id = owner.replica;
     info!(
         "joined as member {id}, without a vote; `leasekv-server member add {id}` or `member replace OLD {id}` gives it one"
