@@ -21,6 +21,7 @@ mod moving;
 mod operating;
 mod pipelines;
 mod reference;
+mod releases;
 mod scripts;
 mod sentinel;
 mod serving;

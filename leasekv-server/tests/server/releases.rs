@@ -1,0 +1,346 @@
+//! Tests with the data directories that earlier releases have written. `releases/README.md` describes them.
+
+use std::fs;
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Map, Value as Json, json};
+
+use crate::addresses::free_addresses;
+use crate::client::{Client, Value};
+use crate::cluster::Cluster;
+use crate::operator::{member_command, run_with_status};
+
+const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/releases");
+
+impl Cluster {
+    /// Starts servers on directories from an archive. `names` has the directory of each server, or "" for one that is
+    /// not started. A single server keeps the ID that its directory has.
+    fn from_archive(archive: &str, names: &[&str], options: &[&str]) -> Cluster {
+        let mut cluster = Cluster::launch(0, options, None);
+        let addresses = free_addresses(names.len());
+        if names.len() > 1 {
+            cluster.set_peers(&addresses);
+        }
+        for (address, name) in addresses.into_iter().zip(names) {
+            let position = cluster.add(address);
+            if name.is_empty() {
+                continue;
+            }
+            let directory = cluster.data_dir(position);
+            fs::create_dir(&directory).expect("a directory");
+            let mut tar = Command::new("tar");
+            tar.args([
+                "-xJof",
+                &format!("{RELEASES}/{archive}"),
+                "--strip-components=1",
+                "-C",
+            ]);
+            run_with_status(tar.arg(directory).arg(name), 0);
+            cluster.restart(position);
+        }
+        cluster
+    }
+
+    /// Starts the single server that e7062f87 has left, and holds it in that release's format. Servers that join it are
+    /// held, too.
+    pub(crate) fn held_at_version_4() -> Cluster {
+        let cluster =
+            Cluster::from_archive("e7062f87/directories.tar.xz", &["9"], &["--hold-version"]);
+        cluster.submit_with_retries(&["SET", "first", "kept"]);
+        cluster
+    }
+
+    /// The format in the header of a server's directory.
+    pub(crate) fn disk_format(&self, position: usize) -> u32 {
+        let header = fs::read(self.data_dir(position).join("header")).expect("a header");
+        let header = String::from_utf8_lossy(&header);
+        let title = header.lines().next().and_then(|it| it.rsplit(' ').next());
+        title.and_then(|it| it.parse().ok()).expect("a format")
+    }
+
+    /// Returns a connection for reads to each server, once all of them have applied a new write.
+    fn readers(&self) -> Vec<Client> {
+        self.submit_with_retries(&["SET", "new", "1"]);
+        let reader = |position| {
+            self.await_value(position, "new", "1");
+            let mut client = self.client(position);
+            client.submit(&["READONLY"]);
+            client
+        };
+        self.running().map(reader).collect()
+    }
+}
+
+/// Sends a request in which each character stands for one byte, and returns the reply in the same form.
+fn ask(client: &mut Client, words: &[&str]) -> Json {
+    let mut request = format!("*{}\r\n", words.len());
+    for word in words {
+        request += &format!("${}\r\n{word}\r\n", word.chars().count());
+    }
+    let bytes: Vec<u8> = request.chars().map(|it| it as u8).collect();
+    client.send(&bytes).expect("it is read");
+    to_json(client.read().expect("a reply"))
+}
+
+fn to_json(value: Value) -> Json {
+    match value {
+        Value::Simple(text) => format!("+{text}").into(),
+        Value::Error(text) => panic!("{text}"),
+        Value::Integer(number) => number.into(),
+        Value::Bulk(bytes) => latin1(&bytes).into(),
+        Value::Null => Json::Null,
+        Value::List(values) => values.into_iter().map(to_json).collect(),
+    }
+}
+
+fn latin1(bytes: &[u8]) -> String {
+    bytes.iter().copied().map(char::from).collect()
+}
+
+fn list(value: &Json) -> &[Json] {
+    value.as_array().expect("a list")
+}
+
+fn text(value: &Json) -> &str {
+    value.as_str().expect("a string")
+}
+
+fn pairs(flat: &Json) -> Json {
+    let pairs = list(flat).chunks(2);
+    Json::Object(
+        pairs
+            .map(|it| (text(&it[0]).to_owned(), it[1].clone()))
+            .collect(),
+    )
+}
+
+/// Reads a key in the form of `expected.json.xz`.
+fn read_key(client: &mut Client, key: &str) -> Json {
+    let kind = ask(client, &["TYPE", key]);
+    let value = match text(&kind) {
+        "+string" => ask(client, &["GET", key]),
+        "+list" => ask(client, &["LRANGE", key, "0", "-1"]),
+        "+hash" => pairs(&ask(client, &["HGETALL", key])),
+        "+set" => {
+            let mut members = list(&ask(client, &["SMEMBERS", key])).to_vec();
+            members.sort_by(|a, b| text(a).cmp(text(b)));
+            members.into()
+        }
+        "+zset" => {
+            let flat = ask(client, &["ZRANGE", key, "0", "-1", "WITHSCORES"]);
+            // Scores are parsed as the expected ones are. Infinite ones remain strings.
+            let score = |score: &Json| {
+                let number = format!("{:?}", text(score).parse::<f64>().expect("a score"));
+                number.parse().unwrap_or(Json::String(number))
+            };
+            list(&flat)
+                .chunks(2)
+                .map(|it| json!([it[0], score(&it[1])]))
+                .collect()
+        }
+        _ => read_stream(client, key),
+    };
+    json!([kind, value, ask(client, &["PTTL", key]).as_i64() >= Some(0)])
+}
+
+fn read_stream(client: &mut Client, key: &str) -> Json {
+    let mut groups = Map::new();
+    for group in list(&ask(client, &["XINFO", "GROUPS", key]))
+        .iter()
+        .map(pairs)
+    {
+        let name = text(&group["name"]);
+        let pending = ask(client, &["XPENDING", key, name, "-", "+", "10000"]);
+        let pending: Json = list(&pending)
+            .iter()
+            .map(|it| json!([it[0], it[1], it[3]]))
+            .collect();
+        groups.insert(
+            name.to_owned(),
+            json!([group["last-delivered-id"], pending]),
+        );
+    }
+    let stream = pairs(&ask(client, &["XINFO", "STREAM", key]));
+    json!([
+        ask(client, &["XRANGE", key, "-", "+"]),
+        stream["last-generated-id"],
+        groups
+    ])
+}
+
+/// Checks every server against the part `name` of e7062f87's expected contents.
+fn assert_keys_of_e7062f87(cluster: &Cluster, name: &str, databases: &[&str]) {
+    let mut xz = Command::new("xz");
+    let expected = run_with_status(
+        xz.args(["-dc", &format!("{RELEASES}/e7062f87/expected.json.xz")]),
+        0,
+    );
+    let expected = expected
+        .replace(" -Infinity]", r#" "-inf"]"#)
+        .replace(" Infinity]", r#" "inf"]"#);
+    let expected: Json = expected.parse().expect("JSON");
+    let expected = expected[name].as_object().expect("keys");
+    let repeated = cluster.submit_with_retries(&["ONCE", "token-tail", "INCR", "once:tail"]);
+    assert_eq!(repeated, Value::Integer(1));
+    for mut client in cluster.readers() {
+        let mut count = 0;
+        for database in databases {
+            ask(&mut client, &["SELECT", database]);
+            let keys = ask(&mut client, &["KEYS", "*"]);
+            for key in list(&keys)
+                .iter()
+                .map(text)
+                .filter(|it| !["new", "first"].contains(it))
+            {
+                let name = format!("{database}/{key}");
+                assert_eq!(
+                    Some(&read_key(&mut client, key)),
+                    expected.get(&name),
+                    "{name:?}"
+                );
+                count += 1;
+            }
+        }
+        assert_eq!(count, expected.len());
+    }
+}
+
+#[test]
+fn a_cluster_of_e7062f87_keeps_its_keys() {
+    let cluster = Cluster::from_archive("e7062f87/directories.tar.xz", &["1", "2", "", "4"], &[]);
+    assert_keys_of_e7062f87(&cluster, "cluster", &["0"]);
+}
+
+#[test]
+fn a_single_server_of_e7062f87_keeps_its_keys() {
+    let mut cluster = Cluster::from_archive("e7062f87/directories.tar.xz", &["9"], &[]);
+    assert_keys_of_e7062f87(&cluster, "single", &["0", "3"]);
+    // This time the log has entries of both versions.
+    cluster.kill(0);
+    cluster.restart(0);
+    assert_keys_of_e7062f87(&cluster, "single", &["0", "3"]);
+}
+
+#[test]
+fn a_held_cluster_keeps_its_format_while_members_change() {
+    let mut cluster = Cluster::held_at_version_4();
+    // One member with the option is enough.
+    cluster.set_options(&[]);
+    for _ in 0..2 {
+        let new = cluster.join();
+        cluster.run_member(&format!("add {}", cluster.address(new)));
+    }
+    let script = "return redis.call('HSET', 'first', 'a', 1)";
+    cluster.submit_with_retries(&["DEL", "first"]);
+    assert_eq!(
+        cluster.submit_with_retries(&["EVAL", script, "0"]),
+        Value::Integer(1)
+    );
+    assert_keys_of_e7062f87(&cluster, "single", &["0", "3"]);
+    (0..3).for_each(|position| cluster.kill(position));
+    run_with_status(
+        member_command("recover")
+            .arg("--data")
+            .arg(cluster.data_dir(2)),
+        0,
+    );
+    assert_eq!(
+        [0, 1, 2].map(|position| cluster.disk_format(position)),
+        [5; 3]
+    );
+}
+
+/// The keys that 3f83848 has stored for a tag, with their values and the Unix times in milliseconds at which they end.
+fn keys_of_3f83848(tag: &str) -> Vec<(String, Json, Option<i64>)> {
+    let utf8 = |text: &str| latin1(text.as_bytes());
+    let every = latin1(&Vec::from_iter(0..=u8::MAX));
+    let elements = ["a", "\0\r\n$3", "", "ü"].map(utf8).into_iter();
+    let elements: Json = elements.chain((0..20).map(|it| it.to_string())).collect();
+    let keys = [
+        ("text", json!(utf8(&format!("välue {tag}+more"))), None),
+        ("bin\0\r\n\u{ff}", json!(every), None),
+        ("empty", json!(""), None),
+        ("number", json!("42"), None),
+        ("list", elements, None),
+        ("list\u{fe}", json!([every]), None),
+        ("far", json!("ends in 2100"), Some(4_102_444_800_123)),
+        ("farlist", json!(["x", "y"]), Some(4_102_444_800_456)),
+        ("once", json!("1"), None),
+        ("oncelist", json!(["only once"]), None),
+        ("m1", json!("1"), None),
+        ("m2", json!("2"), None),
+        ("cas", json!("new"), None),
+    ];
+    keys.map(|(key, value, end)| (format!("{key}:{tag}"), value, end))
+        .into()
+}
+
+fn assert_keys_of_3f83848(cluster: &Cluster, tags: &[&str], more: Option<(&str, &str)>) {
+    for tag in tags {
+        let [token, push_token, number, list] =
+            ["token-", "token-push-", "once:", "oncelist:"].map(|it| format!("{it}{tag}"));
+        for request in [
+            &["ONCE", &token, "INCR", &number][..],
+            &["ONCE", &push_token, "RPUSH", &list, "only once"],
+        ] {
+            assert_eq!(cluster.submit_with_retries(request), Value::Integer(1));
+        }
+    }
+    let mut expected: Vec<_> = tags.iter().flat_map(|tag| keys_of_3f83848(tag)).collect();
+    let others = more.into_iter().chain([("new", "1")]);
+    expected.extend(others.map(|(key, value)| (key.to_owned(), json!(value), None)));
+    for mut client in cluster.readers() {
+        for (key, value, end_ms) in &expected {
+            let found = read_key(&mut client, key);
+            assert_eq!(
+                (&found[1], &found[2]),
+                (value, &json!(end_ms.is_some())),
+                "{key:?}"
+            );
+            if let Some(end_ms) = end_ms {
+                let now = SystemTime::now()
+                    .duration_since(UNIX_EPOCH)
+                    .expect("a time");
+                let left_ms = ask(&mut client, &["PTTL", key]).as_i64().expect("a number");
+                assert!(
+                    (now.as_millis() as i64 + left_ms - end_ms).abs() < 60_000,
+                    "{key:?}"
+                );
+            }
+        }
+        assert_eq!(ask(&mut client, &["DBSIZE"]), expected.len());
+    }
+}
+
+#[test]
+fn a_cluster_of_3f83848_keeps_its_keys() {
+    let cluster = Cluster::from_archive("3f83848/directories.tar.xz", &["1", "2", "3"], &[]);
+    assert_keys_of_3f83848(
+        &cluster,
+        &["before", "after", "last"],
+        Some(("filler", "gone")),
+    );
+}
+
+#[test]
+fn a_single_server_of_3f83848_keeps_its_keys() {
+    let cluster = Cluster::from_archive("3f83848/directories.tar.xz", &["single"], &[]);
+    assert_keys_of_3f83848(&cluster, &["alone", "again"], None);
+}
+
+#[test]
+fn a_snapshot_of_3f83848_with_large_values_is_read() {
+    let cluster = Cluster::from_archive("3f83848/large-item.tar.xz", &["d"], &[]);
+    for (request, expected) in [
+        (&["STRLEN", "page"][..], 1_100_000),
+        (&["LLEN", "jobs"], 100_000),
+        (&["STRLEN", "small"], 4),
+        (&["DBSIZE"], 23),
+    ] {
+        assert_eq!(
+            cluster.submit_with_retries(request),
+            Value::Integer(expected)
+        );
+    }
+}
