@@ -7,9 +7,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use leasekv_server::launcher;
-use leasekv_server::server::options::{self, GivenOptions, OptionSpec, SERVER_OPTIONS};
+use leasekv_server::server::options::{self, GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY};
+use leasekv_server::server::replay::marker;
 use leasekv_server::server::settings::{
-    ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id,
+    ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices,
 };
 use leasekv_server::server::{dump, event_loop, members, remote};
 
@@ -18,7 +19,7 @@ A replicated store for Redis clients: a member of a cluster, or a durable store 
 
 usage: leasekv-server --data DIR [--WORD VALUE]...
        leasekv-server --config FILE [--WORD VALUE]...
-       leasekv-server --config FILE --dump
+       leasekv-server --config FILE --dump [--skip-entry INDEX]...
        leasekv-server member list | add | remove | replace | recover ...
        leasekv-server cluster [--WORD VALUE]...
 
@@ -41,6 +42,7 @@ RUST_LOG=off, warn, info [default] or debug sets the level of the log on stderr.
 const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
     OptionSpec { name: "config", value: "FILE", help: "a file with the same options; those of the command line take precedence" },
     OptionSpec { name: "dump", value: "", help: "print all keys in --data as requests for redis-cli --pipe, and end" },
+    SKIP_ENTRY,
 ];
 
 const MEMBER_HELP: &str = "\
@@ -73,6 +75,7 @@ const MEMBER_OPTIONS: &[OptionSpec] = &[
     OptionSpec { name: "at", value: "HOST:PORT,...", help: "any members of the cluster [default: the server at --listen]" },
     OptionSpec { name: "config", value: "FILE", help: "a server's config file, for its address, password, TLS files and directory" },
     OptionSpec { name: "timeout", value: "SECONDS", help: "give up after this time [default: 600]" },
+    SKIP_ENTRY,
 ];
 
 fn main() -> ExitCode {
@@ -108,6 +111,7 @@ fn main() -> ExitCode {
         Err(problem) => return complain(&problem, 2),
     };
     if is_dump {
+        warn_of_failed_replay(&settings);
         return match dump::dump(&settings, std::io::stdout().lock()) {
             Ok(()) => ExitCode::SUCCESS,
             Err(problem) => complain(&problem, 2),
@@ -116,6 +120,9 @@ fn main() -> ExitCode {
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("info"))
         .format_target(false)
         .init();
+    if let Some(warning) = marker::warning(&settings) {
+        log::warn!("{warning}");
+    }
     match event_loop::serve(settings) {
         Ok(()) => ExitCode::SUCCESS,
         Err(event_loop::Problem::Unusable(problem)) => complain(&problem, 2),
@@ -131,8 +138,32 @@ fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
         true => Purpose::Dump,
         false => Purpose::Serve,
     };
-    let settings = Settings::read(given, |name| std::env::var_os(name), purpose)?;
-    Ok((settings, is_dump))
+    Ok((read_settings(given, &found, purpose)?, is_dump))
+}
+
+/// Checks the options, including `--skip-entry` in `found`.
+fn read_settings(
+    given: GivenOptions,
+    found: &BTreeMap<&str, String>,
+    purpose: Purpose,
+) -> Result<Settings, String> {
+    let mut settings = Settings::read(given, |name| std::env::var_os(name), purpose)?;
+    if let Some(indices) = found.get(SKIP_ENTRY.name) {
+        if purpose != Purpose::Dump {
+            return Err("--skip-entry works only with --dump and `member recover`".to_owned());
+        }
+        settings.skipped_entries = read_indices(indices).ok_or(format!(
+            "--skip-entry {indices:?}: expected the index of an entry, at least 1"
+        ))?;
+    }
+    Ok(settings)
+}
+
+/// Names the entry, if any, within which the last replay of the data directory has ended.
+fn warn_of_failed_replay(settings: &Settings) {
+    if let Some(warning) = marker::warning(settings) {
+        let _ = writeln!(std::io::stderr(), "leasekv-server: {warning}");
+    }
 }
 
 /// Parses the command line and the config file. `own` lists options that are not server settings, such as `--config`.
@@ -155,7 +186,7 @@ fn read_options(
 fn member(arguments: &[String]) -> Result<ExitCode, String> {
     let (command, options) = options::split_operands(arguments, MEMBER_OPTIONS);
     let (given, found) = read_options(options, MEMBER_OPTIONS)?;
-    let settings = |purpose| Settings::read(given, |name| std::env::var_os(name), purpose);
+    let settings = |purpose| read_settings(given, &found, purpose);
     let done = if command == ["recover"] {
         if found.contains_key("at") {
             return Err(
@@ -163,7 +194,9 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
                     .to_owned(),
             );
         }
-        members::recovery::recover(&settings(Purpose::Dump)?)
+        let settings = settings(Purpose::Dump)?;
+        warn_of_failed_replay(&settings);
+        members::recovery::recover(&settings)
     } else {
         let (request, settings) = (member_request(&command)?, settings(Purpose::Client)?);
         let at = match found.get("at") {

@@ -70,6 +70,11 @@ pub trait Recoverable<C>: Restorable {
 
     /// Applies a committed command. The command has already been validated.
     fn apply(&mut self, command: &C);
+
+    /// Like [`apply`](Self::apply), for a store that needs the index of the command's entry.
+    fn apply_entry(&mut self, _index: Index, command: &C) {
+        self.apply(command);
+    }
 }
 
 /// The parameters for opening a replica's directory.
@@ -116,6 +121,35 @@ pub fn read<F: Files, C: Storable, S: Recoverable<C>>(
     settings: Settings,
     options: RecoveryOptions<S>,
 ) -> Result<(Directory<F>, Contents<C, S>), String> {
+    recover(files, settings, options, |_| Ok(()))
+}
+
+/// Like [`read`], but applies all entries, even those that may not be committed. The result has no entries, and its
+/// snapshot covers the whole log.
+///
+/// # Errors
+///
+/// As for [`open`].
+pub fn read_and_apply<F: Files, C: Storable, S: Recoverable<C>>(
+    files: F,
+    settings: Settings,
+    options: RecoveryOptions<S>,
+) -> Result<(Directory<F>, Contents<C, S>), String> {
+    recover(files, settings, options, |recovery| {
+        while !recovery.entries.is_empty() {
+            recovery.apply_oldest()?;
+        }
+        Ok(())
+    })
+}
+
+/// Reads a directory, and calls `at_end` after the last entry.
+fn recover<F: Files, C: Storable, S: Recoverable<C>>(
+    files: F,
+    settings: Settings,
+    options: RecoveryOptions<S>,
+    at_end: impl FnOnce(&mut Recovery<C, S>) -> Result<(), String>,
+) -> Result<(Directory<F>, Contents<C, S>), String> {
     let owner = options.owner;
     let mut recovery = Recovery {
         options,
@@ -131,7 +165,7 @@ pub fn read<F: Files, C: Storable, S: Recoverable<C>>(
     let path = files.display_path("");
     let opened = Directory::open_in(files, owner, settings, |found| recovery.replay(found));
     let (directory, recovered) = opened.map_err(|error| error.to_string())?;
-    let contents = recovery.finish(recovered);
+    let contents = at_end(&mut recovery).and_then(|()| recovery.finish(recovered));
     let contents = contents.map_err(|problem| format!("{path}: {problem}"))?;
     Ok((directory, contents))
 }
@@ -238,10 +272,15 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
     /// Shrinks the in-memory log to the given size, as far as possible, by applying and dropping its oldest committed
     /// entries.
     fn shrink_log_to(&mut self, held_bytes: usize) -> Result<(), String> {
-        while self.held_bytes > held_bytes
-            && self.commit > Some(self.applied.index)
-            && let Some((entry, bytes)) = self.entries.pop_front()
-        {
+        while self.held_bytes > held_bytes && self.commit > Some(self.applied.index) {
+            self.apply_oldest()?;
+        }
+        Ok(())
+    }
+
+    /// Applies and drops the oldest entry in memory, if there is one.
+    fn apply_oldest(&mut self) -> Result<(), String> {
+        if let Some((entry, bytes)) = self.entries.pop_front() {
             self.held_bytes -= bytes;
             let (index, term) = (self.applied.index.next(), entry.term);
             let wrong = |problem| format!("the stored entry {index}: {problem}");
@@ -262,7 +301,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
             entry.check(index, &self.options.members).map_err(wrong)?;
             match entry.payload {
                 Payload::Noop => {}
-                Payload::Command(command) => self.options.store.apply(&command),
+                Payload::Command(command) => self.options.store.apply_entry(index, &command),
                 Payload::Configuration(configuration) => self.configuration = Some(*configuration),
             }
         }

@@ -21,6 +21,7 @@
 //! | [`batch`] | the command in a log entry: the requests of one iteration |
 //! | `proposing` | decides when the leader creates a log entry |
 //! | `store` | the keyspace with all applied entries, and its snapshots |
+//! | `observer` | lets the driver follow which entry is being applied |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
 //! | `freshness` | how far this member's keys may be behind the leader's |
 //! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
@@ -38,6 +39,7 @@ pub mod goal;
 #[cfg(test)]
 mod lifetimes;
 mod log_time;
+mod observer;
 pub mod options;
 pub mod peers;
 mod proposing;
@@ -67,6 +69,7 @@ use requests::{Packed, Requests};
 use store::Store;
 
 pub use batch::Batch;
+pub use observer::ApplyObserver;
 pub use options::Options;
 pub use peers::Peers;
 pub use replies::{Answer, ConnectionId};

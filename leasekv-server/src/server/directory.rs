@@ -1,16 +1,19 @@
 //! Stores a member's state in its data directory, and recovers the state at the start.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::time::Duration;
 
 use log::info;
 
 use super::identity::Identity;
+use super::replay::Replay;
+use super::replay::marker::Marker;
 use crate::member::{Batch, Member, Recovered};
 use leasekv::consensus::{Time, Write};
 use leasekv::disk::{Failure, Job, Writer};
-use leasekv::stored::{codec, jobs, opening};
+use leasekv::stored::opening::{self, Contents};
+use leasekv::stored::{codec, jobs};
 
 /// A snapshot is due when the stored snapshot and log together exceed the keyspace's size by this many bytes, or by 75%
 /// if that is more. A lower value causes more snapshots. A higher one leaves more log to replay at startup.
@@ -35,6 +38,8 @@ pub struct Directory {
     /// Metadata that is stored outside the Raft log, such as the list of this member's startups. It is read once, when
     /// the directory is opened.
     pub metadata: BTreeMap<u8, Vec<u8>>,
+    /// Records which of the recovered entries is being applied. It is to be passed on to the member.
+    pub marker: Option<Marker>,
     /// The Raft writes that the disk thread has not yet made durable, oldest first. Each has the disk thread's ticket,
     /// the sequence number that Raft gave it, and the time of submission.
     in_flight: VecDeque<(Ticket, u64, Time)>,
@@ -58,18 +63,30 @@ impl Directory {
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Directory, Option<Recovered>), String> {
-        let (writer, contents) = opening::open(path, identity.starting(), wake)?;
+        let mut marker = Marker::for_server(path);
+        let options = Replay::options(identity, &BTreeSet::new(), &mut marker);
+        let (writer, contents) = opening::open(path, options, wake)?;
+        let Contents {
+            recovered,
+            metadata,
+            bytes,
+            ..
+        } = contents;
+        let recovered = recovered.map(Replay::finish);
+        let last = recovered.as_ref().map(|it| it.consensus.last_index());
+        marker.stop_after(last.unwrap_or_default());
         let directory = Directory {
             writer,
             submitted: Ticket(0),
             format: 0,
-            metadata: contents.metadata,
+            metadata,
+            marker: Some(marker),
             in_flight: VecDeque::new(),
             sync_latencies: Vec::new(),
             is_low_on_space: false,
-            stored_bytes: contents.bytes,
+            stored_bytes: bytes,
         };
-        Ok((directory, contents.recovered))
+        Ok((directory, recovered))
     }
 
     /// If more of Raft's writes have become durable since the last call, returns the sequence number of the newest one.

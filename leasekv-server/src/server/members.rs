@@ -5,9 +5,11 @@
 //! | [`asking`] | the client side, for operators and new members: retries a request until it is carried out |
 //! | [`answering`] | the server's side of these requests |
 //! | [`recovery`] | makes a new cluster from the directory of a stopped member |
+//! | `original` | the copy of the directory that is kept when entries are skipped |
 
 pub mod answering;
 pub mod asking;
+mod original;
 pub mod recovery;
 
 /// The internal Redis command that asks a server to list or change the cluster's members.

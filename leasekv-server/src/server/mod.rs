@@ -21,6 +21,7 @@
 //! | [`node`] | the member with its data directory and clocks |
 //! | [`problem`] | the reasons why a member is not ready |
 //! | [`directory`] | the data directory: stores and recovers the member's state |
+//! | [`replay`] | replays the stored log; names and skips entries that cannot be applied |
 //! | [`identity`] | the IDs of the member and its cluster |
 //! | [`members`] | lists and changes the cluster's members |
 //! | [`remote`] | a blocking connection to a server, for `--dump`, `--join` and `member` |
@@ -49,6 +50,7 @@ pub mod node;
 pub mod options;
 pub mod problem;
 pub mod remote;
+pub mod replay;
 pub mod serving;
 pub mod settings;
 pub mod signals;

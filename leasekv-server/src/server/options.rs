@@ -45,9 +45,16 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("max-buffers", "BYTES", "the memory for unfinished requests of all clients, and as much again\nfor replies that they have not read [default: 268435456]"),
     option("max-memory", "BYTES", "refuse writes that need memory while the keys take more, such as 2gb\n[default: 0, no limit]"),
     option("disk-reserve", "BYTES", "refuse writes that need room while the disk has less than this and the next\nsnapshot [default: 128mb, or an eighth of a smaller disk]"),
-    option("hold-version", "", "keep the data format of the previous release, so that all members can go back\nto it; one member with this option is enough"),
+    option("hold-version", "", "keep the cluster's present data format, so that all members can go back to\nthe previous release; one member with this option is enough"),
     option("end-with-parent", "", "stop when the parent process has ended (Linux)"),
 ];
+
+/// The option of `--dump` and `member recover` that may be repeated. Its values are joined with commas.
+pub const SKIP_ENTRY: OptionSpec = option(
+    "skip-entry",
+    "INDEX",
+    "with --dump or recover: drop the requests in this entry of the log; may be repeated",
+);
 
 /// The options that the user has set, as a map from name to `(value, origin)`. Error messages use the origin to say
 /// where the option was set.
@@ -93,6 +100,9 @@ impl GivenOptions {
                 }
             };
             match others.iter().any(|other| other.name == name) {
+                true if name == SKIP_ENTRY.name && found.contains_key(name) => {
+                    found.insert(word.name, format!("{},{value}", found[name]));
+                }
                 true => drop(found.insert(word.name, value)),
                 false => self.insert(word, value, format!("--{name}"))?,
             }

@@ -1,6 +1,6 @@
 //! The settings of a server. They are read from the options, and checked before any file or port is opened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,6 +10,7 @@ use std::time::Duration;
 use subtle::ConstantTimeEq;
 
 use super::options::GivenOptions;
+use leasekv::consensus::Index;
 use leasekv::consensus::configuration::MAX_ADDRESS_BYTES;
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::id::Id;
@@ -59,8 +60,10 @@ pub struct Settings {
     /// default.
     pub disk_reserve: Option<u64>,
     pub ends_with_parent: bool,
-    /// Whether to keep writing the old data format, so that a rollback to the previous release stays possible.
+    /// Whether to keep the cluster's present data format, so that a rollback to the previous release stays possible.
     pub holds_version: bool,
+    /// The log entries that `--dump` and `member recover` skip. A server ignores this.
+    pub skipped_entries: BTreeSet<Index>,
 }
 
 /// The task that the program was started for. It determines which settings are required.
@@ -240,6 +243,7 @@ impl Settings {
             disk_reserve: disk_reserve.map(|bytes| bytes as u64),
             ends_with_parent: ends_with_parent.unwrap_or(false),
             holds_version: holds_version.unwrap_or(false),
+            skipped_entries: BTreeSet::new(),
         })
     }
 
@@ -288,6 +292,12 @@ pub fn read_address(text: &str) -> Option<String> {
             .chars()
             .all(|it| it.is_alphanumeric() || ".-_:[]%".contains(it));
     (is_host && text.len() <= MAX_ADDRESS_BYTES).then(|| text.to_owned())
+}
+
+/// Parses a list of log indices that are separated by commas.
+pub fn read_indices(text: &str) -> Option<BTreeSet<Index>> {
+    let index = |word: &str| word.trim().parse().ok().filter(|it| *it > 0).map(Index);
+    text.split(',').map(index).collect()
 }
 
 /// Parses a member's ID: one to four hexadecimal digits.

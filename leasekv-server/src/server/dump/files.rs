@@ -1,30 +1,32 @@
-//! Reads the keys from the data directory of a stopped server. No file is modified.
+//! Reads the keys from the data directory of a stopped server. No data is modified.
 
 use std::fs::{self, File, TryLockError};
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 
-use crate::member::{Recovered, run_without_replies};
 use crate::redis::Keyspace;
 use crate::server::identity::{self, Identity};
+use crate::server::replay::Replay;
+use crate::server::replay::marker::Marker;
+use crate::server::replay::skipping::Found;
 use crate::server::settings::Settings;
 use leasekv::disk::real::read_part;
 use leasekv::disk::{self, Files};
 use leasekv::stored::opening;
 
 /// The file on which a running server holds a lock.
-const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 
 /// Reads all keys from the data directory. Returns `None` if a server is using the directory.
 ///
 /// One member's files do not show which of the last log entries are committed. So the result may include writes that
-/// were never acknowledged.
+/// were never acknowledged. Entries that are skipped are described on stderr.
 ///
 /// # Errors
 ///
-/// An error message: the directory contains no data of a server, or cannot be read.
+/// An error message: the directory contains no data of a server, cannot be read, or has no such entry to skip.
 pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
-    let path = &settings.data;
+    let (path, skipped) = (&settings.data, &settings.skipped_entries);
     let problem = |problem: &dyn std::fmt::Display| format!("--data {}: {problem}", path.display());
     fs::read_dir(path).map_err(|error| problem(&error))?;
     if !identity::exists(settings) {
@@ -35,26 +37,29 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
     let lock = File::open(path.join(LOCK)).ok();
     match lock.as_ref().map(File::try_lock_shared) {
         None | Some(Ok(())) => {}
-        Some(Err(TryLockError::WouldBlock)) => return Ok(None),
+        Some(Err(TryLockError::WouldBlock)) if skipped.is_empty() => return Ok(None),
+        Some(Err(TryLockError::WouldBlock)) => {
+            return Err(problem(
+                &"stop the server first: --skip-entry reads its files",
+            ));
+        }
         Some(Err(TryLockError::Error(error))) => return Err(problem(&error)),
     }
     let identity = Identity::read(settings)?;
-    let opened = opening::read(
-        ReadOnly(path),
-        disk::Settings::default(),
-        identity.starting(),
-    );
-    let recovered: Option<Recovered> = opened?.1.recovered;
-    let Some(recovered) = recovered else {
-        return Ok(Some(Keyspace::new(identity.seed)));
-    };
-    let mut keyspace = recovered.store;
-    for entry in &recovered.consensus.entries {
-        if let Some(batch) = entry.command() {
-            run_without_replies(&mut keyspace, batch);
-        }
+    if !skipped.is_empty() {
+        let found = Found::read(path, &identity, skipped)?;
+        let dropped = skipped.iter().map(|index| found.describe(*index));
+        let dropped: String = dropped.collect::<Result<_, _>>()?;
+        let _ = io::stderr().write_all(dropped.as_bytes());
     }
-    Ok(Some(keyspace))
+    let mut marker = Marker::for_command(settings);
+    let options = Replay::options(&identity, skipped, &mut marker);
+    let (_, contents) =
+        opening::read_and_apply(ReadOnly(path), disk::Settings::default(), options)?;
+    Ok(Some(match contents.recovered {
+        Some(recovered) => Replay::finish(recovered).store,
+        None => Keyspace::new(identity.seed),
+    }))
 }
 
 /// A view of a directory that ignores all writes. Recovery normally repairs files and removes old ones; with this view,

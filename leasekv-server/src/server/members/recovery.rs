@@ -1,20 +1,30 @@
 //! `member recover`: when a cluster has lost its majority, turns a stopped member into a new one-member cluster.
 //!
-//! The command changes the member's data directory in two steps, and can be rerun if interrupted between them:
+//! The command first replays the log. Then it changes the member's data directory in these steps, and can be rerun if
+//! interrupted between them:
 //!
-//! 1. It sets a new cluster ID, so that the other members can never connect again.
-//! 2. It appends a configuration entry that removes the other members.
+//! 1. If entries are skipped, it keeps a copy of the directory.
+//! 2. It sets a new cluster ID, so that the other members can never connect again.
+//! 3. It appends a configuration entry that removes the other members.
+//! 4. If entries are skipped, it stores a snapshot that covers them. So no start applies them, and no new member gets
+//!    them.
 
+use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::member::{Batch, Options, Recovered, run_without_replies};
+use super::original;
+use crate::member::{Batch, Options, Recovered};
 use crate::redis::Keyspace;
 use crate::server::identity::{self, Identity};
+use crate::server::replay::Replay;
+use crate::server::replay::marker::Marker;
+use crate::server::replay::skipping::Found;
 use crate::server::settings::Settings;
-use leasekv::consensus::{Configuration, Entry, HardState, Payload, Restored, Term, Write};
-use leasekv::disk::Job;
-use leasekv::disk::{self, real::RealFiles};
-use leasekv::stored::jobs::jobs;
+use leasekv::consensus::snapshot::Snapshot;
+use leasekv::consensus::{Configuration, Entry, HardState, Index, Payload, Restored, Term, Write};
+use leasekv::disk::directory::ValidLog;
+use leasekv::disk::{self, Failure, Job, real::RealFiles};
+use leasekv::stored::jobs::{jobs, pieces, snapshot_meta};
 use leasekv::stored::opening;
 
 /// Rewrites a member's data directory, so that the member starts as a new one-member cluster. Returns a report for the
@@ -22,7 +32,8 @@ use leasekv::stored::opening;
 ///
 /// # Errors
 ///
-/// If the directory has no data, is in use by a server, or cannot be read or written.
+/// If the directory has no data, is in use by a server, or cannot be read or written. Also if an entry cannot be
+/// skipped.
 pub fn recover(settings: &Settings) -> Result<String, String> {
     let no_data = || {
         format!(
@@ -39,17 +50,29 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
         _ => error.to_string(),
     })?;
     let identity = Identity::read(settings)?;
+    let (skipped, mut report) = entries_to_skip(settings, &identity)?;
+    let mut marker = Marker::for_command(settings);
+    let options = Replay::options(&identity, &skipped, &mut marker);
     let (mut directory, contents) =
-        opening::read(files, disk::Settings::default(), identity.starting())?;
-    let recovered = contents
-        .recovered
-        .filter(|it| it.consensus.last_index().0 > 0);
+        opening::read_and_apply(files, disk::Settings::default(), options)?;
     let Recovered {
         consensus: log,
-        mut store,
+        store,
         attachment,
-    } = recovered.ok_or_else(no_data)?;
-    log.check(&identity.starting().members)?;
+    } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
+    let snapshot = log.snapshot.as_ref().ok_or_else(no_data)?;
+    if !skipped.is_empty() {
+        let copy = original::keep(&settings.data, log.last_index(), &skipped).map_err(|error| {
+            format!(
+                "--data {}: the original log cannot be copied, so nothing is changed: {error}",
+                settings.data.display()
+            )
+        })?;
+        report += &format!(
+            "The original log is kept in {}. Remove it when you no longer need it.\n",
+            copy.display()
+        );
+    }
     let cluster = rand::random();
     directory
         .move_to_cluster(cluster)
@@ -61,10 +84,11 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
                 .map_err(|failure| failure.to_string())?;
         }
     }
-    for batch in log.entries.iter().filter_map(Entry::command) {
-        run_without_replies(&mut store, batch);
+    if !skipped.is_empty() {
+        store_snapshot(&mut directory, snapshot).map_err(|failure| failure.to_string())?;
     }
-    let mut report = format!(
+    marker.clear();
+    report += &format!(
         "Member {} is now the only member of the new cluster {cluster:032x}.\n\
          It has {} keys. Its log ends with entry {}, and the last write in it is {} s old.\n\
          Later writes may be missing, even acknowledged ones: the lost members may have stored them without this one.\n\
@@ -79,6 +103,43 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
         report += "Remove the option `cluster` before the start: it names the old cluster.\n";
     }
     Ok(report)
+}
+
+/// Checks `--skip-entry` against the log. Returns the entries that are still to be skipped, and a description.
+fn entries_to_skip(
+    settings: &Settings,
+    identity: &Identity,
+) -> Result<(BTreeSet<Index>, String), String> {
+    let (mut skipped, mut report) = (BTreeSet::new(), String::new());
+    if settings.skipped_entries.is_empty() {
+        return Ok((skipped, report));
+    }
+    let found = Found::read(&settings.data, identity, &settings.skipped_entries)?;
+    for &index in &settings.skipped_entries {
+        match original::find(&settings.data, index).filter(|_| index <= found.snapshot) {
+            Some(copy) => {
+                report += &format!(
+                    "Entry {} is no longer in the log. An earlier run has kept the original log in {}.\n",
+                    index.0,
+                    copy.display()
+                );
+            }
+            None => {
+                report += &found.describe(index)?;
+                skipped.insert(index);
+            }
+        }
+    }
+    Ok((skipped, report))
+}
+
+fn store_snapshot(
+    directory: &mut disk::Directory<RealFiles>,
+    snapshot: &Snapshot,
+) -> Result<(), Failure> {
+    directory.begin_snapshot(&snapshot_meta(snapshot))?;
+    pieces(snapshot).try_for_each(|piece| directory.add_piece(&piece))?;
+    directory.finish_snapshot(ValidLog::EntriesAfter)
 }
 
 /// Checks that the current user owns the data files. If another user, such as root, ran the recovery, the server might
@@ -97,17 +158,13 @@ fn check_user(settings: &Settings) -> Result<(), String> {
     }
 }
 
-/// Builds the log write for the recovery: a configuration entry that removes all other members.
+/// Builds the log write for the recovery: a configuration entry that removes all other members. The snapshot in
+/// `log` must cover all entries.
 fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -> Write<Batch> {
-    let logged = log
-        .entries
-        .iter()
-        .rev()
-        .find_map(|entry| match &entry.payload {
-            Payload::Configuration(configuration) => Some(&**configuration),
-            _ => None,
-        });
-    let before = logged.or_else(|| log.snapshot.as_ref()?.configuration.as_ref());
+    let before = log
+        .snapshot
+        .as_ref()
+        .and_then(|it| it.configuration.as_ref());
     let own = (identity.id, settings.own_address(identity.id, None));
     let mut alone = Configuration::initial([own], Options::default().consensus.timing.lease);
     alone
@@ -115,11 +172,7 @@ fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -
         .extend(before.into_iter().flat_map(Configuration::ids));
     alone.removed.extend(identity.initial_members.keys());
     alone.removed.remove(&identity.id);
-    let last_term = log
-        .entries
-        .last()
-        .map_or(log.base().term, |entry| entry.term);
-    let term = Term(last_term.max(log.hard_state.term).0.saturating_add(1));
+    let term = Term(log.base().term.max(log.hard_state.term).0.saturating_add(1));
     Write {
         number: 1,
         snapshot: None,
