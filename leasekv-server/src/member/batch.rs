@@ -4,14 +4,19 @@
 //! - metadata *records*, at the start of the batch
 //! - requests for [databases](crate::redis::database) other than 0
 //!
+//! From log format 5 on, a batch may instead contain one part of an [outcome](crate::redis::keyspace::outcome).
+//!
 //! A release that knows only format 1 sees an unknown command, so it rejects such a batch instead of misreading it.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{Clock, LATEST_VERSION, unknown_version};
+use crate::redis::keyspace::outcome::Part;
 use crate::redis::{Args, Command, find_write, pack, transaction, unpack};
 use leasekv::consensus::{self, Index, Members, bytes};
 use leasekv::stored::codec::Storable;
@@ -41,18 +46,35 @@ pub enum Record {
     Version(u32),
     /// The leader's Unix time when it created the batch, in milliseconds.
     WallClock(u64),
+    /// The rest of the batch is a part of an outcome, and more parts follow. The number counts the earlier parts.
+    Part(u64),
+    /// The rest of the batch is the last part of an outcome. The number counts the earlier parts.
+    LastPart(u64),
+    /// Each member keeps a copy of its keys after this batch, so that they can be compared. The number identifies the
+    /// comparison.
+    Checkpoint(u64),
 }
 
 const VERSION: &[u8] = b"#version";
 const WALL_CLOCK: &[u8] = b"#day";
+const PART: &[u8] = b"#part";
+const LAST_PART: &[u8] = b"#last";
+const CHECKPOINT: &[u8] = b"#checkpoint";
 
 impl Record {
     pub fn pack(self, to: &mut Vec<u8>) {
         let (name, number) = match self {
             Record::Version(version) => (VERSION, version.into()),
             Record::WallClock(ms) => (WALL_CLOCK, ms),
+            Record::Part(earlier) => (PART, earlier),
+            Record::LastPart(earlier) => (LAST_PART, earlier),
+            Record::Checkpoint(id) => (CHECKPOINT, id),
         };
         pack(&[name, &number.to_le_bytes()], to);
+    }
+
+    fn begins_part(self) -> bool {
+        matches!(self, Record::Part(_) | Record::LastPart(_))
     }
 
     /// Reads the first record. Returns the record and the remaining bytes, or `None` if the bytes do not begin with a
@@ -76,6 +98,9 @@ impl Record {
                 _ => return Err(unknown_version(version)),
             },
             ([WALL_CLOCK, _], Some(ms)) => Record::WallClock(ms),
+            ([PART, _], Some(earlier)) => Record::Part(earlier),
+            ([LAST_PART, _], Some(earlier)) => Record::LastPart(earlier),
+            ([CHECKPOINT, _], Some(id)) => Record::Checkpoint(id),
             _ => {
                 let name = String::from_utf8_lossy(&words[0][..words[0].len().min(40)]);
                 return Err(format!("unknown record {name:?}"));
@@ -86,14 +111,25 @@ impl Record {
 }
 
 impl Batch {
+    /// Returns the batch's metadata records, and the bytes behind them.
+    fn split(&self) -> Result<(SmallVec<[Record; 4]>, &[u8]), String> {
+        let (mut records, mut rest) = (SmallVec::new(), &*self.requests);
+        while let Some((record, after)) = Record::unpack(rest)? {
+            records.push(record);
+            rest = after;
+            if record.begins_part() {
+                break;
+            }
+        }
+        Ok((records, rest))
+    }
+
     /// Returns the batch's metadata records in order.
     fn records(&self) -> impl Iterator<Item = Record> {
-        let mut rest = &*self.requests;
-        std::iter::from_fn(move || {
-            let (record, after) = Record::unpack(rest).expect("it was checked on arrival")?;
-            rest = after;
-            Some(record)
-        })
+        self.split()
+            .expect("it was checked on arrival")
+            .0
+            .into_iter()
     }
 
     /// Applies this batch's timestamp and metadata records to `clock`. Keys expire by that clock, which only log
@@ -104,6 +140,7 @@ impl Batch {
             match record {
                 Record::Version(version) => clock.upgrade_to(version),
                 Record::WallClock(ms) => clock.set_unix_time(ms),
+                Record::Part(_) | Record::LastPart(_) | Record::Checkpoint(_) => {}
             }
         }
     }
@@ -112,21 +149,58 @@ impl Batch {
     pub fn version(&self) -> Option<u32> {
         self.records().find_map(|record| match record {
             Record::Version(version) => Some(version),
-            Record::WallClock(_) => None,
+            _ => None,
         })
     }
 
-    /// Returns the packed requests without the metadata records that precede them.
+    /// The number in this batch's [checkpoint](Record::Checkpoint), if it has one.
+    pub fn checkpoint(&self) -> Option<u64> {
+        self.records().find_map(|record| match record {
+            Record::Checkpoint(id) => Some(id),
+            _ => None,
+        })
+    }
+
+    /// If this batch has a part of an outcome, returns that part and the record before it.
+    pub fn part(&self) -> Option<(Record, Part)> {
+        let (records, rest) = self.split().expect("it was checked on arrival");
+        let record = records.last().filter(|last| last.begins_part())?;
+        let start = self.requests.len() - rest.len();
+        Some((*record, Part::new(Arc::clone(&self.requests), start)))
+    }
+
+    /// Returns the batches that carry an outcome. The first one has the records of this batch, which has no requests.
+    pub(super) fn with_outcome(&self, parts: Vec<Vec<u8>>) -> VecDeque<Batch> {
+        let last = parts.len() as u64 - 1;
+        let batches = (0..).zip(parts).map(|(earlier, part)| {
+            let mut records = if earlier == 0 {
+                self.requests.to_vec()
+            } else {
+                Vec::new()
+            };
+            if earlier < last {
+                Record::Part(earlier).pack(&mut records);
+            } else if earlier > 0 {
+                Record::LastPart(earlier).pack(&mut records);
+            }
+            Batch {
+                at_ms: self.at_ms,
+                requests: [records, part].concat().into(),
+            }
+        });
+        batches.collect()
+    }
+
+    /// Returns the packed requests without the metadata records that precede them. A part of an outcome has none.
     ///
     /// # Panics
     ///
     /// If the records are invalid. Batches from other members are [checked](consensus::Command::check) on arrival.
     pub fn writes(&self) -> &[u8] {
-        let mut rest = &*self.requests;
-        while let Some((_, after)) = Record::unpack(rest).expect("it was checked on arrival") {
-            rest = after;
+        match self.split().expect("it was checked on arrival") {
+            (records, _) if records.last().is_some_and(|last| last.begins_part()) => &[],
+            (_, writes) => writes,
         }
-        rest
     }
 
     /// Returns the unpacked requests in order.
@@ -154,10 +228,8 @@ impl consensus::Command for Batch {
     }
 
     fn check(&self, _: Index, _: &Members) -> Result<(), String> {
-        let mut rest = &*self.requests;
-        while let Some((_, after)) = Record::unpack(rest)? {
-            rest = after;
-        }
+        self.split()?;
+        let mut rest = self.writes();
         while !rest.is_empty() {
             let (args, after) = unpack(rest)?;
             let (_, args) = split_prefix(&args);

@@ -55,7 +55,7 @@ impl Member {
             Err(unreached) => {
                 // Append an entry to find out which followers are alive, since the membership change may depend on
                 // that. A heartbeat would not do: unlike in standard Raft, followers normally do not answer heartbeats.
-                self.requests.gathered.needs_entry = true;
+                self.requests.needs_entry = true;
                 Err(unreached)
             }
         }

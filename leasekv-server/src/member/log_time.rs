@@ -107,7 +107,15 @@ impl LogTime {
     ///
     /// - upgrade the log format to `version`;
     /// - hold this machine's wall-clock time, if the Unix time according to the log differs from it.
-    pub(super) fn stamp(&mut self, now: Time, version: u32, writes: &[u8]) -> Batch {
+    ///
+    /// `record` is a further record for the entry.
+    pub(super) fn stamp(
+        &mut self,
+        now: Time,
+        version: u32,
+        record: Option<Record>,
+        writes: &[u8],
+    ) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
             self.clock.advance_to(self.ms_at(now));
@@ -121,6 +129,7 @@ impl LogTime {
         if self.is_wall_clock_off(now, ROUNDING_MS) {
             Record::WallClock(self.wall_clock.ms_at(now)).pack(&mut requests);
         }
+        record.inspect(|record| record.pack(&mut requests));
         let batch = Batch {
             at_ms: self.ms_at(now),
             requests: match requests.is_empty() {

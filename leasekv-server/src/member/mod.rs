@@ -16,10 +16,12 @@
 //! | --- | --- |
 //! | this one | the [`Member`] itself |
 //! | `requests` | requests that wait for the log or for a leader |
+//! | `group` | the requests that share a log entry |
 //! | `blocked` | blocking requests that wait for a change of their keys |
 //! | `replies` | replies that the driver has not taken yet |
 //! | [`batch`] | the command in a log entry: the requests of one iteration |
 //! | `proposing` | decides when the leader creates a log entry |
+//! | `trying` | runs scripts and other costly requests before they are logged |
 //! | `store` | the keyspace with all applied entries, and its snapshots |
 //! | `observer` | lets the driver follow which entry is being applied |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
@@ -36,6 +38,7 @@ mod commit_latency;
 mod configuring;
 mod freshness;
 pub mod goal;
+mod group;
 #[cfg(test)]
 mod lifetimes;
 mod log_time;
@@ -48,6 +51,7 @@ mod requests;
 mod store;
 #[cfg(test)]
 mod tests;
+mod trying;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,16 +59,18 @@ use std::time::Duration;
 use ::log::info;
 
 use crate::redis::database::split_prefix;
-use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
+use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION};
 use crate::redis::transaction::commands;
-use crate::redis::{Command, Error, Keyspace, Kind, Spec, slot, unpack};
+use crate::redis::{Command, Error, Frozen, Keyspace, Kind, RequestLimits, Spec, slot, unpack};
 use commit_latency::CommitLatency;
 use freshness::Freshness;
+use group::Group;
 use leasekv::consensus::snapshot::Snapshot;
 use leasekv::consensus::{Consensus, Envelope, Index, LogId, Members, Message, Term, Time, Write};
 use leasekv::id::Id;
 use leasekv::stored::opening;
 use log_time::LogTime;
+use options::WORK_PER_TURN;
 use requests::{Packed, Requests};
 use store::Store;
 
@@ -82,11 +88,6 @@ const APPLIED_AT_ONCE: usize = 1 << 20;
 /// The retry interval for a leadership transfer. The successor is usually elected within this time.
 const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_millis(30);
 
-/// The error for a write that is refused for lack of disk space. The text is the same as in Redis.
-const DISK_FULL: Error =
-    Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
-const MEMORY_FULL: Error =
-    Error::constant("OOM command not allowed when used memory > 'maxmemory'.");
 /// The reply to a read on a `READONLY` connection if this member's data is too stale.
 const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
 
@@ -142,6 +143,20 @@ pub struct Member {
     /// The deadline for handing over the leadership, if this leader is being removed from the cluster. At the deadline
     /// it steps down even if no other member has taken over.
     steps_down_at: Option<Time>,
+    /// The time spent on costly reads since the last [`advance`](Self::advance).
+    reading_time: Duration,
+    /// The number of a checkpoint that this leader has to log.
+    checkpoint_wanted: Option<u64>,
+    checkpoint: Option<Checkpoint>,
+}
+
+/// A member's keys after a log entry that asks all members to keep them, so that they can be compared.
+#[derive(Debug)]
+pub struct Checkpoint {
+    /// The number that was passed to [`Member::request_checkpoint`].
+    pub id: u64,
+    pub index: Index,
+    pub keys: Frozen,
 }
 
 /// Who leads the cluster, as far as this member knows.
@@ -239,7 +254,34 @@ impl Member {
             steps_down_at: None,
             has_readers: false,
             resigns_at: None,
+            reading_time: Duration::ZERO,
+            checkpoint_wanted: None,
+            checkpoint: None,
         })
+    }
+
+    /// Sets the limits for one request, and [`max_memory`](Self::max_memory).
+    pub fn set_limits(&mut self, limits: RequestLimits) {
+        self.max_memory = limits.max_memory;
+        self.store.keyspace.set_limits(limits);
+    }
+
+    /// Whether the log has a version in which the leader tries requests before it logs them.
+    pub fn has_trials(&self) -> bool {
+        self.log_time.version() >= OUTCOME_VERSION
+    }
+
+    /// Asks all members to keep their keys at one log index. Returns `false` unless this member leads, and the log has
+    /// version 5 or later. The request is lost if the leader changes, or if another one follows before it is logged.
+    pub fn request_checkpoint(&mut self, id: u64) -> bool {
+        let can_log = matches!(self.leadership, Leadership::Leading(_)) && self.has_trials();
+        self.checkpoint_wanted = can_log.then_some(id);
+        can_log
+    }
+
+    /// Takes the last checkpoint that this member has applied.
+    pub fn take_checkpoint(&mut self) -> Option<Checkpoint> {
+        self.checkpoint.take()
     }
 
     /// Handles a Raft message from a peer. Read the clock for `now` only after the message has arrived. A new leader
@@ -305,8 +347,16 @@ impl Member {
     /// passed to [`submit`](Self::submit).
     ///
     /// Only the leader enforces the limits. Reads always pass. So do writes that delete or expire keys, because they
-    /// free space.
+    /// free space. Where the log [has trials](Self::has_trials), those decide nearly all cases.
     pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+        if self.has_trials() {
+            // `ONCE` passes, because a repeated request must get its first reply.
+            let is_refused = self.lacks_disk
+                && self.leadership.term().is_some()
+                && spec.command != Command::Once
+                && spec.may_add(args);
+            return is_refused.then_some(Error::DISK_FULL);
+        }
         // Only commands that can add data are refused. For a wrapper such as `EXEC` or `ONCE`, check the commands
         // inside it.
         let needs_memory = |spec: &Spec, args: &[&[u8]]| {
@@ -324,16 +374,15 @@ impl Member {
             return None;
         }
         if self.lacks_disk {
-            return Some(DISK_FULL);
+            return Some(Error::DISK_FULL);
         }
         let max_memory = self.max_memory?;
         let log = self.consensus.log();
         let proposed = self.requests.proposed();
         let proposed = proposed.filter_map(|id| log.entry(id.index)?.command());
         let bytes: usize = proposed.map(|batch| batch.requests.len()).sum();
-        let gathered = self.requests.gathered.writes.len() + self.requests.gap_bytes();
-        let used = self.store.keyspace.bytes() + bytes + gathered;
-        (used > max_memory).then_some(MEMORY_FULL)
+        let used = self.store.keyspace.key_bytes() + bytes + self.requests.unlogged_bytes();
+        (used > max_memory).then_some(Error::MEMORY_FULL)
     }
 
     /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
@@ -380,20 +429,24 @@ impl Member {
         let may_read = !request.is_write()
             && !self.requests.has_any_of(request.connection)
             && !self.awaits_pop(&request, args);
+        // A leader passes `SCRIPT` on to the other members by a log entry. A follower has only its own cache.
+        let is_script = request.spec.command == Command::Script;
+        let entry_bytes = self.options.entry_bytes;
         match self.leadership {
+            Leadership::Following(_) if is_script => self.read(&request, args),
             Leadership::Leading(_) | Leadership::Doubting(_)
-                if may_read && self.can_read_locally() =>
+                if may_read && self.can_read_locally() && !(is_script && self.has_trials()) =>
             {
                 let keyspace = &self.store.keyspace;
                 match keyspace.read_needs_entry(request.spec, args, self.log_ms()) {
                     false => self.read(&request, args),
                     true => {
-                        self.requests.gathered.needs_entry = true;
-                        self.requests.gather(request, args);
+                        self.requests.needs_entry = true;
+                        self.requests.gather(request, args, entry_bytes);
                     }
                 }
             }
-            Leadership::Leading(_) => self.requests.gather(request, args),
+            Leadership::Leading(_) => self.requests.gather(request, args, entry_bytes),
             Leadership::Following(_) | Leadership::Leaderless
                 if may_read && request.is_readonly =>
             {
@@ -454,19 +507,26 @@ impl Member {
     }
 
     /// Whether this member may answer reads from its keyspace: it has a lease, and all committed entries are applied.
+    /// After long reads, the event loop must have its turn first.
     fn can_read_locally(&self) -> bool {
-        self.consensus.lease_left().is_some() && !self.is_behind()
+        self.consensus.lease_left().is_some()
+            && !self.is_behind()
+            && self.reading_time < WORK_PER_TURN
     }
 
     fn read(&mut self, request: &Request, args: &[&[u8]]) {
         self.has_readers = true;
         let start = self.requests.replies.bytes();
         let (keyspace, now_ms) = (&self.store.keyspace, self.log_ms());
+        let stopwatch = &keyspace.limits().stopwatch;
+        let started = request.spec.is_costly(args).then(|| stopwatch.read());
         self.requests
             .replies
             .add(request.connection, request.protocol, |reply| {
                 keyspace.read(request.spec, args, now_ms, reply);
             });
+        self.reading_time +=
+            started.map_or(Duration::ZERO, |at| stopwatch.read().saturating_sub(at));
         self.requests.block_if_empty(request, args, keyspace, start);
     }
 
@@ -482,10 +542,25 @@ impl Member {
     ///
     /// `wall_ms` is the system clock's Unix time in milliseconds. That clock is allowed to be wrong or to jump.
     pub fn advance(&mut self, now: Time, wall_ms: u64) {
-        self.consensus.advance(now);
-        let clock = self.store.keyspace.clock();
+        self.advance_timed(|| now, wall_ms);
+    }
+
+    /// Like [`advance`](Self::advance), but reads `clock` again after work that can take long. With the earlier time, a
+    /// new entry would look overdue as soon as it is sent.
+    pub fn advance_timed(&mut self, clock: impl Fn() -> Time, wall_ms: u64) {
+        self.consensus.advance(clock());
+        if self.max_memory != self.store.keyspace.limits().max_memory {
+            self.set_limits(RequestLimits {
+                max_memory: self.max_memory,
+                ..self.store.keyspace.limits().clone()
+            });
+        }
+        if std::mem::take(&mut self.reading_time) >= WORK_PER_TURN {
+            self.requests.note_progress(self.consensus.now());
+        }
+        let keys_clock = self.store.keyspace.clock();
         self.log_time
-            .update(&self.consensus, self.store.applied, clock, wall_ms);
+            .update(&self.consensus, self.store.applied, keys_clock, wall_ms);
         self.store
             .compact(&mut self.consensus, self.options.log_bytes);
         let applied = self.store.applied;
@@ -494,7 +569,7 @@ impl Member {
             self.requests.blocked.note_changes([None].into_iter());
         }
         self.update_leadership();
-        self.apply();
+        self.apply(&clock);
         self.requests
             .blocked
             .popping
@@ -507,10 +582,10 @@ impl Member {
         self.requests
             .handle_timeouts(self.consensus.now(), &self.options);
         self.maintain_configuration();
-        self.propose();
+        self.propose(&clock);
         self.hand_over();
         self.commit_latency.measure(&self.consensus);
-        self.consensus.flush(now);
+        self.consensus.flush(self.consensus.now());
         // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
         self.update_leadership();
         self.freshness.update(&self.consensus, self.is_behind());
@@ -533,6 +608,7 @@ impl Member {
         if before == leadership {
             return;
         }
+        self.checkpoint_wanted = None;
         let again = self.requests.take_all(before.term() != leadership.term());
         if !again.is_empty() {
             info!("processing {} requests again: {leadership:?}", again.len());
@@ -551,10 +627,11 @@ impl Member {
     }
 
     /// Applies committed entries in order, and answers the clients that wait for them. Stops early after
-    /// [`APPLIED_AT_ONCE`] bytes of requests.
-    fn apply(&mut self) {
-        let mut bytes = 0;
-        while self.is_behind() && bytes < APPLIED_AT_ONCE {
+    /// [`APPLIED_AT_ONCE`] bytes of requests, or after [`WORK_PER_TURN`].
+    fn apply(&mut self, clock: &impl Fn() -> Time) {
+        let (mut bytes, started) = (0, self.consensus.now());
+        let mut work = Duration::ZERO;
+        while self.is_behind() && bytes < APPLIED_AT_ONCE && work < WORK_PER_TURN {
             let index = self.store.applied.next();
             let entry = self.consensus.log().entry(index);
             let entry = entry.expect("what is committed is in the log");
@@ -567,6 +644,12 @@ impl Member {
                 bytes += batch.requests.len();
                 let (version, now_ms) = (self.version(), self.log_ms());
                 match group {
+                    Some(Group {
+                        tried: Some(tried), ..
+                    }) => {
+                        run_without_replies(&mut self.store.keyspace, batch);
+                        self.requests.answer_tried(tried);
+                    }
                     Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
                     None => {
                         run_without_replies(&mut self.store.keyspace, batch);
@@ -580,8 +663,12 @@ impl Member {
                 self.requests
                     .blocked
                     .note_changes(self.store.keyspace.changed_keys());
-                let clock = self.store.keyspace.clock();
-                self.log_time.note_applied(&self.consensus, id, clock);
+                let keys_clock = self.store.keyspace.clock();
+                self.log_time.note_applied(&self.consensus, id, keys_clock);
+                if let Some(id) = batch.checkpoint() {
+                    let keys = self.store.keyspace.freeze();
+                    self.checkpoint = Some(Checkpoint { id, index, keys });
+                }
                 if self.version() != version {
                     info!(
                         "the log's contents have version {} from {id} on: programs that only read earlier ones cannot use this \
@@ -591,6 +678,10 @@ impl Member {
                 }
             }
             self.store.applied = index;
+            self.consensus.set_clock(clock());
+            work = self.consensus.now().since(started);
+            // The followers apply the same entries after the leader, and may be slower.
+            self.requests.note_progress(self.consensus.now() + 2 * work);
         }
     }
 
@@ -656,7 +747,9 @@ impl Member {
     /// The time at which to call [`advance`](Self::advance) again if no input arrives first.
     pub fn deadline(&self) -> Time {
         let now = self.consensus.now();
-        if self.is_behind() || self.must_upgrade_format() && self.can_propose() {
+        // Requests are left over if long reads have used up the last turn.
+        let has_leftovers = !self.requests.gathered().is_empty() && self.has_applied_all();
+        if self.is_behind() || (self.must_upgrade_format() || has_leftovers) && self.can_propose() {
             return now;
         }
         let gives_up_at = self.requests.next_timeout(&self.options);
@@ -705,11 +798,11 @@ impl Member {
         self.consensus.snapshot_to_store()
     }
 
-    /// Whether this member has memory for more requests. While this is `false`, the event loop should not read from
+    /// Whether this member has memory and time for more requests. While this is `false`, the event loop should not read from
     /// clients.
     pub fn has_room(&self) -> bool {
         // Pending replies count towards the limit too, because a short request may have a long reply.
-        self.requests.bytes() < self.options.max_gathered_bytes
+        self.requests.bytes() < self.options.max_gathered_bytes && self.reading_time < WORK_PER_TURN
     }
 
     /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no

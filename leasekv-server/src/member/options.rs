@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
+use crate::redis::keyspace::outcome::PART_BYTES;
 use leasekv::consensus::options::{Limits as LogLimits, Timing};
 use leasekv::consensus::{self, Storage};
+
+/// After this much work on requests, a member begins no further one in the same entry, or in the same iteration of the
+/// event loop.
+pub(super) const WORK_PER_TURN: Duration = Duration::from_millis(50);
 
 /// A cluster member's timeouts and limits.
 #[derive(Clone, Debug, PartialEq)]
@@ -15,12 +20,16 @@ pub struct Options {
     /// The maximum time that a request waits for a leader. Most clients time out after 5 seconds; they should get an
     /// error before that.
     pub leader_wait_timeout: Duration,
-    /// The maximum time that a request in the log waits to be committed. Keep it long enough for several syncs on a
+    /// The maximum time that a request waits while nothing is committed. Keep it long enough for several syncs on a
     /// slow disk, because a timeout leaves the client unsure whether its write took effect.
     pub commit_timeout: Duration,
     /// The maximum number of log entries that are proposed but not yet applied. At the limit, new requests wait and are
     /// then batched into one entry. This batching saves disk syncs.
     pub max_in_flight: usize,
+    /// The size at which an entry takes no further requests, and the size of the parts of an outcome.
+    pub entry_bytes: usize,
+    /// Like `max_in_flight`, while further entries are already full. Waiting would then save no sync.
+    pub max_full_in_flight: usize,
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
     pub max_gathered_bytes: usize,
@@ -42,6 +51,8 @@ impl Default for Options {
             leader_wait_timeout: Duration::from_secs(4),
             commit_timeout: Duration::from_secs(10),
             max_in_flight: 2,
+            entry_bytes: PART_BYTES,
+            max_full_in_flight: 8,
             max_gathered_bytes: 16 << 20,
             max_held_requests: 65_536,
             max_held_bytes: 64 << 20,

@@ -1,60 +1,98 @@
 //! Creates log entries from the clients' requests that were gathered since the last entry.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::batch::Record;
+use super::group::Group;
+use super::requests::Requests;
 use super::{Leadership, Member};
 use crate::redis::keyspace::clock::FIRST_VERSION;
-use leasekv::consensus::Time;
+use leasekv::consensus::{LogId, Time};
 
 /// The minimum interval between log entries that carry only a timestamp. An idle leader appends such entries because
 /// keys expire by the timestamps in the log, not by each member's clock.
 const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
 
 impl Member {
-    /// Creates a log entry from the queued requests, unless too many entries are in flight. An entry may also be
-    /// created without requests: to renew the lease, to log the current time, or to upgrade the log format.
-    pub(super) fn propose(&mut self) {
-        if !self.can_propose() {
-            return;
+    /// Creates log entries from the queued requests, until too many entries are in flight. An entry may also be created
+    /// without requests: to renew the lease, to log the current time, or to upgrade the log format.
+    ///
+    /// `clock` is read again after a trial, which can take seconds.
+    pub(super) fn propose(&mut self, clock: &impl Fn() -> Time) {
+        while self.propose_part() || self.can_propose() && self.propose_next(clock) {}
+    }
+
+    /// Appends the next part of a large outcome, if there is one and few parts are in flight. Returns whether it has.
+    fn propose_part(&mut self) -> bool {
+        let window = self.options.max_full_in_flight as u64;
+        let is_due = |last: LogId| last.index.0 < self.store.applied.0 + window;
+        let is_due = self.requests.unfinished().is_some_and(is_due);
+        if is_due {
+            let append = |part| self.consensus.propose(part).expect("this member leads");
+            self.requests.propose_part(append);
         }
-        let gathered = &self.requests.gathered;
+        is_due
+    }
+
+    /// Proposes one group of requests, or an entry without any. Returns whether it has.
+    fn propose_next(&mut self, clock: &impl Fn() -> Time) -> bool {
         let is_idle = self.requests.proposed().len() == 0;
-        let changes_something =
-            !gathered.writes.is_empty() || gathered.needs_entry || self.must_upgrade_format();
-        if !changes_something && !gathered.is_empty() {
+        let has_work = |group: &Group| !group.writes.is_empty() || self.needs_trial(group);
+        let changes_something = self.requests.gathered().iter().any(has_work)
+            || self.requests.needs_entry
+            || self.checkpoint_wanted.is_some()
+            || self.must_upgrade_format();
+        if !changes_something && !self.requests.gathered().is_empty() {
             // Only reads are queued. There are three cases:
             // - An entry is in flight: the reads wait.
             // - The leader has a lease: it serves the reads now.
             // - The leader has no lease: it proposes an entry to get one.
             if !is_idle {
-                return;
+                return false;
             }
             if self.can_read_locally() {
-                let reads = self.requests.take_gathered();
-                for (request, args) in reads.each_read() {
-                    self.serve(*request, &args);
+                for group in self.requests.take_gathered() {
+                    for (request, args) in group.each_read() {
+                        self.serve(*request, &args);
+                    }
                 }
                 // `serve` queues a read again if it needs a log entry first, for example because its key has expired.
-                // Propose that entry now.
-                if self.requests.gathered.needs_entry {
-                    self.propose();
-                }
-                return;
+                return self.requests.needs_entry;
             }
         } else if !changes_something && !(is_idle && (self.must_renew() || self.must_log_time())) {
-            return;
+            return false;
         }
-        let version = match self.must_upgrade_format() {
-            true => self.allowed_version,
-            false => FIRST_VERSION,
+        let now = self.consensus.now();
+        // An upgrade has an entry of its own, because the new format decides how requests are logged.
+        let (version, mut group) = match self.must_upgrade_format() {
+            true => (self.allowed_version, Group::default()),
+            false => (FIRST_VERSION, self.requests.next_group()),
         };
-        self.requests
-            .refuse_too_new_writes(self.log_time.version().max(version));
-        let writes = &self.requests.gathered.writes;
-        let batch = self.log_time.stamp(self.consensus.now(), version, writes);
-        let id = self.consensus.propose(batch);
-        self.requests.note_proposed(id.expect("this member leads"));
+        let mut entries = if !self.needs_trial(&group) {
+            Requests::refuse_too_new_writes(&mut group, self.log_time.version());
+            let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
+            VecDeque::from([self.log_time.stamp(now, version, checkpoint, &group.writes)])
+        } else if self.has_applied_all() {
+            let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
+            let first = self.log_time.stamp(now, version, checkpoint, &[]);
+            let entries = self.try_group(&mut group, &first);
+            self.consensus.set_clock(clock());
+            self.requests.note_progress(self.consensus.now());
+            entries
+        } else {
+            self.requests.put_back(group);
+            return false;
+        };
+        let first = entries.pop_front().expect("a group has an entry");
+        let id = self.consensus.propose(first).expect("this member leads");
+        self.requests.note_proposed(id, entries, group);
         self.has_readers = false;
+        true
+    }
+
+    pub(super) fn has_applied_all(&self) -> bool {
+        self.store.applied == self.consensus.log().last_index()
     }
 
     pub(super) fn can_propose(&self) -> bool {
@@ -63,7 +101,14 @@ impl Member {
             Leadership::Doubting(_) => self.must_inform_successor(),
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
-        may_lead_on && self.requests.proposed().len() < self.options.max_in_flight
+        let next = self.requests.gathered().front();
+        let max_in_flight = match next.is_some_and(|it| it.bytes() >= self.options.entry_bytes) {
+            true => self.options.max_full_in_flight,
+            false => self.options.max_in_flight,
+        };
+        may_lead_on
+            && self.requests.unfinished().is_none()
+            && self.requests.proposed().len() < max_in_flight
     }
 
     /// Whether the log may be switched to a newer format, but this leader must first commit an entry of its term.

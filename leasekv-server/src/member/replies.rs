@@ -46,6 +46,23 @@ impl Replies {
         }
     }
 
+    /// Adds all of `later`.
+    pub(super) fn append(&mut self, mut later: Replies) {
+        let before = self.bytes.len();
+        match before {
+            // A reply can have hundreds of megabytes, so avoid a copy.
+            0 => self.bytes = later.bytes,
+            _ => self.bytes.append(&mut later.bytes),
+        }
+        let ends = later.ends.into_iter();
+        (self.ends).extend(ends.map(|(to, end)| (to, end.map(|end| before + end))));
+    }
+
+    /// Frees the buffer's unused memory.
+    pub(super) fn shrink(&mut self) {
+        self.bytes.shrink_to_fit();
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes.len()
     }

@@ -2,8 +2,8 @@
 //!
 //! The leader batches many requests into one log entry. An unanswered request is in one of four states:
 //!
-//! - *gathered*: its batch has not been proposed yet.
-//! - *proposed*: its batch is in the log, but has not been applied yet.
+//! - *gathered*: its group has not been proposed yet.
+//! - *proposed*: its group is in the log, but has not been applied yet.
 //! - *held*: it waits until a leader is available.
 //! - *blocked*: it is a blocking request, such as `BLPOP`, that waits for data (`blocked.rs`).
 //!
@@ -15,15 +15,18 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
 use std::mem::take;
+use std::time::Duration;
 
 use ::log::info;
 
+use super::batch::Batch;
 use super::blocked::Blocked;
+use super::group::{Group, TriedReplies};
 use super::options::Options;
 use super::replies::{ConnectionId, Replies};
 use crate::redis::keyspace::clock::LATEST_VERSION;
-use crate::redis::keyspace::padding_bytes;
-use crate::redis::{Args, Command, Error, Keyspace, Kind, Protocol, Spec, find, pack, unpack};
+use crate::redis::keyspace::waiting::BlockingRequest;
+use crate::redis::{Command, Error, Keyspace, Kind, Protocol, Spec, find, pack};
 use leasekv::consensus::{LogId, Time};
 
 /// A client's request without its arguments.
@@ -47,66 +50,14 @@ impl Request {
     }
 }
 
-/// Requests that wait for the same log entry, in the order of their arrival.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Group {
-    requests: Vec<Request>,
-    /// The encoded arguments of all write requests. They move into the log entry when it is proposed.
-    pub writes: Vec<u8>,
-    /// The arguments of all read requests, encoded one after the other.
-    reads: Vec<u8>,
-    /// The most padding, in bytes, that this group's `SETRANGE` commands can add by writing past the end of a value.
-    gap_bytes: usize,
-    /// Whether to propose a log entry even if the group has no writes. This is set in two cases:
-    /// - A read has found an expired key, and only applying an entry can remove the key.
-    /// - A membership change must know which followers are alive, and a new entry makes them respond.
-    pub needs_entry: bool,
-}
-
-impl Group {
-    pub(super) fn is_empty(&self) -> bool {
-        self.requests.is_empty()
-    }
-
-    fn add(&mut self, request: Request, args: &[&[u8]]) {
-        let to = match request.is_write() {
-            true => &mut self.writes,
-            false => &mut self.reads,
-        };
-        pack(args, to);
-        self.gap_bytes += padding_bytes(request.spec, args);
-        self.requests.push(request);
-    }
-
-    /// Returns each request with its arguments, in order. Pass the encoded write requests as `writes`: take them from
-    /// the log entry if the group has been proposed, and from `self.writes` otherwise.
-    pub(super) fn each<'g>(
-        &'g self,
-        mut writes: &'g [u8],
-    ) -> impl Iterator<Item = (&'g Request, Args<'g>)> {
-        let mut reads = &*self.reads;
-        self.requests.iter().map(move |request| {
-            let from = match request.is_write() {
-                true => &mut writes,
-                false => &mut reads,
-            };
-            (request, next(from))
-        })
-    }
-
-    /// Returns each read with its arguments, in order.
-    pub(super) fn each_read(&self) -> impl Iterator<Item = (&Request, Args<'_>)> {
-        let mut rest = &*self.reads;
-        let reads = self.requests.iter().filter(|request| !request.is_write());
-        reads.map(move |request| (request, next(&mut rest)))
-    }
-}
-
-/// Decodes one request's arguments from the start of `rest`, and advances `rest` past them.
-fn next<'g>(rest: &mut &'g [u8]) -> Args<'g> {
-    let (args, after) = unpack(rest).expect("it was packed here");
-    *rest = after;
-    args
+/// A group whose first entry is in the log.
+#[derive(Debug)]
+struct Proposal {
+    /// The last of the group's entries that is in the log.
+    last: LogId,
+    /// The further parts of a large outcome.
+    unsent: VecDeque<Batch>,
+    group: Group,
 }
 
 /// A request, and its arguments encoded into one buffer.
@@ -121,10 +72,17 @@ fn packed(request: Request, args: &[&[u8]]) -> Packed {
 /// All requests that wait for a reply, and the replies that the event loop has not taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// The batch of requests that is being collected for the next log entry.
-    pub gathered: Group,
-    /// The unapplied entries that this member has proposed in the current term, each with its waiting requests.
-    proposed: VecDeque<(LogId, Group)>,
+    /// The groups for the next log entries, none of them empty. New requests join the last one until it is full.
+    gathered: VecDeque<Group>,
+    /// Whether to propose a log entry even without writes. This is set in two cases:
+    /// - A read has found an expired key, and only applying an entry can remove the key.
+    /// - A membership change must know which followers are alive, and a new entry makes them respond.
+    pub needs_entry: bool,
+    /// The groups that this member has proposed in the current term, and not applied yet.
+    proposed: VecDeque<Proposal>,
+    /// The time from which waiting for a commit counts at the earliest. A request must not time out while the log makes
+    /// progress, or while members are busy with a long command.
+    progress_at: Time,
     /// Requests that wait until a leader is available, the oldest first.
     held: VecDeque<Packed>,
     held_bytes: usize,
@@ -141,24 +99,33 @@ impl Requests {
         self.waiting.contains_key(&connection)
     }
 
-    /// The bytes of memory needed for the unsent replies and for the requests queued for the next log entry.
+    /// The bytes of memory needed for the unsent replies and for the requests that are not in the log yet.
     pub(super) fn bytes(&self) -> usize {
-        let gathered = &self.gathered;
-        let requests = gathered.writes.len() + gathered.reads.len() + gathered.gap_bytes;
-        requests + self.replies.bytes()
+        let tried = (self.proposed_groups()).filter_map(|group| group.tried.as_ref());
+        self.gathered.iter().map(Group::bytes).sum::<usize>()
+            + tried.map(|tried| tried.replies.bytes()).sum::<usize>()
+            + self.replies.bytes()
     }
 
-    /// The most padding, in bytes, that pending `SETRANGE` commands can add by writing past the end of a value. These
-    /// bytes count towards the memory limit.
-    pub(super) fn gap_bytes(&self) -> usize {
-        let proposed = self.proposed.iter().map(|(_, group)| group.gap_bytes);
-        proposed.sum::<usize>() + self.gathered.gap_bytes
+    fn proposed_groups(&self) -> impl Iterator<Item = &Group> {
+        self.proposed.iter().map(|proposal| &proposal.group)
+    }
+
+    /// The size of the writes that are not in the log yet, plus the padding that all pending `SETRANGE` commands can add.
+    pub(super) fn unlogged_bytes(&self) -> usize {
+        let groups = self.proposed_groups().chain(&self.gathered);
+        groups.map(|it| it.writes.len() + it.gap_bytes).sum()
+    }
+
+    /// The most memory that the proposed writes add to the keys, in bytes.
+    pub(super) fn proposed_growth(&self) -> usize {
+        self.proposed_groups().map(|group| group.growth).sum()
     }
 
     /// The number of requests that wait for a log entry to be applied.
     pub(super) fn waiting_for_log(&self) -> usize {
-        let proposed = self.proposed.iter().map(|(_, group)| group.requests.len());
-        proposed.sum::<usize>() + self.gathered.requests.len()
+        let groups = self.proposed_groups().chain(&self.gathered);
+        groups.map(|group| group.requests.len()).sum()
     }
 
     /// The number of requests that wait until a leader is available.
@@ -166,23 +133,56 @@ impl Requests {
         self.held.len()
     }
 
-    /// The entries that were proposed and not applied yet.
+    /// The last entry of each group that was proposed and not applied yet.
     pub(super) fn proposed(&self) -> impl ExactSizeIterator<Item = LogId> {
-        self.proposed.iter().map(|(entry, _)| *entry)
+        self.proposed.iter().map(|proposal| proposal.last)
     }
 
-    /// Adds a request to the batch for the next log entry. Only writes are stored in the entry; reads just wait for it
-    /// to be applied.
-    pub(super) fn gather(&mut self, request: Request, args: &[&[u8]]) {
+    /// Queues a request for a log entry of about `entry_bytes` at most. Only writes are stored in the entry; reads just
+    /// wait for it to be applied.
+    pub(super) fn gather(&mut self, request: Request, args: &[&[u8]], entry_bytes: usize) {
         *self.waiting.entry(request.connection).or_default() += 1;
-        self.gathered.add(request, args);
+        if (self.gathered.back()).is_none_or(|last| last.bytes() >= entry_bytes) {
+            self.gathered.push_back(Group::default());
+        }
+        let last = self.gathered.back_mut().expect("it was added above");
+        last.add(request, args);
     }
 
-    /// Removes and returns the requests queued for the next log entry.
-    pub(super) fn take_gathered(&mut self) -> Group {
-        let group = take(&mut self.gathered);
-        self.forget(&group.requests);
-        group
+    /// The groups that wait for their log entries, the next one first.
+    pub(super) fn gathered(&self) -> &VecDeque<Group> {
+        &self.gathered
+    }
+
+    /// Removes the group for the next log entry, which may be empty. Its requests still count as waiting.
+    pub(super) fn next_group(&mut self) -> Group {
+        self.gathered.pop_front().unwrap_or_default()
+    }
+
+    /// Returns requests from [`next_group`](Self::next_group) to the front of the queue.
+    pub(super) fn put_back(&mut self, group: Group) {
+        if !group.is_empty() {
+            self.gathered.push_front(group);
+        }
+    }
+
+    /// Removes and returns all requests that are not proposed yet, except held ones.
+    pub(super) fn take_gathered(&mut self) -> VecDeque<Group> {
+        let groups = take(&mut self.gathered);
+        self.forget(groups.iter().flat_map(|group| &group.requests));
+        groups
+    }
+
+    /// Passes on the replies that a trial has prepared.
+    pub(super) fn answer_tried(&mut self, tried: TriedReplies) {
+        self.replies.append(tried.replies);
+        for (request, wait, bytes) in tried.blocking {
+            let start = self.replies.bytes();
+            (self.replies).add(request.connection, request.protocol, |reply| {
+                reply.encoded(&bytes)
+            });
+            self.block_if_null(&request, wait, start);
+        }
     }
 
     /// If a blocking request such as `BLPOP` has just run and replied null, withdraws that reply and lets the request
@@ -197,14 +197,15 @@ impl Requests {
         if request.spec.may_block()
             && let Some(wait) = keyspace.blocking_request(request.spec, args)
         {
-            self.replies.withhold(start, |reply| {
-                self.blocked.note_run(
-                    *request,
-                    wait,
-                    matches!(reply, b"_\r\n" | b"*-1\r\n" | b"$-1\r\n"),
-                )
-            });
+            self.block_if_null(request, wait, start);
         }
+    }
+
+    fn block_if_null(&mut self, request: &Request, wait: BlockingRequest, start: usize) {
+        self.replies.withhold(start, |reply| {
+            let is_null = matches!(reply, b"_\r\n" | b"*-1\r\n" | b"$-1\r\n");
+            self.blocked.note_run(*request, wait, is_null)
+        });
     }
 
     /// Answers a blocking request that has timed out or was cancelled.
@@ -215,26 +216,24 @@ impl Requests {
             });
     }
 
-    /// Makes each queued write fail if it needs a newer log format than `version`.
+    /// Makes each write of `group` fail if it needs a newer log format than `version`.
     ///
     /// Such a write cannot enter the log as it is: a member on an older release would reject the whole entry. So the
     /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
     /// `ONCE` in the log, and replies with an error if the wrapped command is too new. The write thus keeps its
     /// position among its connection's replies.
-    pub(super) fn refuse_too_new_writes(&mut self, version: u32) {
+    pub(super) fn refuse_too_new_writes(group: &mut Group, version: u32) {
         let is_too_new = |request: &Request, args: &[&[u8]]| {
             request.is_write() && request.spec.version_for(args) > version
         };
         if version == LATEST_VERSION
-            || !self
-                .gathered
-                .each(&self.gathered.writes)
+            || !group
+                .each(&group.writes)
                 .any(|(request, args)| is_too_new(request, &args))
         {
             return;
         }
-        let gathered = take(&mut self.gathered);
-        self.gathered.needs_entry = gathered.needs_entry;
+        let gathered = take(group);
         let once: [&[u8]; 2] = [b"once", b""];
         for (request, args) in gathered.each(&gathered.writes) {
             let mut request = *request;
@@ -246,27 +245,57 @@ impl Requests {
                         _ => &args,
                     };
                     request.spec = find(once[0]).expect("a command");
-                    self.gathered.add(request, &[&once, args].concat());
+                    group.add(request, &[&once, args].concat());
                 }
-                false => self.gathered.add(request, &args),
+                false => group.add(request, &args),
             }
         }
     }
 
-    /// Records that the current batch of requests was proposed as the log entry `entry`, and starts a new batch.
-    pub(super) fn note_proposed(&mut self, entry: LogId) {
-        let mut group = take(&mut self.gathered);
-        // The writes have been copied into the log entry, so the next batch can reuse their buffer.
-        group.writes.clear();
-        self.gathered.writes = take(&mut group.writes);
-        self.proposed.push_back((entry, group));
+    /// Records that the first entry of `group` was proposed as `entry`. `unsent` are its further entries.
+    pub(super) fn note_proposed(
+        &mut self,
+        entry: LogId,
+        unsent: VecDeque<Batch>,
+        mut group: Group,
+    ) {
+        group.writes = Vec::new();
+        self.needs_entry = false;
+        self.proposed.push_back(Proposal {
+            last: entry,
+            unsent,
+            group,
+        });
+    }
+
+    /// The last proposed entry of an outcome that has further parts; `None` if there is no such outcome.
+    pub(super) fn unfinished(&self) -> Option<LogId> {
+        let proposal = self.proposed.back().filter(|it| !it.unsent.is_empty())?;
+        Some(proposal.last)
+    }
+
+    /// Lets `propose` append the next part of the [unfinished](Self::unfinished) outcome.
+    pub(super) fn propose_part(&mut self, propose: impl FnOnce(Batch) -> LogId) {
+        let proposal = self.proposed.back_mut().expect("an outcome is unfinished");
+        proposal.last = propose(proposal.unsent.pop_front().expect("it has another part"));
     }
 
     /// Removes and returns the requests that wait for `entry` to be applied; `None` if there are none.
     pub(super) fn take_proposed(&mut self, entry: LogId) -> Option<Group> {
-        let (_, group) = self.proposed.pop_front_if(|(first, _)| *first == entry)?;
+        let is_done = |first: &mut Proposal| first.last == entry && first.unsent.is_empty();
+        let Proposal { group, .. } = self.proposed.pop_front_if(is_done)?;
         self.forget(&group.requests);
         (!group.is_empty()).then_some(group)
+    }
+
+    /// Lets the wait for a commit count from `at` at the earliest.
+    pub(super) fn note_progress(&mut self, at: Time) {
+        self.progress_at = self.progress_at.max(at);
+    }
+
+    /// The time at which the requests of `group` have waited too long for a commit; `None` if it has none.
+    fn commit_deadline(&self, group: &Group, timeout: Duration) -> Option<Time> {
+        Some(group.requests.first()?.arrived_at.max(self.progress_at) + timeout)
     }
 
     /// Holds a request until a leader is available. If too many requests are held, the oldest one is refused.
@@ -290,19 +319,20 @@ impl Requests {
         let mut all = Vec::new();
         if is_deposed {
             let proposed = take(&mut self.proposed);
-            let requests = proposed.iter().flat_map(|(_, group)| &group.requests);
+            let requests = proposed.iter().flat_map(|it| &it.group.requests);
             let writes = requests.filter(|request| request.is_write());
             let writers: BTreeSet<ConnectionId> = writes.map(|write| write.connection).collect();
-            let reads = proposed.iter().flat_map(|(_, group)| group.each_read());
+            let reads = proposed.iter().flat_map(|it| it.group.each_read());
             let reads = reads.filter(|(read, _)| !writers.contains(&read.connection));
             all.extend(reads.map(|(read, args)| packed(*read, &args)));
             self.close(&writers);
         }
         let gathered = take(&mut self.gathered);
-        let requests = gathered.each(&gathered.writes);
+        let requests = gathered.iter().flat_map(|group| group.each(&group.writes));
         all.extend(requests.map(|(request, args)| packed(*request, &args)));
         all.extend(take(&mut self.held));
         self.held_bytes = 0;
+        self.needs_entry = false;
         self.forget(all.iter().map(|(request, _)| request));
         all
     }
@@ -323,17 +353,27 @@ impl Requests {
             self.time_out(request);
         }
         let mut lost = BTreeSet::new();
-        for (_, group) in &mut self.proposed {
-            let first = group.requests.first();
-            if first.is_some_and(|first| first.arrived_at + options.commit_timeout <= now) {
-                lost.extend(group.requests.iter().map(|request| request.connection));
+        let is_late = |all: &Requests, group: &Group| {
+            (all.commit_deadline(group, options.commit_timeout)).is_some_and(|at| at <= now)
+        };
+        for number in 0..self.proposed.len() {
+            if is_late(self, &self.proposed[number].group) {
                 // Drop the timed-out requests. Their entry stays in the log, and may still commit.
-                *group = Group::default();
+                let group = &mut self.proposed[number].group;
+                let growth = group.growth;
+                lost.extend(take(group).requests.iter().map(|it| it.connection));
+                group.growth = growth;
             }
         }
         if !lost.is_empty() {
             info!("closing {} connections: no quorum", lost.len());
             self.close(&lost);
+        }
+        while self.gathered.front().is_some_and(|it| is_late(self, it)) {
+            let late = self.next_group();
+            late.requests
+                .iter()
+                .for_each(|request| self.refuse(request));
         }
         let is_late = |(first, _): &Packed| first.arrived_at + options.leader_wait_timeout <= now;
         while self.held.front().is_some_and(is_late) {
@@ -343,9 +383,8 @@ impl Requests {
 
     /// The earliest time at which a waiting request times out.
     pub(super) fn next_timeout(&self, options: &Options) -> Option<Time> {
-        let mut groups = self.proposed.iter().map(|(_, group)| group);
-        let proposed = groups.find_map(|group| group.requests.first());
-        let proposed = proposed.map(|first| first.arrived_at + options.commit_timeout);
+        let mut groups = self.proposed_groups().chain(&self.gathered);
+        let proposed = groups.find_map(|group| self.commit_deadline(group, options.commit_timeout));
         let held = self.held.front();
         let held = held.map(|(first, _)| first.arrived_at + options.leader_wait_timeout);
         proposed
@@ -355,20 +394,26 @@ impl Requests {
             .min()
     }
 
-    /// Answers `CLUSTERDOWN` to the request that has waited longest for a leader.
+    fn refuse_oldest_held(&mut self) {
+        if let Some((request, args)) = self.held.pop_front() {
+            self.held_bytes -= args.len();
+            self.refuse(&request);
+        }
+    }
+
+    /// Answers `CLUSTERDOWN` to a waiting request that has not entered the log.
     ///
     /// Replies must stay in order. So if an earlier request on the same connection still waits for its log entry, this
     /// closes the connection instead.
-    fn refuse_oldest_held(&mut self) {
-        let Some((request, args)) = self.held.pop_front() else {
+    fn refuse(&mut self, request: &Request) {
+        if !self.has_any_of(request.connection) {
             return;
-        };
-        self.held_bytes -= args.len();
-        let mut proposed = self.proposed.iter().flat_map(|(_, group)| &group.requests);
-        if proposed.any(|earlier| earlier.connection == request.connection) {
+        }
+        let is_earlier = |earlier: &Request| earlier.connection == request.connection;
+        if (self.proposed_groups()).any(|group| group.requests.iter().any(is_earlier)) {
             return self.close(&BTreeSet::from([request.connection]));
         }
-        self.forget([&request]);
+        self.forget([request]);
         self.replies
             .add(request.connection, request.protocol, |reply| {
                 reply.error(&Error::CLUSTER_DOWN);
@@ -383,13 +428,14 @@ impl Requests {
                 self.replies.close(*connection);
             }
         }
-        let gathered = take(&mut self.gathered);
-        self.gathered.needs_entry = gathered.needs_entry;
-        for (request, args) in gathered.each(&gathered.writes) {
-            if !connections.contains(&request.connection) {
-                self.gathered.add(*request, &args);
+        for group in &mut self.gathered {
+            let all = take(group);
+            let kept = all.each(&all.writes);
+            for (request, args) in kept.filter(|(it, _)| !connections.contains(&it.connection)) {
+                group.add(*request, &args);
             }
         }
+        self.gathered.retain(|group| !group.is_empty());
         self.held
             .retain(|(request, _)| !connections.contains(&request.connection));
         self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
@@ -412,6 +458,7 @@ impl Requests {
 mod tests {
     use super::*;
     use crate::member::Answer;
+    use crate::redis::unpack;
     use leasekv::consensus::{Index, Term};
 
     const ENTRY: LogId = LogId {
@@ -435,7 +482,12 @@ mod tests {
     }
 
     fn gather(requests: &mut Requests, connection: u64, line: &str) {
-        requests.gather(request(connection, line), &args(line));
+        requests.gather(request(connection, line), &args(line), usize::MAX);
+    }
+
+    fn propose(requests: &mut Requests) {
+        let group = requests.next_group();
+        requests.note_proposed(ENTRY, VecDeque::new(), group);
     }
 
     /// Drains the reply buffer into `(connection number, reply text)` pairs.
@@ -456,7 +508,7 @@ mod tests {
         let mut requests = Requests::default();
         gather(&mut requests, 1, "get a");
         gather(&mut requests, 2, "set a 1");
-        requests.note_proposed(ENTRY);
+        propose(&mut requests);
         gather(&mut requests, 2, "get a");
         gather(&mut requests, 3, "set a 2");
         let again = requests.take_all(true);
@@ -496,12 +548,31 @@ mod tests {
     }
 
     #[test]
+    fn requests_behind_a_stuck_entry_time_out_too_but_only_while_nothing_is_committed() {
+        let options = Options::default();
+        let mut requests = Requests::default();
+        gather(&mut requests, 1, "set a 1");
+        propose(&mut requests);
+        gather(&mut requests, 2, "get a");
+        let progress = Time::ZERO + Duration::from_secs(30);
+        requests.note_progress(progress);
+        requests.handle_timeouts(progress, &options);
+        assert_eq!(replies(&mut requests), []);
+        requests.handle_timeouts(progress + options.commit_timeout, &options);
+        let refusal = "-CLUSTERDOWN The cluster is down\r\n".to_owned();
+        assert_eq!(
+            replies(&mut requests),
+            [(1, "closed".to_owned()), (2, refusal)]
+        );
+    }
+
+    #[test]
     fn clients_that_wait_too_long_for_a_quorum_are_disconnected() {
         let options = Options::default();
         let mut requests = Requests::default();
         gather(&mut requests, 1, "set a 1");
         gather(&mut requests, 2, "set a 1");
-        requests.note_proposed(ENTRY);
+        propose(&mut requests);
         requests.note_disconnected(ConnectionId(1));
         requests.handle_timeouts(Time::ZERO + options.commit_timeout, &options);
         assert_eq!(replies(&mut requests), [(2, "closed".to_owned())]);

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use ::log::info;
 use smallvec::SmallVec;
 
-use super::batch::Batch;
-use super::requests::{Group, Requests};
+use super::batch::{Batch, Record};
+use super::group::Group;
+use super::requests::Requests;
 use crate::redis::database::split_prefix;
+use crate::redis::keyspace::outcome::Part;
 use crate::redis::{Args, Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
 use leasekv::consensus::snapshot::{Restorable, SnapshotState};
 use leasekv::consensus::{Compactor, Consensus, Index};
@@ -51,6 +53,7 @@ impl Store {
     /// current time, from which reads compute remaining TTLs.
     pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, all: &mut Requests) {
         set_clock(&mut self.keyspace, batch);
+        self.keyspace.parts_mut().clear();
         let requests = group.each(batch.writes());
         let requests = requests.map(|(request, args)| (request.spec, args, request));
         run_each(
@@ -78,7 +81,8 @@ impl Store {
     /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see `SHARE_OF_KEYS`.
     pub(super) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
         let limit = log_bytes.max(self.keyspace.bytes() / SHARE_OF_KEYS);
-        if self.compactor.is_due(consensus, limit) {
+        // A snapshot during a large outcome would free nothing, because it has all of the parts.
+        if self.compactor.is_due(consensus, limit) && !self.keyspace.has_parts() {
             self.take_snapshot(consensus);
         }
         self.compactor.compact(consensus, limit);
@@ -106,12 +110,48 @@ impl Store {
 }
 
 /// Runs the requests of a batch without sending replies.
+///
+/// The parts of an outcome are collected, and run with the last one. A leader appends nothing between its parts. So any
+/// other batch is a later leader's, and discards the parts so far.
 pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
     set_clock(keyspace, batch);
-    let requests = batch.requests().map(|args| {
-        let spec = find_write(split_prefix(&args).1[0]).expect("it was checked on arrival");
-        (spec, args, ())
-    });
+    let mut parts = std::mem::take(keyspace.parts_mut());
+    match batch.part() {
+        None => run_writes(keyspace, batch.requests()),
+        Some((Record::Part(0), first)) => keyspace.parts_mut().push(first),
+        Some((Record::Part(earlier), part)) if earlier == parts.len() as u64 => {
+            parts.push(part);
+            *keyspace.parts_mut() = parts;
+        }
+        Some((Record::LastPart(earlier), last)) if earlier == parts.len() as u64 => {
+            parts.push(last);
+            run_parts(keyspace, parts);
+        }
+        // An operator has dropped an earlier part.
+        Some(_) => {}
+    }
+}
+
+fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>) {
+    // The bytes that are not run yet: a command can span any number of parts.
+    let mut pending = Vec::new();
+    for part in parts {
+        pending.extend_from_slice(part.bytes());
+        let mut rest = &pending[..];
+        let whole = std::iter::from_fn(|| {
+            let (args, after) = unpack(rest).ok()?;
+            rest = after;
+            Some(args)
+        });
+        run_writes(keyspace, whole);
+        let used = pending.len() - rest.len();
+        pending.drain(..used);
+    }
+}
+
+fn run_writes<'r>(keyspace: &mut Keyspace, writes: impl Iterator<Item = Args<'r>>) {
+    let requests =
+        writes.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args, ())));
     let mut discarded = Vec::new();
     run_each(keyspace, requests, |keyspace, spec, args, ()| {
         discarded.clear();

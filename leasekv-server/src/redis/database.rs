@@ -4,6 +4,8 @@
 //! kept in queues, in the log and in snapshots. Database 0 has no prefix, for compatibility with versions that have
 //! only one database. Clients cannot forge a prefix, because no command begins with `#`.
 
+use super::errors::Error;
+use super::number::integer;
 use super::packed::Args;
 
 /// The number of databases, which is also Redis' default.
@@ -14,6 +16,19 @@ const PREFIXES: [&str; DATABASES] = [
     "", "#1", "#2", "#3", "#4", "#5", "#6", "#7", "#8", "#9", "#10", "#11", "#12", "#13", "#14",
     "#15",
 ];
+
+/// Reads the argument of `SELECT`.
+///
+/// # Errors
+///
+/// If it is not the number of a database.
+pub fn parse_number(arg: &[u8]) -> Result<usize, Error> {
+    let number = i32::try_from(integer(arg).ok_or(Error::NOT_INTEGER)?).map_err(|_| {
+        Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647")
+    })?;
+    let database = usize::try_from(number).ok().filter(|it| *it < DATABASES);
+    database.ok_or(Error::constant("ERR DB index is out of range"))
+}
 
 /// Tags a request with its database. For database 1, `GET key` becomes `#1 GET key`.
 ///

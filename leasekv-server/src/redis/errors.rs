@@ -24,6 +24,13 @@ impl Error {
     /// The error for a request that cannot be served or redirected, usually because no leader was found in time.
     pub const CLUSTER_DOWN: Error = Error::constant("CLUSTERDOWN The cluster is down");
 
+    /// The error for a write that is refused because the keys take too much memory.
+    pub const MEMORY_FULL: Error =
+        Error::constant("OOM command not allowed when used memory > 'maxmemory'.");
+    /// The error for a write that is refused for lack of disk space.
+    pub const DISK_FULL: Error =
+        Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
+
     /// Creates an error from a constant text, which must not have line ends.
     pub const fn constant(text: &'static str) -> Error {
         Error(Cow::Borrowed(text.as_bytes()))

@@ -12,6 +12,7 @@
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
 //! | [`about`] | the replies to COMMAND |
 //! | [`reply`], [`errors`] | the encoding of replies, and the errors |
+//! | [`request_limits`] | the limits for the time and the memory of one request |
 //! | [`mod@slot`] | the slots of Redis Cluster |
 //! | [`script`] | runs scripts |
 //! | `types` | lists, hashes, sets, sorted sets and streams |
@@ -32,6 +33,7 @@ mod number;
 pub mod packed;
 pub mod parse;
 pub mod reply;
+pub mod request_limits;
 pub mod script;
 pub mod slot;
 mod specs;
@@ -45,5 +47,9 @@ pub use keyspace::{Frozen, Keyspace};
 pub use packed::{Args, pack, unpack};
 pub use parse::{Limits, Parser};
 pub use reply::{Protocol, Reply};
+pub use request_limits::{RequestLimits, Stopwatch};
 pub use slot::slot;
 pub use table::{Command, Kind, Spec, find, find_write, look_up};
+
+/// The Redis version that the commands follow. It is reported to clients, and some of them check it.
+pub const REDIS_VERSION: &str = "7.0.15";

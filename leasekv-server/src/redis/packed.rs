@@ -14,6 +14,18 @@ pub fn pack(args: &[&[u8]], to: &mut Vec<u8>) {
     }
 }
 
+/// Like [`pack`], but passes the bytes to `take` piece by piece, so that a long request needs no buffer of its own.
+pub(super) fn pack_in_pieces(args: &[&[u8]], mut take: impl FnMut(&[u8])) {
+    let mut length = smallvec::SmallVec::<[u8; 16]>::new();
+    put_length(args.len(), &mut length);
+    for arg in args {
+        put_length(arg.len(), &mut length);
+        take(&length);
+        take(arg);
+        length.clear();
+    }
+}
+
 /// Decodes the first request in `bytes`. Returns its words (at least one) and the remaining bytes.
 ///
 /// # Errors
@@ -45,12 +57,12 @@ fn read(bytes: &[u8]) -> Option<(Args<'_>, &[u8])> {
 
 /// Appends an encoded length. Each byte has seven bits of it, the lowest first. The highest bit is set in all bytes
 /// but the last.
-fn put_length(mut length: usize, to: &mut Vec<u8>) {
+fn put_length(mut length: usize, to: &mut impl Extend<u8>) {
     while length >= 0x80 {
-        to.push(length as u8 | 0x80);
+        to.extend([length as u8 | 0x80]);
         length >>= 7;
     }
-    to.push(length as u8);
+    to.extend([length as u8]);
 }
 
 /// Decodes a length, and returns it with the remaining bytes. Returns `None` if the length is incomplete or has more

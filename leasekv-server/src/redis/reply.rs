@@ -2,6 +2,7 @@
 
 use super::errors::Error;
 use super::number::integer;
+use super::request_limits::Guard;
 
 /// The approximate protocol overhead of a bulk string, in bytes.
 const FRAME_BYTES: usize = 8;
@@ -25,6 +26,8 @@ pub struct Reply<'a> {
     is_stored: bool,
     /// The approximate size of the reply so far, in bytes; see [`approx_bytes`](Self::approx_bytes).
     approx_bytes: usize,
+    /// The limits of the request; `None` for a command from the log, whose result must not depend on this member.
+    pub(super) guard: Option<Guard>,
     to: &'a mut Vec<u8>,
 }
 
@@ -35,6 +38,7 @@ impl<'a> Reply<'a> {
             protocol,
             is_stored: false,
             approx_bytes: 0,
+            guard: None,
             to,
         }
     }
@@ -48,6 +52,7 @@ impl<'a> Reply<'a> {
             protocol: Protocol::Resp3,
             is_stored: true,
             approx_bytes: 0,
+            guard: None,
             to,
         }
     }
@@ -239,6 +244,16 @@ impl<'a> Reply<'a> {
                 self.to.extend_from_slice(b"\r\n");
             }
         }
+    }
+
+    /// Writes a reply that is already encoded in this encoder's protocol version.
+    pub fn encoded(&mut self, reply: &[u8]) {
+        self.to.extend_from_slice(reply);
+    }
+
+    /// Fails if the request has reached its time limit, or another limit before.
+    pub(super) fn check_time(&self) -> Result<(), Error> {
+        self.guard.as_ref().map_or(Ok(()), Guard::check_time)
     }
 
     /// The length of the buffer, including what it contained before this encoder was created.

@@ -1,6 +1,6 @@
 //! The table of all commands. Flags, categories and tips are the same as in Redis, because clients use them.
 
-use super::keyspace::clock::{FIRST_VERSION, TYPES_VERSION};
+use super::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION, TYPES_VERSION};
 use super::keyspace::streams::{entries, groups, info, reading};
 use super::keyspace::{
     ReadHandler, WriteHandler, combining, expiry, hashes, lists, names, ranges, scans, sets,
@@ -102,6 +102,32 @@ pub static EXEC_READS: Spec = Spec {
     arity: 2,
     ..EXEC
 };
+
+/// `SCRIPT` with its subcommand, as the leader handles it: in the order of the connection's reads and writes.
+pub static SCRIPT_READ: Spec = Spec {
+    name: "script",
+    arity: -2,
+    version: FIRST_VERSION,
+    ..special(Script, Read)
+};
+
+/// A template for a write that only a trial can put into the log. It is not in [`SPECS`], so no client or script can
+/// name it.
+const fn internal(name: &'static str, command: Command, arity: i8) -> Spec {
+    Spec {
+        name,
+        arity,
+        version: OUTCOME_VERSION,
+        ..special(command, Write)
+    }
+}
+
+/// `!token TOKEN REPLY` stores the reply to a `ONCE` request.
+pub(super) static KEEP_TOKEN: Spec = internal("!token", KeepToken, 3);
+/// `!script ORIGIN TEXT` makes a script known to all members.
+pub(super) static KEEP_SCRIPT: Spec = internal("!script", KeepScript, 3);
+/// `!noscripts` makes all members forget all scripts.
+pub(super) static FORGET_SCRIPTS: Spec = internal("!noscripts", ForgetScripts, 1);
 
 /// All commands and subcommands. Subcommands have names such as `client|list`.
 #[rustfmt::skip]

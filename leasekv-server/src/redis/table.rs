@@ -6,7 +6,7 @@ use super::keyspace::clock::TYPES_VERSION;
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
-use super::specs::{EXEC_WRITES, SPECS, WATCH_WRITE};
+use super::specs::{EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, SPECS, WATCH_WRITE};
 use super::transaction::commands;
 
 /// The commands and subcommands that need special handling. All others are `Plain`.
@@ -117,6 +117,9 @@ pub enum Command {
     Unsubscribe,
     Unwatch,
     Watch,
+    ForgetScripts,
+    KeepScript,
+    KeepToken,
 }
 
 /// A command's class, which decides where in the server the command is handled.
@@ -214,9 +217,13 @@ pub fn all() -> &'static [Spec] {
     SPECS
 }
 
-/// Looks up a command name that was read from the log. Returns `None` unless it names a write, EXEC or WATCH.
+/// Looks up a command name that was read from the log. Returns `None` unless it names a write, EXEC, WATCH or one of
+/// the internal writes.
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
-    let spec = find(name)?;
+    let Some(spec) = find(name) else {
+        let internal = [&KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS];
+        return internal.into_iter().find(|it| it.name.as_bytes() == name);
+    };
     match (spec.kind, spec.command) {
         (Kind::Write, _) => Some(spec),
         (_, Command::Exec) => Some(&EXEC_WRITES),
@@ -323,9 +330,8 @@ impl Spec {
                 .iter()
                 .skip(3)
                 .any(|it| it.eq_ignore_ascii_case(b"get")),
-            Command::Getdel | Command::Getex | Command::Getset | Command::Exec | Command::Eval => {
-                true
-            }
+            Command::Getdel | Command::Getex | Command::Getset => true,
+            Command::Exec | Command::Eval | Command::Evalsha => true,
             _ => spec.needs_types_version(),
         }
     }
@@ -340,8 +346,56 @@ impl Spec {
         self.flags.ends_with("movablekeys")
     }
 
-    /// Whether the command may grow the keyspace. Redis refuses such commands when memory is full. For a script this is
-    /// a guess: `true` if the name of such a command occurs in its source or in `ARGV`.
+    /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only
+    /// after a [trial](super::keyspace::trial). `args` may have the prefix of a database.
+    pub fn is_costly(&self, args: &[&[u8]]) -> bool {
+        let (spec, args) = self.inner(split_prefix(args).1);
+        match spec.command {
+            Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => true,
+            // SCRIPT takes little, but only a trial can log what it changes.
+            Command::Script | Command::Keys => true,
+            Command::Exec => args.get(1).is_some_and(|commands| !commands.is_empty()),
+            // Only a trial can store the number of receivers with the token.
+            Command::Publish => self.command == Command::Once,
+            Command::Plain => matches!(
+                spec.name,
+                "linsert"
+                    | "lpos"
+                    | "lrem"
+                    | "xautoclaim"
+                    | "xreadgroup"
+                    | "zrangestore"
+                    | "sdiff"
+                    | "sdiffstore"
+                    | "sinter"
+                    | "sintercard"
+                    | "sinterstore"
+                    | "sunion"
+                    | "sunionstore"
+                    | "zdiff"
+                    | "zdiffstore"
+                    | "zinter"
+                    | "zintercard"
+                    | "zinterstore"
+                    | "zunion"
+                    | "zunionstore"
+            ),
+            _ => false,
+        }
+    }
+
+    /// Whether Redis refuses this command when memory is full. `args` may have the prefix of a database.
+    pub fn may_add(&self, args: &[&[u8]]) -> bool {
+        let (spec, args) = self.inner(split_prefix(args).1);
+        let spec = match spec.command {
+            Command::Container => look_up(args).unwrap_or(spec),
+            _ => spec,
+        };
+        spec.flags.starts_with("write denyoom")
+    }
+
+    /// Whether the command may grow the keyspace, for log versions without trials. For a script this is a guess: `true`
+    /// if the name of such a command occurs in its source or in `ARGV`.
     pub fn needs_memory(&self, args: &[&[u8]]) -> bool {
         match (self.command, args) {
             (Command::Eval, [_, script, _, rest @ ..]) => {

@@ -1,7 +1,9 @@
-//! A transaction is encoded as a single request, `exec COMMANDS [WATCHES]`. So it is one write in the log, and no other
-//! request can come between its commands.
+//! A transaction is encoded as a single request, `exec COMMANDS [WATCHES]`, so no other request can come between its
+//! commands. Up to log version 4, it enters the log in this form.
 //!
 //! - `COMMANDS` holds the encoded commands. Each one says which [database](super::database) it uses.
+//!   The server answers commands about itself and the connection, and encodes their replies as `echo "" REPLY`. No
+//!   client can send that, because `ECHO` has one argument.
 //! - `WATCHES` holds the client's `WATCH` requests, each with a random ID appended: `watch KEY … ID`. The commands run
 //!   only if no watched key has changed.
 
@@ -9,7 +11,7 @@ use super::database::split_prefix;
 use super::packed::{Args, unpack};
 use super::table::{Spec, find};
 
-pub use super::specs::{EXEC_READS, EXEC_WRITES, WATCH_WRITE};
+pub use super::specs::{EXEC_READS, EXEC_WRITES, SCRIPT_READ, WATCH_WRITE};
 
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.
 pub fn commands<'a>(

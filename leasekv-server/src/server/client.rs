@@ -198,6 +198,13 @@ impl Client {
         *following += self.held_replies.len() - before;
     }
 
+    /// Calls `run`, whose replies are not held back behind unanswered requests. They must go to a separate buffer.
+    pub fn out_of_turn(&mut self, run: impl FnOnce(&mut Client)) {
+        let pending = std::mem::take(&mut self.pending);
+        run(self);
+        self.pending = pending;
+    }
+
     /// Sends a Pub/Sub message to the client. If finished replies are being held back, the message is queued behind
     /// them. Otherwise it is written at once, even if some requests are still unanswered.
     pub fn push_message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {

@@ -142,6 +142,7 @@ impl Directory {
         };
         if self.stored_bytes > keys + excess
             && !self.writer.progress().is_compacting
+            && !member.keyspace().has_parts()
             && let Some(snapshot) = member.take_snapshot()
         {
             info!("storing a snapshot through {}", snapshot.last);

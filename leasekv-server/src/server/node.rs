@@ -15,6 +15,7 @@ use super::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::member::peers::handshake::Status;
 use crate::member::{Batch, Member, Options, Peers};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
+use crate::redis::{RequestLimits, Stopwatch};
 use leasekv::consensus::message::Body;
 use leasekv::consensus::{LogId, Message, Term, Time};
 use leasekv::disk::Failure;
@@ -86,7 +87,12 @@ impl Node {
             now,
         );
         let mut member = member.map_err(|problem| format!("{}: {problem}", path.display()))?;
-        member.max_memory = settings.max_memory;
+        member.set_limits(RequestLimits {
+            time: settings.max_request_time,
+            max_memory: settings.max_memory,
+            stopwatch: Stopwatch::new(move || started.elapsed()),
+            ..RequestLimits::default()
+        });
         let version = match settings.holds_version {
             true => FIRST_VERSION,
             false => LATEST_VERSION,
@@ -184,9 +190,10 @@ impl Node {
         self.member.sync_with_peers(now, &mut self.peers);
         let wall = SystemTime::now().duration_since(UNIX_EPOCH);
         let wall = wall.unwrap_or_default().as_millis();
-        let now = self.now();
+        let started = self.started;
+        let clock = || Time::from_epoch(started.elapsed());
         self.member
-            .advance(now, u64::try_from(wall).unwrap_or(u64::MAX));
+            .advance_timed(clock, u64::try_from(wall).unwrap_or(u64::MAX));
         if let Some(leader) = self.member.consensus().leader() {
             self.last_leader = leader;
         }

@@ -10,7 +10,7 @@ use super::connections::{Connection, Remote};
 use super::{export, members};
 use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
-use crate::redis::transaction::WATCH_WRITE;
+use crate::redis::transaction::{SCRIPT_READ, WATCH_WRITE};
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
 
@@ -214,6 +214,9 @@ fn request(
     let submitted = match (spec.kind, spec.command) {
         (_, Command::Exec) => exec(&mut caller, shared, now),
         (_, Command::Watch) => watch(&mut caller, spec, args, shared, now),
+        _ if scripts::is_for_member(spec, &caller, shared) => {
+            submit(&mut caller, &SCRIPT_READ, args, shared, now)
+        }
         (Kind::Connection, _) => return commands::run(caller, spec, args, shared, now),
         _ => submit(&mut caller, spec, args, shared, now),
     };
@@ -225,7 +228,8 @@ fn request(
 
 /// Runs `EXEC`: submits the transaction's queued commands to the Raft layer as a single request.
 fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
-    let transaction = transactions::end(caller.client)?;
+    let mut transaction = transactions::end(caller.client)?;
+    transaction.answer_own_commands(caller, shared, now);
     let watches = std::mem::take(&mut caller.client.watches);
     let request = transaction.request(&watches);
     let submitted = request.and_then(|(spec, args)| match transaction.count() {

@@ -148,6 +148,14 @@ impl<T: Item> Trie<T> {
         })
     }
 
+    /// Iterates over the items that have this hash.
+    pub fn with_hash(&self, hash: u64) -> impl Iterator<Item = &T> {
+        let Found { leaf, level } = self.leaf(hash);
+        let from = leaf.entries()[leaf.lower_bound(hash, used_bits(level))..].iter();
+        let alike = from.take_while(move |entry| entry.hash == hash);
+        alike.map(|entry| &entry.item)
+    }
+
     /// Whether a new key inserted at `position` would be the last in the trie. `false` if the key already exists.
     pub fn is_last(&self, position: &Position) -> bool {
         let (mut node, mut level) = (&self.root, 0);

@@ -14,7 +14,9 @@ pub const TYPES_VERSION: u32 = 3;
 /// The log format version from which scripts handle null arrays, doubles and carriage returns as Redis does. Entries of
 /// earlier versions keep the old behaviour, so that replaying them gives the same data.
 pub const SCRIPT_FIXES_VERSION: u32 = 4;
-pub const LATEST_VERSION: u32 = 4;
+/// The log format version from which the leader runs scripts and transactions first, and logs only their writes.
+pub const OUTCOME_VERSION: u32 = 5;
+pub const LATEST_VERSION: u32 = 5;
 
 /// The clock that decides when keys expire, together with the version of the log format. Only log entries change it, so
 /// it is the same on all members after the same entry.

@@ -10,6 +10,11 @@ use crate::redis::number::float;
 use crate::redis::reply::Reply;
 use crate::redis::types::{Set, SortedSet, Text};
 
+/// The time limit is checked after names of this total length have been looked up.
+const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
+/// The cost of looking up a name, besides its length.
+const VISIT_BYTES: usize = 256;
+
 /// One input of a set operation: a plain set or a sorted set. Members of a plain set have the score 1. For a missing
 /// key, both `set` and `sorted` are `None`.
 struct Source<'a> {
@@ -143,7 +148,10 @@ impl<'a> SetOperation<'a> {
 
     /// Calls `take` for each member of the result. A union is not deduplicated: a member of two input sets is visited
     /// twice.
-    fn visit(mut self, mut take: impl FnMut(&Text, f64)) {
+    ///
+    /// # Errors
+    /// If the request reaches its time limit. A short request can name the same large set many times.
+    fn visit(mut self, reply: &Reply, mut take: impl FnMut(&Text, f64)) -> Outcome {
         if self.operation != Operation::Difference {
             self.sources.sort_by_key(Source::len);
         }
@@ -153,50 +161,58 @@ impl<'a> SetOperation<'a> {
             1
         };
         let (visited, others) = self.sources.split_at(visited);
-        let members = visited
-            .iter()
-            .flat_map(Source::members)
-            .filter_map(|(name, score)| {
+        let (mut taken, mut unchecked_bytes) = (0, 0_usize);
+        for (name, score) in visited.iter().flat_map(Source::members) {
+            if unchecked_bytes >= BYTES_BETWEEN_CHECKS {
+                unchecked_bytes = 0;
+                reply.check_time()?;
+            }
+            let mut note_visit = || {
                 self.items.note_visit(name);
-                let mut scores = others
-                    .iter()
-                    .inspect(|_| self.items.note_visit(name))
-                    .map(|it| it.score(name));
-                match self.operation {
-                    Operation::Difference => scores.all(|it| it.is_none()).then_some((name, score)),
-                    _ => Some((
-                        name,
-                        scores.try_fold(score, |all, next| Some((self.aggregate)(all, next?)))?,
-                    )),
+                unchecked_bytes += VISIT_BYTES + name.len();
+            };
+            note_visit();
+            let mut scores = others
+                .iter()
+                .inspect(|_| note_visit())
+                .map(|it| it.score(name));
+            let score = match self.operation {
+                Operation::Difference => scores.all(|it| it.is_none()).then_some(score),
+                _ => scores.try_fold(score, |all, next| Some((self.aggregate)(all, next?))),
+            };
+            if let Some(score) = score {
+                take(name, score);
+                taken += 1;
+                if taken == self.limit {
+                    break;
                 }
-            });
-        members
-            .take(self.limit)
-            .for_each(|(name, score)| take(name, score));
+            }
+        }
+        Ok(())
     }
 
-    fn count(self) -> usize {
+    fn count(self, reply: &Reply) -> Result<usize, Error> {
         let mut count = 0;
-        self.visit(|_, _| count += 1);
-        count
+        self.visit(reply, |_, _| count += 1)?;
+        Ok(count)
     }
 
-    fn set(self) -> Set {
+    fn set(self, reply: &Reply) -> Result<Set, Error> {
         let mut result = Set::default();
-        self.visit(|name, _| {
+        self.visit(reply, |name, _| {
             result.add(name.clone());
-        });
-        result
+        })?;
+        Ok(result)
     }
 
-    fn sorted_set(self) -> SortedSet {
+    fn sorted_set(self, reply: &Reply) -> Result<SortedSet, Error> {
         let (mut result, aggregate) = (SortedSet::default(), self.aggregate);
-        self.visit(|name, score| {
+        self.visit(reply, |name, score| {
             result.update(name.clone(), |old| {
                 Some(old.map_or(score, |old| aggregate(old, score)))
             });
-        });
-        result
+        })?;
+        Ok(result)
     }
 }
 
@@ -206,12 +222,15 @@ fn limit(arg: &[u8]) -> Result<usize, Error> {
 
 /// SUNION, SINTER and SDIFF.
 pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    sets::write(&SetOperation::of(items, args[0], &args[1..])?.set(), reply)
+    sets::write(
+        &SetOperation::of(items, args[0], &args[1..])?.set(reply)?,
+        reply,
+    )
 }
 
 /// SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
 pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let result = SetOperation::of(items, args[0], &args[2..])?.set();
+    let result = SetOperation::of(items, args[0], &args[2..])?.set(reply)?;
     reply.count(items.store(args[1], result));
     Ok(())
 }
@@ -232,7 +251,7 @@ pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Ou
             limit,
             ..SetOperation::of(items, args[0], keys)?
         }
-        .count(),
+        .count(reply)?,
     );
     Ok(())
 }
@@ -240,7 +259,7 @@ pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 /// ZUNION, ZINTER and ZDIFF.
 pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let all = SetOperation::parse(items, args[0], &args[1..])?;
-    let (with_scores, result) = (all.with_scores, all.sorted_set());
+    let (with_scores, result) = (all.with_scores, all.sorted_set(reply)?);
     Selection {
         ranks: 0..result.len(),
         is_reversed: false,
@@ -251,12 +270,12 @@ pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> O
 
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
 pub(crate) fn store_sorted_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let result = SetOperation::parse(items, args[0], &args[2..])?.sorted_set();
+    let result = SetOperation::parse(items, args[0], &args[2..])?.sorted_set(reply)?;
     reply.count(items.store(args[1], result));
     Ok(())
 }
 
 pub(crate) fn zintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(SetOperation::parse(items, args[0], &args[1..])?.count());
+    reply.count(SetOperation::parse(items, args[0], &args[1..])?.count(reply)?);
     Ok(())
 }

@@ -15,6 +15,8 @@ pub(super) struct Databases {
     first: Items,
     /// Databases 1 and up, by number. Each is created on its first write.
     others: BTreeMap<usize, Items>,
+    /// The number of open journals, which is the same in all databases.
+    journals: usize,
 }
 
 impl Databases {
@@ -22,6 +24,7 @@ impl Databases {
         Databases {
             first: Items::new(seed),
             others: BTreeMap::new(),
+            journals: 0,
         }
     }
 
@@ -48,6 +51,27 @@ impl Databases {
         self.all().map(|(_, items)| items.len()).sum()
     }
 
+    /// How often an item has become smaller or was removed.
+    pub(super) fn shrinks(&self) -> u64 {
+        self.all().map(|(_, items)| items.shrinks).sum()
+    }
+
+    /// Begins to record changes, so that they can be undone. Journals can be nested.
+    pub(super) fn begin_journal(&mut self) {
+        self.journals += 1;
+        self.all_mut().for_each(Items::begin_journal);
+    }
+
+    pub(super) fn keep_journal(&mut self) {
+        self.journals -= 1;
+        self.all_mut().for_each(Items::keep_journal);
+    }
+
+    pub(super) fn undo_journal(&mut self) {
+        self.journals -= 1;
+        self.all_mut().for_each(Items::undo_journal);
+    }
+
     pub(super) fn get(&self, number: usize) -> &Items {
         match number {
             0 => &self.first,
@@ -62,6 +86,7 @@ impl Databases {
             _ => self.others.entry(number).or_insert_with(|| {
                 let mut items = Items::new(self.first.seed());
                 items.clock = self.first.clock;
+                (0..self.journals).for_each(|_| items.begin_journal());
                 items
             }),
         }

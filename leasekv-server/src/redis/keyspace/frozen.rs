@@ -10,15 +10,19 @@
 //! | `s` | a string | the expiry time, the key, the value |
 //! | `l`, `e`, `h`, `z`, `x` | a collection | the expiry time, the key, the elements (see `types/rows.rs`) |
 //! | `w` | a watch on a key that is still unchanged | the database, the key's hash, the ID of the `WATCH` request |
+//! | `c` | a script that all members know | `eval` or `load`, its text |
+//! | `p` | a part of an unfinished [outcome](super::outcome) | its bytes |
 //!
-//! The header comes first, followed by the tokens (oldest first), the keys (in hash order) and the watches. Numbers are
-//! 64-bit little-endian. An expiry time refers to the header's clock, and is empty if the key never expires. All
+//! The header comes first, followed by the tokens (oldest first), the keys (in hash order), the watches, the scripts
+//! and the parts. Numbers are 64-bit little-endian.
+//! An expiry time refers to the header's clock, and is empty if the key never expires. All
 //! members produce identical bytes.
 //!
 //! The encoding depends on the log format version:
 //!
 //! - From version 2 on, the header also holds the version and the leader's Unix time.
 //! - From version 3 on, a large collection is split into consecutive records with the same key.
+//! - From version 5 on, there are scripts and parts.
 //!
 //! Keys outside database 0 carry a database [prefix](crate::redis::database). Database 0 is written last, so that its
 //! keys win any name collision when a backup is restored into a store with only one database.
@@ -26,12 +30,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::Keyspace;
 use super::clock::{Clock, FIRST_VERSION, LATEST_VERSION, TYPES_VERSION, unknown_version};
 use super::databases::Databases;
 use super::item::{Item, Value};
 use super::items::Items;
+use super::known_scripts::{KnownScripts, Origin};
 use super::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
-use super::tokens::{StoredReply, Tokens};
+use super::outcome::Part;
+use super::tokens::StoredReply;
 use crate::redis::database::{DATABASES, split_prefix, with_prefix};
 use crate::redis::packed::{pack, unpack};
 use crate::redis::types::Collection;
@@ -53,10 +60,13 @@ pub struct Frozen {
     databases: Vec<(usize, Trie<Item>)>,
     /// The watches on keys that are still unchanged, as (database, key hash, ID of the `WATCH` request).
     watched: Vec<[u64; 3]>,
+    scripts: KnownScripts,
+    parts: Vec<Part>,
 }
 
 impl Frozen {
-    pub(super) fn new(databases: &Databases, tokens: &Tokens) -> Frozen {
+    pub(super) fn new(keyspace: &Keyspace) -> Frozen {
+        let databases = &keyspace.databases;
         let keys = databases.all().filter(|(_, items)| items.len() > 0);
         let keys = keys.map(|(number, items)| (number, items.snapshot()));
         let watched = databases.all().flat_map(|(number, items)| {
@@ -66,7 +76,9 @@ impl Frozen {
         Frozen {
             clock: databases.clock(),
             seed: databases.seed(),
-            tokens: tokens.all().clone(),
+            tokens: keyspace.tokens.all().clone(),
+            scripts: keyspace.scripts.clone(),
+            parts: keyspace.parts.clone(),
             databases: keys.rev().collect(),
             watched: watched.collect(),
         }
@@ -76,13 +88,13 @@ impl Frozen {
     /// records, because positions are not consecutive (see `row_bits`).
     pub fn end_number(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
-        ((1 + self.tokens.len() + keys.sum::<usize>() + self.watched.len()) as u64)
-            << self.row_bits()
+        let others = self.tokens.len() + self.watched.len() + self.scripts.len() + self.parts.len();
+        ((1 + keys.sum::<usize>() + others) as u64) << self.row_bits()
     }
 
     /// Returns how many low bits of a snapshot position hold an offset into a collection. The offset lets encoding
     /// resume in the middle of a large collection: `(n << 32) + 500` is element 500 of the key at place `n`. The
-    /// header, each token, each key and each watch take one place. Old formats never split a collection, so they use 0
+    /// header, each key and each other record take one place. Old formats never split a collection, so they use 0
     /// bits.
     fn row_bits(&self) -> u32 {
         if self.clock.version() < TYPES_VERSION {
@@ -139,12 +151,21 @@ impl Frozen {
                     })
                 })
             });
-            let mut watched = self.watched.iter().skip(skipped);
+            let mut skip = |len: usize| {
+                let first = skipped.min(len);
+                skipped -= first;
+                first
+            };
+            let mut watched = self.watched.iter().skip(skip(self.watched.len()));
+            let mut scripts = self.scripts.all().skip(skip(self.scripts.len()));
+            let mut parts = self.parts.iter().skip(skip(self.parts.len()));
             let _ = has_room
                 && watched.all(|numbers| {
                     let [database, hash, watch] = numbers.map(u64::to_le_bytes);
                     add(&[b"w", &database, &hash, &watch], None)
-                });
+                })
+                && scripts.all(|script| add(&[b"c", script.origin.name(), &script.text], None))
+                && parts.all(|part| add(&[b"p", part.bytes()], None));
         }
         (part, next)
     }
@@ -204,12 +225,9 @@ fn encode_key(
     }
 }
 
-/// Decodes one chunk of a snapshot, and adds its contents to `databases` and `tokens`. Fails if the chunk is invalid.
-pub(super) fn load_chunk(
-    packed: &[u8],
-    databases: &mut Databases,
-    tokens: &mut Tokens,
-) -> Result<(), String> {
+/// Decodes one chunk of a snapshot, and adds its contents to `keyspace`. Fails if the chunk is invalid.
+pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), String> {
+    let (databases, tokens) = (&mut keyspace.databases, &mut keyspace.tokens);
     let mut rest = packed;
     while !rest.is_empty() {
         let (args, after) = unpack(rest)?;
@@ -258,6 +276,11 @@ pub(super) fn load_chunk(
                 let items = databases.get_mut(database as usize);
                 items.watched.add(hash, watch);
             }
+            [b"c", origin, text] => {
+                let origin = Origin::from_name(origin).ok_or("a script of an unknown origin")?;
+                keyspace.scripts.add(text, origin);
+            }
+            [b"p", bytes] => keyspace.parts.push(Part::new(bytes.into(), 0)),
             _ => {
                 let count = args.len();
                 return Err(format!(

@@ -9,6 +9,7 @@ use siphasher::sip::SipHasher13;
 
 use super::clock::Clock;
 use super::item::Item;
+use super::journal::Journal;
 use super::watched::Watched;
 use crate::redis::errors::Error;
 use crate::redis::script::budget::BYTES_PER_STEP;
@@ -43,7 +44,7 @@ pub(crate) struct Items {
     /// The keys that have not changed since a client began to `WATCH` them.
     pub(super) watched: Watched,
     /// Data that FLUSHDB or FLUSHALL has deleted, but whose memory is not freed yet.
-    cleared: Vec<(Trie<Item>, ExpiryIndex)>,
+    cleared: Vec<Contents>,
     /// The hashes of the keys whose collections were changed by the current log entry; `None` stands for all keys. Used
     /// to wake clients that are blocked in a command such as BLPOP.
     pub(super) changed: Vec<Option<u64>>,
@@ -52,6 +53,18 @@ pub(crate) struct Items {
     pub(super) random_counter: AtomicU64,
     /// A running total of the work spent on examining elements. Used to enforce the work limit of Lua scripts.
     pub(super) visit_steps: AtomicUsize,
+    /// How often an item has become smaller or was removed.
+    pub(super) shrinks: u64,
+    /// The open journals, each begun after the one before it. Changes are recorded in the last one.
+    journals: Vec<Journal>,
+}
+
+/// All keys of a database, taken out of it.
+#[derive(Debug)]
+pub(super) struct Contents {
+    trie: Trie<Item>,
+    expiries: ExpiryIndex,
+    bytes: usize,
 }
 
 type ExpiryIndex = BTreeSet<(u64, u64)>;
@@ -69,6 +82,8 @@ impl Items {
             changed: Vec::new(),
             random_counter: AtomicU64::new(0),
             visit_steps: AtomicUsize::new(0),
+            shrinks: 0,
+            journals: Vec::new(),
         }
     }
 
@@ -176,6 +191,7 @@ impl Items {
         if position.is_occupied() {
             return self.change(position, |old| *old = item);
         }
+        self.record(position.hash());
         self.watched.note_change(position.hash());
         self.note_collection(item.collection().is_some(), position);
         self.bytes += item.bytes();
@@ -200,11 +216,14 @@ impl Items {
         position: &Position,
         change: impl FnOnce(&mut Item) -> R,
     ) -> R {
+        self.record(position.hash());
         let item = self.trie.get_mut(position);
         let was_collection = item.collection().is_some();
         let (bytes, old_expiry_ms) = (item.bytes(), item.expiry_ms());
         let result = change(item);
-        self.bytes = self.bytes - bytes + item.bytes();
+        let new_bytes = item.bytes();
+        self.bytes = self.bytes - bytes + new_bytes;
+        self.shrinks += u64::from(new_bytes < bytes);
         let expiry_ms = item.expiry_ms();
         let is_collection = item.collection().is_some();
         self.note_collection(was_collection || is_collection, position);
@@ -219,8 +238,10 @@ impl Items {
     /// Removes the item at a position, and returns it if there is one.
     pub(super) fn remove(&mut self, position: Position) -> Option<Item> {
         position.is_occupied().then(|| {
+            self.record(position.hash());
             self.watched.note_change(position.hash());
             let item = self.trie.remove(&position);
+            self.shrinks += 1;
             self.bytes -= item.bytes();
             self.note_collection(item.collection().is_some(), &position);
             self.unindex_expiry(item.expiry_ms(), position.hash());
@@ -259,7 +280,7 @@ impl Items {
                 .expect("each end is a key's");
             self.remove(position);
         }
-        if let Some((trie, expiries)) = self.cleared.last_mut() {
+        if let Some(Contents { trie, expiries, .. }) = self.cleared.last_mut() {
             let has_items = trie.free_some(LEAVES_FREED_PER_STEP);
             let has_ends = (0..EXPIRIES_FREED_PER_STEP).all(|_| expiries.pop_first().is_some());
             if !has_items && !has_ends {
@@ -271,9 +292,15 @@ impl Items {
     pub(super) fn clear(&mut self) {
         self.watched
             .note_clear(|hash| self.trie.find_by(hash, |_| true).is_some());
-        self.cleared
-            .push((take(&mut self.trie), take(&mut self.expiries)));
-        self.bytes = 0;
+        let contents = Contents {
+            trie: take(&mut self.trie),
+            expiries: take(&mut self.expiries),
+            bytes: take(&mut self.bytes),
+        };
+        match self.journals.last_mut() {
+            Some(journal) if journal.flushed.is_none() => journal.flushed = Some(contents),
+            _ => self.cleared.push(contents),
+        }
         self.changed.push(None);
     }
 
@@ -281,6 +308,57 @@ impl Items {
         if is_collection && self.changed.last() != Some(&Some(position.hash())) {
             self.changed.push(Some(position.hash()));
         }
+    }
+}
+
+/// Undoing changes.
+impl Items {
+    pub(super) fn begin_journal(&mut self) {
+        self.journals.push(Journal {
+            watched: self.watched.clone(),
+            ..Journal::default()
+        });
+    }
+
+    /// Records the items with this hash before one of them changes, if a journal is open.
+    #[inline]
+    fn record(&mut self, hash: u64) {
+        if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none()) {
+            (journal.items.entry(hash))
+                .or_insert_with(|| self.trie.with_hash(hash).cloned().collect());
+        }
+    }
+
+    /// Ends the last journal, and keeps its changes. An earlier journal can still undo them.
+    pub(super) fn keep_journal(&mut self) {
+        let journal = self.journals.pop().expect("a journal is open");
+        if let Some(earlier) = self.journals.last_mut() {
+            earlier.absorb(journal);
+        }
+    }
+
+    /// Ends the last journal, and undoes its changes.
+    pub(super) fn undo_journal(&mut self) {
+        // Earlier journals must not record the undoing.
+        let mut journals = take(&mut self.journals);
+        let journal = journals.pop().expect("a journal is open");
+        if let Some(flushed) = journal.flushed {
+            (self.trie, self.expiries, self.bytes) =
+                (flushed.trie, flushed.expiries, flushed.bytes);
+        }
+        for (hash, items) in journal.items {
+            while let Some(new) = self
+                .trie
+                .find_by(hash, |item| items.iter().all(|old| old.key() != item.key()))
+            {
+                self.remove(new);
+            }
+            for old in items {
+                self.put(&self.trie.find(hash, old.key()), old);
+            }
+        }
+        self.watched = journal.watched;
+        self.journals = journals;
     }
 }
 

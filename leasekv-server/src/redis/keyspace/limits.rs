@@ -19,11 +19,14 @@ pub(super) type Outcome = Result<(), Error>;
 
 /// Returns an error if the reply that began at `start` is too long.
 pub(super) fn check_reply(start: usize, reply: &Reply) -> Outcome {
-    check_length(reply.position() - start)
+    check_length(reply.position() - start, reply)
 }
 
 /// Returns an error if a reply of this length is too long.
-pub(super) fn check_length(bytes: usize) -> Outcome {
+pub(super) fn check_length(bytes: usize, reply: &Reply) -> Outcome {
+    if let Some(guard) = &reply.guard {
+        guard.check_reply(bytes)?;
+    }
     match bytes > MAX_REPLY_BYTES {
         true => Err(Error::new(format!(
             "ERR the reply would have more than {MAX_REPLY_BYTES} bytes"
@@ -41,6 +44,6 @@ pub(super) fn write_each<T>(
     let start = reply.approx_bytes();
     all.into_iter().try_for_each(|value| {
         write(value, reply);
-        check_length(reply.approx_bytes() - start)
+        check_length(reply.approx_bytes() - start, reply)
     })
 }

@@ -14,6 +14,10 @@
 //! | [`waiting`] | the keys and timeouts of blocking requests |
 //! | `sizes` | estimates of the length of values and replies, and statistics |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
+//! | `old_scripts` | runs scripts as log versions up to 4 do |
+//! | `known_scripts` | the scripts that all members know |
+//! | [`trial`], `journal` | runs requests before they are logged, and undoes them |
+//! | [`outcome`] | the writes of a trial, in parts for the log |
 //! | `watched` | the keys that clients watch |
 //! | `tokens` | the tokens of `ONCE`, with the replies |
 //! | [`clock`] | the log's time, and the version of the log format |
@@ -29,9 +33,13 @@ pub mod frozen;
 pub(super) mod hashes;
 mod item;
 mod items;
+mod journal;
+mod known_scripts;
 pub mod limits;
 pub(super) mod lists;
 pub(super) mod names;
+mod old_scripts;
+pub mod outcome;
 pub(super) mod ranges;
 pub(super) mod scans;
 mod scripts;
@@ -45,6 +53,7 @@ pub(super) mod tables;
 mod tests;
 mod tokens;
 mod transactions;
+pub mod trial;
 pub mod waiting;
 mod watched;
 
@@ -54,13 +63,16 @@ pub use limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
 pub use sizes::padding_bytes;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use siphasher::sip::SipHasher13;
 
+use clock::OUTCOME_VERSION;
 use databases::Databases;
 use items::Items;
+use known_scripts::{KnownScripts, Origin};
 use limits::{Outcome, TOO_LONG};
+use outcome::Part;
 use scripts::NO_SCRIPT;
 use tokens::Tokens;
 
@@ -68,6 +80,7 @@ use super::channels::Channels;
 use super::database::split_prefix;
 use super::errors::Error;
 use super::reply::{Protocol, Reply};
+use super::request_limits::{Guard, RequestLimits};
 use super::script::cache::ScriptCache;
 use super::table::{Command, Handler, Kind, Spec, look_up};
 
@@ -76,6 +89,8 @@ const MAX_EXPIRED_PER_ENTRY: usize = 1000;
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
 const MAX_EXPIRED_PER_WRITE: usize = 2;
 
+/// The words of a request, or some of them.
+type Words<'a> = &'a [&'a [u8]];
 /// The handler of a read command. It gets the selected database and the request, whose arity is already checked.
 pub(super) type ReadHandler = fn(&Items, &[&[u8]], &mut Reply) -> Outcome;
 /// The handler of a write command. Its changes must depend only on the database and the request. In particular, they
@@ -98,7 +113,12 @@ pub struct Keyspace {
     randomkey_counter: AtomicU64,
     /// The number of writes run so far in the current log entry.
     writes_in_entry: u64,
-    /// The script cache. It is not replicated.
+    scripts: KnownScripts,
+    /// The parts of an unfinished outcome. They have no effect until the last part arrives.
+    parts: Vec<Part>,
+    /// This member's limits for one request. They are not replicated.
+    limits: Arc<RequestLimits>,
+    /// The scripts that this member has seen. They are not replicated.
     script_cache: Mutex<ScriptCache>,
     /// This member's subscribers. They are not replicated.
     channels: Mutex<Channels>,
@@ -114,6 +134,9 @@ impl Keyspace {
             tokens: Tokens::default(),
             randomkey_counter: AtomicU64::new(0),
             writes_in_entry: 0,
+            scripts: KnownScripts::default(),
+            parts: Vec::new(),
+            limits: Arc::default(),
             script_cache: Mutex::default(),
             channels: Mutex::default(),
         }
@@ -171,28 +194,74 @@ impl Keyspace {
     ///
     /// The command may also be a read, such as a GET inside a transaction. Such a read uses the entry's timestamp as
     /// the current time.
+    ///
+    /// From log version 5 on, entries have no scripts and no transactions with commands. A caller without a log can
+    /// still pass them. They then run under the [limits](Self::set_limits).
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        let has_inner = matches!(
+            spec.command,
+            Command::Eval | Command::Evalsha | Command::Exec | Command::Once
+        );
+        let is_script_or_transaction = || {
+            let (inner, _) = spec.inner(split_prefix(args).1);
+            matches!(
+                inner.command,
+                Command::Eval | Command::Evalsha | Command::Exec
+            ) && spec.is_costly(args)
+        };
+        match has_inner && self.clock().version() >= OUTCOME_VERSION && is_script_or_transaction() {
+            true => self.run_unlogged(spec, args, reply),
+            false => self.write_as_logged(spec, args, reply),
+        }
+    }
+
+    fn write_as_logged(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         match spec.kind {
             // A script may call a command that is newer than the cluster's log format. Reject the call, because some
             // members may still run a release without that command.
             _ if spec.needs_types_version() && spec.version > self.clock().version() => {
                 reply.error(&spec.too_new_error())
             }
+            Kind::Write if spec.name.starts_with('!') => self.write_internal(spec, args),
             Kind::Write => {
-                self.writes_in_entry += 1;
-                *self.randomkey_counter.get_mut() = self.writes_in_entry << 32;
                 let (database, args) = split_prefix(args);
-                let items = self.databases.get_mut(database);
-                *items.random_counter.get_mut() = self.writes_in_entry << 32;
-                items.clean_up(MAX_EXPIRED_PER_WRITE);
+                self.begin_write(database);
                 let outcome = |reply: &mut Reply| match spec.command {
                     Command::Once => self.once(database, args, reply),
                     _ => self.run_write(database, spec, args, reply),
                 };
                 run_or_reply_error(outcome, reply);
             }
-            Kind::Read => self.read(spec, args, self.time_ms(), reply),
+            Kind::Read => self.run_read(spec, args, self.time_ms(), reply),
             Kind::Connection => reply.error(&not_a_data_command(spec)),
+        }
+    }
+
+    /// Prepares a write: seeds its random choices, and removes a few expired keys.
+    fn begin_write(&mut self, database: usize) {
+        self.writes_in_entry += 1;
+        *self.randomkey_counter.get_mut() = self.writes_in_entry << 32;
+        let items = self.databases.get_mut(database);
+        *items.random_counter.get_mut() = self.writes_in_entry << 32;
+        items.clean_up(MAX_EXPIRED_PER_WRITE);
+    }
+
+    /// Runs one of the writes that only a trial logs. They have no reply.
+    fn write_internal(&mut self, spec: &Spec, args: &[&[u8]]) {
+        match (spec.command, args) {
+            (Command::KeepToken, [_, token, reply]) if self.tokens.reply(token).is_none() => {
+                self.tokens.add(token, reply);
+            }
+            (Command::KeepScript, [_, origin, text]) => {
+                if let Some(origin) = Origin::from_name(origin) {
+                    self.scripts.add(text, origin);
+                }
+            }
+            (Command::ForgetScripts, _) => {
+                self.scripts = KnownScripts::default();
+                self.script_cache().clear();
+            }
+            _ => {}
         }
     }
 
@@ -225,13 +294,13 @@ impl Keyspace {
             }
             Command::Watch => watched::watch(items, args, reply),
             Command::Exec => {
-                match watched::check_and_unwatch(&mut self.databases, args) {
-                    true => transactions::run(args, reply, |spec, args, reply| {
-                        self.write(spec, args, reply)
-                    }),
-                    false => reply.null_array(),
+                if !watched::check_and_unwatch(&mut self.databases, args) {
+                    reply.null_array();
+                    return Ok(());
                 }
-                Ok(())
+                transactions::run(args, reply, |spec, args, reply| {
+                    self.write_as_logged(spec, args, reply)
+                })
             }
             Command::Eval => self.eval(database, args, reply),
             Command::Evalsha => Err(NO_SCRIPT),
@@ -242,9 +311,11 @@ impl Keyspace {
         }
     }
 
-    /// `ONCE token command …`: runs a write, unless a write with the same token was run before. In that case it
-    /// repeats the earlier reply.
-    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    /// Checks `ONCE token command …`, and returns its token, its command, and the words of that command.
+    fn parse_once<'a>(
+        &self,
+        args: Words<'a>,
+    ) -> Result<(&'a [u8], &'static Spec, Words<'a>), Error> {
         let [_, token, args @ ..] = args else {
             return Err(Error::wrong_arity("once"));
         };
@@ -268,6 +339,13 @@ impl Keyspace {
                 spec.name
             )));
         }
+        Ok((token, spec, args))
+    }
+
+    /// `ONCE token command …`: runs a write, unless a write with the same token was run before. In that case it
+    /// repeats the earlier reply.
+    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        let (token, spec, args) = self.parse_once(args)?;
         if let Some(answered) = self.tokens.reply(token) {
             reply.replay(answered);
             return Ok(());
@@ -308,9 +386,17 @@ impl Keyspace {
         self.databases.get(database).prefetch(keys);
     }
 
-    /// Runs a read-only command. `now_ms` is the caller's estimate of the current time on the keyspace's clock. TTLs
+    /// Runs a read-only command under the [limits](Self::set_limits).
+    ///
+    /// `now_ms` is the caller's estimate of the current time on the keyspace's clock. TTLs
     /// are computed from it, because the clock itself stands still between log entries.
     pub fn read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
+        reply.guard = Some(Guard::new(&self.limits));
+        self.run_read(spec, args, now_ms, reply);
+        reply.guard = None;
+    }
+
+    fn run_read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
         let (database, args) = split_prefix(args);
         let items = self.databases.get(database);
         let outcome = |reply: &mut Reply| {
@@ -333,11 +419,14 @@ impl Keyspace {
                     let random = SipHasher13::new().hash(numbers.as_flattened());
                     scans::random_key(items, random, reply)
                 }
-                Command::Exec => {
-                    transactions::run(args, reply, |spec, args, reply| {
-                        self.read(spec, args, now_ms, reply);
-                    });
-                    Ok(())
+                Command::Exec => transactions::run(args, reply, |spec, args, reply| {
+                    self.run_read(spec, args, now_ms, reply);
+                }),
+                Command::Script => self.answer_script(args, reply),
+                Command::EvalRo | Command::EvalshaRo
+                    if self.clock().version() >= OUTCOME_VERSION =>
+                {
+                    self.read_by_script(database, spec, args, now_ms, reply)
                 }
                 Command::EvalRo => self.eval_ro(database, args, now_ms, reply),
                 Command::EvalshaRo => Err(NO_SCRIPT),
@@ -394,8 +483,32 @@ impl Keyspace {
 
     /// The approximate memory that the keyspace takes, in bytes.
     pub fn bytes(&self) -> usize {
-        let items = self.databases.all().map(|(_, items)| items.bytes());
-        items.sum::<usize>() + self.tokens.bytes()
+        self.key_bytes() + self.tokens.bytes() + self.scripts.bytes()
+    }
+
+    /// The approximate memory of the keys and their values, in bytes. This is what `--max-memory` limits. Tokens and
+    /// scripts have limits of their own.
+    pub fn key_bytes(&self) -> usize {
+        self.databases.all().map(|(_, items)| items.bytes()).sum()
+    }
+
+    pub fn limits(&self) -> &RequestLimits {
+        &self.limits
+    }
+
+    /// Sets the limits for reads and for the requests of trials.
+    pub fn set_limits(&mut self, limits: RequestLimits) {
+        self.limits = Arc::new(limits);
+    }
+
+    /// Whether some parts of an outcome have arrived, but not the last one.
+    pub fn has_parts(&self) -> bool {
+        !self.parts.is_empty()
+    }
+
+    /// The parts of an unfinished outcome. Whoever applies log entries maintains them, and snapshots include them.
+    pub fn parts_mut(&mut self) -> &mut Vec<Part> {
+        &mut self.parts
     }
 
     /// Locks this member's script cache, which holds the source code of scripts that were run or loaded.
@@ -410,9 +523,10 @@ impl Keyspace {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Moves the unreplicated state (script cache and subscribers) over from `before`, the keyspace that this one
+    /// Moves the unreplicated state (limits, script cache and subscribers) over from `before`, the keyspace that this one
     /// replaces.
     pub fn take_local_state(&mut self, before: &mut Keyspace) {
+        std::mem::swap(&mut self.limits, &mut before.limits);
         std::mem::swap(&mut self.channels, &mut before.channels);
         std::mem::swap(&mut self.script_cache, &mut before.script_cache);
     }
@@ -420,7 +534,7 @@ impl Keyspace {
     /// Returns an immutable copy of the keyspace. This takes the same time for any number of keys, because the copy
     /// shares their data. Later writes copy the parts that they change.
     pub fn freeze(&self) -> Frozen {
-        Frozen::new(&self.databases, &self.tokens)
+        Frozen::new(self)
     }
 
     /// Loads `chunk`, the next chunk of a snapshot. Start with a new keyspace, and pass all chunks in order.
@@ -431,7 +545,7 @@ impl Keyspace {
         self.databases
             .all_mut()
             .for_each(|items| items.changed.clear());
-        frozen::load_chunk(chunk, &mut self.databases, &mut self.tokens)
+        frozen::load_chunk(chunk, self)
     }
 }
 

@@ -18,6 +18,17 @@ pub struct DatabaseStats {
     pub ttl_ms: u64,
 }
 
+impl std::fmt::Display for DatabaseStats {
+    /// Writes the database's line in the reply to `INFO`.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "db{}:keys={},expires={},avg_ttl={}",
+            self.database, self.keys, self.expiring_keys, self.ttl_ms
+        )
+    }
+}
+
 /// Returns an upper bound on the zero padding that a request adds, in bytes. A short request such as
 /// `SETRANGE key 1000000 x` can allocate a megabyte.
 pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
@@ -60,9 +71,10 @@ impl Keyspace {
                 strings::range(items, args).map_or(0, <[u8]>::len)
             }
             // For a script, assume that it returns the values of its keys. Few scripts return more.
-            Command::Get | Command::Getex | Command::Mget | Command::Eval | Command::EvalRo => {
+            Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => {
                 values(Some(args.len()))
             }
+            Command::Get | Command::Getex | Command::Mget => values(Some(args.len())),
             Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => {
                 values(Some(1))
             }

@@ -19,6 +19,14 @@ const TOO_LONG: &[u8] =
 /// The approximate memory that each idempotency token needs in addition to its own bytes and its reply.
 const OVERHEAD_BYTES: usize = 128;
 
+/// What is stored for this reply.
+pub(super) fn storable(reply: &[u8]) -> &[u8] {
+    match reply.len() > MAX_REPLY_BYTES {
+        true => TOO_LONG,
+        false => reply,
+    }
+}
+
 #[derive(Debug, Eq, PartialEq)]
 pub(super) struct StoredReply {
     pub(super) token: Arc<[u8]>,
@@ -60,20 +68,33 @@ impl Tokens {
 
     /// Adds a new token, and removes the oldest ones beyond the limits.
     pub(super) fn add(&mut self, token: &[u8], reply: &[u8]) {
+        self.push(token, storable(reply));
+        self.evict();
+    }
+
+    /// Adds a new token without removing any, so that [`truncate`](Self::truncate) can undo it.
+    pub(super) fn push(&mut self, token: &[u8], reply: &[u8]) {
         let answered = StoredReply {
             token: token.into(),
-            reply: if reply.len() > MAX_REPLY_BYTES {
-                TOO_LONG
-            } else {
-                reply
-            }
-            .into(),
+            reply: reply.into(),
         };
         self.bytes += answered.bytes();
         let number = self.evicted + self.all.len() as u64;
         let old = self.numbers.insert(answered.token.clone(), number);
         assert!(old.is_none(), "a token is run once");
         self.all.push_back(Arc::new(answered));
+    }
+
+    /// Removes the newest tokens, so that `len` remain.
+    pub(super) fn truncate(&mut self, len: usize) {
+        for newest in self.all.drain(len..) {
+            self.bytes -= newest.bytes();
+            self.numbers.remove(&newest.token);
+        }
+    }
+
+    /// Removes the oldest tokens beyond the limits.
+    pub(super) fn evict(&mut self) {
         while self.all.len() > MAX_TOKENS || (self.bytes > MAX_BYTES && self.all.len() > 1) {
             let oldest = self.all.pop_front().expect("there are more than one");
             self.evicted += 1;

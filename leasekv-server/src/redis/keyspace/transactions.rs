@@ -1,6 +1,6 @@
 //! Runs the commands of a transaction.
 
-use super::limits::check_reply;
+use super::limits::{Outcome, check_reply};
 use super::run_or_reply_error;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
@@ -9,18 +9,23 @@ use crate::redis::transaction::commands;
 
 /// Runs the commands of a transaction, and writes their replies as an array. If one command fails, the others still
 /// run. Commands that read or write keys are passed to the callback `run`.
+///
+/// # Errors
+/// If the request has reached one of its limits. The remaining commands are then not run.
 pub(super) fn run(
     args: &[&[u8]],
     reply: &mut Reply,
     mut run: impl FnMut(&Spec, &[&[u8]], &mut Reply),
-) {
+) -> Outcome {
     let start = reply.position();
     reply.array(commands(args).count());
     for (spec, args) in commands(args) {
+        reply.check_time()?;
         let outcome = |reply: &mut Reply| {
             match (spec.command, &args[..]) {
                 (Command::Ping, [_]) => reply.simple("PONG"),
                 (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
+                (Command::Echo, [_, _, answered]) => reply.encoded(answered),
                 (Command::Ping, _) => return Err(Error::wrong_arity(spec.name)),
                 // Both commands are no-ops here:
                 // - `SELECT`, because each queued command is already tagged with its database.
@@ -32,4 +37,5 @@ pub(super) fn run(
         };
         run_or_reply_error(outcome, reply);
     }
+    reply.check_time()
 }

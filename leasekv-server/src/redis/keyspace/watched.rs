@@ -4,8 +4,6 @@
 //! from the set. At `EXEC`, a missing watch therefore counts as a changed key, and aborts the
 //! [transaction](crate::redis::transaction).
 
-use std::collections::BTreeSet;
-
 use super::databases::Databases;
 use super::items::Items;
 use super::limits::Outcome;
@@ -13,6 +11,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::transaction::watches;
+use crate::rope::{Element, Rope};
 
 /// The maximum number of watches in a database. Adding one more drops all the others, which aborts their transactions.
 ///
@@ -20,20 +19,35 @@ use crate::redis::transaction::watches;
 /// disconnect.
 const MAX_WATCHED: usize = 65_536;
 
-/// A database's watches, as (key hash, ID of the `WATCH` request). A watch is removed when its key changes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Watched(BTreeSet<(u64, u64)>);
+/// A watch, as (key hash, ID of the `WATCH` request).
+type Watch = (u64, u64);
+
+impl Element for Watch {
+    fn bytes(&self) -> usize {
+        0
+    }
+}
+
+/// A database's watches, sorted. A watch is removed when its key changes. Copying this takes constant time.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Watched(Rope<Watch>);
 
 impl Watched {
-    pub(super) fn all(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = Watch> {
         self.0.iter().copied()
+    }
+
+    fn search(&self, watch: Watch) -> Result<usize, usize> {
+        self.0.search(|it| it.cmp(&watch)).map(|(at, _)| at)
     }
 
     pub(super) fn add(&mut self, hash: u64, watch_id: u64) {
         if self.0.len() >= MAX_WATCHED {
-            self.0.clear();
+            self.0 = Rope::default();
         }
-        self.0.insert((hash, watch_id));
+        if let Err(at) = self.search((hash, watch_id)) {
+            self.0.insert(at, (hash, watch_id));
+        }
     }
 
     /// Invalidates the watches on a key that has changed. `hash` is the key's hash.
@@ -45,15 +59,17 @@ impl Watched {
     }
 
     fn remove_hash(&mut self, hash: u64) {
-        while let Some(&watched) = self.0.range((hash, 0)..=(hash, u64::MAX)).next() {
-            self.0.remove(&watched);
-        }
+        let start = self.0.partition_point(|watch| watch.0 < hash);
+        let end = self.0.partition_point(|watch| watch.0 <= hash);
+        self.0.remove_range(start..end);
     }
 
     /// Handles a flush of the database: invalidates the watches on all existing keys. Watches on missing keys stay
     /// valid, because the flush does not change those keys.
     pub(super) fn note_clear(&mut self, exists: impl Fn(u64) -> bool) {
-        self.0.retain(|&(hash, _)| !exists(hash));
+        let before = std::mem::take(&mut self.0);
+        let kept = before.iter().filter(|(hash, _)| !exists(*hash));
+        kept.for_each(|watch| self.0.push(*watch));
     }
 }
 
@@ -83,10 +99,14 @@ pub(super) fn check_and_unwatch(databases: &mut Databases, args: &[&[u8]]) -> bo
         let hashes = keys.iter().map(|key| items.locate_for_write(key).hash());
         all.extend(hashes.map(|hash| (database, (hash, watch_id))));
     }
-    let is_there = |(database, it): &(usize, _)| databases.get(*database).watched.0.contains(it);
+    let is_there =
+        |&(database, it): &(usize, _)| databases.get(database).watched.search(it).is_ok();
     let are_unchanged = all.iter().all(is_there);
-    for (database, it) in &all {
-        databases.get_mut(*database).watched.0.remove(it);
+    for (database, it) in all {
+        let watched = &mut databases.get_mut(database).watched;
+        if let Ok(at) = watched.search(it) {
+            watched.0.remove(at);
+        }
     }
     are_unchanged
 }

@@ -2,13 +2,9 @@
 
 use super::Caller;
 use crate::redis::Error;
-use crate::redis::database::DATABASES;
+use crate::redis::database::{DATABASES, parse_number};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use crate::server::Shared;
-
-/// The reply to a database number that fits into 64 bits, but not into 32 bits.
-const OUT_OF_RANGE: Error =
-    Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647");
 
 /// Returns the number of databases that clients can select. The number is 1 if either of these holds:
 /// - The store was created as a cluster. Redis Cluster also has only one database.
@@ -67,16 +63,10 @@ pub(super) fn select(
 ///
 /// If clients cannot use this database.
 pub(super) fn selected(args: &[&[u8]], shared: &Shared) -> Result<usize, Error> {
-    let number = str::from_utf8(args[1]).ok();
-    let number =
-        number.and_then(|text| text.parse().ok().filter(|it: &i64| it.to_string() == text));
-    let number = i32::try_from(number.ok_or(Error::NOT_INTEGER)?).map_err(|_| OUT_OF_RANGE)?;
-    if number != 0 && !has_databases(shared) {
+    let database = parse_number(args[1])?;
+    if database != 0 && !has_databases(shared) {
         return Err(Error::constant("ERR SELECT is not allowed in cluster mode"));
     }
-    let database = usize::try_from(number).ok();
-    let database = database.filter(|&database| database < DATABASES);
-    let database = database.ok_or(Error::constant("ERR DB index is out of range"))?;
     if database > 0 && is_held_back(shared) {
         return Err(Error::constant(
             "ERR there is only database 0 as long as the server runs with --hold-version",

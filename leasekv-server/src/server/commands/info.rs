@@ -68,7 +68,7 @@ fn sections(shared: &Shared) -> [(&'static str, Lines); 8] {
     ];
     let keyspace = member.keyspace();
     let memory = vec![
-        ("used_memory", keyspace.bytes().to_string()),
+        ("used_memory", keyspace.key_bytes().to_string()),
         ("maxmemory_policy", text("noeviction")),
         ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
     ];

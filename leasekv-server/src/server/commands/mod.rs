@@ -18,11 +18,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::Shared;
 use super::client::Client;
 use super::stream::Output;
-use crate::redis::{self, Command, Error, Protocol, Reply, Spec};
+use crate::redis::{self, Command, Error, Protocol, REDIS_VERSION, Reply, Spec};
 use leasekv::consensus::Time;
-
-/// The Redis version that the commands follow. It is reported to clients, and some of them check it.
-const REDIS_VERSION: &str = "7.0.15";
 
 /// The client that has sent a command.
 #[derive(Debug)]
@@ -113,7 +110,8 @@ fn answer(
         Command::ClientNoevict | Command::ClientNotouch if !is_on_or_off(args[2]) => return Err(Error::SYNTAX),
         Command::Ping if args.len() > 2 => return Err(Error::wrong_arity(spec.name)),
         Command::ScriptExists | Command::ScriptFlush | Command::ScriptKill | Command::ScriptLoad => {
-            return scripts::answer(caller, spec, args, shared);
+            scripts::answer(caller, args, shared);
+            return Ok(());
         }
         Command::ConfigSet => config::check_set(&args[2..], shared)?,
         Command::Shutdown => check_shutdown(&args[1..], shared)?,

@@ -1,13 +1,14 @@
 //! The `SCRIPT` command, and the lookup of scripts for `EVALSHA`.
 //!
-//! Every cluster member runs the scripts in the Raft log, but each has its own script cache. So the log must contain a
-//! script's source, not just its SHA-1. `EVALSHA` is therefore rewritten to `EVAL` before it enters the log or a
-//! transaction. An `EVALSHA` with an unknown SHA-1 is left unchanged, and fails when it is run.
+//! Up to log version 4, every member runs the scripts in the log, so the log must contain a script's source. `EVALSHA`
+//! is then rewritten to `EVAL` before it enters the log or a transaction. An `EVALSHA` with an unknown SHA-1 is left
+//! unchanged, and fails when it is run.
 
 use std::sync::Arc;
 
 use super::{Caller, text};
-use crate::redis::{Args, Command, Error, Spec, find, script};
+use crate::redis::transaction::SCRIPT_READ;
+use crate::redis::{Args, Command, Spec, find};
 use crate::server::Shared;
 
 /// The index of the command name in a request: 0, or 2 if the command is wrapped as `ONCE token command …`.
@@ -18,8 +19,8 @@ fn name_position(args: &[&[u8]]) -> usize {
     }
 }
 
-/// Returns the source of the script that an `EVALSHA` request names. Returns `None` if the script is not cached, or for
-/// any other command.
+/// Returns the source of the script that an `EVALSHA` request names, if the request must be rewritten. Returns `None`
+/// if the script is not cached, or for any other command.
 ///
 /// As a side effect, the script of an `EVAL` request is added to the cache.
 pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
@@ -36,6 +37,7 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
     }
     let keyspace = shared.node.member.keyspace();
     match find(name)?.command {
+        Command::Evalsha | Command::EvalshaRo if shared.node.member.has_trials() => None,
         Command::Evalsha | Command::EvalshaRo => keyspace.script_cache().get(&sha1(script)),
         Command::Eval | Command::EvalRo => {
             keyspace.script_cache().add(script);
@@ -61,52 +63,20 @@ fn sha1(arg: &[u8]) -> String {
     text(arg).to_ascii_lowercase()
 }
 
-/// Runs `SCRIPT EXISTS`, `FLUSH`, `KILL` or `LOAD`.
-///
-/// # Errors
-///
-/// The error to reply with.
-pub(super) fn answer(
-    caller: &mut Caller<'_>,
-    spec: &Spec,
-    args: &[&[u8]],
-    shared: &Shared,
-) -> Result<(), Error> {
+/// Whether the member must handle this command in the order of the connection's reads and writes. A leader logs `SCRIPT
+/// LOAD` and `SCRIPT FLUSH`, so that all members learn of them.
+pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool {
+    let member = &shared.node.member;
+    let is_ordered = match spec.command {
+        Command::ScriptLoad | Command::ScriptFlush => true,
+        Command::ScriptExists => caller.client.waiting() > 0,
+        _ => false,
+    };
+    is_ordered && member.consensus().is_leader() && member.has_trials()
+}
+
+/// Runs `SCRIPT EXISTS`, `FLUSH`, `KILL` or `LOAD` on this member's own cache.
+pub(super) fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) {
     let keyspace = shared.node.member.keyspace();
-    match spec.command {
-        Command::ScriptExists => {
-            let texts = keyspace.script_cache();
-            let known = args[2..].iter().map(|arg| texts.has(&sha1(arg)));
-            let known: Vec<bool> = known.collect();
-            caller.reply(|reply| {
-                reply.array(known.len());
-                known.iter().for_each(|&it| reply.integer(it.into()));
-            });
-        }
-        Command::ScriptFlush => {
-            let is_right = match &args[2..] {
-                [] => true,
-                [how] => how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync"),
-                _ => false,
-            };
-            if !is_right {
-                return Err(Error::constant(
-                    "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
-                ));
-            }
-            keyspace.script_cache().clear();
-            caller.reply(|reply| reply.ok());
-        }
-        Command::ScriptLoad => {
-            script::check(args[2])?;
-            let sha1 = keyspace.script_cache().add(args[2]);
-            caller.reply(|reply| reply.bulk(sha1.as_bytes()));
-        }
-        _ => {
-            return Err(Error::constant(
-                "NOTBUSY No scripts in execution right now.",
-            ));
-        }
-    }
-    Ok(())
+    caller.reply(|reply| keyspace.read(&SCRIPT_READ, args, keyspace.time_ms(), reply));
 }

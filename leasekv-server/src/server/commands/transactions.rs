@@ -6,15 +6,16 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 
-use super::databases;
+use super::{Caller, databases};
 use crate::member::{self, Member};
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, watches};
-use crate::redis::{Args, Command, Error, Kind, Protocol, Spec, pack};
+use crate::redis::{Args, Command, Error, Kind, Protocol, Spec, look_up, pack, unpack};
 use crate::server::Shared;
 use crate::server::client::Client;
 use crate::server::serving;
+use crate::server::stream::Output;
 use leasekv::consensus::Time;
 
 /// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
@@ -48,13 +49,26 @@ pub struct Transaction {
     count: usize,
     /// The database that will be selected once the queued commands have run.
     database: usize,
-    /// Whether the transaction must go through the Raft log. True if it contains a write or a `SELECT`.
+    /// Whether the transaction must go through the Raft log. True if it contains a write or a `SELECT`, or changes the
+    /// known scripts.
     ///
     /// After a `SELECT`, a transaction may read from several databases. A read that bypasses the log is checked for
     /// expired keys in only one database, so it could return an expired key from another.
     needs_entry: bool,
     /// Whether any command could not be queued. `EXEC` then runs nothing.
     is_aborted: bool,
+    /// Whether it has a command that the server answers itself: see [`is_own`].
+    has_own: bool,
+}
+
+/// Whether this is a command about the server or the connection that the keyspace cannot answer in a transaction.
+fn is_own(spec: &Spec) -> bool {
+    use Command::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
+    spec.kind == Kind::Connection
+        && !matches!(
+            spec.command,
+            Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad
+        )
 }
 
 impl Transaction {
@@ -93,6 +107,41 @@ impl Transaction {
         Ok((spec, args))
     }
 
+    /// Runs the commands about the server and the connection, and replaces each one by its reply.
+    pub fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
+        if !self.has_own {
+            return;
+        }
+        let queued = take(&mut self.packed);
+        let mut rest = &queued[..];
+        while let Ok((args, after)) = unpack(rest) {
+            rest = after;
+            let Some(spec) = look_up(&args).ok().filter(|spec| is_own(spec)) else {
+                pack(&args, &mut self.packed);
+                continue;
+            };
+            let mut output = Output::with_idle_capacity(0);
+            let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);
+            caller.client.out_of_turn(|client| {
+                let output = &mut output;
+                let mut inner = Caller {
+                    connection_id,
+                    from,
+                    since,
+                    client,
+                    output,
+                };
+                if let Err(error) = super::answer(&mut inner, spec, &args, shared, now) {
+                    inner.reply(|reply| reply.error(&error));
+                }
+            });
+            pack(&[b"echo", b"", output.buffer_mut()], &mut self.packed);
+            if self.packed.len() > MAX_BYTES {
+                return self.abort();
+            }
+        }
+    }
+
     fn abort(&mut self) {
         self.is_aborted = true;
         self.packed = Vec::new();
@@ -105,7 +154,12 @@ impl Transaction {
         };
         pack(&with_prefix(database, args), &mut self.packed);
         self.count += 1;
-        self.needs_entry |= spec.kind == Kind::Write || spec.command == Command::Select;
+        self.has_own |= is_own(spec);
+        self.needs_entry |= spec.kind == Kind::Write
+            || matches!(
+                spec.command,
+                Command::Select | Command::ScriptFlush | Command::ScriptLoad
+            );
         match self.packed.len() > MAX_BYTES || self.count > MAX_COMMANDS {
             true => Err(Error::new(format!(
                 "ERR a transaction can have up to {MAX_COMMANDS} commands and {MAX_BYTES} bytes"
@@ -262,6 +316,15 @@ fn check(
         return match spec.command {
             Command::Select if !client.watches.is_empty() => Err(NO_SELECT_AFTER_WATCH),
             Command::Ping | Command::Echo | Command::Select | Command::Unwatch => Ok(()),
+            // These change how replies are encoded, or have no single reply.
+            Command::Hello
+            | Command::Shutdown
+            | Command::Subscribe
+            | Command::Unsubscribe
+            | Command::Psubscribe
+            | Command::Punsubscribe => Err(NOT_ALLOWED),
+            // In earlier log versions, a transaction enters the log as it is, and older members could not run it.
+            _ if shared.node.member.has_trials() => Ok(()),
             _ => Err(NOT_ALLOWED),
         };
     }

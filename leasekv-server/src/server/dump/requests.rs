@@ -74,11 +74,12 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             // An item is one record of the snapshot: a letter for its type, the expiry time, the key, and all or part
             // of the value.
             // Some items hold the server's own state instead of a key, and are skipped: the clock (`t`), the tokens by
-            // which the command `ONCE` detects repeated requests (`o`), and watches (`w`).
+            // which the command `ONCE` detects repeated requests (`o`), watches (`w`), scripts (`c`) and the parts of an
+            // unfinished outcome (`p`).
             let &[tag, expiry, key, ref rows @ ..] = item else {
                 continue;
             };
-            if matches!(tag, b"t" | b"o" | b"w") {
+            if matches!(tag, b"t" | b"o" | b"w" | b"c" | b"p") {
                 continue;
             }
             let is_first =

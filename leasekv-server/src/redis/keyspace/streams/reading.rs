@@ -147,7 +147,7 @@ fn write_streams(
             true => count += 1,
             false => reply.truncate(before),
         }
-        check_length(reply.approx_bytes() - weight)?;
+        check_length(reply.approx_bytes() - weight, reply)?;
     }
     reply.insert(start, |reply| match count {
         0 => reply.null_array(),

@@ -1,0 +1,62 @@
+//! Runs a group of requests in a [trial](crate::redis::keyspace::trial), and turns its outcome into log entries.
+
+use std::collections::VecDeque;
+
+use super::Member;
+use super::batch::Batch;
+use super::group::{Group, TriedReplies};
+use super::options::WORK_PER_TURN;
+use crate::redis::Reply;
+
+impl Member {
+    /// Whether `group` may enter the log only after a trial: it has a costly request, or its writes may find no space.
+    pub(super) fn needs_trial(&self, group: &Group) -> bool {
+        let may_fill = |max| {
+            self.store.keyspace.key_bytes() + self.requests.proposed_growth() + group.growth > max
+        };
+        let may_lack_space =
+            || group.growth > 0 && (self.lacks_disk || self.max_memory.is_some_and(may_fill));
+        self.has_trials() && (group.is_costly || may_lack_space())
+    }
+
+    /// Tries the requests of `group` until one entry has had enough work. The others go back to the front of the queue.
+    /// Returns the entries with the outcome. `first` is an entry without requests, which has their time.
+    ///
+    /// All earlier entries must be applied.
+    pub(super) fn try_group(&mut self, group: &mut Group, first: &Batch) -> VecDeque<Batch> {
+        let keyspace = &mut self.store.keyspace;
+        let (mut clock, key_bytes) = (keyspace.clock(), keyspace.key_bytes());
+        first.update_clock(&mut clock);
+        let stopwatch = keyspace.limits().stopwatch.clone();
+        let (started, options) = (stopwatch.read(), &self.options);
+        let (mut tried, mut count, mut growth) = (TriedReplies::default(), 0, 0);
+        let parts = keyspace.trial(clock, options.entry_bytes, |trial| {
+            trial.lacks_disk = self.lacks_disk;
+            for (request, args) in group.each(&group.writes) {
+                let run = |reply: &mut Reply| trial.request(request.spec, &args, reply);
+                let start = tried.replies.bytes();
+                (tried.replies).add(request.connection, request.protocol, run);
+                if request.spec.may_block()
+                    && let Some(wait) = trial.keyspace().blocking_request(request.spec, &args)
+                {
+                    tried.replies.withhold(start, |reply| {
+                        tried.blocking.push((*request, wait, reply.to_vec()));
+                        true
+                    });
+                }
+                count += 1;
+                if trial.outcome_bytes() >= options.entry_bytes
+                    || tried.replies.bytes() >= options.max_gathered_bytes
+                    || stopwatch.read().saturating_sub(started) >= WORK_PER_TURN
+                {
+                    break;
+                }
+            }
+            growth = trial.keyspace().key_bytes().saturating_sub(key_bytes);
+        });
+        self.requests.put_back(group.split_off(count));
+        tried.replies.shrink();
+        (group.tried, group.growth) = (Some(tried), growth);
+        first.with_outcome(parts)
+    }
+}

@@ -1,0 +1,35 @@
+//! What a database was like before some changes, so that they can be undone.
+
+use std::collections::HashMap;
+use std::hash::BuildHasherDefault;
+
+use rustc_hash::FxHasher;
+use smallvec::SmallVec;
+
+use super::item::Item;
+use super::items::Contents;
+use super::watched::Watched;
+
+/// The state of a database at the beginning of a journal, as far as it has changed since. Old items share their
+/// unchanged parts with the new ones.
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    /// For each hash under which a key has changed, all items that had this hash.
+    pub(super) items: HashMap<u64, SmallVec<[Item; 1]>, BuildHasherDefault<FxHasher>>,
+    /// What the first FLUSHDB or FLUSHALL has removed. Later changes need no record, because putting this back undoes
+    /// them all.
+    pub(super) flushed: Option<Contents>,
+    pub(super) watched: Watched,
+}
+
+impl Journal {
+    /// Adds the records of a journal that began after this one.
+    pub(super) fn absorb(&mut self, later: Journal) {
+        if self.flushed.is_none() {
+            for (hash, items) in later.items {
+                self.items.entry(hash).or_insert(items);
+            }
+            self.flushed = later.flushed;
+        }
+    }
+}

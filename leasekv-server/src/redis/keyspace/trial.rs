@@ -1,0 +1,324 @@
+//! A *trial*: the leader runs requests before it logs them, notes the writes, and then undoes them.
+//!
+//! The log gets those writes, the [outcome](super::outcome), instead of the requests. So it has no scripts and no
+//! transactions, only commands that give the same result on all members and that one member has already survived. A
+//! request that reaches a [limit](crate::redis::request_limits) leaves nothing in the outcome.
+//!
+//! Applying the outcome must give the state that the trial had. So every write passes through [`Trial::log`], failed
+//! ones too: random choices depend on the number of earlier writes in the entry.
+
+use super::clock::Clock;
+use super::known_scripts::{KnownScripts, Origin};
+use super::limits::{MAX_VALUE_BYTES, Outcome};
+use super::outcome::{OutcomeWriter, PART_BYTES};
+use super::scripts::{Host, run_script};
+use super::{Keyspace, run_or_reply_error, tokens, transactions};
+use crate::redis::database::{split_prefix, with_prefix};
+use crate::redis::errors::Error;
+use crate::redis::reply::{Protocol, Reply};
+use crate::redis::request_limits::{Guard, Limit};
+use crate::redis::script;
+use crate::redis::specs::{FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN};
+use crate::redis::table::{Command, Kind, Spec, look_up};
+
+/// The memory that a request which moves data may add although memory is full. A job that leaves its queue needs a new
+/// key, or a few fields.
+const MOVING_BYTES: usize = 1 << 10;
+
+/// What is needed to undo changes, besides the journals of the databases.
+#[derive(Debug)]
+struct Savepoint {
+    clock: Clock,
+    writes_in_entry: u64,
+    tokens: usize,
+    scripts: KnownScripts,
+}
+
+impl Keyspace {
+    fn save(&mut self) -> Savepoint {
+        self.databases.begin_journal();
+        Savepoint {
+            clock: self.clock(),
+            writes_in_entry: self.writes_in_entry,
+            tokens: self.tokens.all().len(),
+            scripts: self.scripts.clone(),
+        }
+    }
+
+    /// Undoes all changes since `savepoint`, which must be the latest one.
+    fn restore(&mut self, savepoint: Savepoint) {
+        self.databases.undo_journal();
+        for items in self.databases.all_mut() {
+            items.clock = savepoint.clock;
+            items.changed.clear();
+        }
+        self.writes_in_entry = savepoint.writes_in_entry;
+        self.tokens.truncate(savepoint.tokens);
+        self.scripts = savepoint.scripts;
+    }
+
+    /// Lets `run` try requests as a log entry that sets `clock` would run them. Returns the parts of their outcome, of
+    /// `part_bytes` each. Afterwards, the keyspace is as it was before.
+    pub fn trial(
+        &mut self,
+        clock: Clock,
+        part_bytes: usize,
+        run: impl FnOnce(&mut Trial<'_>),
+    ) -> Vec<Vec<u8>> {
+        let savepoint = self.save();
+        self.set_clock(clock);
+        let mut trial = Trial::new(self, part_bytes);
+        run(&mut trial);
+        let parts = trial.outcome.into_parts();
+        self.restore(savepoint);
+        parts
+    }
+
+    /// Runs a request under the limits, and keeps its changes. This is for a keyspace that has no log.
+    pub(super) fn run_unlogged(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        Trial::new(self, PART_BYTES).request(spec, args, reply);
+        self.tokens.evict();
+    }
+}
+
+/// What the present request has done so far.
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    /// The memory of all keys before the request.
+    key_bytes_before: usize,
+    /// The length of the outcome before the request.
+    outcome_before: usize,
+    /// Whether it has run a command that Redis refuses when memory is full.
+    has_added: bool,
+    /// Whether any command has made a key smaller, or removed one.
+    has_freed: bool,
+}
+
+/// A running trial. See the module's documentation.
+#[derive(Debug)]
+pub struct Trial<'k> {
+    keyspace: &'k mut Keyspace,
+    outcome: OutcomeWriter,
+    usage: Usage,
+    /// Whether to refuse requests that need disk space.
+    pub lacks_disk: bool,
+}
+
+impl Trial<'_> {
+    fn new(keyspace: &mut Keyspace, part_bytes: usize) -> Trial<'_> {
+        Trial {
+            keyspace,
+            outcome: OutcomeWriter::new(part_bytes),
+            usage: Usage::default(),
+            lacks_disk: false,
+        }
+    }
+
+    /// The keyspace with the changes of all requests so far.
+    pub fn keyspace(&self) -> &Keyspace {
+        self.keyspace
+    }
+
+    /// The length of the outcome so far, in bytes.
+    pub fn outcome_bytes(&self) -> usize {
+        self.outcome.len()
+    }
+
+    /// Runs a client's request. If it reaches a limit, it changes nothing, and its reply is an error.
+    pub fn request(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        let key_bytes = self.keyspace.key_bytes();
+        let is_full = (self.keyspace.limits.max_memory).is_some_and(|max| key_bytes > max);
+        let is_costly = spec.is_costly(args);
+        if !is_costly && spec.kind != Kind::Write {
+            return (self.keyspace).read(spec, args, self.keyspace.time_ms(), reply);
+        }
+        // A plain write may take the keys beyond the limit, as in Redis. Its own size bounds the excess.
+        if !(is_costly || (is_full || self.lacks_disk) && spec.may_add(args)) {
+            return self.run(spec, args, reply);
+        }
+        self.usage = Usage {
+            key_bytes_before: key_bytes,
+            outcome_before: self.outcome.len(),
+            ..Usage::default()
+        };
+        let (savepoint, start) = (self.keyspace.save(), reply.position());
+        reply.guard = Some(Guard::new(&self.keyspace.limits));
+        self.run(spec, args, reply);
+        let guard = reply.guard.take().expect("it was set above");
+        let Some(limit) = guard.reached().or_else(|| self.lacking_space()) else {
+            return self.keyspace.databases.keep_journal();
+        };
+        self.keyspace.restore(savepoint);
+        self.outcome.truncate(self.usage.outcome_before);
+        // A transaction ends its watches, whatever its result.
+        if let (Command::Exec, [_, _, watches]) = (spec.command, split_prefix(args).1) {
+            self.log_quietly(spec, &[b"exec", b"", watches]);
+        }
+        reply.truncate(start);
+        reply.error(&match limit {
+            Limit::KeyMemory if !is_costly => Error::MEMORY_FULL,
+            _ => guard.limits().error(limit),
+        });
+    }
+
+    /// Decides whether there is space to keep the changes of the request that has just run. If not, returns the limit.
+    fn lacking_space(&self) -> Option<Limit> {
+        let (usage, key_bytes) = (self.usage, self.keyspace.key_bytes());
+        let added = key_bytes.saturating_sub(usage.key_bytes_before);
+        let logged = self.outcome.len() - usage.outcome_before;
+        if self.lacks_disk && usage.has_added && (added > 0 || logged > PART_BYTES) {
+            return Some(Limit::Disk);
+        }
+        let max = self.keyspace.limits.max_memory?;
+        // Emptying a full queue takes a little memory first: to move a job, or to note its delivery.
+        let may_exceed = !usage.has_added || usage.has_freed && added <= MOVING_BYTES;
+        let ceiling = match may_exceed {
+            true => max.saturating_add(max.max(MAX_VALUE_BYTES)),
+            false => max,
+        };
+        (added > 0 && key_bytes > ceiling).then_some(Limit::KeyMemory)
+    }
+
+    /// Runs a request, or a command in a transaction or a script.
+    fn run(&mut self, spec: &Spec, prefixed: &[&[u8]], reply: &mut Reply) {
+        let (database, args) = split_prefix(prefixed);
+        let outcome = |reply: &mut Reply| match spec.command {
+            Command::Eval | Command::Evalsha => self.eval(database, spec, args, reply),
+            Command::Once => self.once(database, args, reply),
+            Command::Exec if spec.kind == Kind::Write => self.exec(spec, args, reply),
+            Command::Script => self.script(args, reply),
+            _ if spec.kind == Kind::Write => self.write(spec, prefixed, reply),
+            _ => {
+                (self.keyspace).run_read(spec, prefixed, self.keyspace.time_ms(), reply);
+                Ok(())
+            }
+        };
+        run_or_reply_error(outcome, reply);
+    }
+
+    /// Runs a write command under the request's limits.
+    fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        // Check before the command as well, because its arguments may be far too large.
+        self.check_memory(args.iter().map(|arg| arg.len()).sum(), reply)?;
+        let freed = self.keyspace.databases.shrinks();
+        self.log(spec, args, reply);
+        self.usage.has_added |= reply.guard.is_some() && spec.may_add(args);
+        self.usage.has_freed |= self.keyspace.databases.shrinks() != freed;
+        self.check_memory(0, reply)
+    }
+
+    /// Fails if the request has used up its memory, or would do so by logging `more_bytes`.
+    fn check_memory(&self, more_bytes: usize, reply: &Reply) -> Outcome {
+        let Some(guard) = &reply.guard else {
+            return Ok(());
+        };
+        let logged = self.outcome.len() - self.usage.outcome_before + more_bytes;
+        guard.check(Limit::Outcome, logged > guard.limits().outcome_bytes)?;
+        let is_over = self.held_bytes() + more_bytes > guard.limits().working_bytes();
+        guard.check(Limit::WorkingMemory, is_over)
+    }
+
+    /// Runs a write, and adds it to the outcome.
+    fn log(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        self.outcome.push(args);
+        match (spec.command, split_prefix(args).1) {
+            // Subscribers get the message when the entry is applied.
+            (Command::Publish, [_, channel, _]) => {
+                self.keyspace.begin_write(split_prefix(args).0);
+                reply.count(self.keyspace.channels().receivers(channel).count());
+            }
+            _ => self.keyspace.write_as_logged(spec, args, reply),
+        }
+    }
+
+    /// Like [`log`](Self::log), but returns the reply instead of passing it on.
+    fn log_quietly(&mut self, spec: &Spec, args: &[&[u8]]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.log(spec, args, &mut Reply::new(Protocol::Resp3, &mut bytes));
+        bytes
+    }
+
+    fn exec(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        // A transaction without commands ends the watches. Its reply is null if a watched key has changed.
+        if let [_, _, watches] = args
+            && self.log_quietly(spec, &[b"exec", b"", watches]) != b"*0\r\n"
+        {
+            reply.null_array();
+            return Ok(());
+        }
+        transactions::run(args, reply, |spec, args, reply| self.run(spec, args, reply))
+    }
+
+    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        let (token, spec, args) = self.keyspace.parse_once(args)?;
+        if let Some(answered) = self.keyspace.tokens.reply(token) {
+            reply.replay(answered);
+            return Ok(());
+        }
+        // After `NOSCRIPT`, the client sends the text with the same token. That must not count as a repetition.
+        if spec.command == Command::Evalsha {
+            self.keyspace.script_named(spec, args[1])?;
+        }
+        let mut bytes = Vec::new();
+        let mut first = Reply::for_storage(&mut bytes);
+        first.guard = reply.guard.take();
+        let args = with_prefix(database, args);
+        self.run(spec, &args, &mut first);
+        reply.guard = first.guard.take();
+        let kept = tokens::storable(&bytes);
+        self.outcome
+            .push(&[KEEP_TOKEN.name.as_bytes(), token, kept]);
+        self.keyspace.tokens.push(token, kept);
+        reply.replay(&bytes);
+        Ok(())
+    }
+
+    fn eval(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        spec.check_arity(args)?;
+        let (sha1, text) = self.keyspace.script_named(spec, args[1])?;
+        self.keep_script(&sha1, &text, Origin::Eval);
+        run_script(self, (&sha1, &text), database, args, false, reply)
+    }
+
+    /// Runs `SCRIPT LOAD`, `FLUSH` or `EXISTS`, and lets the other members know of the change.
+    fn script(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        self.keyspace.answer_script(args, reply)?;
+        match look_up(args)?.command {
+            Command::ScriptLoad => {
+                let sha1 = script::sha1(args[2]);
+                self.keep_script(&sha1, args[2], Origin::Load);
+            }
+            Command::ScriptFlush => {
+                self.log_quietly(&FORGET_SCRIPTS, &[FORGET_SCRIPTS.name.as_bytes()]);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn keep_script(&mut self, sha1: &str, text: &[u8], origin: Origin) {
+        if !self.keyspace.scripts.has(sha1, origin) && text.len() <= MAX_VALUE_BYTES {
+            let args = [KEEP_SCRIPT.name.as_bytes(), origin.name(), text];
+            self.log_quietly(&KEEP_SCRIPT, &args);
+        }
+    }
+}
+
+impl Host for Trial<'_> {
+    fn keyspace(&self) -> &Keyspace {
+        self.keyspace
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.keyspace.time_ms()
+    }
+
+    fn call(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        self.run(spec, args, reply);
+    }
+
+    fn held_bytes(&self) -> usize {
+        let added = (self.keyspace.key_bytes()).saturating_sub(self.usage.key_bytes_before);
+        added + self.outcome.len() - self.usage.outcome_before
+    }
+}

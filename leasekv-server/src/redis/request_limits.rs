@@ -1,0 +1,171 @@
+//! The limits for one request: its time, its memory, and the size of its outcome.
+//!
+//! Only the member that serves a request checks them, so they need not give the same result on all members. They never
+//! apply to the commands in a log entry.
+
+use std::cell::Cell;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::errors::Error;
+
+/// The least memory that a running request may use, however low `--max-memory` is.
+const MIN_WORKING_BYTES: usize = 96 << 20;
+/// The most memory that a running request may use, also without `--max-memory`.
+const MAX_WORKING_BYTES: usize = 2_047 << 20;
+
+/// A monotonic clock for measuring how long work takes. The caller provides it, because this module reads no clock.
+#[derive(Clone)]
+pub struct Stopwatch(Arc<dyn Fn() -> Duration + Send + Sync>);
+
+impl Stopwatch {
+    pub fn new(read: impl Fn() -> Duration + Send + Sync + 'static) -> Stopwatch {
+        Stopwatch(Arc::new(read))
+    }
+
+    pub fn read(&self) -> Duration {
+        self.0()
+    }
+}
+
+impl Default for Stopwatch {
+    /// A stopwatch that stands still.
+    fn default() -> Stopwatch {
+        Stopwatch::new(|| Duration::ZERO)
+    }
+}
+
+impl fmt::Debug for Stopwatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Stopwatch")
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct RequestLimits {
+    /// How long a script, a transaction or a combination of sets may run.
+    pub time: Duration,
+    /// The memory for keys, in bytes; `None` if there is no limit.
+    pub max_memory: Option<usize>,
+    /// The most bytes that one request may add to the log.
+    pub outcome_bytes: usize,
+    pub stopwatch: Stopwatch,
+}
+
+impl Default for RequestLimits {
+    fn default() -> RequestLimits {
+        RequestLimits {
+            time: Duration::from_secs(20),
+            max_memory: None,
+            outcome_bytes: 512 << 20,
+            stopwatch: Stopwatch::default(),
+        }
+    }
+}
+
+/// A limit that a request has reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Limit {
+    Time,
+    /// The memory of the request while it runs: see [`RequestLimits::working_bytes`].
+    WorkingMemory,
+    ReplyMemory,
+    /// The memory of all keys after the request.
+    KeyMemory,
+    Disk,
+    Outcome,
+}
+
+impl RequestLimits {
+    /// The memory that a request may use while it runs: for its Lua values, its outcome, and the keys that it adds.
+    ///
+    /// It is three times the memory for keys, because a script that moves a full queue has each job in a Lua table, in
+    /// its outcome, and in its reply.
+    pub fn working_bytes(&self) -> usize {
+        let wanted = self
+            .max_memory
+            .map_or(usize::MAX, |max| max.saturating_mul(3));
+        wanted.clamp(MIN_WORKING_BYTES, MAX_WORKING_BYTES)
+    }
+
+    /// The memory for a reply, which is copied once on its way to the client.
+    fn reply_bytes(&self) -> usize {
+        self.working_bytes() / 2
+    }
+
+    /// The reply to a request that has reached `limit`.
+    pub(super) fn error(&self, limit: Limit) -> Error {
+        let reason = match limit {
+            Limit::Time => format!(
+                "ERR the request has reached the time limit of {} s (--max-request-time)",
+                self.time.as_secs_f64()
+            ),
+            Limit::WorkingMemory => format!(
+                "OOM the request has reached the memory limit for one request, {} bytes (derived from --max-memory)",
+                self.working_bytes()
+            ),
+            Limit::ReplyMemory => format!(
+                "OOM the request has reached the memory limit for one reply, {} bytes (derived from --max-memory)",
+                self.reply_bytes()
+            ),
+            Limit::KeyMemory => format!(
+                "{} The request would exceed the memory limit of {} bytes (--max-memory)",
+                Error::MEMORY_FULL,
+                self.max_memory.unwrap_or_default()
+            ),
+            Limit::Disk => return Error::DISK_FULL,
+            Limit::Outcome => format!(
+                "ERR the request has reached the size limit for its outcome, {} bytes of writes (--max-outcome)",
+                self.outcome_bytes
+            ),
+        };
+        Error::new(format!("{reason}, and has changed nothing"))
+    }
+}
+
+/// Holds a running request to its limits. It travels with the request's [`Reply`](super::Reply), which every command
+/// gets. Once a limit is reached, all later checks fail, too.
+#[derive(Clone, Debug)]
+pub(super) struct Guard {
+    limits: Arc<RequestLimits>,
+    /// The stopwatch's reading at the first check of the time. Most requests never check it.
+    started: Cell<Option<Duration>>,
+    reached: Cell<Option<Limit>>,
+}
+
+impl Guard {
+    pub(super) fn new(limits: &Arc<RequestLimits>) -> Guard {
+        Guard {
+            limits: Arc::clone(limits),
+            started: Cell::new(None),
+            reached: Cell::new(None),
+        }
+    }
+
+    pub(super) fn limits(&self) -> &RequestLimits {
+        &self.limits
+    }
+
+    pub(super) fn reached(&self) -> Option<Limit> {
+        self.reached.get()
+    }
+
+    /// Records that `limit` is reached if `is_reached`. Fails if any limit has been reached so far.
+    pub(super) fn check(&self, limit: Limit, is_reached: bool) -> Result<(), Error> {
+        let reached = self.reached.get().or(is_reached.then_some(limit));
+        self.reached.set(reached);
+        reached.map_or(Ok(()), |limit| Err(self.limits.error(limit)))
+    }
+
+    pub(super) fn check_time(&self) -> Result<(), Error> {
+        let now = self.limits.stopwatch.read();
+        let started = self.started.get().unwrap_or(now);
+        self.started.set(Some(started));
+        self.check(Limit::Time, now.saturating_sub(started) > self.limits.time)
+    }
+
+    pub(super) fn check_reply(&self, bytes: usize) -> Result<(), Error> {
+        self.check(Limit::ReplyMemory, bytes > self.limits.reply_bytes())
+    }
+}
