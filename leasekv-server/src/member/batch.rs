@@ -341,10 +341,10 @@ mod tests {
 
     #[test]
     fn what_only_later_programs_read_is_refused() {
-        let later = batch(&[Record::Version(5)], &[]);
+        let later = batch(&[Record::Version(6)], &[]);
         assert_eq!(
             check(&later).expect_err("a later version"),
-            "this has version 5 of the log's contents, and this program reads versions up to 4: a newer one is needed"
+            "this has version 6 of the log's contents, and this program reads versions up to 5: a newer one is needed"
         );
         let unknown = batch(&[], &[&[b"#lease", b"12345678"]]);
         assert_eq!(

@@ -44,6 +44,8 @@ mod lifetimes;
 mod log_time;
 mod observer;
 pub mod options;
+#[cfg(test)]
+mod outcome_tests;
 pub mod peers;
 mod proposing;
 mod replies;

@@ -91,7 +91,7 @@ impl Node {
             time: settings.max_request_time,
             max_memory: settings.max_memory,
             stopwatch: Stopwatch::new(move || started.elapsed()),
-            ..RequestLimits::default()
+            outcome_bytes: settings.max_outcome_bytes,
         });
         let version = match settings.holds_version {
             true => FIRST_VERSION,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use subtle::ConstantTimeEq;
 
 use super::options::GivenOptions;
+use crate::redis::RequestLimits;
 use leasekv::consensus::Index;
 use leasekv::consensus::configuration::MAX_ADDRESS_BYTES;
 use leasekv::consensus::members::MAX_MEMBERS;
@@ -52,6 +53,8 @@ pub struct Settings {
     pub max_request_bytes: usize,
     /// The longest that one script, transaction or costly command may run.
     pub max_request_time: Duration,
+    /// The most bytes that one script or transaction may write to the log.
+    pub max_outcome_bytes: usize,
     /// The memory limit for all clients' buffers together, in bytes. It applies separately to requests and to replies.
     pub max_buffer_bytes: usize,
     /// The memory limit for the keyspace, in bytes. `None` if there is no limit.
@@ -181,6 +184,7 @@ impl Settings {
         let max_buffers = given.take("max-buffers", max_buffers, bytes(1 << 20..=usize::MAX))?;
         let size = "a number of bytes, such as 512mb or 2gb";
         let max_memory = given.take("max-memory", size, read_bytes)?;
+        let max_outcome = given.take("max-outcome", size, read_bytes)?;
         let disk_reserve = given.take("disk-reserve", size, read_bytes)?;
         let ends_with_parent = given.take("end-with-parent", "yes or no", flag)?;
         let holds_version = given.take("hold-version", "yes or no", flag)?;
@@ -237,7 +241,8 @@ impl Settings {
             http,
             max_clients: max_clients.unwrap_or(10_000),
             max_request_bytes: max_request.unwrap_or(16 << 20),
-            max_request_time: max_request_time.unwrap_or(Duration::from_secs(20)),
+            max_request_time: max_request_time.unwrap_or(RequestLimits::default().time),
+            max_outcome_bytes: max_outcome.unwrap_or(RequestLimits::default().outcome_bytes),
             max_buffer_bytes: max_buffers.unwrap_or(256 << 20),
             max_memory: max_memory.filter(|bytes| *bytes > 0),
             disk_reserve: disk_reserve.map(|bytes| bytes as u64),

@@ -7,7 +7,7 @@
 //!
 //! | case | Redis | this project |
 //! | --- | --- | --- |
-//! | queuing a connection command after `MULTI`, except `PING`, `ECHO`, `SELECT` and `UNWATCH` | supported | an error |
+//! | queuing `HELLO` or a subscription after `MULTI` | supported | an error |
 //! | `SELECT` in a transaction after `WATCH` | supported | an error |
 //! | `SELECT` of a missing database in a transaction | an error in the reply to `EXEC` | no command is run |
 //! | `SET … IFEQ`, `ONCE` | unknown to version 7.0 | supported |

@@ -13,6 +13,7 @@ mod clients;
 mod crashes;
 mod databases;
 mod forgetting;
+mod harmful;
 mod invalid;
 mod large_items;
 mod limits;

@@ -4,7 +4,7 @@ use crate::client::{Value, request};
 use crate::cluster::{Cluster, wait_until};
 
 /// A script that stores a random number, a random key name and the time. The members agree on the result only if
-/// scripts are deterministic.
+/// one of them runs the script for all.
 const STORE: &str = "local n = redis.call('incr', KEYS[1]) \
      redis.call('set', 'k' .. n, math.random(1000) .. redis.call('randomkey') .. redis.call('time')[2], 'px', 1000000 + n) \
      return n";
@@ -44,7 +44,7 @@ fn a_script_is_known_by_its_sha1_after_it_was_seen() {
     assert_eq!(client.submit(&["EXEC"]), Value::List(replies));
 }
 
-/// Every member runs each script itself, and all must store the same results. That includes a member that was down
+/// All members must store the same results. That includes a member that was down
 /// while some of the scripts ran, and has to catch up after its restart.
 #[test]
 fn all_members_have_the_same_results_after_restarts_and_snapshots() {
@@ -85,29 +85,76 @@ fn all_members_have_the_same_results_after_restarts_and_snapshots() {
 }
 
 #[test]
-fn a_script_that_takes_all_its_steps_does_not_change_the_leader() {
-    let cluster = Cluster::start(3, &[]);
-    let leader = cluster.leader();
-    let mut client = cluster.client(leader);
-    let term = |cluster: &Cluster| {
-        let info = cluster
-            .client(leader)
-            .submit(&["INFO", "replication"])
-            .text();
-        let line = info.lines().find(|line| line.starts_with("term:"));
-        line.expect("the term").to_owned()
-    };
-    let before = term(&cluster);
-    for _ in 0..20 {
-        let reply = client.submit(&["EVAL", "redis.call('incr', 'n') while true do end", "0"]);
-        assert!(reply.text().contains("2000000 steps"), "{reply:?}");
+fn scripts_stay_known_after_a_failover_and_a_restart() {
+    let mut cluster = Cluster::start(3, &[]);
+    let first = cluster.leader();
+    let mut client = cluster.client(first);
+    assert_eq!(client.submit(&["EVAL", "return 1", "0"]), Value::Integer(1));
+    let loaded = client.submit(&["SCRIPT", "LOAD", "return 2"]).text();
+    let at_follower = cluster
+        .client((first + 1) % 3)
+        .submit(&["SCRIPT", "LOAD", "return 2"]);
+    assert_eq!(at_follower, Value::bulk(&loaded));
+    for killed in [&[first][..], &[0, 1, 2]] {
+        killed.iter().for_each(|&position| cluster.kill(position));
+        killed
+            .iter()
+            .for_each(|&position| cluster.restart(position));
+        let evaluated = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+        assert_eq!(
+            cluster.submit_with_retries(&["EVALSHA", evaluated, "0"]),
+            Value::Integer(1)
+        );
+        assert_eq!(
+            cluster.submit_with_retries(&["EVALSHA", &loaded, "0"]),
+            Value::Integer(2)
+        );
     }
-    assert_eq!(
-        client.submit(&["GET", "n"]),
-        Value::bulk("20"),
-        "writes before an error stay"
+}
+
+#[test]
+fn scripts_and_transactions_have_commands_about_the_server() {
+    let cluster = Cluster::start(1, &[]);
+    let (mut client, mut subscriber) = (cluster.leader_client(), cluster.client(0));
+    subscriber.submit(&["SUBSCRIBE", "news"]);
+    let script = "redis.call('select', 2) redis.call('set', 'a', redis.call('info', 'server')) return redis.call('publish', 'news', 'x')";
+    assert_eq!(client.submit(&["EVAL", script, "0"]), Value::Integer(1));
+    assert_eq!(client.submit(&["EXISTS", "a"]), Value::Integer(0));
+    client.submit(&["SELECT", "2"]);
+    assert!(
+        client
+            .submit(&["GET", "a"])
+            .text()
+            .contains("redis_version:")
     );
-    assert_eq!(term(&cluster), before);
+
+    client.submit(&["MULTI"]);
+    let sha1 = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+    let commands: [&[&str]; 6] = [
+        &["CLIENT", "SETNAME", "mine"],
+        &["CLIENT", "GETNAME"],
+        &["SCRIPT", "LOAD", "return 1"],
+        &["EVALSHA", sha1, "0"],
+        &["TIME"],
+        &["INFO", "server"],
+    ];
+    for words in commands {
+        assert_eq!(client.submit(words).text(), "QUEUED", "{words:?}");
+    }
+    let Value::List(replies) = client.submit(&["EXEC"]) else {
+        panic!("no array")
+    };
+    assert_eq!(
+        replies[..4],
+        [
+            Value::ok(),
+            Value::bulk("mine"),
+            Value::bulk(sha1),
+            Value::Integer(1)
+        ]
+    );
+    assert!(matches!(&replies[4], Value::List(time) if time.len() == 2));
+    assert!(replies[5].text().contains("process_id:"));
 }
 
 /// With `--hold-version`, the log must stay readable by the previous release, which has no scripting. So EVAL is
@@ -131,8 +178,7 @@ fn scripts_are_refused_while_the_log_must_stay_readable_for_the_previous_release
 fn locks_can_be_released_when_memory_is_full() {
     let cluster = Cluster::start(1, &["--max-memory", "1mb"]);
     let mut client = cluster.leader_client();
-    // When memory is full, the server refuses scripts that may add data, for example with APPEND. A script that only
-    // releases a lock must still run. The lock's key is "append", to check that a key is not mistaken for a command.
+    // When memory is full, the server refuses scripts that add data. A script that releases a lock must still run.
     assert_eq!(client.submit(&["SET", "append", "me"]), Value::ok());
     assert_eq!(
         client.submit(&["SET", "large", &"x".repeat(1 << 20)]),

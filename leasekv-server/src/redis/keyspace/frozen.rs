@@ -405,6 +405,6 @@ mod tests {
         );
         let refused = Keyspace::new(0).load_chunk(&item);
         let refused = refused.expect_err("a later version");
-        assert!(refused.starts_with("this has version 5 of"), "{refused}");
+        assert!(refused.starts_with("this has version 6 of"), "{refused}");
     }
 }

@@ -1,0 +1,146 @@
+//! Tests of requests that take far more time or memory than their size shows. None of them may harm the cluster.
+
+use crate::client::{Client, Value, request};
+use crate::cluster::{Cluster, wait_until};
+
+/// Starts three members with `--max-memory 50mb`, whose processes cannot allocate more than 300 MB.
+fn small_cluster(options: &[&str]) -> Cluster {
+    let mut cluster = Cluster::start(3, &[&["--max-memory", "50mb"], options].concat());
+    cluster.set_shell_prelude("ulimit -d 300000; ");
+    restart_all(&mut cluster);
+    cluster
+}
+
+fn restart_all(cluster: &mut Cluster) {
+    (0..3).for_each(|position| cluster.kill(position));
+    (0..3).for_each(|position| cluster.restart(position));
+}
+
+/// Sends requests at once, and returns all replies.
+fn pipeline(client: &mut Client, requests: &[Vec<String>]) -> Vec<Value> {
+    let encoded =
+        |words: &Vec<String>| request(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    let bytes: Vec<u8> = requests.iter().flat_map(encoded).collect();
+    client.send(&bytes).expect("it is read");
+    requests
+        .iter()
+        .map(|_| client.read().expect("a reply"))
+        .collect()
+}
+
+/// The requests `template` with each `#` replaced by the numbers below `count`.
+fn numbered(template: &str, count: usize) -> Vec<Vec<String>> {
+    let words = |number: usize| {
+        template
+            .replace('#', &number.to_string())
+            .split(' ')
+            .map(str::to_owned)
+            .collect()
+    };
+    (0..count).map(words).collect()
+}
+
+/// Runs commands as a transaction, and returns the reply to `EXEC`.
+fn transaction(client: &mut Client, commands: Vec<Vec<String>>) -> Value {
+    let requests = [numbered("MULTI", 1), commands, numbered("EXEC", 1)].concat();
+    pipeline(client, &requests).pop().expect("a reply")
+}
+
+fn assert_error(reply: &Value, code: &str, option: &str) {
+    let is_right =
+        matches!(reply, Value::Error(text) if text.starts_with(code) && text.contains(option));
+    assert!(is_right, "{:.300}", format!("{reply:?}"));
+}
+
+/// Waits until every member gives `expected` as its reply to a read.
+fn await_everywhere(cluster: &Cluster, words: &[&str], expected: &Value) {
+    for position in 0..3 {
+        let mut client = cluster.client(position);
+        client.submit(&["READONLY"]);
+        wait_until("the member has caught up", || {
+            (client.submit(words) == *expected).then_some(())
+        });
+    }
+}
+
+#[test]
+fn requests_that_need_too_much_memory_change_nothing_and_end_no_member() {
+    let mut cluster = small_cluster(&[]);
+    let mut client = cluster.leader_client();
+    client.submit(&["SET", "value", &"x".repeat(8_000_000)]);
+    for script in [
+        "for i = 1, 100 do redis.call('SETRANGE', 'k' .. i, 16000000, 'x') end",
+        "local v = redis.call('GET', 'value') for i = 1, 100 do redis.call('SET', 'k', v) end",
+        "redis.call('SET', 'k', 1) local all = {} for i = 1, 100 do all[i] = redis.call('GET', 'value') .. i end",
+    ] {
+        assert_error(
+            &client.submit(&["EVAL", script, "0"]),
+            "OOM",
+            "--max-memory",
+        );
+    }
+    for commands in [
+        numbered("SETRANGE k# 16000000 x", 100),
+        numbered("GET value", 100),
+    ] {
+        assert_error(&transaction(&mut client, commands), "OOM", "--max-memory");
+    }
+    assert_error(
+        &client.submit(&[&["MGET"][..], &["value"; 30]].concat()),
+        "OOM",
+        "--max-memory",
+    );
+    await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(1));
+
+    let replies = pipeline(&mut client, &numbered("SETRANGE k# 16000000 x", 30));
+    let stored = replies
+        .iter()
+        .filter(|it| matches!(it, Value::Integer(_)))
+        .count();
+    assert_eq!(stored, 3, "the third one takes the keys beyond the limit");
+    restart_all(&mut cluster);
+    await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(4));
+}
+
+#[test]
+fn requests_that_take_too_long_change_nothing() {
+    let cluster = Cluster::start(3, &["--max-request-time", "0.2"]);
+    let mut client = cluster.leader_client();
+    pipeline(&mut client, &numbered("ZADD z # member#", 5_000));
+    let reply = transaction(&mut client, numbered("ZUNIONSTORE d 1 z", 20_000));
+    assert_error(&reply, "ERR", "--max-request-time");
+    for words in [
+        &["EVAL", "redis.call('incr', 'n') while true do end", "0"][..],
+        &["EVAL_RO", "while true do end", "0"],
+        &[&["ZUNIONSTORE", "d", "100000"][..], &vec!["z"; 100_000]].concat(),
+    ] {
+        assert_error(&client.submit(words), "ERR", "--max-request-time");
+    }
+    await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(1));
+}
+
+#[test]
+fn an_outcome_of_many_entries_reaches_all_members_and_survives_restarts() {
+    const MOVE_DUE_JOBS: &str = "local due = redis.call('zrangebyscore', 'delayed', '-inf', '+inf') \
+        redis.call('zremrangebyrank', 'delayed', 0, #due - 1) \
+        for i = 1, #due, 100 do redis.call('rpush', 'queue', unpack(due, i, math.min(i + 99, #due))) end \
+        return #due";
+    let mut cluster = Cluster::start(3, &["--max-outcome", "30mb"]);
+    let mut client = cluster.leader_client();
+    let job = format!("ZADD delayed # #{}#", "j".repeat(20_000));
+    pipeline(&mut client, &numbered(&job, 1_000));
+    assert_eq!(
+        client.submit(&["EVAL", MOVE_DUE_JOBS, "0"]),
+        Value::Integer(1_000)
+    );
+    let double =
+        "for i = 0, 1999 do redis.call('rpush', 'queue', redis.call('lindex', 'queue', i)) end";
+    assert_error(
+        &client.submit(&["EVAL", double, "0"]),
+        "ERR",
+        "--max-outcome",
+    );
+    restart_all(&mut cluster);
+    await_everywhere(&cluster, &["LLEN", "queue"], &Value::Integer(1_000));
+    await_everywhere(&cluster, &["EXISTS", "delayed"], &Value::Integer(0));
+}
