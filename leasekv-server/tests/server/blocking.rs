@@ -145,7 +145,7 @@ fn messages_reach_the_subscribers_at_all_members_also_under_the_next_leader() {
             &mut client,
             "EVAL return(redis.call('publish','news.a',2)) 0"
         ),
-        Value::Integer(0)
+        Value::Integer(1)
     );
     let expect = |all: &mut [Client], text| {
         all.iter_mut()

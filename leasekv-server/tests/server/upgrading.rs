@@ -13,7 +13,7 @@ use crate::cluster::{Addresses, Cluster, wait_until};
 const PREVIOUS_RELEASE: &str = "3f83848";
 /// The message that a server prints when it upgrades the log format. From then on, the previous release cannot read the
 /// data.
-const FORMAT_UPGRADED: &str = "the log's contents have version 4";
+const FORMAT_UPGRADED: &str = "the log's contents have version 5";
 
 /// Returns the path of the previous release's server binary. Builds it from the Git history if it is missing.
 fn previous_release() -> PathBuf {
