@@ -1,37 +1,23 @@
 //! The functions that scripts find in the table `redis`, such as `redis.call`.
 
+use log::Level;
 use mlua::{IntoLuaMulti, MultiValue, Result, Table, Value};
 
 use super::arguments::{Arguments, Text, number, text, truncated};
-use super::budget::BYTES_PER_STEP;
 use super::error::ScriptError;
 use super::format;
-use super::library::{Function, Host};
+use super::host::{Function, Host};
 use super::replies::{error_table, status_table, to_lua};
 use super::sha1;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Command, Kind, Spec, find, look_up};
 
 /// The Redis version that is reported to scripts, as a string and as a number.
 const VERSION: (&str, i64) = ("7.0.15", 0x07_000F);
-/// The base cost of calling a Redis command, in steps of the script's execution budget.
-const COMMAND_STEPS: usize = 50;
-
-/// Runs a Redis command for a script, and writes its reply. Returns any extra cost to charge to the script's budget,
-/// for example for scanning keys.
-pub type RunCommand<'a> = dyn FnMut(&Spec, &[&[u8]], &mut Reply<'_>) -> usize + 'a;
-
-/// The context in which `redis.call` runs a script's commands.
-pub(super) struct CallContext<'a> {
-    pub(super) run: &'a mut RunCommand<'a>,
-    /// Whether writes are refused.
-    pub(super) is_readonly: bool,
-    /// The Unix time that the script sees, in milliseconds. For a script in the log, it is the same on all members.
-    pub(super) unix_ms: u64,
-}
+/// `redis.log` cuts longer messages, as Redis does.
+const MAX_LOGGED_BYTES: usize = 1024;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     // There is one user, who may run all commands.
@@ -119,20 +105,38 @@ fn trimmed(mut text: &[u8]) -> &[u8] {
     text
 }
 
-/// `redis.log`, which only checks its arguments. Every member runs the script, so real logging would repeat each
-/// message on all members.
-fn log(args: &Arguments, _: &Host) -> Result<MultiValue> {
+/// `redis.log(level, word, ...)`. A frozen script logs nothing, because it runs on all members and at every start.
+fn log(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() < 2 {
         return raise("ERR redis.log() requires two arguments or more.");
     }
-    match number(args.lua, args.get(1)).map(truncated) {
-        None => raise("ERR First argument must be a number (log level)."),
-        Some(0..=3) => Ok(MultiValue::new()),
-        Some(_) => raise("ERR Invalid debug level."),
+    let level = match number(args.lua, args.get(1)).map(truncated) {
+        None => return raise("ERR First argument must be a number (log level)."),
+        Some(0) => Level::Trace,
+        Some(1) => Level::Debug,
+        Some(2) => Level::Info,
+        Some(3) => Level::Warn,
+        Some(_) => return raise("ERR Invalid debug level."),
+    };
+    if !host.is_frozen() && log::log_enabled!(level) {
+        let mut message = Vec::new();
+        for word in (2..=args.count()).filter_map(|position| text(args.get(position))) {
+            let room = MAX_LOGGED_BYTES.saturating_sub(message.len());
+            message.extend(b" ".iter().chain(&*word).take(room));
+        }
+        let mut escaped = String::new();
+        for character in String::from_utf8_lossy(&message).chars() {
+            match character {
+                '"' | '\'' => escaped.push(character),
+                _ => escaped.extend(character.escape_debug()),
+            }
+        }
+        log::log!(level, "script:{escaped}");
     }
+    Ok(MultiValue::new())
 }
 
-/// `redis.set_repl`, which only checks its argument. Every member runs the whole script, so a script cannot exclude
+/// `redis.set_repl`, which only checks its argument. All members have the same data, so a script cannot exclude
 /// writes from replication.
 fn set_repl(args: &Arguments, _: &Host) -> Result<MultiValue> {
     if args.count() != 1 {
@@ -162,6 +166,7 @@ fn set_protocol(args: &Arguments, host: &Host) -> Result<MultiValue> {
 fn allowed_command(
     args: &[&[u8]],
     is_readonly: bool,
+    host: &Host,
 ) -> std::result::Result<&'static Spec, &'static str> {
     let spec = look_up(args).map_err(|_| {
         let has_subcommand = args.len() > 1 && find(args[0]).is_some_and(|it| it.arity == -2);
@@ -173,7 +178,11 @@ fn allowed_command(
         }
     })?;
     let is_allowed = match spec.kind {
-        Kind::Connection => matches!(spec.command, Command::Ping | Command::Echo | Command::Time),
+        Kind::Connection => match spec.command {
+            Command::Ping | Command::Echo | Command::Time => true,
+            Command::Select | Command::Info => !host.is_frozen(),
+            _ => false,
+        },
         Kind::Read | Kind::Write => {
             spec.command != Command::Once && !spec.flags.contains("noscript")
         }
@@ -193,7 +202,7 @@ fn has_block_option(spec: &Spec, words: &[&[u8]]) -> bool {
 }
 
 /// Converts the Lua arguments of `redis.call` to strings.
-fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
+pub(super) fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
     if args.count() == 0 {
         return Err("ERR Please specify at least one argument for this redis lib call");
     }
@@ -208,51 +217,49 @@ fn words(args: &Arguments) -> std::result::Result<Vec<Text>, &'static str> {
     words.ok_or("ERR Lua redis lib command arguments must be strings or integers")
 }
 
-impl CallContext<'_> {
-    /// Runs `redis.call`, which raises errors, or `redis.pcall`, which returns them.
-    pub(super) fn call(
-        &mut self,
-        args: &Arguments,
-        host: &Host,
-        raises: bool,
-    ) -> Result<MultiValue> {
-        host.budget.spend(COMMAND_STEPS)?;
-        let words = match words(args) {
-            Ok(words) => words,
-            Err(problem) if raises => return raise(problem),
-            Err(problem) => {
-                return error_table(args.lua, problem.as_bytes())?.into_lua_multi(args.lua);
-            }
-        };
-        let bytes: usize = words.iter().map(|word| word.len()).sum();
-        match host.version >= TYPES_VERSION {
-            true => {
-                host.budget.earn_credit();
-                host.budget.spend(bytes / BYTES_PER_STEP)?;
-            }
-            // This script comes from a log entry in an older format. Charge its execution budget by the old rule, so
-            // that replaying the entry gives the original result.
-            false => host.budget.spend_on_string(bytes)?,
-        }
-        let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        let mut reply = Vec::new();
-        self.answer(
-            &words,
-            host,
-            &mut Reply::new(host.protocol.get(), &mut reply),
-        )?;
-        match reply.strip_prefix(b"-") {
-            Some(error) if raises => {
-                let text = error.strip_suffix(b"\r\n").unwrap_or(error);
-                Err(ScriptError::Reply(text.to_vec()).into())
-            }
-            _ => to_lua(args.lua, &mut &reply[..], &host.budget, host.version)?
-                .into_lua_multi(args.lua),
-        }
+/// What `redis.call` does about invalid arguments if `raises` is set, and otherwise what `redis.pcall` does.
+pub(super) fn refused(args: &Arguments, problem: &str, raises: bool) -> Result<MultiValue> {
+    match raises {
+        true => raise(problem),
+        false => error_table(args.lua, problem.as_bytes())?.into_lua_multi(args.lua),
     }
+}
 
-    fn answer(&mut self, words: &[&[u8]], host: &Host, reply: &mut Reply<'_>) -> Result<()> {
-        match allowed_command(words, self.is_readonly) {
+/// What `redis.call` does with a command's reply if `raises` is set, and otherwise what `redis.pcall` does.
+pub(super) fn returned(
+    args: &Arguments,
+    host: &Host,
+    mut reply: &[u8],
+    raises: bool,
+) -> Result<MultiValue> {
+    match reply.strip_prefix(b"-") {
+        Some(error) if raises => {
+            let text = error.strip_suffix(b"\r\n").unwrap_or(error);
+            Err(ScriptError::Reply(text.to_vec()).into())
+        }
+        _ => to_lua(args.lua, &mut reply, &*host.budget, host.version())?.into_lua_multi(args.lua),
+    }
+}
+
+/// The conditions under which a script calls commands.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rules {
+    /// Whether writes are refused.
+    pub(super) is_readonly: bool,
+    /// The Unix time that the script sees, in milliseconds.
+    pub(super) unix_ms: u64,
+}
+
+impl Rules {
+    /// Returns the command that the caller must run. If the call is refused, or needs no keys, this writes the reply
+    /// instead.
+    pub(super) fn admit(
+        self,
+        words: &[&[u8]],
+        host: &Host,
+        reply: &mut Reply<'_>,
+    ) -> Option<&'static Spec> {
+        match allowed_command(words, self.is_readonly, host) {
             Err(problem) => reply.error(&Error::constant(problem)),
             Ok(spec) if has_block_option(spec, words) => {
                 let problem = b" command is not allowed with BLOCK option from scripts";
@@ -269,9 +276,9 @@ impl CallContext<'_> {
                     reply.bulk((self.unix_ms / 1000).to_string().as_bytes());
                     reply.bulk((self.unix_ms % 1000 * 1000).to_string().as_bytes());
                 }
-                _ => host.budget.spend((self.run)(spec, words, reply))?,
+                _ => return Some(spec),
             },
         }
-        Ok(())
+        None
     }
 }

@@ -4,7 +4,10 @@ use std::fmt;
 
 use mlua::{Error, Lua, Value};
 
+use super::arguments;
 use super::budget::MAX_STEPS;
+use super::replies::until_nul;
+use crate::redis::errors;
 
 /// The name of the user's script in error messages. The `@` makes Lua print it like a file name.
 pub(super) const SCRIPT: &str = "@user_script";
@@ -20,7 +23,7 @@ pub(super) enum ScriptError {
     Text(Vec<u8>),
     /// An error reply from a Redis command. Scripts see it as the table `{err = message}`.
     Reply(Vec<u8>),
-    /// The script has used up its execution budget. Scripts cannot catch this error.
+    /// The script has reached a limit. Scripts cannot catch this error.
     BudgetExhausted,
 }
 
@@ -54,6 +57,51 @@ impl std::error::Error for ScriptError {}
 impl From<ScriptError> for Error {
     fn from(thrown: ScriptError) -> Error {
         Error::external(thrown)
+    }
+}
+
+/// An error that nothing has caught.
+#[derive(Clone, Debug)]
+pub(super) struct Uncaught {
+    pub(super) error: ScriptError,
+    /// The script's line in which the error occurred; `None` if it is unknown.
+    pub(super) line: Option<usize>,
+}
+
+impl Uncaught {
+    /// Describes `problem`, which the running script has just thrown.
+    pub(super) fn new(lua: &Lua, problem: &Value) -> Uncaught {
+        Uncaught {
+            error: from_lua_value(problem).unwrap_or_else(|| uncaught(problem)),
+            line: script_line(lua),
+        }
+    }
+
+    /// Returns the error reply. `sha1` is that of the script.
+    pub(super) fn reply(&self, sha1: &str) -> errors::Error {
+        let mut text = until_nul(&self.error.text()).to_vec();
+        if let Some(line) = self.line {
+            text.extend(format!(" script: {sha1}, on @user_script:{line}.").into_bytes());
+        }
+        errors::Error::new(text)
+    }
+}
+
+/// Builds the error for a script that throws a non-string value. As in Redis, `error({err = "x"})` makes `x` the error
+/// reply.
+fn uncaught(problem: &Value) -> ScriptError {
+    match problem {
+        Value::Table(table) => match table.raw_get::<Value>("err") {
+            Ok(Value::String(text)) => ScriptError::Reply(text.as_bytes().to_vec()),
+            _ => ScriptError::Text(b"table".to_vec()),
+        },
+        other => match arguments::text(other) {
+            Some(text) => ScriptError::Text(text.to_vec()),
+            None if other.is_boolean() => {
+                ScriptError::Text(format!("{:?}", other.as_boolean() == Some(true)).into_bytes())
+            }
+            None => ScriptError::Text(arguments::type_name(other).as_bytes().to_vec()),
+        },
     }
 }
 
@@ -112,7 +160,7 @@ fn position(lua: &Lua) -> String {
 }
 
 /// The number of the line that the script is executing. Error replies end with this number.
-pub(super) fn script_line(lua: &Lua) -> Option<usize> {
+fn script_line(lua: &Lua) -> Option<usize> {
     for level in 1..MAX_LEVELS {
         let line = lua.inspect_stack(level, |frame| {
             let is_script = frame.source().source.as_deref() == Some(SCRIPT);

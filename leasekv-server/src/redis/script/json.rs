@@ -1,14 +1,13 @@
 //! The Lua library `cjson`. Its output and error messages match those of Redis.
 
 use mlua::{IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
+use serde::{Deserialize, Serialize};
 
 use super::arguments::{Arguments, type_name};
-use super::budget::Budget;
 use super::format;
-use super::library::{Function, Host};
-use super::strings::return_string;
+use super::host::{Account, Function, Host, return_string};
 
-/// The maximum nesting depth when encoding or decoding JSON.
+/// The maximum nesting depth when encoding or decoding JSON, whatever a script sets.
 const MAX_DEPTH: usize = 1000;
 /// The cost of processing one JSON value, in steps of the script's execution budget.
 const VALUE_STEPS: usize = 10;
@@ -20,8 +19,35 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("encode_sparse_array", set_sparse),
 ];
 
-/// The options of `cjson.encode`. A script can change them for its own run.
-#[derive(Clone, Copy, Debug)]
+/// The functions that frozen scripts lack.
+pub(super) const MORE_FUNCTIONS: &[(&str, Function)] = &[
+    ("decode_invalid_numbers", |args, host| {
+        set_switch(args, host, |settings| &mut settings.decodes_invalid)
+    }),
+    ("decode_max_depth", |args, host| {
+        set_depth(args, host, |settings| &mut settings.decoded_depth)
+    }),
+    ("encode_invalid_numbers", |args, host| {
+        let mut settings = host.json.get();
+        if args.has(1) {
+            settings.invalid_is_null = args.text(1).is_ok_and(|text| *text == *b"null");
+            host.json.set(settings);
+        }
+        match settings.invalid_is_null {
+            true => "null".into_lua_multi(args.lua),
+            false => set_switch(args, host, |settings| &mut settings.encodes_invalid),
+        }
+    }),
+    ("encode_keep_buffer", |args, host| {
+        set_switch(args, host, |settings| &mut settings.keeps_buffer)
+    }),
+    ("encode_max_depth", |args, host| {
+        set_depth(args, host, |settings| &mut settings.encoded_depth)
+    }),
+];
+
+/// The options of `cjson`. A script can change them for its own run.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(super) struct Settings {
     /// The number of significant digits.
     precision: usize,
@@ -32,6 +58,16 @@ pub(super) struct Settings {
     sparse_ratio: usize,
     /// The length up to which an array never counts as sparse.
     safe_len: usize,
+    encoded_depth: usize,
+    decoded_depth: usize,
+    /// Whether NaN and infinity are written as `null`.
+    invalid_is_null: bool,
+    /// Whether they are otherwise written by name, which is not JSON. If not, they are an error.
+    encodes_invalid: bool,
+    /// Whether numbers are read that JSON does not have, such as `NaN`, `01` and `0x1f`.
+    decodes_invalid: bool,
+    /// Has no effect.
+    keeps_buffer: bool,
 }
 
 impl Default for Settings {
@@ -41,6 +77,12 @@ impl Default for Settings {
             converts_sparse: false,
             sparse_ratio: 2,
             safe_len: 10,
+            encoded_depth: MAX_DEPTH,
+            decoded_depth: MAX_DEPTH,
+            invalid_is_null: false,
+            encodes_invalid: false,
+            decodes_invalid: true,
+            keeps_buffer: true,
         }
     }
 }
@@ -63,6 +105,46 @@ fn update_setting(
     Ok(())
 }
 
+/// Updates `setting` from the optional first argument.
+fn update_switch(args: &Arguments, host: &Host, setting: &mut bool) -> Result<()> {
+    match args.get(1) {
+        Value::Nil => {}
+        Value::Boolean(is_on) => *setting = *is_on,
+        _ => match &*args.text(1)? {
+            option @ (b"on" | b"off") if !host.is_frozen() => *setting = option == b"on",
+            option => {
+                let option = String::from_utf8_lossy(option);
+                return Err(args.bad_argument(1, &format!("invalid option '{option}'")));
+            }
+        },
+    }
+    Ok(())
+}
+
+fn set_switch(
+    args: &Arguments,
+    host: &Host,
+    field: fn(&mut Settings) -> &mut bool,
+) -> Result<MultiValue> {
+    check_count(args, 1)?;
+    let mut settings = host.json.get();
+    update_switch(args, host, field(&mut settings))?;
+    host.json.set(settings);
+    (*field(&mut settings)).into_lua_multi(args.lua)
+}
+
+fn set_depth(
+    args: &Arguments,
+    host: &Host,
+    field: fn(&mut Settings) -> &mut usize,
+) -> Result<MultiValue> {
+    check_count(args, 1)?;
+    let mut settings = host.json.get();
+    update_setting(args, 1, (1, i32::MAX.into()), field(&mut settings))?;
+    host.json.set(settings);
+    (*field(&mut settings)).into_lua_multi(args.lua)
+}
+
 fn check_count(args: &Arguments, most: usize) -> Result<()> {
     match args.count() > most {
         true => Err(args.bad_argument(most + 1, "found too many arguments")),
@@ -83,14 +165,7 @@ fn set_precision(args: &Arguments, host: &Host) -> Result<MultiValue> {
 fn set_sparse(args: &Arguments, host: &Host) -> Result<MultiValue> {
     check_count(args, 3)?;
     let mut settings = host.json.get();
-    match args.get(1) {
-        Value::Nil => {}
-        Value::Boolean(converts) => settings.converts_sparse = *converts,
-        _ => {
-            let option = String::from_utf8_lossy(&args.text(1)?).into_owned();
-            return Err(args.bad_argument(1, &format!("invalid option '{option}'")));
-        }
-    }
+    update_switch(args, host, &mut settings.converts_sparse)?;
     let range = (0, i32::MAX.into());
     update_setting(args, 2, range, &mut settings.sparse_ratio)?;
     update_setting(args, 3, range, &mut settings.safe_len)?;
@@ -121,6 +196,7 @@ fn write(
     to: &mut Vec<u8>,
 ) -> Result<()> {
     host.budget.spend(VALUE_STEPS)?;
+    host.budget.hold(to.len())?;
     let number = match value {
         Value::Integer(number) => *number as f64,
         Value::Number(number) => *number,
@@ -139,8 +215,7 @@ fn write(
         Value::String(text) => {
             let text = text.as_bytes();
             host.budget.spend_on_string(text.len())?;
-            write_text(&text, to);
-            return Ok(());
+            return write_text(host, &text, to);
         }
         Value::Table(table) => return write_table(args, host, table, depth + 1, to),
         other => {
@@ -148,10 +223,15 @@ fn write(
             return Err(args.error(&format!("Cannot serialise {kind}: type not supported")));
         }
     };
-    if !number.is_finite() {
-        return Err(args.error("Cannot serialise number: must not be NaN or Inf"));
+    let settings = host.json.get();
+    match number.is_finite() {
+        false if settings.invalid_is_null => to.extend_from_slice(b"null"),
+        false if !settings.encodes_invalid => {
+            return Err(args.error("Cannot serialise number: must not be NaN or Inf"));
+        }
+        false if number.is_nan() => to.extend_from_slice(b"nan"),
+        _ => to.extend(format::general(number, settings.precision)),
     }
-    to.extend(format::general(number, host.json.get().precision));
     Ok(())
 }
 
@@ -162,8 +242,9 @@ fn write_table(
     depth: usize,
     to: &mut Vec<u8>,
 ) -> Result<()> {
-    if depth > MAX_DEPTH {
-        let text = format!("Cannot serialise, excessive depth ({depth})");
+    if depth > host.json.get().encoded_depth.min(MAX_DEPTH) {
+        let what = if host.is_frozen() { "depth" } else { "nesting" };
+        let text = format!("Cannot serialise, excessive {what} ({depth})");
         return Err(args.error(&text));
     }
     let len = array_len(args, host, table)?;
@@ -191,7 +272,7 @@ fn write_table(
             Value::String(text) => {
                 let text = text.as_bytes();
                 host.budget.spend_on_string(text.len())?;
-                write_text(&text, to);
+                write_text(host, &text, to)?;
             }
             Value::Integer(_) | Value::Number(_) => {
                 to.push(b'"');
@@ -232,8 +313,18 @@ fn array_len(args: &Arguments, host: &Host, table: &Table) -> Result<usize> {
     }
 }
 
-fn write_text(text: &[u8], to: &mut Vec<u8>) {
+fn write_text(host: &Host, text: &[u8], to: &mut Vec<u8>) -> Result<()> {
     to.push(b'"');
+    // Escapes can make a text six times as long.
+    for part in text.chunks(1 << 16) {
+        host.budget.hold(to.len() + part.len())?;
+        write_escaped(part, to);
+    }
+    to.push(b'"');
+    Ok(())
+}
+
+fn write_escaped(text: &[u8], to: &mut Vec<u8>) {
     for &byte in text {
         match byte {
             b'"' | b'\\' | b'/' => to.extend([b'\\', byte]),
@@ -246,7 +337,6 @@ fn write_text(text: &[u8], to: &mut Vec<u8>) {
             _ => to.push(byte),
         }
     }
-    to.push(b'"');
 }
 
 fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
@@ -262,8 +352,10 @@ fn decode(args: &Arguments, host: &Host) -> Result<MultiValue> {
         lua: args.lua,
         text: &text,
         at: 0,
-        budget: &host.budget,
+        budget: &*host.budget,
         depth: 0,
+        settings: host.json.get(),
+        is_frozen: host.is_frozen(),
     };
     let found = reader.next();
     let value = reader.value(found).and_then(|value| {
@@ -336,8 +428,10 @@ struct Reader<'a> {
     lua: &'a Lua,
     text: &'a [u8],
     at: usize,
-    budget: &'a Budget,
+    budget: &'a dyn Account,
     depth: usize,
+    settings: Settings,
+    is_frozen: bool,
 }
 
 impl Reader<'_> {
@@ -356,6 +450,7 @@ impl Reader<'_> {
             }
             [b'"', ..] => return self.string(start),
             [b'-' | b'0'..=b'9', ..] => self.number(),
+            [b'+', ..] if self.settings.decodes_invalid && !self.is_frozen => self.number(),
             _ => {
                 let words = [
                     (&b"true"[..], Token::Boolean(true)),
@@ -368,7 +463,7 @@ impl Reader<'_> {
                         self.at += word.len();
                         token
                     }
-                    None => match not_finite(rest) {
+                    None => match not_finite(rest).filter(|_| self.settings.decodes_invalid) {
                         Some((number, len)) => {
                             self.at += len;
                             Token::Number(number)
@@ -383,6 +478,27 @@ impl Reader<'_> {
 
     fn number(&mut self) -> Token {
         let rest = &self.text[self.at..];
+        let sign = usize::from(matches!(rest[0], b'-' | b'+'));
+        match &rest[sign..] {
+            [b'0', b'0'..=b'9' | b'x' | b'X', ..] | [b'i' | b'I' | b'n' | b'N', ..]
+                if !self.settings.decodes_invalid =>
+            {
+                return Token::Invalid("invalid number");
+            }
+            [b'0', b'x' | b'X', digits @ ..]
+                if !self.is_frozen && digits.first().is_some_and(u8::is_ascii_hexdigit) =>
+            {
+                let digits = digits
+                    .iter()
+                    .map_while(|&digit| char::from(digit).to_digit(16));
+                let (len, size) = digits.fold((0, 0.0), |(len, size), digit| {
+                    (len + 1, size * 16.0 + f64::from(digit))
+                });
+                self.at += sign + 2 + len;
+                return Token::Number(if rest[0] == b'-' { -size } else { size });
+            }
+            _ => {}
+        }
         if let Some((number, len)) = rest.strip_prefix(b"-").and_then(not_finite) {
             self.at += 1 + len;
             return Token::Number(-number);
@@ -391,7 +507,7 @@ impl Reader<'_> {
             let digits = rest[from..].iter();
             from + digits.take_while(|byte| byte.is_ascii_digit()).count()
         };
-        let mut end = digits(usize::from(rest[0] == b'-'));
+        let mut end = digits(sign);
         if rest.get(end) == Some(&b'.') {
             end = digits(end + 1);
         }
@@ -460,7 +576,7 @@ impl Reader<'_> {
             Token::Null => Ok(Value::NULL),
             Token::Punctuation(begin @ (b'{' | b'[')) => {
                 self.depth += 1;
-                if self.depth > MAX_DEPTH {
+                if self.depth > self.settings.decoded_depth.min(MAX_DEPTH) {
                     let (depth, position) = (self.depth, at + 1);
                     return Err(DecodeError::Text(format!(
                         "Found too many nested data structures ({depth}) at character {position}"
@@ -569,41 +685,5 @@ fn escaped(text: &[u8]) -> Option<(char, usize)> {
             let character = char::decode_utf16([first, unit(6)?]).next()?.ok()?;
             Some((character, 12))
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::redis::keyspace::clock::LATEST_VERSION;
-    use crate::redis::reply::{Protocol, Reply};
-    use crate::redis::script::eval;
-
-    /// Each script must start with the default `cjson` settings. If settings carried over, a restarted member would
-    /// lose them and diverge from the others.
-    #[test]
-    fn settings_end_with_the_script() {
-        let run = |text: &str| {
-            let mut bytes = Vec::new();
-            let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
-            let args: [&[u8]; 3] = [b"eval", text.as_bytes(), b"0"];
-            let result = eval(
-                LATEST_VERSION,
-                &args,
-                false,
-                0,
-                &mut |_, _, _| 0,
-                &mut reply,
-            );
-            result.expect("no error");
-            String::from_utf8(bytes).expect("a text")
-        };
-        assert_eq!(
-            run("cjson.encode_number_precision(2) return cjson.encode(1/3)"),
-            "$4\r\n0.33\r\n"
-        );
-        assert_eq!(
-            run("return cjson.encode(1/3)"),
-            "$16\r\n0.33333333333333\r\n"
-        );
     }
 }

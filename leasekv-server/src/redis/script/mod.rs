@@ -1,59 +1,48 @@
 //! Scripts in Lua 5.1.
 //!
-//! Every member runs each script from the log, so scripts must be deterministic:
-//! - A result may depend only on the keyspace, the arguments, and the time recorded in the Raft log.
-//! - Scripts cannot observe memory addresses, local clocks or the garbage collector.
-//! - Random numbers follow a fixed sequence.
-//! - A script's running time is limited by counting its steps, up to a fixed [budget](budget::MAX_STEPS).
+//! A script runs once, at the leader, and behaves as in Redis 7: see [`run`]. Log entries up to version 4 hold the
+//! script itself, and every member runs it with a frozen interpreter: see [`eval`].
+//!
+//! Both use the library functions in this directory. What these return to a frozen script, and what they charge it,
+//! must never change.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | this one | runs a script with keys and arguments |
+//! | `engine` | the interpreter for scripts that run once |
+//! | `frozen` | the interpreter for old log entries, with its [`budget`] |
 //! | [`cache`] | the texts of scripts by their SHA-1 |
 //! | `header` | the first line of a script: `#!lua flags=…` |
-//! | `budget` | the steps of a script |
-//! | `operators` | rewrites `..`, `^` and `...` as calls of the library |
-//! | `library`, `library.lua` | the functions that scripts can use |
+//! | `host` | what library functions need from an interpreter |
 //! | `commands`, `replies` | the functions of `redis`, and the conversion of replies |
-//! | `strings`, `pattern`, `format` | the functions of `string` |
-//! | `tables`, `numbers`, `json` | the functions of `table`, `math`, `bit` and `cjson` |
-//! | `msgpack`, `structs` | the functions of `cmsgpack` and `struct` |
+//! | `numbers`, `format` | the functions of `math` and `bit`, and numbers as text |
+//! | `json`, `msgpack`, `structs` | the functions of `cjson`, `cmsgpack` and `struct` |
 //! | `arguments`, `error` | the arguments and the errors of these functions |
 
 mod arguments;
-pub mod budget;
 pub mod cache;
 mod commands;
+mod engine;
 mod error;
 pub(super) mod format;
+mod frozen;
 mod header;
+mod host;
 mod json;
-mod library;
 mod msgpack;
 mod numbers;
-mod operators;
-mod pattern;
 mod replies;
-mod strings;
 mod structs;
-mod tables;
-#[cfg(test)]
-mod tests;
 
-use std::cell::{Cell, RefCell};
+use std::borrow::Cow;
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::errors::Error;
-use super::keyspace::clock::LATEST_VERSION;
 use super::number::integer;
 use super::reply::Reply;
-use super::table::{Spec, look_up};
-use commands::CallContext;
-pub use commands::RunCommand;
-use library::{Host, Interpreter};
-use mlua::Value;
-use replies::{Writer, until_nul};
+use super::table::Spec;
+use commands::Rules;
+pub use frozen::{RunCommand, budget, eval};
 
 /// A slice of a request's arguments.
 type Words<'a> = &'a [&'a [u8]];
@@ -98,14 +87,9 @@ pub fn run(
     runner: &mut dyn Runner,
     reply: &mut Reply<'_>,
 ) -> Result<(), Failure> {
-    let mut args = args.to_vec();
-    args[1] = script.text;
-    runner.allowance(0).ok_or(Failure::Stopped)?;
-    let mut run = |_: &Spec, args: &[&[u8]], reply: &mut Reply<'_>| {
-        runner.call(look_up(args).expect("a known command"), args, reply);
-        0
-    };
-    eval(4, &args, is_readonly, unix_ms, &mut run, reply).map_err(Failure::Error)
+    let request =
+        Request::parse(script.text, args, is_readonly, unix_ms).map_err(Failure::Error)?;
+    engine::run(script.sha1, &request, runner, reply)
 }
 
 /// Returns the SHA-1 of a text in hexadecimal digits.
@@ -121,77 +105,44 @@ pub fn sha1(text: &[u8]) -> String {
 /// If the script has an invalid `#!lua` line, or does not compile.
 pub fn check(text: &[u8]) -> Result<(), Error> {
     let (_, body) = header::parse(text)?;
-    let compiled = with_interpreter(LATEST_VERSION, |interpreter| {
-        interpreter.compiled(&body).map(|_| ())
-    });
-    compiled.map_err(|thrown| Error::new(thrown.text()))
+    engine::check(&sha1(text), &body)
 }
 
-/// Calls `run` with a Lua state in which no effects of earlier scripts are visible.
-fn with_interpreter<R>(version: u32, run: impl FnOnce(&Interpreter) -> R) -> R {
-    thread_local! {
-        /// The Lua state of the last script, if it can be reused.
-        static LAST: Cell<Option<Interpreter>> = const { Cell::new(None) };
-    }
-    let interpreter = LAST.take().filter(|machine| machine.version() == version);
-    let interpreter =
-        interpreter.unwrap_or_else(|| Interpreter::new(version).expect("a state of Lua"));
-    let result = run(&interpreter);
-    if interpreter.is_reusable() {
-        LAST.set(Some(interpreter));
-    }
-    result
+/// A request to run a script.
+struct Request<'a> {
+    /// The script without its `#!` line.
+    body: Cow<'a, [u8]>,
+    keys: Words<'a>,
+    arguments: Words<'a>,
+    rules: Rules,
 }
 
-/// Runs `EVAL script numkeys [key ...] [arg ...]`, or `EVAL_RO` if `is_readonly` is set.
-///
-/// - `version` is the log format version. It determines which Lua libraries exist, and how much of the script's step
-///   budget `redis.call` uses.
-/// - `unix_ms` is the current Unix time in milliseconds. For a script in the log, it must be the same on all members.
-/// - `run` executes the Redis commands that the script calls.
-///
-/// # Errors
-/// If the arguments are invalid, or an error has ended the script. The script's earlier writes are not undone.
-pub fn eval(
-    version: u32,
-    args: &[&[u8]],
-    is_readonly: bool,
-    unix_ms: u64,
-    run: &mut RunCommand<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), Error> {
-    let (keys, arguments) = split(args)?;
-    let (flags, body) = header::parse(args[1])?;
-    if is_readonly && flags.declares_writes {
-        return Err(Error::constant(
-            "ERR Can not execute a script with write flag using *_ro command.",
-        ));
-    }
-    let commands = RefCell::new(CallContext {
-        run,
-        is_readonly: is_readonly || !flags.allows_writes,
-        unix_ms,
-    });
-    let finish = |result: &Value, host: &Host| {
-        let mut writer = Writer {
-            reply,
-            protocol: host.protocol.get(),
-            budget: &host.budget,
-            depth: 0,
-        };
-        writer.write(result)
-    };
-    let result = with_interpreter(version, |interpreter| {
-        interpreter.run(&body, (keys, arguments), &commands, finish)
-    });
-    result.map_err(|failure| {
-        let mut text = until_nul(&failure.error.text()).to_vec();
-        if let Some(line) = failure.line {
-            let sha1 = sha1(args[1]);
-            text.extend(format!(" script: {sha1}, on @user_script:{line}.").into_bytes());
+impl<'a> Request<'a> {
+    fn parse(
+        text: &'a [u8],
+        args: Words<'a>,
+        is_readonly: bool,
+        unix_ms: u64,
+    ) -> Result<Request<'a>, Error> {
+        let (keys, arguments) = split(args)?;
+        let (flags, body) = header::parse(text)?;
+        if is_readonly && flags.declares_writes {
+            return Err(Error::constant(
+                "ERR Can not execute a script with write flag using *_ro command.",
+            ));
         }
-        Error::new(text)
-    })
+        let is_readonly = is_readonly || !flags.allows_writes;
+        let rules = Rules {
+            is_readonly,
+            unix_ms,
+        };
+        Ok(Request {
+            body,
+            keys,
+            arguments,
+            rules,
+        })
+    }
 }
 
 /// Splits the arguments of an EVAL request into `KEYS` and `ARGV`.

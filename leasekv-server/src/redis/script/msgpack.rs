@@ -4,11 +4,9 @@
 use mlua::{MultiValue, Result, Table, Value};
 
 use super::arguments::{Arguments, truncated};
-use super::budget::Budget;
 use super::error::ScriptError;
-use super::library::{Function, Host};
+use super::host::{Account, Function, Host, MAX_RESULTS, return_string};
 use super::numbers::canonical_nan;
-use super::strings::{MAX_RESULTS, return_string};
 
 /// The depth at which `pack` writes `nil` instead of a table. This stops the recursion for cyclic tables.
 const MAX_PACKED_DEPTH: usize = 16;
@@ -52,7 +50,8 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     }
     let mut writer = Writer {
         args,
-        budget: &host.budget,
+        budget: &*host.budget,
+        needs_order: host.is_frozen(),
         bytes: Vec::new(),
     };
     (1..=args.count()).try_for_each(|position| writer.value(args.get(position), 0))?;
@@ -61,7 +60,9 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
 
 struct Writer<'a> {
     args: &'a Arguments<'a>,
-    budget: &'a Budget,
+    budget: &'a dyn Account,
+    /// Whether keys are refused that Lua orders by their address.
+    needs_order: bool,
     bytes: Vec<u8>,
 }
 
@@ -85,7 +86,7 @@ impl Writer<'_> {
             Value::Table(table) if depth < MAX_PACKED_DEPTH => self.table(table, depth + 1)?,
             _ => self.bytes.push(NIL),
         }
-        Ok(())
+        Ok(self.budget.hold(self.bytes.len())?)
     }
 
     fn number(&mut self, number: f64) {
@@ -134,10 +135,10 @@ impl Writer<'_> {
                 Value::Integer(_) | Value::Number(_) | Value::String(_) | Value::Boolean(_) => {
                     has_only_indexes = false;
                 }
-                _ => has_order = false,
+                _ => (has_order, has_only_indexes) = (false, false),
             }
         }
-        if !has_order {
+        if !has_order && self.needs_order {
             let text = "a packed table can only have strings, numbers and booleans as keys";
             return Err(self.args.error(text));
         }
@@ -177,7 +178,7 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
         return Err(args.error(&text));
     };
     let takes_all = limit == 0 && offset == 0;
-    let budget = &host.budget;
+    let budget = &*host.budget;
     let mut reader = Reader { args, budget, rest };
     let mut values = MultiValue::new();
     while !reader.rest.is_empty() && (takes_all || values.len() < limit) {
@@ -199,7 +200,7 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
 
 struct Reader<'a> {
     args: &'a Arguments<'a>,
-    budget: &'a Budget,
+    budget: &'a dyn Account,
     /// The unread bytes.
     rest: &'a [u8],
 }

@@ -5,10 +5,10 @@ use std::cell::Cell;
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
 use super::arguments::Arguments;
-use super::library::{Function, Host};
+use super::host::{Function, Host};
 
 /// Redis' generator of random numbers: the same as `lrand48` of POSIX.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Random(Cell<u64>);
 
 /// The initial state of the random number generator, as in Redis.
@@ -27,7 +27,12 @@ impl Random {
         self.0.set(INITIAL_STATE);
     }
 
-    fn seed(&self, seed: u32) {
+    /// Continues the sequence of `other`.
+    pub(super) fn continue_from(&self, other: &Random) {
+        self.0.set(other.0.get());
+    }
+
+    pub(super) fn seed(&self, seed: u32) {
         self.0.set(u64::from(seed) << 16 | 0x330E);
     }
 
@@ -87,7 +92,7 @@ pub(super) const MATH: &[(&str, Function)] = &[
     ("tanh", of_one!(libm::tanh)),
 ];
 
-fn random(args: &Arguments, host: &Host) -> Result<MultiValue> {
+pub(super) fn random(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let random = host.random.next();
     let (low, high) = match args.count() {
         0 => return random.into_lua_multi(args.lua),

@@ -3,16 +3,18 @@
 use mlua::{IntoLua, Lua, Result, Table, Value};
 
 use super::arguments::{text, truncated};
-use super::budget::Budget;
 use super::error::ScriptError;
 use super::format;
+use super::host::{Account, Host};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::clock::SCRIPT_FIXES_VERSION;
 use crate::redis::number::integer;
 use crate::redis::reply::{Protocol, Reply};
 
 /// The maximum nesting depth of tables in a script's result.
-const MAX_DEPTH: usize = 100;
+const MAX_DEPTH: usize = 500;
+/// The same for a frozen script.
+const MAX_FROZEN_DEPTH: usize = 100;
 /// The number of steps charged to a script's execution budget for converting one value between RESP and Lua.
 const VALUE_STEPS: usize = 10;
 
@@ -36,7 +38,12 @@ pub(super) fn status_table(lua: &Lua, text: &[u8]) -> Result<Table> {
 /// # Panics
 /// If the bytes were not encoded by [`Reply`], or if `version` is below 4 and they hold a double that is not an
 /// integer.
-pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &Budget, version: u32) -> Result<Value> {
+pub(super) fn to_lua(
+    lua: &Lua,
+    bytes: &mut &[u8],
+    budget: &dyn Account,
+    version: u32,
+) -> Result<Value> {
     budget.spend(VALUE_STEPS)?;
     let kind = bytes[0];
     let end = memchr::memchr(b'\r', bytes).expect("each line has an end");
@@ -113,38 +120,53 @@ pub(super) fn until_nul(text: &[u8]) -> &[u8] {
 
 /// Writes a script's result as a RESP reply.
 pub(super) struct Writer<'a, 'b> {
-    pub(super) reply: &'a mut Reply<'b>,
-    /// The protocol that the script has selected with `redis.setresp`. Booleans are written differently in each
-    /// protocol.
-    pub(super) protocol: Protocol,
-    pub(super) budget: &'a Budget,
-    pub(super) depth: usize,
+    reply: &'a mut Reply<'b>,
+    host: &'a Host,
+    /// Where the result begins in `reply`.
+    start: usize,
+    depth: usize,
 }
 
-impl Writer<'_, '_> {
+impl<'a, 'b> Writer<'a, 'b> {
+    pub(super) fn new(reply: &'a mut Reply<'b>, host: &'a Host) -> Writer<'a, 'b> {
+        let start = reply.position();
+        Writer {
+            reply,
+            host,
+            start,
+            depth: 0,
+        }
+    }
+
     /// Encodes a script's return value as a RESP reply.
     ///
     /// # Errors
-    /// If the value is too large or too deeply nested. Also if a map key or set member is a table or a function.
+    /// If the value is too large or too deeply nested. In a frozen script also if a map key or set member is a table or
+    /// a function.
     pub(super) fn write(&mut self, value: &Value) -> Result<()> {
-        self.budget.spend(VALUE_STEPS)?;
+        self.host.budget.spend(VALUE_STEPS)?;
         match value {
             Value::Integer(number) => self.reply.integer(*number),
             Value::Number(number) => self.reply.integer(truncated(*number)),
             Value::String(text) => {
                 let text = text.as_bytes();
-                self.budget.spend_on_string(text.len())?;
+                self.host.budget.spend_on_string(text.len())?;
                 self.reply.bulk(&text);
             }
-            Value::Boolean(value) => match (self.protocol, value) {
+            Value::Boolean(value) => match (self.host.protocol.get(), value) {
                 (Protocol::Resp3, _) => self.reply.boolean(*value),
                 (Protocol::Resp2, true) => self.reply.integer(1),
                 (Protocol::Resp2, false) => self.reply.null(),
             },
             Value::Table(table) => {
                 self.depth += 1;
-                if self.depth > MAX_DEPTH {
-                    let text = format!("the result has more than {MAX_DEPTH} levels");
+                let most = if self.host.is_frozen() {
+                    MAX_FROZEN_DEPTH
+                } else {
+                    MAX_DEPTH
+                };
+                if self.depth > most {
+                    let text = format!("the result has more than {most} levels");
                     return Err(ScriptError::Text(text.into_bytes()).into());
                 }
                 self.table(table)?;
@@ -152,7 +174,7 @@ impl Writer<'_, '_> {
             }
             _ => self.reply.null(),
         }
-        Ok(())
+        Ok(self.host.budget.hold(self.reply.position() - self.start)?)
     }
 
     fn table(&mut self, table: &Table) -> Result<()> {
@@ -201,7 +223,7 @@ impl Writer<'_, '_> {
             let parts = (verbatim.raw_get("format")?, verbatim.raw_get("string")?);
             if let (Value::String(format), Value::String(string)) = parts {
                 let string = string.as_bytes();
-                self.budget.spend_on_string(string.len())?;
+                self.host.budget.spend_on_string(string.len())?;
                 self.reply.verbatim_as(&format.as_bytes(), &string);
                 return Ok(());
             }
@@ -211,20 +233,20 @@ impl Writer<'_, '_> {
         let mut len = 0;
         while !value(len + 1)?.is_nil() {
             len += 1;
-            self.budget.spend(1)?;
+            self.host.budget.spend(1)?;
         }
         self.reply.array(len);
         (1..=len).try_for_each(|index| self.write(&value(index)?))
     }
 
-    /// Returns the number of keys in a map or a set. Fails if a key is a table or a function: Lua orders such keys by
-    /// memory address, so the order would differ between servers.
+    /// Returns the number of keys in a map or a set. A frozen script fails if a key is a table or a function: Lua
+    /// orders such keys by memory address, so the order would differ between servers.
     fn count(&self, table: &Table) -> Result<usize> {
         let mut count = 0;
         for pair in table.pairs::<Value, Value>() {
-            self.budget.spend(VALUE_STEPS)?;
+            self.host.budget.spend(VALUE_STEPS)?;
             let (key, _) = pair?;
-            if text(&key).is_none() && !key.is_boolean() {
+            if self.host.is_frozen() && text(&key).is_none() && !key.is_boolean() {
                 let text = "a map or set can only have strings, numbers and booleans";
                 return Err(ScriptError::Text(text.into()).into());
             }

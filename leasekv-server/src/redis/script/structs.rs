@@ -3,9 +3,8 @@
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
 use super::arguments::{Arguments, number, truncated};
-use super::library::{Function, Host};
+use super::host::{Function, Host, MAX_RESULTS, return_string};
 use super::numbers::canonical_nan;
-use super::strings::{MAX_RESULTS, return_string};
 
 /// The maximum size of an integer, in bytes.
 const MAX_INTEGER_BYTES: usize = 32;
@@ -72,6 +71,7 @@ impl Field {
 fn fields(args: &Arguments, host: &Host) -> Result<Vec<Field>> {
     let format = args.text(1)?;
     host.budget.spend(format.len() * FORMAT_STEPS)?;
+    host.budget.hold(format.len() * size_of::<Field>())?;
     let mut rest = &*format;
     let (mut is_big_endian, mut max_alignment) = (false, 1);
     let mut fields = Vec::new();
@@ -153,6 +153,7 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
                 let part =
                     part.ok_or_else(|| args.bad_argument(position + 1, "string too short"))?;
                 host.budget.spend_on_string(part.len())?;
+                host.budget.hold(bytes.len() + part.len())?;
                 bytes.extend_from_slice(part);
                 bytes.extend((field.letter == b's').then_some(0));
             }

@@ -10,12 +10,11 @@
 //! - Comparing long strings is slow, so all instructions cost more once a script has a long string.
 //! - Adding a key to a full Lua table copies the table. A script that does this repeatedly can run for seconds, or for
 //!   minutes if it earns extra steps by calling Redis commands ([`MAX_CREDIT`]).
-//!
-//! `cargo bench --bench scripts` measures how long various scripts take.
 
 use std::cell::Cell;
 
-use super::error::ScriptError;
+use crate::redis::script::error::ScriptError;
+use crate::redis::script::host::Account;
 
 /// A Lua script is stopped after this many steps (units of work). One Lua instruction normally costs 8 steps.
 pub const MAX_STEPS: usize = 2_000_000;
@@ -83,9 +82,11 @@ impl Budget {
         self.earned.update(|earned| earned + more);
         self.credit.update(|credit| credit + more);
     }
+}
 
+impl Account for Budget {
     /// Deducts `steps` from the script's work budget. Once the budget is used up, this and all later calls fail.
-    pub(super) fn spend(&self, steps: usize) -> Result<(), ScriptError> {
+    fn spend(&self, steps: usize) -> Result<(), ScriptError> {
         let spent = self.spent.get().saturating_add(steps);
         self.spent.set(spent);
         match spent > MAX_STEPS {
@@ -95,8 +96,13 @@ impl Budget {
     }
 
     /// Charges a new string to the script's work budget. Must be called before the string is allocated.
-    pub(super) fn spend_on_string(&self, bytes: usize) -> Result<(), ScriptError> {
+    fn spend_on_string(&self, bytes: usize) -> Result<(), ScriptError> {
         self.longest.set(self.longest.get().max(bytes));
         self.spend(bytes / BYTES_PER_STEP)
+    }
+
+    /// The steps bound the memory, too.
+    fn hold(&self, _: usize) -> Result<(), ScriptError> {
+        Ok(())
     }
 }

@@ -1,27 +1,24 @@
-//! Scenarios of scripts. Random scripts are compared with a real Redis in `tests/redis`.
+//! Scenarios of scripts in old log entries.
 
 use super::*;
 use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
+use crate::redis::table::Spec;
+
+/// The last version of the log whose entries hold scripts.
+const VERSION: u32 = 4;
 
 /// Runs a script, and returns its reply. Redis commands are only echoed: `redis.call('get', 'key')` returns
 /// `"get key"`.
 fn eval(text: &str) -> String {
     let mut bytes = Vec::new();
     let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
-    let mut run = |_: &super::super::Spec, args: &[&[u8]], reply: &mut Reply<'_>| {
+    let mut run = |_: &Spec, args: &[&[u8]], reply: &mut Reply<'_>| {
         reply.bulk(&args.join(&b' '));
         0
     };
     let args: [&[u8]; 5] = [b"eval", text.as_bytes(), b"1", b"key", b"arg"];
-    if let Err(error) = super::eval(
-        LATEST_VERSION,
-        &args,
-        false,
-        1_234_567,
-        &mut run,
-        &mut reply,
-    ) {
+    if let Err(error) = super::eval(VERSION, &args, false, 1_234_567, &mut run, &mut reply) {
         reply.error(&error);
     }
     String::from_utf8_lossy(&bytes).trim_end().to_owned()
@@ -213,7 +210,7 @@ fn a_script_can_have_many_values() {
     let args = [&[&b"eval"[..], b"return #KEYS", b"50000"], &keys[..]].concat();
     let mut bytes = Vec::new();
     let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
-    super::eval(LATEST_VERSION, &args, true, 0, &mut |_, _, _| 0, &mut reply).expect("a result");
+    super::eval(VERSION, &args, true, 0, &mut |_, _, _| 0, &mut reply).expect("a result");
     assert_eq!(bytes, b":50000\r\n");
 }
 
@@ -275,7 +272,7 @@ fn earlier_versions_keep_their_library_and_costs() {
         let succeeds = |version| {
             let mut bytes = Vec::new();
             let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
-            let mut run = |_: &super::super::Spec, _: &[&[u8]], reply: &mut Reply<'_>| {
+            let mut run = |_: &Spec, _: &[&[u8]], reply: &mut Reply<'_>| {
                 reply.simple("OK");
                 0
             };
@@ -292,4 +289,15 @@ fn commands_earn_a_limited_number_of_instructions() {
     assert!(is_stopped(
         "for i = 1, 5000 do redis.call('del', i) for j = 1, 400 do end end"
     ));
+}
+
+/// Each script must start with the default `cjson` settings. If settings carried over, a restarted member would lose
+/// them and diverge from the others.
+#[test]
+fn settings_end_with_the_script() {
+    assert_eq!(
+        eval("cjson.encode_number_precision(2) return cjson.encode(1/3)"),
+        "$4\r\n0.33"
+    );
+    assert_eq!(eval("return cjson.encode(1/3)"), "$16\r\n0.33333333333333");
 }

@@ -1,6 +1,6 @@
 //! The Lua state, with the functions and global variables that scripts can use.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 
@@ -10,16 +10,19 @@ use mlua::{
     Table, Value, VmState,
 };
 
-use super::arguments::{self, Arguments};
 use super::budget::{Budget, CALL_STEPS, INSTRUCTIONS_PER_BATCH};
-use super::commands::{self, CallContext};
-use super::error::{LIBRARY, SCRIPT, ScriptError, from_lua_value, from_mlua_error, script_line};
-use super::numbers::{self, Random};
+use super::calls::CallContext;
 use super::operators::rewrite;
-use super::replies::error_table;
-use super::{json, msgpack, strings, structs, tables};
+use super::{strings, tables};
 use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
+use crate::redis::script::arguments::{self, Arguments};
+use crate::redis::script::error::{
+    LIBRARY, SCRIPT, ScriptError, Uncaught, from_lua_value, from_mlua_error,
+};
+use crate::redis::script::host::{Account, Function, Host, MAX_RESULTS};
+use crate::redis::script::replies::error_table;
+use crate::redis::script::{commands, json, msgpack, numbers, structs};
 
 /// The source of our helper code in Lua.
 const LIBRARY_SOURCE: &str = include_str!("library.lua");
@@ -60,39 +63,13 @@ const MAX_KEPT_BYTES: usize = 4 << 20;
 /// The name under which Lua's registry stores the running script's table of globals.
 const ENVIRONMENT: &str = "environment";
 
-/// A Rust function that Lua code can call.
-pub(super) type Function = fn(&Arguments<'_>, &Host) -> Result<MultiValue>;
-
-/// The state shared by all Rust functions that Lua code can call.
-#[derive(Default)]
-pub(super) struct Host {
-    /// The Raft log's format version. Versions differ in how much of a script's execution budget `redis.call` uses, and
-    /// an old log entry must replay under the old rules.
-    pub(super) version: u32,
-    pub(super) budget: Budget,
-    pub(super) random: Random,
-    /// The RESP version in which the script gets replies from `redis.call`.
-    pub(super) protocol: Cell<Protocol>,
-    pub(super) json: Cell<json::Settings>,
-    /// The `b` of an `a .. b` or `a ^ b` that is being evaluated. Scripts are rewritten so that each of these operators
-    /// calls Rust twice, first with `b` and then with `a` (see `operands`).
-    operand: Cell<Option<Value>>,
-    /// The error that has ended the script.
-    failure: RefCell<Option<Failure>>,
-}
-
-/// An error that nothing has caught.
-#[derive(Clone, Debug)]
-pub(super) struct Failure {
-    pub(super) error: ScriptError,
-    /// The script's line in which the error occurred; `None` if it is unknown.
-    pub(super) line: Option<usize>,
-}
-
 /// A Lua interpreter, loaded with the functions that scripts can use.
 pub(super) struct Interpreter {
     lua: Lua,
     host: Rc<Host>,
+    budget: Rc<Budget>,
+    /// The error that has ended the script.
+    failure: Rc<RefCell<Option<Uncaught>>>,
     /// The table of helper functions that the file `library.lua` defines.
     library: Table,
     /// The global variables that all scripts share, such as `string`.
@@ -108,7 +85,7 @@ pub(super) struct Interpreter {
 const HELPERS: &[(&str, Function)] = &[
     ("count", |args, host| {
         let count = usize::try_from(args.integer(1)?).unwrap_or(0);
-        if count > strings::MAX_RESULTS {
+        if count > MAX_RESULTS {
             return Err(args.error("too many results to unpack"));
         }
         host.budget.spend(count)?;
@@ -191,24 +168,6 @@ fn power(args: &Arguments, host: &Host) -> Result<MultiValue> {
     libm::pow(operand(&left)?, operand(&right)?).into_lua_multi(args.lua)
 }
 
-/// Builds the error for a script that throws a non-string value. As in Redis, `error({err = "x"})` makes `x` the error
-/// reply.
-fn uncaught(problem: &Value) -> ScriptError {
-    match problem {
-        Value::Table(table) => match table.raw_get::<Value>("err") {
-            Ok(Value::String(text)) => ScriptError::Reply(text.as_bytes().to_vec()),
-            _ => ScriptError::Text(b"table".to_vec()),
-        },
-        other => match arguments::text(other) {
-            Some(text) => ScriptError::Text(text.to_vec()),
-            None if other.is_boolean() => {
-                ScriptError::Text(format!("{:?}", other.as_boolean() == Some(true)).into_bytes())
-            }
-            None => ScriptError::Text(arguments::type_name(other).as_bytes().to_vec()),
-        },
-    }
-}
-
 /// Implements Lua's `loadstring`. Returns the compiled function, or `nil` and an error message.
 fn loadstring(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let text = args.text(1)?;
@@ -223,7 +182,7 @@ fn loadstring(args: &Arguments, host: &Host) -> Result<MultiValue> {
     };
     let environment = args.lua.named_registry_value(ENVIRONMENT)?;
     let name = String::from_utf8_lossy(&name).into_owned();
-    match compile(args.lua, &text, &name, environment, host.version) {
+    match compile(args.lua, &text, &name, environment, host.version()) {
         Ok(function) => function.into_lua_multi(args.lua),
         Err(problem) => (Value::Nil, problem).into_lua_multi(args.lua),
     }
@@ -286,20 +245,17 @@ impl Interpreter {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         lua.gc_stop();
-        let host = Rc::new(Host {
-            version,
-            ..Host::default()
-        });
+        let budget = Rc::new(Budget::default());
+        let host = Rc::new(Host::new(Some(version), budget.clone()));
+        let failure = Rc::new(RefCell::new(None));
         let native = lua.globals();
 
         let parts = functions(&lua, &host, HELPERS)?;
-        let failing = Rc::clone(&host);
+        let failing = Rc::clone(&failure);
         // The error handler for scripts. It is not charged to the execution budget, because it must still work when
         // that budget is used up.
         let failed = lua.create_function(move |lua, problem: Value| {
-            let error = from_lua_value(&problem).unwrap_or_else(|| uncaught(&problem));
-            let line = script_line(lua);
-            failing.failure.replace(Some(Failure { error, line }));
+            failing.replace(Some(Uncaught::new(lua, &problem)));
             Ok(())
         })?;
         parts.raw_set("failed", failed)?;
@@ -352,6 +308,8 @@ impl Interpreter {
         Ok(Interpreter {
             lua,
             host,
+            budget,
+            failure,
             library,
             globals,
             redis,
@@ -360,7 +318,7 @@ impl Interpreter {
     }
 
     pub(super) fn version(&self) -> u32 {
-        self.host.version
+        self.host.version()
     }
 
     /// Runs a script, and passes its result to `finish`.
@@ -373,21 +331,21 @@ impl Interpreter {
         (keys, arguments): (&[&[u8]], &[&[u8]]),
         commands: &RefCell<CallContext<'_>>,
         finish: impl FnOnce(&Value, &Host) -> Result<R>,
-    ) -> std::result::Result<R, Failure> {
+    ) -> std::result::Result<R, Uncaught> {
         let host = &self.host;
-        host.budget.reset();
+        self.budget.reset();
         host.random.reset();
         host.protocol.set(Protocol::Resp2);
         host.json.take();
         host.operand.take();
-        host.failure.replace(None);
+        self.failure.replace(None);
         let run = || {
             // This hook counts the script's instructions. Reinstalling it resets Lua's internal counter, so that the
             // count does not depend on which scripts this member ran before.
-            let counting = Rc::clone(host);
+            let counting = Rc::clone(&self.budget);
             let every = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_BATCH);
             self.lua.set_hook(every, move |_, _| {
-                counting.budget.count_instructions()?;
+                counting.count_instructions()?;
                 Ok(VmState::Continue)
             })?;
             let words = |words: &[&[u8]]| {
@@ -395,7 +353,7 @@ impl Interpreter {
                 // the capacity: it affects `#ARGV` once an element is set to `nil`.
                 let table = self.lua.create_table()?;
                 for (index, word) in (1..).zip(words) {
-                    host.budget.spend_on_string(word.len())?;
+                    self.budget.spend_on_string(word.len())?;
                     table.raw_set(index, self.lua.create_string(word)?)?;
                 }
                 Ok::<_, Error>(table)
@@ -411,7 +369,9 @@ impl Interpreter {
                 for (name, raises) in [("call", true), ("pcall", false)] {
                     let call = scope.create_function(move |lua, values: MultiValue| {
                         let args = Arguments::new(lua, name, values);
-                        commands.borrow_mut().call(&args, host, raises)
+                        commands
+                            .borrow_mut()
+                            .call(&args, host, &self.budget, raises)
                     })?;
                     self.redis.raw_set(name, call)?;
                 }
@@ -423,11 +383,11 @@ impl Interpreter {
                 false => Ok(None),
             }
         };
-        let failed = |error| Failure { error, line: None };
+        let failed = |error| Uncaught { error, line: None };
         match run() {
             Ok(Some(result)) => Ok(result),
             Ok(None) => {
-                let failure = host.failure.take();
+                let failure = self.failure.take();
                 Err(failure
                     .unwrap_or_else(|| failed(ScriptError::Text(b"execution failure".to_vec()))))
             }
@@ -464,7 +424,7 @@ impl Interpreter {
     ///   so later scripts could recurse deeper than in a new state, and members could get different results.
     /// - The state uses too much memory.
     pub(super) fn is_reusable(&self) -> bool {
-        self.host.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
+        self.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
             && self.lua.used_memory() <= MAX_KEPT_BYTES
     }
 }

@@ -1,8 +1,8 @@
 //! Lua's pattern matching. Some patterns take exponential time, so every comparison is charged to the script's
 //! execution budget.
 
-use super::budget::Budget;
-use super::error::ScriptError;
+use crate::redis::script::error::ScriptError;
+use crate::redis::script::host::Account;
 
 const MAX_CAPTURES: usize = 32;
 /// The maximum recursion depth of the matcher. It prevents a stack overflow.
@@ -44,7 +44,7 @@ struct Search<'a> {
     pattern: &'a [u8],
     captures: Vec<Capture>,
     depth: usize,
-    budget: &'a Budget,
+    budget: &'a dyn Account,
 }
 
 fn malformed(problem: &str) -> ScriptError {
@@ -60,7 +60,7 @@ pub(super) fn find(
     pattern: &[u8],
     from: usize,
     is_anchored: bool,
-    budget: &Budget,
+    budget: &dyn Account,
 ) -> Result<Option<Match>, ScriptError> {
     let mut search = Search {
         text,
@@ -361,6 +361,7 @@ fn in_set(byte: u8, set: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::redis::script::budget::Budget;
 
     fn found(text: &str, pattern: &str) -> Result<Option<Vec<Capture>>, ScriptError> {
         let budget = Budget::default();

@@ -2,15 +2,12 @@
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Value};
 
-use super::arguments::{Arguments, truncated};
-use super::error::ScriptError;
-use super::format::Options;
-use super::library::{Function, Host};
 use super::pattern::{self, Capture, Match};
-use super::replies::until_nul;
-
-/// The maximum number of return values of a library function such as `string.byte`. Lua has such a limit too.
-pub(super) const MAX_RESULTS: usize = 7_900;
+use crate::redis::script::arguments::{Arguments, truncated};
+use crate::redis::script::error::ScriptError;
+use crate::redis::script::format::Options;
+use crate::redis::script::host::{Function, Host, MAX_RESULTS, return_string};
+use crate::redis::script::replies::until_nul;
 
 /// The `string.*` functions that Lua scripts can call.
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
@@ -33,12 +30,6 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
 ];
 /// The Rust helpers with which `library.lua` implements `string.gsub` and `string.gmatch`.
 pub(super) const HELPERS: &[(&str, Function)] = &[("gsub", gsub), ("gmatch", gmatch)];
-
-/// Returns `text` as a Lua string. Its length counts towards the limit on how much work a script may do.
-pub(super) fn return_string(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
-    host.budget.spend_on_string(text.len())?;
-    args.lua.create_string(text)?.into_lua_multi(args.lua)
-}
 
 fn map(args: &Arguments, host: &Host, change: fn(&[u8]) -> Vec<u8>) -> Result<MultiValue> {
     let text = args.text(1)?;
@@ -138,7 +129,7 @@ fn search(args: &Arguments, host: &Host, is_find: bool) -> Result<MultiValue> {
         Some(pattern) => (true, pattern),
         None => (false, &pattern[..]),
     };
-    let found = pattern::find(&text, pattern, from, is_anchored, &host.budget);
+    let found = pattern::find(&text, pattern, from, is_anchored, &*host.budget);
     let Some(found) = with_location(args, found)? else {
         return Value::Nil.into_lua_multi(args.lua);
     };
@@ -165,7 +156,7 @@ fn gmatch(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if from > text.len() {
         return Ok(MultiValue::new());
     }
-    let found = pattern::find(&text, &pattern, from, false, &host.budget);
+    let found = pattern::find(&text, &pattern, from, false, &*host.budget);
     let Some(found) = with_location(args, found)? else {
         return Ok(MultiValue::new());
     };
@@ -192,7 +183,7 @@ fn matches(
     let mut all = Vec::new();
     let mut from = 0;
     while all.len() < limit && from <= text.len() {
-        let found = pattern::find(text, pattern, from, is_anchored, &host.budget);
+        let found = pattern::find(text, pattern, from, is_anchored, &*host.budget);
         let Some(found) = with_location(args, found)? else {
             break;
         };

@@ -4,10 +4,10 @@
 
 use mlua::{IntoLuaMulti, MultiValue, Result, Table, Value};
 
-use super::arguments::{Arguments, text, type_name};
 use super::budget::BYTES_PER_STEP;
-use super::library::{Function, Host};
-use super::strings::return_string;
+use crate::redis::script::arguments::{Arguments, text, type_name};
+use crate::redis::script::host::return_string;
+use crate::redis::script::host::{Function, Host};
 
 /// The functions that scripts can call as `table.concat`, `table.getn` and so on.
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[

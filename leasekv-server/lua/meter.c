@@ -1,0 +1,107 @@
+/* See `meter.h`. */
+
+#include <stdint.h>
+#include <string.h>
+
+#define LUA_CORE
+
+#include "lua.h"
+
+#include "ldebug.h"
+#include "ldo.h"
+#include "lgc.h"
+#include "lstate.h"
+
+/* An instruction costs one more unit of work for this many bytes of the largest value. */
+#define WEIGHT_BYTES 8192
+/* Longer strings are hashed a word at a time. */
+#define SHORT_BYTES 1024
+/* The stack that handlers of a stack overflow may use. */
+#define HANDLER_BYTES (64 << 10)
+
+/*
+ * Stops the script if it must stop. An error of this kind calls no handler. `pcall` and coroutines do catch it, but the
+ * fuel stays empty, so their next instruction raises it again.
+ */
+static void check_stop(lua_State *L) {
+  if (G(L)->meter->stop) luaD_throw(L, LUA_ERRMEM);
+}
+
+void meter_poll(lua_State *L) {
+  G(L)->meter->poll(G(L)->meter);
+  check_stop(L);
+}
+
+void meter_raise(lua_State *L) {
+  G(L)->meter->raises = 0;
+  check_stop(L);
+  lua_error(L);
+}
+
+void meter_overflow(lua_State *L) {
+  size_t missing = G(L)->meter->stack_end - (size_t)__builtin_frame_address(0);
+  if (missing > HANDLER_BYTES) luaD_throw(L, LUA_ERRERR);
+  luaG_runerror(L, "C stack overflow");
+}
+
+void meter_refuse_write(lua_State *L) {
+  if (G(L)->meter->in_script) luaG_runerror(L, "Attempt to modify a readonly table");
+}
+
+void meter_reserve(lua_State *L, size_t bytes, size_t scanned) {
+  Meter *meter = G(L)->meter;
+  ptrdiff_t weight = 1 + scanned / WEIGHT_BYTES;
+  if (!meter || bytes < WEIGHT_BYTES) return;
+  if (weight > meter->weight) meter->weight = weight;
+  if (meter->in_script && G(L)->totalbytes + bytes > meter->ceiling) {
+    if (!meter->stop) meter->stop = METER_OUT_OF_MEMORY;
+    meter->fuel = -1;
+    check_stop(L);
+  }
+}
+
+/* Short strings get the same hash as in Redis, so that `pairs` has the same order. */
+unsigned int meter_hash(const char *text, size_t len) {
+  unsigned int hash = (unsigned int)len;
+  if (len > SHORT_BYTES) {
+    uint64_t wide = len, word;
+    for (; len >= sizeof word; len -= sizeof word) {
+      memcpy(&word, text + len - sizeof word, sizeof word);
+      wide = (wide ^ word) * 0x9E3779B97F4A7C15u;
+      wide ^= wide >> 32;
+    }
+    hash = (unsigned int)wide;
+  }
+  for (; len > 0; len--) hash ^= (hash << 5) + (hash >> 2) + (unsigned char)text[len - 1];
+  return hash;
+}
+
+/* Gives a new state its meter. Returns 0 if the state has a string whose hash would change. */
+int meter_attach(lua_State *L, Meter *meter) {
+  int slot;
+  GCObject *object;
+  luaC_fullgc(L);
+  for (slot = 0; slot < G(L)->strt.size; slot++) {
+    for (object = G(L)->strt.hash[slot]; object; object = object->gch.next) {
+      if (gco2ts(object)->hash != meter_hash(getstr(rawgco2ts(object)), gco2ts(object)->len)) return 0;
+    }
+  }
+  G(L)->meter = meter;
+  return 1;
+}
+
+size_t meter_used(lua_State *L) {
+  return G(L)->totalbytes;
+}
+
+/* Frees all garbage, and the buffer in which strings are joined. */
+void meter_collect(lua_State *L) {
+  luaZ_freebuffer(L, &G(L)->buff);
+  luaC_fullgc(L);
+}
+
+/* A function for Lua that makes a table read-only. */
+int meter_protect(lua_State *L) {
+  if (ttistable(L->base)) hvalue(L->base)->marked |= METER_READONLY;
+  return 0;
+}

@@ -1,0 +1,242 @@
+//! The functions in Rust that scripts can use. `library.lua` puts them in their places.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use mlua::chunk::ChunkMode;
+use mlua::{Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
+use smallvec::SmallVec;
+
+use super::meter::{Meter, MeteredLua};
+use crate::redis::reply::Reply;
+use crate::redis::script::arguments::Arguments;
+use crate::redis::script::commands::{self, Rules, refused, returned, words};
+use crate::redis::script::error::{LIBRARY, ScriptError, Uncaught, from_mlua_error};
+use crate::redis::script::host::{Account, Function, Host, return_string};
+use crate::redis::script::replies::{error_table, until_nul};
+use crate::redis::script::{json, msgpack, numbers, structs};
+
+/// The longest text that is compiled. Lua's lexer counts in 32 bits.
+const MAX_SOURCE_BYTES: usize = 512 << 20;
+/// The longest string that `string.rep` makes, whatever the limit of memory is.
+const MAX_REPEATED_BYTES: usize = 4 << 30;
+/// The largest buffer for replies that is kept for the next command.
+const MAX_KEPT_REPLY_BYTES: usize = 64 << 10;
+
+/// What the functions know about the running script.
+pub(super) struct Context {
+    pub(super) host: Host,
+    meter: Rc<Meter>,
+    pub(super) rules: Cell<Rules>,
+    /// Whether the script has called `math.randomseed`.
+    pub(super) is_seeded: Cell<bool>,
+    /// The error that has ended the script.
+    pub(super) failure: Cell<Option<Uncaught>>,
+    reply: Cell<Vec<u8>>,
+}
+
+impl Context {
+    pub(super) fn new(meter: &Rc<Meter>) -> Context {
+        Context {
+            host: Host::new(None, meter.clone()),
+            meter: Rc::clone(meter),
+            rules: Cell::default(),
+            is_seeded: Cell::default(),
+            failure: Cell::default(),
+            reply: Cell::default(),
+        }
+    }
+}
+
+/// A function that only this interpreter has.
+type Own = fn(&Arguments<'_>, &Context) -> Result<MultiValue>;
+
+const OWN: &[(&str, Own)] = &[
+    ("call", |args, context| call(args, context, true)),
+    ("failed", |args, context| {
+        context
+            .failure
+            .set(Some(Uncaught::new(args.lua, args.get(1))));
+        Ok(MultiValue::new())
+    }),
+    ("json_with", json_with),
+    ("loadstring", loadstring),
+    ("pcall", |args, context| call(args, context, false)),
+    ("poll", |_, context| {
+        context.meter.check()?;
+        Ok(MultiValue::new())
+    }),
+    ("random", |args, context| {
+        numbers::random(args, &context.host)
+    }),
+    ("randomseed", |args, context| {
+        context.host.random.seed(args.int(1)? as u32);
+        context.is_seeded.set(true);
+        Ok(MultiValue::new())
+    }),
+    ("rep", rep),
+];
+
+/// Sets up the global variables. Returns the handler for errors that a script does not catch.
+pub(super) fn install(state: &MeteredLua, context: &Rc<Context>) -> Result<mlua::Function> {
+    let lua = &state.lua;
+    let own = lua.create_table()?;
+    for &(name, function) in OWN {
+        own.raw_set(name, wrap(lua, context, name, function)?)?;
+    }
+    own.raw_set("protect", state.protector()?)?;
+    let library = |name: &str, functions: &[&[(&'static str, Function)]]| {
+        let table = lua.create_table()?;
+        for &(name, function) in functions.iter().copied().flatten() {
+            let function = move |args: &Arguments, context: &Context| function(args, &context.host);
+            table.raw_set(name, wrap(lua, context, name, function)?)?;
+        }
+        lua.globals().raw_set(name, &table)?;
+        Ok::<Table, Error>(table)
+    };
+    library("bit", &[numbers::BIT])?;
+    library("cmsgpack", &[msgpack::FUNCTIONS])?;
+    library("struct", &[structs::FUNCTIONS])?;
+    library("cjson", &[json::FUNCTIONS, json::MORE_FUNCTIONS])?.raw_set("null", Value::NULL)?;
+    commands::add_constants(&library("redis", &[commands::FUNCTIONS])?)?;
+    let chunk = lua.load(include_str!("library.lua")).set_name(LIBRARY);
+    chunk.call::<()>(&own)?;
+    own.raw_get("failed")
+}
+
+/// Makes a function for Lua. Its errors are plain strings and tables, as in Redis, and not objects of `mlua`.
+fn wrap(
+    lua: &Lua,
+    context: &Rc<Context>,
+    name: &'static str,
+    function: impl Fn(&Arguments<'_>, &Context) -> Result<MultiValue> + 'static,
+) -> Result<mlua::Function> {
+    let context = Rc::clone(context);
+    lua.create_function(move |lua, values: MultiValue| {
+        let result = context.meter.leave_script(|| {
+            let spent = context.meter.spend(values.len()).map_err(Error::from);
+            let result =
+                spent.and_then(|()| function(&Arguments::new(lua, name, values), &context));
+            result.map_err(|error| match from_mlua_error(&error) {
+                ScriptError::Text(text) => lua.create_string(text).map(Value::String),
+                other => error_table(lua, &other.text()).map(Value::Table),
+            })
+        });
+        let problem = match result {
+            Some(Ok(values)) => return Ok(values),
+            Some(Err(problem)) => problem?,
+            None => Value::Nil,
+        };
+        context.meter.raise();
+        problem.into_lua_multi(lua)
+    })
+}
+
+/// Runs `redis.call`, which raises errors, or `redis.pcall`, which returns them.
+fn call(args: &Arguments, context: &Context, raises: bool) -> Result<MultiValue> {
+    let (host, meter) = (&context.host, &context.meter);
+    let texts = match words(args) {
+        Ok(texts) => texts,
+        Err(problem) => return refused(args, problem, raises),
+    };
+    let cursor;
+    let mut words: SmallVec<[&[u8]; 16]> = texts.iter().map(|text| &**text).collect();
+    // One string can be many arguments, and the command may copy each of them.
+    meter.hold(words.iter().map(|word| word.len()).sum())?;
+    let mut bytes = context.reply.take();
+    let mut reply = Reply::new(host.protocol.get(), &mut bytes);
+    if let Some(spec) = context.rules.get().admit(&words, host, &mut reply) {
+        let position = match spec.name {
+            "scan" => Some(1),
+            "hscan" | "sscan" | "zscan" => Some(2),
+            _ => None,
+        };
+        if let Some(position) = position
+            && let Some(restored) = restored_cursor(words[position])
+        {
+            cursor = restored.to_string();
+            words[position] = cursor.as_bytes();
+        }
+        meter.with_runner(|runner| runner.call(spec, &words, &mut reply));
+    }
+    meter.hold(bytes.len())?;
+    meter.check()?;
+    let result = returned(args, host, &bytes, raises);
+    if bytes.capacity() <= MAX_KEPT_REPLY_BYTES {
+        bytes.clear();
+        context.reply.set(bytes);
+    }
+    result
+}
+
+/// Undoes `tostring(tonumber(cursor))`, which rounds a cursor of 15 digits to 14, as in `2.8147497671066e+14`.
+///
+/// Returns the lowest cursor with this text. Cursors are positions in the order of 48-bit hashes, so starting up to ten
+/// too early misses nothing, and all but never repeats a key.
+fn restored_cursor(text: &[u8]) -> Option<u64> {
+    let text = str::from_utf8(text).ok()?;
+    let rounded: f64 = text.parse().ok().filter(|_| text.ends_with("e+14"))?;
+    (rounded as u64).checked_sub(5)
+}
+
+/// `string.rep`. Lua's own copies byte by byte, and finds out late that the result is too large.
+fn rep(args: &Arguments, context: &Context) -> Result<MultiValue> {
+    let text = args.text(1)?;
+    let count = usize::try_from(args.int(2)?).unwrap_or(0);
+    let len = text.len().saturating_mul(count);
+    context.meter.hold(len)?;
+    if len > MAX_REPEATED_BYTES {
+        return Err(args.error("resulting string too large"));
+    }
+    return_string(args, &context.host, &text.repeat(count))
+}
+
+/// `json_with(instance, name, ...)` calls a function of `cjson` with the settings of an object from `cjson.new`. They
+/// are stored in `instance[1]`.
+fn json_with(args: &Arguments, context: &Context) -> Result<MultiValue> {
+    let (host, instance, wanted) = (&context.host, args.table(1)?, args.text(2)?);
+    let mut functions = json::FUNCTIONS.iter().chain(json::MORE_FUNCTIONS);
+    let found = functions.find(|(name, _)| *name.as_bytes() == *wanted);
+    let (name, function) = found.expect("a function of cjson");
+    let stored = instance.raw_get::<Value>(1)?;
+    let stored = stored
+        .as_string()
+        .map(|stored| postcard::from_bytes(&stored.as_bytes()).expect("settings"));
+    let shared = host.json.replace(stored.unwrap_or_default());
+    let values = (3..=args.count()).map(|position| args.get(position).clone());
+    let result = function(&Arguments::new(args.lua, name, values.collect()), host);
+    let stored = postcard::to_stdvec(&host.json.replace(shared)).expect("settings can be encoded");
+    instance.raw_set(1, args.lua.create_string(stored)?)?;
+    result
+}
+
+/// Lua's `loadstring`, but only for source text: Lua does not check compiled code.
+fn loadstring(args: &Arguments, _: &Context) -> Result<MultiValue> {
+    let text = args.text(1)?;
+    let name = args.text(if args.has(2) { 2 } else { 1 })?;
+    // Messages show only the beginning of a name.
+    let name = String::from_utf8_lossy(until_nul(&name[..name.len().min(1024)]));
+    match compile(args.lua, &text, &name) {
+        Ok(function) => function.into_lua_multi(args.lua),
+        Err(problem) => (Value::Nil, problem).into_lua_multi(args.lua),
+    }
+}
+
+/// Compiles source text.
+///
+/// # Errors
+/// Lua's description of the problem.
+pub(super) fn compile(
+    lua: &Lua,
+    text: &[u8],
+    name: &str,
+) -> std::result::Result<mlua::Function, String> {
+    if text.len() > MAX_SOURCE_BYTES {
+        return Err(format!("the text has more than {MAX_SOURCE_BYTES} bytes"));
+    }
+    let chunk = lua.load(text).set_name(name).set_mode(ChunkMode::Text);
+    chunk.into_function().map_err(|error| match error {
+        Error::SyntaxError { message, .. } => message,
+        error => error.to_string(),
+    })
+}

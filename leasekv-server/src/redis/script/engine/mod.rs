@@ -1,0 +1,201 @@
+//! The interpreter for scripts that run once. It is Lua 5.1 with the libraries of Redis 7.
+//!
+//! Each thread keeps one Lua state with the scripts that it has compiled. All tables that scripts share are read-only.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | this one | compiles and runs scripts |
+//! | `library`, `library.lua` | the global variables and functions that scripts can use |
+//! | `meter` | the limits of time and memory |
+
+mod library;
+mod meter;
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
+
+use super::error::{SCRIPT, ScriptError, Uncaught, from_mlua_error};
+use super::numbers::Random;
+use super::replies::Writer;
+use super::{Failure, Request, Runner, Words};
+use crate::redis::errors::Error;
+use crate::redis::reply::Reply;
+use crate::redis::table::Spec;
+use library::Context;
+use meter::MeteredLua;
+
+/// The compiled scripts are forgotten when there are more of them than this, or more bytes of their texts.
+const MAX_SCRIPTS: usize = 4_000;
+const MAX_SCRIPT_BYTES: usize = 8 << 20;
+/// The state is closed after a script that has used more memory than this, so that all of it is given back.
+const MAX_KEPT_BYTES: usize = 16 << 20;
+/// The limits for compiling a script without running it. The polls are a few seconds of work, which only a huge chain
+/// of conditions needs.
+const MAX_CHECK_POLLS: usize = 200_000;
+const MAX_CHECK_BYTES: usize = 256 << 20;
+
+thread_local! {
+    static ENGINE: Cell<Option<Engine>> = const { Cell::new(None) };
+    /// As in Redis 7, each script continues the random numbers of the one before.
+    static RANDOM: Random = {
+        let random = Random::default();
+        random.seed(0);
+        random
+    };
+}
+
+struct Engine {
+    context: Rc<Context>,
+    globals: Table,
+    /// Lua's `xpcall`, and the handler that records an uncaught error.
+    xpcall: Function,
+    handler: Function,
+    scripts: RefCell<Compiled>,
+    state: MeteredLua,
+}
+
+/// Compiled scripts by their SHA-1.
+#[derive(Default)]
+struct Compiled {
+    functions: HashMap<String, RegistryKey>,
+    text_bytes: usize,
+}
+
+/// Runs a script, and writes its result.
+pub(super) fn run(
+    sha1: &str,
+    request: &Request<'_>,
+    runner: &mut dyn Runner,
+    reply: &mut Reply<'_>,
+) -> Result<(), Failure> {
+    let result = with_engine(runner, |engine| engine.run(sha1, request, reply))?;
+    result.map_err(|uncaught| Failure::Error(uncaught.reply(sha1)))
+}
+
+/// Compiles a script.
+pub(super) fn check(sha1: &str, body: &[u8]) -> Result<(), Error> {
+    struct Limits {
+        polls: usize,
+    }
+    impl Runner for Limits {
+        fn call(&mut self, _: &'static Spec, _: &[&[u8]], _: &mut Reply<'_>) {
+            unreachable!("the compiler calls no commands");
+        }
+
+        fn allowance(&mut self, _: usize) -> Option<usize> {
+            self.polls += 1;
+            (self.polls <= MAX_CHECK_POLLS).then_some(MAX_CHECK_BYTES)
+        }
+    }
+    let compile = |engine: &Engine| engine.compiled(sha1, body).map(drop);
+    match with_engine(&mut Limits { polls: 0 }, compile) {
+        Ok(result) => result.map_err(|error| Error::new(from_mlua_error(&error).text())),
+        Err(_) => Err(Error::constant(
+            "ERR Error compiling script (new function): the script is too large or too complex",
+        )),
+    }
+}
+
+/// Calls `work` with this thread's engine, under the limits of `runner`.
+fn with_engine<R>(runner: &mut dyn Runner, work: impl FnOnce(&Engine) -> R) -> Result<R, Failure> {
+    let engine = ENGINE.take();
+    let engine = engine.unwrap_or_else(|| Engine::new().expect("a state of Lua"));
+    let result = engine.state.watch(runner, || work(&engine))?;
+    if engine.state.meter.peak() <= MAX_KEPT_BYTES {
+        ENGINE.set(Some(engine));
+    }
+    Ok(result)
+}
+
+impl Engine {
+    fn new() -> mlua::Result<Engine> {
+        let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
+        let state = MeteredLua::new(Lua::new_with(libraries, LuaOptions::default())?)?;
+        let context = Rc::new(Context::new(&state.meter));
+        let handler = library::install(&state, &context)?;
+        let globals = state.lua.globals();
+        Ok(Engine {
+            context,
+            xpcall: globals.raw_get("xpcall")?,
+            globals,
+            handler,
+            scripts: RefCell::default(),
+            state,
+        })
+    }
+
+    fn run(
+        &self,
+        sha1: &str,
+        request: &Request<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Uncaught> {
+        let (context, host) = (&self.context, &self.context.host);
+        context.rules.set(request.rules);
+        self.state.meter.weigh_constants(&request.body);
+        host.protocol.take();
+        host.json.take();
+        context.is_seeded.set(false);
+        RANDOM.with(|random| host.random.continue_from(random));
+        let mut run = || {
+            let script = self.compiled(sha1, &request.body)?;
+            self.globals.raw_set("KEYS", self.list(request.keys)?)?;
+            self.globals
+                .raw_set("ARGV", self.list(request.arguments)?)?;
+            let call = || self.xpcall.call::<(bool, Value)>((script, &self.handler));
+            match self.state.meter.enter_script(call)? {
+                (true, result) => Writer::new(reply, host).write(&result).map(Ok),
+                // The handler has not run if the stack had no room for it.
+                (false, problem) => Ok(Err(context
+                    .failure
+                    .take()
+                    .unwrap_or_else(|| Uncaught::new(&self.state.lua, &problem)))),
+            }
+        };
+        let result = run();
+        if !context.is_seeded.get() {
+            RANDOM.with(|random| random.continue_from(&host.random));
+        }
+        result.unwrap_or_else(|error| {
+            let error = from_mlua_error(&error);
+            Err(Uncaught { error, line: None })
+        })
+    }
+
+    /// Creates `KEYS` or `ARGV`. The table grows as in Redis, because its capacity decides `#` once it has holes.
+    fn list(&self, words: Words<'_>) -> mlua::Result<Table> {
+        let table = self.state.lua.create_table()?;
+        for (index, word) in (1..).zip(words) {
+            self.context.host.budget.spend(1)?;
+            table.raw_seti(index, self.state.lua.create_string(word)?)?;
+        }
+        Ok(table)
+    }
+
+    /// Returns a script as a function, from the cache if possible.
+    fn compiled(&self, sha1: &str, body: &[u8]) -> mlua::Result<Function> {
+        let (lua, mut scripts) = (&self.state.lua, self.scripts.borrow_mut());
+        if let Some(key) = scripts.functions.get(sha1) {
+            return lua.registry_value(key);
+        }
+        let script = library::compile(lua, body, SCRIPT).map_err(|problem| {
+            let text = format!("ERR Error compiling script (new function): {problem}");
+            ScriptError::Reply(text.into_bytes())
+        })?;
+        if scripts.functions.len() >= MAX_SCRIPTS
+            || scripts.text_bytes + body.len() > MAX_SCRIPT_BYTES
+        {
+            *scripts = Compiled::default();
+            lua.expire_registry_values();
+        }
+        scripts.text_bytes += body.len();
+        let key = lua.create_registry_value(&script)?;
+        scripts.functions.insert(sha1.to_owned(), key);
+        Ok(script)
+    }
+}

@@ -1,0 +1,305 @@
+//! Scenarios of scripts that run once. Random scripts are compared with a real Redis in `tests/redis`.
+
+use super::*;
+use crate::redis::reply::Protocol;
+use crate::redis::script::{self, Script, sha1};
+
+const MIB: usize = 1 << 20;
+
+/// Echoes commands: `redis.call('get', 'key')` returns `"get key"`. Its clock is the number of polls.
+struct Echo {
+    polls_left: usize,
+    bytes: usize,
+    calls: usize,
+}
+
+impl Echo {
+    fn new(polls_left: usize, bytes: usize) -> Echo {
+        Echo {
+            polls_left,
+            bytes,
+            calls: 0,
+        }
+    }
+
+    /// Runs a script, and returns its reply, or the name of the limit that it has reached.
+    fn eval(&mut self, text: &str) -> String {
+        let mut bytes = Vec::new();
+        let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
+        let (sha1, text) = (&sha1(text.as_bytes()), text.as_bytes());
+        let args: [&[u8]; 5] = [b"evalsha", b"", b"1", b"key", b"arg"];
+        match script::run(Script { sha1, text }, &args, false, 0, self, &mut reply) {
+            Ok(()) => String::from_utf8_lossy(&bytes).trim_end().to_owned(),
+            Err(Failure::Error(error)) => format!("-{}", String::from_utf8_lossy(error.text())),
+            Err(failure) => format!("{failure:?}"),
+        }
+    }
+}
+
+impl Runner for Echo {
+    fn call(&mut self, spec: &'static Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
+        assert_ne!(spec.name, "dbsize", "a fault in a command");
+        self.calls += 1;
+        reply.bulk(&args.join(&b' '));
+    }
+
+    fn allowance(&mut self, _: usize) -> Option<usize> {
+        self.polls_left = self.polls_left.checked_sub(1)?;
+        Some(self.bytes)
+    }
+}
+
+fn eval(text: &str) -> String {
+    Echo::new(usize::MAX, 256 * MIB).eval(text)
+}
+
+/// Returns a Lua expression as `tostring` shows it.
+fn shown(expression: &str) -> String {
+    let reply = eval(&format!("return {{ok = tostring({expression})}}"));
+    reply.strip_prefix('+').unwrap_or(&reply).to_owned()
+}
+
+#[test]
+fn the_whole_language_is_there() {
+    for (expression, expected) in [
+        (
+            "redis.call('get', KEYS[1]) .. ARGV[1] .. 2^3",
+            "get keyarg8",
+        ),
+        (
+            "redis.call('select', 1) .. redis.call('info')",
+            "select 1info",
+        ),
+        ("tostring({}) ~= tostring({})", "true"),
+        ("type(next({[{}] = 1}))", "table"),
+        ("#cmsgpack.pack({[{}] = 1})", "3"),
+        (
+            "setmetatable({}, {__concat = function() return 7 end}) .. 1",
+            "7",
+        ),
+        (
+            "coroutine.wrap(function() coroutine.yield(redis.call('get', 1)) end)()",
+            "get 1",
+        ),
+        ("next(redis) ~= nil and _VERSION", "Lua 5.1"),
+        ("collectgarbage('count') > 0", "true"),
+        ("loadstring('return KEYS[1]')()", "key"),
+        ("loadstring(string.dump(function() end))", "nil"),
+        (
+            "select(2, pcall(redis.call, 'nope'))",
+            "ERR Unknown Redis command called from script",
+        ),
+        ("select(2, xpcall(redis.call, type))", "table"),
+        (
+            "select(2, coroutine.resume(coroutine.create(cjson.decode), '[')):sub(1, 14)",
+            "Expected value",
+        ),
+    ] {
+        assert_eq!(shown(expression), expected, "{expression}");
+    }
+}
+
+#[test]
+fn a_cursor_survives_its_conversion_to_a_number_and_back() {
+    let scan = |cursor: u64| shown(&format!("redis.call('sscan', 's', tostring({cursor}))"));
+    assert_eq!(scan(99_999_999_999_999), "sscan s 99999999999999");
+    assert_eq!(scan(281_474_976_710_646), "sscan s 281474976710645");
+    assert_eq!(scan(281_474_976_710_654), "sscan s 281474976710645");
+}
+
+#[test]
+fn endless_work_is_stopped_whatever_it_catches() {
+    for text in [
+        "while true do end",
+        "while true do pcall(function() while true do end end) end",
+        "local function f() while true do end end while true do xpcall(f, f) end",
+        "local function f() while true do end end xpcall(error, f) return 1",
+        "return pcall(function() while true do end end)",
+        "while true do coroutine.resume(coroutine.create(function() while true do end end)) end",
+        "repeat redis.pcall('get', 'a') until false",
+        "return ('a'):rep(1000):find(('a*'):rep(20) .. 'b')",
+        "return ('a'):rep(1000):gsub(('a-'):rep(20) .. 'b', '')",
+        "return ('('):rep(1e6):find('%b()')",
+        "return ('a'):rep(1e6):find('[' .. ('b'):rep(1e6) .. 'a]*c')",
+        "return ('a'):rep(4e6):find(('a'):rep(2e6) .. 'b', 1, true)",
+        "return ('a'):rep(1e6):gsub('', ('%0'):rep(1e6))",
+        "table.insert({}, -2e9, 1)",
+        "local t = {} for i = 1, 9 do t[i] = t end cmsgpack.pack(t)",
+        "local t = {} for i = 1, 60 do t = {t, t} end cjson.encode(t)",
+        "local t = {} for i = 1, 60 do t = {t, t} end return t",
+        "loadstring('return ' .. ('a or '):rep(5e4) .. 'b')",
+    ] {
+        assert_eq!(Echo::new(500, 256 * MIB).eval(text), "Stopped", "{text}");
+    }
+}
+
+/// An instruction can take as long as a scan of the largest value, so the polls must come after fewer instructions.
+#[test]
+fn large_values_make_polls_more_frequent() {
+    let polls = |setup: &str, rounds: usize| {
+        let mut echo = Echo::new(usize::MAX, 256 * MIB);
+        echo.eval(&format!("local s = {setup} for i = 1, {rounds} do end"));
+        usize::MAX - echo.polls_left
+    };
+    assert!(polls("'x'", 10_000) < 20);
+    assert!(polls("('x'):rep(2e7)", 10_000) > 10_000);
+}
+
+#[test]
+fn a_stopped_script_calls_no_more_commands() {
+    let mut echo = Echo::new(50, MIB);
+    let text = "pcall(function() while true do end end) redis.call('del', 'a')";
+    assert_eq!((echo.eval(text).as_str(), echo.calls), ("Stopped", 0));
+}
+
+#[test]
+fn memory_is_limited_inside_and_outside_of_lua() {
+    for text in [
+        "local t = {} for i = 1, 1e9 do t[i] = i end",
+        "local t while true do t = {t} end",
+        "while true do s = s .. s end",
+        "pcall(string.rep, s, 1e9) return 1",
+        "pcall(function() while true do s = s .. s end end) return 1",
+        "coroutine.resume(coroutine.create(function() while true do s = s .. s end end)) return 1",
+        "return #table.concat(many)",
+        "return #s:gsub('x', s)",
+        "return #string.format(('%s'):rep(1000), unpack(many))",
+        "return #cjson.encode(many)",
+        "return #cjson.encode(('\\0'):rep(2e6))",
+        "return #cjson.decode('[' .. ('[],'):rep(1e6) .. '1]')",
+        "return #cmsgpack.pack(many)",
+        "return #struct.pack(('s'):rep(1000), unpack(many))",
+        "redis.pcall('del', unpack(many))",
+        "return many",
+        "for i = 1, 1000 do many[i] = {err = s} end return many",
+        "local function f(...) return 1 + f(1, ...) end f(unpack(many))",
+    ] {
+        let setup = "local s, many = ('x'):rep(1e6), {} for i = 1, 1000 do many[i] = s end";
+        let mut echo = Echo::new(usize::MAX, 8 * MIB);
+        assert_eq!(
+            echo.eval(&format!("{setup} {text}")),
+            "OutOfMemory",
+            "{text}"
+        );
+        assert_eq!(echo.calls, 0);
+    }
+}
+
+#[test]
+fn garbage_does_not_count() {
+    for text in [
+        "local s = ('x'):rep(1e6) for i = 1, 300 do local t = s .. i end return 1",
+        "collectgarbage('stop') for i = 1, 1e6 do local t = {i} end return 1",
+        "local s = ('x'):rep(1e6) for i = 1, 100 do redis.call('get', s .. i) end return 1",
+    ] {
+        assert_eq!(Echo::new(usize::MAX, 8 * MIB).eval(text), ":1", "{text}");
+    }
+}
+
+#[test]
+fn memory_is_given_back() {
+    eval("return #('x'):rep(5e7)");
+    assert!(ENGINE.take().is_none());
+    for number in 0..=MAX_SCRIPTS {
+        script::check(format!("return {number}").as_bytes()).expect("a valid script");
+    }
+    let engine = ENGINE.take().expect("an engine");
+    assert_eq!(engine.scripts.borrow().functions.len(), 1);
+}
+
+#[test]
+fn deep_recursion_is_an_ordinary_error() {
+    for text in [
+        "local function f() return 1 + f() end f()",
+        "local function f() ('x'):gsub('x', f) end f()",
+        "local function f() coroutine.wrap(f)() end f()",
+        "local function f() table.sort({1, 2}, f) end f()",
+        "local function f() return tostring(setmetatable({}, {__tostring = f})) end f()",
+        "local function f() ('x'):gsub('x', f) end error(select(2, xpcall(f, f)))",
+        "return ('a'):rep(1e6):find(('a?'):rep(1e6))",
+        "assert(loadstring(('('):rep(1e6)))",
+        "local t = {} t[1] = t return t",
+        "local t = {} t[1] = t cjson.encode_max_depth(1e9) cjson.encode(t)",
+        "cjson.decode_max_depth(1e9) cjson.decode(('['):rep(1e6))",
+        "unpack({}, -2^31, 2^31 - 1)",
+        "error({})",
+    ] {
+        assert!(eval(text).starts_with("-ERR"), "{text}: {}", eval(text));
+    }
+}
+
+#[test]
+fn a_call_can_have_thousands_of_arguments() {
+    let many = "local t = {} for i = 1, 7999 do t[i] = 'k' end";
+    let twice = "local function f(n, ...) if n == 0 then return #redis.call('del', ...) end \
+        return f(n - 1, 'k', ...) end";
+    assert_eq!(
+        eval(&format!("{many} {twice} return f(500, unpack(t))")),
+        format!(":{}", 3 + 2 * 8_499)
+    );
+    assert!(
+        eval(&format!("{many} t[8000] = 'k' unpack(t)")).contains("too many results to unpack")
+    );
+}
+
+#[test]
+fn a_script_leaves_nothing_for_the_next_one() {
+    for text in [
+        "x = 1",
+        "KEYS = nil",
+        "string.rep = nil",
+        "rawset(_G, 'x', 1)",
+        "table.insert(redis, 1)",
+        "setmetatable(_G, nil)",
+        "setmetatable(coroutine, {})",
+        "getmetatable('').__index = nil",
+        "getmetatable(_G).__index = nil",
+        "loadstring('x = 1')()",
+    ] {
+        assert!(
+            eval(text).contains("Attempt to modify a readonly table"),
+            "{text}"
+        );
+    }
+    for name in [
+        "debug", "getfenv", "io", "loadfile", "newproxy", "os", "require", "setfenv",
+    ] {
+        assert!(
+            shown(name).contains("nonexistent global variable"),
+            "{name}"
+        );
+    }
+    eval("redis.setresp(3) KEYS[1] = 'other' cjson.encode_number_precision(2)");
+    assert_eq!(eval("return {false, KEYS[1]}"), "*2\r\n$-1\r\n$3\r\nkey");
+    assert_eq!(shown("cjson.encode(1/3)"), "0.33333333333333");
+}
+
+#[test]
+fn random_numbers_differ_between_scripts_unless_seeded() {
+    let seeded = "math.randomseed(5) return math.random(1e9)";
+    let (first, after_first) = (eval(seeded), shown("math.random()"));
+    assert_eq!(eval(seeded), first);
+    assert_ne!(shown("math.random()"), after_first);
+}
+
+/// Lua 5.1 by itself hashes only 32 bytes of a string. Keys that differ elsewhere collide, and `pairs` then returns
+/// them in an order that does not depend on these bytes.
+#[test]
+fn all_bytes_of_a_string_are_hashed() {
+    for len in [700, 5000] {
+        let order = |first: usize| {
+            eval(&format!(
+                "local t, order = {{}}, {{}} \
+                 for i = 1, 50 do t[string.char(i + {first}) .. ('x'):rep({len})] = i end \
+                 for _, i in pairs(t) do order[#order + 1] = i end return order"
+            ))
+        };
+        assert_ne!(order(0), order(100));
+    }
+}
+
+#[test]
+#[should_panic(expected = "a fault in a command")]
+fn a_script_cannot_catch_a_panic() {
+    eval("pcall(redis.call, 'dbsize') return 1");
+}

@@ -1,0 +1,71 @@
+//! What the library functions in Rust need from the interpreter that calls them.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use mlua::{IntoLuaMulti, MultiValue, Result, Value};
+
+use super::arguments::Arguments;
+use super::error::ScriptError;
+use super::json;
+use super::numbers::Random;
+use crate::redis::reply::Protocol;
+
+/// The maximum number of return values of a library function such as `string.byte`. Lua has such a limit too.
+pub(super) const MAX_RESULTS: usize = 7_900;
+
+/// A Rust function that Lua code can call.
+pub(super) type Function = fn(&Arguments<'_>, &Host) -> Result<MultiValue>;
+
+/// Counts the work of library functions. Each method fails if the script must stop.
+pub(super) trait Account {
+    fn spend(&self, steps: usize) -> std::result::Result<(), ScriptError>;
+
+    /// Counts the work of creating or reading a string. Must be called before the string is allocated.
+    fn spend_on_string(&self, bytes: usize) -> std::result::Result<(), ScriptError>;
+
+    /// Announces that the running function needs `bytes` outside of Lua, in total, until it returns.
+    fn hold(&self, bytes: usize) -> std::result::Result<(), ScriptError>;
+}
+
+/// The state shared by all Rust functions that Lua code can call.
+pub(super) struct Host {
+    /// The log format version whose results the script must have. `None` for a script that runs once, which behaves
+    /// as in Redis.
+    pub(super) frozen_version: Option<u32>,
+    pub(super) budget: Rc<dyn Account>,
+    pub(super) random: Random,
+    /// The RESP version in which the script gets replies from `redis.call`.
+    pub(super) protocol: Cell<Protocol>,
+    pub(super) json: Cell<json::Settings>,
+    /// For the frozen interpreter: the `b` of an `a .. b` or `a ^ b` that is being evaluated.
+    pub(super) operand: Cell<Option<Value>>,
+}
+
+impl Host {
+    pub(super) fn new(frozen_version: Option<u32>, budget: Rc<dyn Account>) -> Host {
+        Host {
+            frozen_version,
+            budget,
+            random: Random::default(),
+            protocol: Cell::default(),
+            json: Cell::default(),
+            operand: Cell::default(),
+        }
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        self.frozen_version.is_some()
+    }
+
+    /// The log format version whose features the script has.
+    pub(super) fn version(&self) -> u32 {
+        self.frozen_version.unwrap_or(u32::MAX)
+    }
+}
+
+/// Returns `text` as a Lua string. Its length counts towards the limit on how much work a script may do.
+pub(super) fn return_string(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
+    host.budget.spend_on_string(text.len())?;
+    args.lua.create_string(text)?.into_lua_multi(args.lua)
+}
