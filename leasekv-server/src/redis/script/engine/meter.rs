@@ -25,8 +25,9 @@ const FUEL: isize = 2_000;
 const BYTES_PER_UNIT: usize = 64;
 /// An instruction costs one more unit of work for this many bytes of a script's text.
 const CONSTANT_BYTES: usize = 32 << 10;
-/// The stack that Lua may use. Library functions in Rust add to it, but their depth has its own limits.
+/// The stack that Lua may use, and what library functions in Rust may add. Both fit into a thread's usual 2 MiB.
 const STACK_BYTES: usize = 512 << 10;
+const LIBRARY_STACK_BYTES: usize = 1 << 20;
 /// The garbage that is always worth waiting for, if the allowance has room for it.
 const MIN_GARBAGE_BYTES: usize = 8 << 20;
 
@@ -282,6 +283,10 @@ impl Meter {
 
 impl Account for Meter {
     fn spend(&self, steps: usize) -> Result<(), ScriptError> {
+        // All functions that recurse come here at each level.
+        if ptr::from_ref(&steps).addr() + LIBRARY_STACK_BYTES < self.shared.stack_end.get() {
+            return Err(ScriptError::Text(b"C stack overflow".to_vec()));
+        }
         self.burn(steps.saturating_add_signed(self.shared.weight.get()))
     }
 

@@ -91,8 +91,8 @@ fn the_whole_language_is_there() {
         ),
         ("select(2, xpcall(redis.call, type))", "table"),
         (
-            "select(2, coroutine.resume(coroutine.create(cjson.decode), '[')):sub(1, 14)",
-            "Expected value",
+            "select(2, coroutine.resume(coroutine.create(function() cjson.decode('[') end))):sub(1, 14)",
+            "user_script:1:",
         ),
     ] {
         assert_eq!(shown(expression), expected, "{expression}");

@@ -216,6 +216,13 @@ fn a_script_can_have_many_values() {
 
 #[test]
 fn tables_can_be_deep() {
+    // Without optimisation, this needs the stack of a main thread.
+    let thread = std::thread::Builder::new().stack_size(8 << 20);
+    let thread = thread.spawn(use_deep_tables).expect("a thread");
+    thread.join().expect("no failure");
+}
+
+fn use_deep_tables() {
     let deep = |levels| format!("local t = {{}} for i = 2, {levels} do t = {{ t }} end");
     let encode = "local text = cjson.encode(t) return text == cjson.encode(cjson.decode(text))";
     assert_eq!(eval(&format!("{} {encode}", deep(1000))), ":1");
@@ -300,4 +307,39 @@ fn settings_end_with_the_script() {
         "$4\r\n0.33"
     );
     assert_eq!(eval("return cjson.encode(1/3)"), "$16\r\n0.33333333333333");
+}
+
+/// The functions that both interpreters use must keep their costs. The numbers of rounds are those of release e7062f87.
+#[test]
+fn shared_functions_cost_what_they_did() {
+    for (body, expected) in [
+        ("cjson.decode(cjson.encode(t))", 6349),
+        ("cmsgpack.unpack(cmsgpack.pack(t))", 5970),
+        ("struct.unpack('>Is', struct.pack('>Is', 7, s))", 9755),
+        (
+            "redis.sha1hex(s) redis.log(0, s) redis.error_reply(s)",
+            10988,
+        ),
+        ("bit.tohex(bit.bor(1, 2)) math.random(5) math.exp(1)", 14285),
+        (
+            "redis.call('echo', s) redis.pcall('nope') redis.call('time')",
+            6896,
+        ),
+    ] {
+        let text = format!(
+            "local s = ('x'):rep(999) local t = {{1.5, s, {{a = {{true}}}}}} \
+             while true do {body} redis.call('incr', 'n') end"
+        );
+        let mut rounds = 0;
+        let mut run = |_: &Spec, _: &[&[u8]], reply: &mut Reply<'_>| {
+            rounds += 1;
+            reply.integer(rounds);
+            0
+        };
+        let mut bytes = Vec::new();
+        let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
+        let args = [b"eval", text.as_bytes(), b"0"];
+        super::eval(VERSION, &args, false, 0, &mut run, &mut reply).expect_err("a stop");
+        assert_eq!(rounds, expected, "{body}");
+    }
 }
