@@ -1,6 +1,7 @@
 //! Runs random scripts on this project's keyspace and on a real Redis, and compares the replies.
 
-use leasekv_server::redis::{Keyspace, Protocol};
+use leasekv_server::redis::script::{self, Failure, Runner, Script};
+use leasekv_server::redis::{Keyspace, Kind, Protocol, Reply, Spec};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -171,7 +172,6 @@ const HANDWRITTEN: &[&str] = &[
     "return redis.pcall('xRead', 'count', 1, 'BLOCK', 0, 'streams', 's', '$')",
     "return redis.call('xreadgroup', 'group', 'g', 'c', 'noack', 'block', 0, 'streams', 's', '>')",
     "return redis.pcall('xreadgroup', 'group', 'block', 'block', 'streams', 'block', '>')",
-    // Sorting a large table must fit into a script's execution budget.
     "local t = {} for i = 1, 4000 do t[i] = i * 7919 % 4001 - 0.5 end table.sort(t) return {t[1], t[2000], t[4000]}",
     "local t = {} for i = 1, 2000 do t[i] = i .. '' end table.sort(t) return {t[1], t[2], t[2000]}",
     "local t = {'b', 'a\\0b', '', 'a', 'B', '\\200', 'ab'} table.sort(t) return t",
@@ -198,6 +198,34 @@ const HANDWRITTEN: &[&str] = &[
     "cjson.encode_sparse_array(true) local text = cjson.encode({[1] = 'a', [100] = 'b'}) cjson.encode_sparse_array(false) return text",
     "cjson.encode_sparse_array(false, 0) local text = cjson.encode({[20] = 'a'}) cjson.encode_sparse_array(false, 2) return text",
     "cjson.encode_number_precision(3) local text = cjson.encode({1/3, 12345}) cjson.encode_number_precision(14) return text",
+    "return {cjson.encode_invalid_numbers(), cjson.decode_invalid_numbers(), cjson.encode_keep_buffer(), cjson.encode_max_depth()}",
+    "local c = cjson.new() c.encode_invalid_numbers('on') return {c.encode({1/0, -1/0}), pcall(cjson.encode, 1/0)}",
+    "local c = cjson.new() c.encode_max_depth(1) return c.encode({{}})",
+    "local c = cjson.new() c.decode_max_depth(1) return c.decode('[[]]')",
+    "local c, t = cjson.new(), {} c.decode_invalid_numbers(false) \
+     for i, text in ipairs({'0x1', '-inf', 'nan', '01', '+1', '0.5', '-0'}) do t[i] = {pcall(c.decode, text)} end return t",
+    "return cjson.decode('[0x1f, +1, 01, -0x10]')",
+    "return cjson.encode_keep_buffer('maybe')",
+    "return {_VERSION, cjson._NAME, cjson._VERSION, cmsgpack._VERSION, type(gcinfo()), type(collectgarbage('count'))}",
+    "local t = {} for _, library in ipairs({redis, string, table, math, bit, cjson, struct, coroutine}) do \
+     for name in pairs(library) do t[#t + 1] = name end end table.sort(t) return t",
+    "local t = {} for i = 1, 40 do t[('long key '):rep(9) .. i] = i end return cjson.encode(t)",
+    "local f = coroutine.wrap(function(a) return coroutine.yield(a + 1) * 2 end) return {f(1), f(4)}",
+    "local t = setmetatable({}, {__mode = 'v'}) t[1] = {} collectgarbage() return #t",
+    "return setmetatable({}, {__pow = function(_, b) return b end}) ^ 3",
+    "return {xpcall(function() redis.call('nope') end, function(problem) return problem.err end)}",
+    "return {pcall(error, {err = 'ERR mine'})}",
+    "error({err = 'MINE mine'})",
+    "return pcall()",
+    "return {pcall(unpack, {}, 1, 7997)}",
+    "return {pcall(unpack, {}, 1, 7998)}",
+    "return {loadstring('return +')}",
+    "local parts = {'return ', '7'} return load(function() return table.remove(parts, 1) end)()",
+    "rawset(_G, 'x', 1)",
+    "redis.call = nil",
+    "return _G[{}]",
+    "return redis.pcall('blpop', 'list', 0)",
+    "return {tostring(1e14), tostring(2^53), 2^48 .. ''}",
 ];
 
 fn literals(kind: char) -> &'static [&'static str] {
@@ -316,41 +344,6 @@ fn script(rng: &mut Xoshiro256PlusPlus) -> String {
     text
 }
 
-/// Whether two error replies differ only in details that ours may omit: a variable's name, or the script's line number.
-fn same_but_for_names(ours: &[u8], theirs: &[u8]) -> bool {
-    let problem = match ours.windows(9).any(|part| part == b"perform a") {
-        true => "attempt to perform arithmetic on ",
-        false => "attempt to concatenate ",
-    };
-    let plain = |bytes: &[u8]| {
-        let text = String::from_utf8_lossy(bytes).into_owned();
-        let mut parts = text.split(problem);
-        let mut plain = parts.next().unwrap_or_default().to_owned();
-        for part in parts {
-            // "local 'x' (a nil value)" becomes "a nil value".
-            let part = match part.split_once(" (a ") {
-                Some((name, rest)) if name.ends_with('\'') => {
-                    format!("a {}", rest.replacen(" value)", " value", 1))
-                }
-                _ => part.to_owned(),
-            };
-            plain += &part;
-        }
-        plain
-    };
-    plain(ours) == plain(theirs) || has_no_line(ours, theirs)
-}
-
-/// Whether Redis' error has a line number and ours does not. We implement some built-in functions in Lua, and a tail
-/// call to one of them, such as `return next(...)`, loses the line number.
-fn has_no_line(ours: &[u8], theirs: &[u8]) -> bool {
-    let [ours, theirs] = [ours, theirs].map(String::from_utf8_lossy);
-    let problem = ours.strip_prefix("-ERR ").map(str::trim_end);
-    problem.is_some_and(|problem| {
-        !problem.starts_with("user_script:") && theirs.contains(&format!(": {problem}"))
-    })
-}
-
 /// Returns scripts that test the Lua libraries `cmsgpack` and `struct` with boundary values and invalid input.
 fn packing_scripts() -> Vec<String> {
     let mut values = Vec::from(
@@ -408,11 +401,48 @@ fn packing_scripts() -> Vec<String> {
     calls.into_iter().map(script).collect()
 }
 
+/// Runs a script's commands in a keyspace, without limits.
+struct Unlimited<'a>(&'a mut Keyspace);
+
+impl Runner for Unlimited<'_> {
+    fn call(&mut self, spec: &'static Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
+        match spec.kind {
+            Kind::Write => self.0.write(spec, args, reply),
+            _ => self.0.read(spec, args, self.0.time_ms(), reply),
+        }
+    }
+
+    fn allowance(&mut self, _: usize) -> Option<usize> {
+        Some(usize::MAX)
+    }
+}
+
+/// Returns our reply to the `EVAL` in `words`.
+fn eval(keyspace: &mut Keyspace, protocol: Protocol, words: &[&str]) -> Vec<u8> {
+    let args: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+    let (sha1, text) = (&script::sha1(args[1]), args[1]);
+    let mut bytes = Vec::new();
+    let mut reply = Reply::new(protocol, &mut bytes);
+    match script::run(
+        Script { sha1, text },
+        &args,
+        false,
+        0,
+        &mut Unlimited(keyspace),
+        &mut reply,
+    ) {
+        Ok(()) => bytes,
+        Err(Failure::Error(error)) => [b"-", error.text(), b"\r\n"].concat(),
+        Err(failure) => panic!("{failure:?}"),
+    }
+}
+
 pub(crate) fn compare_handwritten() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);
     let mut keyspace = Keyspace::latest(0);
     let packing = packing_scripts();
+    let mut differences = Vec::new();
     for text in HANDWRITTEN
         .iter()
         .copied()
@@ -420,11 +450,14 @@ pub(crate) fn compare_handwritten() {
     {
         let words = ["eval", text, "0", "a", "b", "c", "d", "e"];
         let command: Vec<Vec<u8>> = words.map(|word| word.as_bytes().to_vec()).to_vec();
-        let ours = both.ours(&mut keyspace, &command);
+        let ours = eval(&mut keyspace, Protocol::Resp2, &words);
         let theirs = both.theirs(&[command]);
-        let [ours, theirs] = [ours, theirs].map(|reply| reply.escape_ascii().to_string());
-        assert_eq!(ours, theirs, "{text}");
+        if ours != theirs {
+            let [ours, theirs] = [ours, theirs].map(|reply| reply.escape_ascii().to_string());
+            differences.push(format!("we answer {ours} and Redis {theirs} to\n{text}"));
+        }
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
 pub(crate) fn compare(protocol: Protocol) {
@@ -439,10 +472,10 @@ pub(crate) fn compare(protocol: Protocol) {
             let text = script(&mut rng);
             let words = ["eval", &text, "3", "k", "l", "m", "arg"];
             let command: Vec<Vec<u8>> = words.map(|word| word.as_bytes().to_vec()).to_vec();
-            let ours = both.ours(&mut keyspace, &command);
+            let ours = eval(&mut keyspace, protocol, &words);
             let theirs = both.theirs(&[command]);
             errors += usize::from(ours.starts_with(b"-"));
-            if ours != theirs && !same_but_for_names(&ours, &theirs) {
+            if ours != theirs {
                 differences.push(format!(
                     "seed {seed}: we answer {:?} and Redis {:?} to\n{text}",
                     String::from_utf8_lossy(&ours),

@@ -216,13 +216,6 @@ fn a_script_can_have_many_values() {
 
 #[test]
 fn tables_can_be_deep() {
-    // Without optimisation, this needs the stack of a main thread.
-    let thread = std::thread::Builder::new().stack_size(8 << 20);
-    let thread = thread.spawn(use_deep_tables).expect("a thread");
-    thread.join().expect("no failure");
-}
-
-fn use_deep_tables() {
     let deep = |levels| format!("local t = {{}} for i = 2, {levels} do t = {{ t }} end");
     let encode = "local text = cjson.encode(t) return text == cjson.encode(cjson.decode(text))";
     assert_eq!(eval(&format!("{} {encode}", deep(1000))), ":1");
