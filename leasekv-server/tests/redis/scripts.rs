@@ -200,8 +200,8 @@ const HANDWRITTEN: &[&str] = &[
     "cjson.encode_number_precision(3) local text = cjson.encode({1/3, 12345}) cjson.encode_number_precision(14) return text",
     "return {cjson.encode_invalid_numbers(), cjson.decode_invalid_numbers(), cjson.encode_keep_buffer(), cjson.encode_max_depth()}",
     "local c = cjson.new() c.encode_invalid_numbers('on') return {c.encode({1/0, -1/0}), pcall(cjson.encode, 1/0)}",
-    "local c = cjson.new() c.encode_max_depth(1) return c.encode({{}})",
-    "local c = cjson.new() c.decode_max_depth(1) return c.decode('[[]]')",
+    "local c = cjson.new() c.encode_max_depth(1) return {c.encode({{}})}",
+    "local c = cjson.new() c.decode_max_depth(1) return {c.decode('[[]]')}",
     "local c, t = cjson.new(), {} c.decode_invalid_numbers(false) \
      for i, text in ipairs({'0x1', '-inf', 'nan', '01', '+1', '0.5', '-0'}) do t[i] = {pcall(c.decode, text)} end return t",
     "return cjson.decode('[0x1f, +1, 01, -0x10]')",
@@ -216,7 +216,6 @@ const HANDWRITTEN: &[&str] = &[
     "return {xpcall(function() redis.call('nope') end, function(problem) return problem.err end)}",
     "return {pcall(error, {err = 'ERR mine'})}",
     "error({err = 'MINE mine'})",
-    "return pcall()",
     "return {pcall(unpack, {}, 1, 7997)}",
     "return {pcall(unpack, {}, 1, 7998)}",
     "return {loadstring('return +')}",

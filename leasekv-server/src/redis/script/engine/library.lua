@@ -1,6 +1,6 @@
 -- Turns Lua's global variables into those of Redis, and makes them read-only. `own` has the functions in Rust.
 local own = ...
-local collect, error, pairs, pcall, select, type = collectgarbage, error, pairs, pcall, select, type
+local collect, pcall, type = collectgarbage, pcall, type
 
 -- These reach files, or would let a script change functions that it shares with others, or run code after its end.
 for _, name in ipairs({ "dofile", "getfenv", "loadfile", "newproxy", "print", "setfenv" }) do
@@ -36,10 +36,7 @@ local function caught(ok, ...)
   return ok, ...
 end
 
-function _G.pcall(...)
-  if select("#", ...) == 0 then error("bad argument #1 to 'pcall' (value expected)", 2) end
-  return caught(pcall(...))
-end
+function _G.pcall(...) return caught(pcall(...)) end
 
 -- The limit of memory relies on the collector, so its settings have no effect.
 local settings = { stop = 0, restart = 0, setpause = 200, setstepmul = 200 }
