@@ -49,7 +49,8 @@ typedef struct Meter {
 #define meter_step(L) meter_spend(L, G(L)->meter->weight)
 
 #define meter_check_stack(L) \
-  if (G(L)->meter && (size_t)__builtin_frame_address(0) < G(L)->meter->stack_end) meter_overflow(L)
+  if (G(L)->meter && G(L)->meter->in_script && (size_t)__builtin_frame_address(0) < G(L)->meter->stack_end) \
+    meter_overflow(L)
 #define meter_check_writable(L, table) \
   if ((table)->marked & METER_READONLY) meter_refuse_write(L)
 
