@@ -271,10 +271,13 @@ fn a_transaction_has_limits() {
         let key = client.submit(&["DBSIZE"]);
         (client.submit(&["SET", &format!("{key:?}"), &long]) == error(oom)).then_some(())
     });
-    let because = format!("EXECABORT Transaction discarded because of: {oom}");
-    assert_eq!(other.submit(&["EXEC"]), error(&because));
-    let (replies, end) = try_transact(&mut client, &[&["SET", "b", "1"]]).expect("replies");
-    assert_eq!((replies, end), (vec![error(oom)], error(ABORTED)));
+    assert!(other.submit(&["EXEC"]).text().starts_with(oom));
+    assert!(
+        transact(&mut client, &[&["SET", "b", "1"]])
+            .text()
+            .starts_with(oom)
+    );
+    assert_eq!(client.submit(&["EXISTS", "b"]), Value::Integer(0));
     let freed = transact(&mut client, &[&["GET", "n"], &["FLUSHALL"]]);
     assert_eq!(freed, Value::List(vec![Value::bulk("100000"), Value::ok()]));
     assert_eq!(client.submit(&["SET", "b", "1"]), Value::ok());

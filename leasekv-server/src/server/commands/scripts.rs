@@ -22,7 +22,7 @@ fn name_position(args: &[&[u8]]) -> usize {
 /// Returns the source of the script that an `EVALSHA` request names, if the request must be rewritten. Returns `None`
 /// if the script is not cached, or for any other command.
 ///
-/// As a side effect, the script of an `EVAL` request is added to the cache.
+/// As a side effect, the script of an `EVAL` request is added to the cache, if requests are rewritten.
 pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
     // Rule out most requests by their first letter. A script call starts with `EVAL`, or with `ONCE`, our prefix for
     // running a command at most once.
@@ -32,12 +32,11 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
     let [name, script, ..] = args.get(name_position(args)..)? else {
         return None;
     };
-    if !caller.client.is_authenticated {
+    if !caller.client.is_authenticated || shared.node.member.has_trials() {
         return None;
     }
     let keyspace = shared.node.member.keyspace();
     match find(name)?.command {
-        Command::Evalsha | Command::EvalshaRo if shared.node.member.has_trials() => None,
         Command::Evalsha | Command::EvalshaRo => keyspace.script_cache().get(&sha1(script)),
         Command::Eval | Command::EvalRo => {
             keyspace.script_cache().add(script);
