@@ -128,6 +128,8 @@ pub struct Member {
     options: Options,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
     pub max_memory: Option<usize>,
+    /// Is told about each entry that is applied.
+    pub observer: Option<Box<dyn ApplyObserver>>,
     /// Whether writes must be refused because too many members are short of disk space.
     lacks_disk: bool,
     /// The latest version of the log format that all members can read.
@@ -248,6 +250,7 @@ impl Member {
             addresses,
             options,
             max_memory: None,
+            observer: None,
             lacks_disk: false,
             allowed_version: FIRST_VERSION,
             required_version: FIRST_VERSION,
@@ -644,6 +647,9 @@ impl Member {
             let group = self.requests.take_proposed(id);
             if let Some(batch) = entry.command() {
                 bytes += batch.requests.len();
+                if let Some(observer) = &mut self.observer {
+                    observer.before(index, batch);
+                }
                 let (version, now_ms) = (self.version(), self.log_ms());
                 match group {
                     Some(Group {
@@ -665,6 +671,9 @@ impl Member {
                 self.requests
                     .blocked
                     .note_changes(self.store.keyspace.changed_keys());
+                if let Some(observer) = &mut self.observer {
+                    observer.after(index);
+                }
                 let keys_clock = self.store.keyspace.clock();
                 self.log_time.note_applied(&self.consensus, id, keys_clock);
                 if let Some(id) = batch.checkpoint() {

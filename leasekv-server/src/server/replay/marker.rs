@@ -14,9 +14,10 @@ use std::time::SystemTime;
 
 use log::info;
 
+use crate::member::batch::Record;
 use crate::member::{ApplyObserver, Batch};
 use crate::redis::database::split_prefix;
-use crate::redis::{Command, find_write};
+use crate::redis::find_write;
 use crate::server::dump::files::{LOCK, ReadOnly};
 use crate::server::settings::Settings;
 use leasekv::consensus::Index;
@@ -131,16 +132,16 @@ impl Drop for Marker {
 
 /// Whether an entry may take far more time or memory than its length suggests.
 fn is_costly(batch: &Batch) -> bool {
-    batch.requests().any(|args| {
-        let args = split_prefix(&args).1;
+    let is_costly = |args: &[&[u8]]| {
         find_write(args[0]).is_some_and(|spec| {
-            let (spec, _) = spec.inner(args);
-            matches!(
-                spec.command,
-                Command::Eval | Command::Exec | Command::Setrange
-            ) || spec.name.ends_with("store")
+            spec.is_costly(args)
+                || matches!(spec.inner(args).0.name, "append" | "setrange" | "spop")
         })
-    })
+    };
+    matches!(batch.part(), Some((Record::LastPart(_), _)))
+        || batch
+            .requests()
+            .any(|args| is_costly(split_prefix(&args).1))
 }
 
 fn read(directory: &Path) -> Vec<Index> {

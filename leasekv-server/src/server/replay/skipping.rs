@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use crate::member::Batch;
+use crate::member::batch::Record;
 use crate::redis::database::split_prefix;
-use crate::redis::{Command, find_write, transaction};
+use crate::redis::{Command, find_write, transaction, unpack};
 use crate::server::dump::files::ReadOnly;
 use crate::server::identity::Identity;
 use leasekv::consensus::{Command as _, Index, Payload};
@@ -26,6 +27,7 @@ pub struct Found {
     pub snapshot: Index,
     /// The last entry of the log.
     pub last: Index,
+    /// The wanted entries. A part of an outcome is replaced by the first part, if that is in the log.
     entries: BTreeMap<Index, Payload<Batch>>,
 }
 
@@ -41,6 +43,7 @@ impl Found {
         wanted: &BTreeSet<Index>,
     ) -> Result<Found, String> {
         let (mut found, options) = (Found::default(), identity.starting());
+        let mut first_part = None;
         let visit = |item: RecoveredItem<'_>| {
             match item {
                 RecoveredItem::Snapshot(meta) => {
@@ -48,11 +51,16 @@ impl Found {
                 }
                 RecoveredItem::Entry(entry) => {
                     found.last = Index(entry.index);
-                    if wanted.contains(&found.last) {
-                        let payload = codec::read_payload::<Batch>(entry.bytes)?;
-                        if let Payload::Command(batch) = &payload {
-                            batch.check(found.last, &options.members)?;
+                    let mut payload = codec::read_payload::<Batch>(entry.bytes)?;
+                    if let Payload::Command(batch) = &mut payload {
+                        batch.check(found.last, &options.members)?;
+                        match (batch.part(), &first_part) {
+                            (Some((Record::Part(0), _)), _) => first_part = Some(batch.clone()),
+                            (Some(_), Some(first)) => batch.clone_from(first),
+                            _ => {}
                         }
+                    }
+                    if wanted.contains(&found.last) {
                         found.entries.insert(found.last, payload);
                     }
                 }
@@ -81,7 +89,9 @@ impl Found {
     /// An error message: why the entry cannot be skipped.
     pub fn describe(&self, index: Index) -> Result<String, String> {
         let reason = match self.entries.get(&index) {
-            Some(Payload::Command(batch)) if !batch.writes().is_empty() => {
+            Some(Payload::Command(batch))
+                if !batch.writes().is_empty() || batch.part().is_some() =>
+            {
                 return Ok(describe(index, batch));
             }
             Some(Payload::Configuration(_)) => {
@@ -101,9 +111,15 @@ impl Found {
     }
 }
 
-/// Returns an entry with only its time and its records, on which later entries depend.
+/// Returns an entry with only its time and its records, on which later entries depend. Without one of its parts, a
+/// whole outcome has no effect.
 pub(super) fn without_requests(batch: &Batch) -> Batch {
-    let records = batch.requests.len() - batch.writes().len();
+    let dropped = batch.part().map_or(batch.writes().len(), |(record, part)| {
+        let mut packed = Vec::new();
+        record.pack(&mut packed);
+        packed.len() + part.bytes().len()
+    });
+    let records = batch.requests.len() - dropped;
     Batch {
         at_ms: batch.at_ms,
         requests: batch.requests[..records].into(),
@@ -111,6 +127,16 @@ pub(super) fn without_requests(batch: &Batch) -> Batch {
 }
 
 fn describe(index: Index, batch: &Batch) -> String {
+    if let Some((record, part)) = batch.part() {
+        return describe_outcome(
+            index,
+            if record == Record::Part(0) {
+                part.bytes()
+            } else {
+                &[]
+            },
+        );
+    }
     let count = batch.requests().count();
     let mut text = match count {
         1 => format!("Skipping entry {} drops this request:\n", index.0),
@@ -146,6 +172,22 @@ fn describe(index: Index, batch: &Batch) -> String {
         text += &format!("  and {}\n", names.join(", "));
     }
     text
+}
+
+/// Describes an outcome of several entries by `start`, its first bytes.
+fn describe_outcome(index: Index, mut start: &[u8]) -> String {
+    let mut text = format!(
+        "Skipping entry {} drops all writes of an outcome of several entries, which may be from several clients:\n",
+        index.0
+    );
+    for _ in 0..MAX_REQUESTS {
+        let Ok((args, rest)) = unpack(start) else {
+            break;
+        };
+        text += &format!("  {}\n", shown(&args));
+        start = rest;
+    }
+    text + "  …\n"
 }
 
 fn name(word: &[u8]) -> String {
