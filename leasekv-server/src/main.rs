@@ -20,7 +20,7 @@ A replicated store for Redis clients: a member of a cluster, or a durable store 
 usage: leasekv-server --data DIR [--WORD VALUE]...
        leasekv-server --config FILE [--WORD VALUE]...
        leasekv-server --config FILE --dump [--skip-entry INDEX]...
-       leasekv-server member list | add | remove | replace | recover ...
+       leasekv-server member list | add | remove | replace | verify | recover ...
        leasekv-server cluster [--WORD VALUE]...
 
 example: leasekv-server --id 1 --listen 127.0.0.1:7001 \\
@@ -46,7 +46,7 @@ const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
 ];
 
 const MEMBER_HELP: &str = "\
-Lists or changes the members of a cluster while it runs. Each command can be repeated after a failure.
+Lists, changes or compares the members of a cluster while it runs. Each command can be repeated after a failure.
 
 usage: leasekv-server member COMMAND [--WORD VALUE]...
 
@@ -54,6 +54,7 @@ usage: leasekv-server member COMMAND [--WORD VALUE]...
   add NEW                    give a new member its vote, once it has caught up
   remove OLD                 remove a member; its process ends
   replace OLD NEW            do both, in the order that is safe
+  verify                     compare the keys of all members, and name those that differ
   recover                    after the loss of a majority: make the stopped member in --data
                              the only member of a new cluster. Acknowledged writes may be lost
 
@@ -66,7 +67,7 @@ example: leasekv-server --join 127.0.0.1:7001 --listen 127.0.0.1:7004 --data /va
 const MEMBER_MORE: &str = "
 The server's own words work as well, such as --password-file, --tls-ca and --data.
 
-Exit status: 0 done, 1 refused or not finished, 2 a word or a file cannot be used.
+Exit status: 0 done, 1 refused, not finished or not equal, 2 a word or a file cannot be used.
 ";
 
 /// The options of `leasekv-server member`, in addition to those of a server.
@@ -209,13 +210,19 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
             "--timeout {seconds:?}: expected whole seconds, at least 1"
         ))?;
         let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {reason}"));
-        members::asking::submit(
-            at,
-            &request,
-            &settings,
-            Duration::from_secs(timeout.into()),
-            report,
-        )
+        let timeout = Duration::from_secs(timeout.into());
+        if command == ["verify"] {
+            return Ok(
+                match members::verifying::verify(at, &settings, timeout, report) {
+                    Ok(verdict) => {
+                        print(&verdict.text);
+                        ExitCode::from(u8::from(!verdict.are_equal))
+                    }
+                    Err(problem) => complain(&problem, 1),
+                },
+            );
+        }
+        members::asking::submit(at, &request, &settings, timeout, report)
     };
     Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
 }
@@ -233,10 +240,11 @@ fn member_request<'a>(command: &[&'a str]) -> Result<Vec<&'a str>, String> {
     };
     match *command {
         ["list"] => Ok(vec!["LIST"]),
+        ["verify"] => Ok(Vec::new()),
         ["add", new] => Ok(vec!["ADD", id_or_address(new)?]),
         ["remove", old] => Ok(vec!["REMOVE", id(old)?]),
         ["replace", old, new] => Ok(vec!["REPLACE", id(old)?, id_or_address(new)?]),
-        _ => Err("member: expected list, add NEW, remove OLD, replace OLD NEW or recover; see member --help".to_owned()),
+        _ => Err("member: expected list, add NEW, remove OLD, replace OLD NEW, verify or recover; see member --help".to_owned()),
     }
 }
 

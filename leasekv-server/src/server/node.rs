@@ -10,6 +10,7 @@ use super::disk_space::DiskSpace;
 use super::frames::Frame;
 use super::identity::Identity;
 use super::links::Links;
+use super::members::checkpoints::Checkpoints;
 use super::problem::Problem;
 use super::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::member::peers::handshake::Status;
@@ -37,6 +38,8 @@ pub struct Node {
     pub peers: Peers,
     pub identity: Identity,
     pub directory: Directory,
+    /// The keys that are kept for `member verify`.
+    pub checkpoints: Checkpoints,
     disk_space: DiskSpace,
     started: Instant,
     /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
@@ -93,6 +96,7 @@ impl Node {
             stopwatch: Stopwatch::new(move || started.elapsed()),
             outcome_bytes: settings.max_outcome_bytes,
         });
+        member.observer = directory.marker.take().map(|it| Box::new(it) as _);
         let version = match settings.holds_version {
             true => FIRST_VERSION,
             false => LATEST_VERSION,
@@ -115,6 +119,7 @@ impl Node {
             peers,
             identity,
             directory,
+            checkpoints: Checkpoints::default(),
             disk_space: DiskSpace::watch(path, settings.disk_reserve)?,
             started,
             last_leader: id,
@@ -194,6 +199,9 @@ impl Node {
         let clock = || Time::from_epoch(started.elapsed());
         self.member
             .advance_timed(clock, u64::try_from(wall).unwrap_or(u64::MAX));
+        if let Some(checkpoint) = self.member.take_checkpoint() {
+            self.checkpoints.add(checkpoint);
+        }
         if let Some(leader) = self.member.consensus().leader() {
             self.last_leader = leader;
         }

@@ -136,13 +136,22 @@ impl Server {
     ///
     /// The error in the reply, or the error of the connection.
     pub(super) fn request(&mut self, words: &[&str]) -> Result<String, RequestError> {
+        self.request_up_to(words, MAX_BYTES)
+    }
+
+    /// Like [`request`](Self::request), for a bulk string of up to `max_bytes`.
+    pub(super) fn request_up_to(
+        &mut self,
+        words: &[&str],
+        max_bytes: u64,
+    ) -> Result<String, RequestError> {
         self.send(words)?;
         let line = self.read_line()?;
         match line.strip_prefix('-') {
             Some(problem) => Err(RequestError::Reply(problem.to_owned())),
             None if line.starts_with('$') => {
                 let mut text = Vec::new();
-                self.copy_bulk(&line, MAX_BYTES, &mut text)?;
+                self.copy_bulk(&line, max_bytes, &mut text)?;
                 Ok(printable(&String::from_utf8_lossy(&text)))
             }
             None => Ok(line),

@@ -5,14 +5,21 @@
 //! | `LIST` | a table of the members |
 //! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and key hash seed, in hex |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
+//! | `CHECKPOINT id` | a line with the ID and the address of each member |
+//! | `DIGEST member id question` | `ready INDEX answer`, `busy INDEX`, or `applied INDEX` without that checkpoint |
 //!
 //! In `JOIN`, `ticket` is a random number that lets the leader recognize a retry.
+//!
+//! `DIGEST` is not redirected. Its question is `SUMMARY`, the numbers of buckets with commas between them, or `FORGET`.
 
 use std::net::SocketAddr;
 
+use super::checkpoints::Question;
+use super::verifying::MAX_NAMED;
 use super::{COMMAND, TRY_AGAIN};
 use crate::member::goal::{Goal, GoalError, Health};
 use crate::redis::Error;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::server::Shared;
 use crate::server::commands::Caller;
 use crate::server::node::Node;
@@ -28,7 +35,11 @@ pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> b
         .iter()
         .map(|arg| str::from_utf8(arg).unwrap_or_default());
     let member = &shared.node.member;
-    let leader = member.consensus().leader().filter(|id| *id != member.id());
+    let is_own = args.get(1).is_some_and(|it| it == b"DIGEST");
+    let leader = member
+        .consensus()
+        .leader()
+        .filter(|id| *id != member.id() && !is_own);
     let answer = match leader.and_then(|id| member.address(id)) {
         Some(address) => Err(Error::moved(0, address)),
         None => run(&words.collect::<Vec<_>>(), shared).map_err(|unreached| match unreached {
@@ -52,6 +63,13 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     };
     let goal = match *words {
         ["LIST"] => return Ok(list(&shared.node)),
+        ["CHECKPOINT", id] => {
+            return checkpoint(id.parse().map_err(|_| invalid())?, &mut shared.node);
+        }
+        ["DIGEST", member, checkpoint, question] => {
+            let checkpoint = checkpoint.parse().map_err(|_| invalid())?;
+            return digest(id(member)?, checkpoint, question, &mut shared.node);
+        }
         ["JOIN", address, ticket, wanted, cluster] => {
             let own = format!("{:032x}", shared.node.identity.cluster);
             if !cluster.is_empty() && cluster != own {
@@ -83,6 +101,65 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         Goal::Remove(_) => format!("member {id} is removed\n"),
         Goal::Replace { old, .. } => format!("member {id} has replaced member {old}\n"),
     })
+}
+
+/// Logs a checkpoint, and lists the members.
+fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
+    let is_held = node.member.version().max(node.peers.version()) < OUTCOME_VERSION;
+    // Only a leader that has applied its log knows the version.
+    if is_held && node.member.consensus().is_leader() && node.staleness().is_some() {
+        return Err(GoalError::Refused(
+            "the cluster's data format has no checkpoints yet, at which members could be compared. It switches once all members \
+             have started on this release, and none has --hold-version"
+                .to_owned(),
+        ));
+    }
+    if !node.member.request_checkpoint(id) {
+        return Err(GoalError::Waiting(
+            "a leader with a majority is needed".to_owned(),
+        ));
+    }
+    let line = |id| format!("{id} {}\n", node.address(id).unwrap_or("-"));
+    Ok(ids(node).into_iter().map(line).collect())
+}
+
+/// Answers a question about this member's keys at a checkpoint.
+fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String, GoalError> {
+    let own = node.identity.id;
+    if member != own {
+        return Err(GoalError::Refused(format!(
+            "the server at its address is member {own}"
+        )));
+    }
+    let question = match question {
+        "FORGET" => {
+            node.checkpoints.remove(id);
+            return Ok("ready 0".to_owned());
+        }
+        "SUMMARY" => Question::Summary,
+        buckets => {
+            let buckets = buckets.splitn(MAX_NAMED, ',').map(|it| it.parse().ok());
+            let buckets = buckets.collect::<Option<_>>();
+            Question::List(buckets.ok_or_else(|| GoalError::Refused("syntax error".to_owned()))?)
+        }
+    };
+    match node.checkpoints.ask(id, question) {
+        Some((index, Some(answer))) => Ok(format!("ready {} {answer}", index.0)),
+        Some((index, None)) => Ok(format!("busy {}", index.0)),
+        // A member that is receiving its first snapshot is not ready, but has a leader.
+        None if node.member.consensus().leader().is_some() => {
+            Ok(format!("applied {}", node.member.stats().applied.0))
+        }
+        None => Err(GoalError::Waiting(node.problem().unwrap_or_default())),
+    }
+}
+
+/// The IDs of all members, in ascending order.
+fn ids(node: &Node) -> Vec<Id> {
+    let members = node.member.consensus().members();
+    let mut ids = [members.peers(), &[members.own_id()]].concat();
+    ids.sort_unstable();
+    ids
 }
 
 /// Finds the ID of the member that has just joined from `address`.
@@ -138,9 +215,7 @@ fn check_growth(address: &str, shared: &Shared) -> Result<(), String> {
 
 fn list(node: &Node) -> String {
     let (member, consensus) = (&node.member, node.member.consensus());
-    let members = consensus.members();
-    let mut ids = [members.peers(), &[members.own_id()]].concat();
-    ids.sort_unstable();
+    let (members, ids) = (consensus.members(), ids(node));
     let address = |id| node.address(id).unwrap_or("-");
     let width = ids.iter().map(|id| address(*id).len()).fold(7, usize::max);
     let mut text = format!("ID    {:width$}  ROLE      STATE\n", "ADDRESS");

@@ -37,12 +37,7 @@ pub fn submit(
     timeout: Duration,
     report: impl Fn(&str),
 ) -> Result<String, String> {
-    let mut cluster = Cluster {
-        addresses: at.into(),
-        settings,
-        until: Instant::now() + timeout,
-        retries_unreachable: false,
-    };
+    let mut cluster = Cluster::new(at, settings, Instant::now() + timeout);
     let list = cluster.submit_with_retries(&["LIST"], &report)?;
     if request == ["LIST"] {
         return Ok(list);
@@ -116,7 +111,7 @@ fn read_owner(reply: &str) -> Option<DirectoryOwner> {
 }
 
 /// A client that sends membership requests to the cluster, trying one member after another.
-struct Cluster<'s> {
+pub(super) struct Cluster<'s> {
     /// The members' addresses, in the order in which they are tried. Never empty.
     addresses: VecDeque<String>,
     settings: &'s Settings,
@@ -127,8 +122,18 @@ struct Cluster<'s> {
     retries_unreachable: bool,
 }
 
-impl Cluster<'_> {
-    fn submit_with_retries(
+impl<'s> Cluster<'s> {
+    /// Creates a client for an operator's command.
+    pub(super) fn new(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
+        Cluster {
+            addresses: at.into(),
+            settings,
+            until,
+            retries_unreachable: false,
+        }
+    }
+
+    pub(super) fn submit_with_retries(
         &mut self,
         request: &[&str],
         report: impl Fn(&str),
@@ -189,7 +194,7 @@ impl Cluster<'_> {
 }
 
 /// Turns a server's error into a message for the operator.
-fn explained(error: &str, address: &str) -> String {
+pub(super) fn explained(error: &str, address: &str) -> String {
     match error.split_once(' ') {
         Some(("ERR", reason)) if reason.starts_with("unknown command") => {
             format!("the server at {address} is of an older release, or is no leasekv-server")
