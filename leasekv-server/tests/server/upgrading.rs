@@ -1,33 +1,39 @@
-//! Tests of clusters in which some members run the previous release, and others the current build.
+//! Tests of clusters in which some members run an earlier release, and others the current build.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::client::Value;
+use crate::client::{Client, Value, request};
 use crate::cluster::{Addresses, Cluster, wait_until};
 
-/// The Git commit of the previous release.
-const PREVIOUS_RELEASE: &str = "3f83848";
-/// The message that a server prints when it upgrades the log format. From then on, the previous release cannot read the
+/// The Git commits of the first release and of the previous one.
+const FIRST_RELEASE: &str = "3f83848";
+const PREVIOUS_RELEASE: &str = "e7062f87";
+/// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 5";
 
-/// Returns the path of the previous release's server binary. Builds it from the Git history if it is missing.
-fn previous_release() -> PathBuf {
+/// Returns the path of a release's server binary: the one in a variable such as `LEASEKV_RELEASE_e7062f87`, or else one
+/// that is built from the Git history.
+fn program_of(release: &str) -> PathBuf {
+    static BUILDING: Mutex<()> = Mutex::new(());
+    if let Some(program) = std::env::var_os(format!("LEASEKV_RELEASE_{release}")) {
+        return program.into();
+    }
+    let _alone = BUILDING.lock();
     let repository = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    let directory = repository
-        .join("target")
-        .join(format!("release-{PREVIOUS_RELEASE}"));
+    let directory = repository.join("target").join(format!("release-{release}"));
     let program = directory.join("target/debug/leasekv-server");
     if program.exists() {
         return program;
     }
     fs::create_dir_all(&directory).expect("a directory");
     let mut archive = Command::new("git")
-        .args(["archive", PREVIOUS_RELEASE])
+        .args(["archive", release])
         .current_dir(repository)
         .stdout(Stdio::piped())
         .spawn()
@@ -39,8 +45,13 @@ fn previous_release() -> PathBuf {
         .status();
     assert!(unpacked.expect("tar").success());
     assert!(archive.wait().expect("git").success());
+    let selection: &[&str] = match release {
+        FIRST_RELEASE => &["--no-default-features", "--features", "server"],
+        _ => &["--package", "leasekv-server"],
+    };
     let built = Command::new(env!("CARGO"))
-        .args(["build", "--no-default-features", "--features", "server"])
+        .arg("build")
+        .args(selection)
         .args(["--bin", "leasekv-server"])
         .env("CARGO_TARGET_DIR", directory.join("target"))
         .current_dir(&directory)
@@ -49,35 +60,34 @@ fn previous_release() -> PathBuf {
     program
 }
 
-/// Selects the binary for servers started from now on: the previous release if `is_previous`, else the current build.
-fn select_binary(cluster: &mut Cluster, is_previous: bool) {
-    let program = previous_release();
-    let program = program.to_str().expect("a plain name");
-    let instead = format!("shift; set -- '{program}' \"$@\"; ");
-    cluster.set_shell_prelude(if is_previous { &instead } else { "" });
+/// Selects the binary for servers started from now on: that of `release`, or else the current build.
+fn select_binary(cluster: &mut Cluster, release: Option<&str>) {
+    let instead =
+        release.map(|it| format!("shift; set -- '{}' \"$@\"; ", program_of(it).display()));
+    cluster.set_shell_prelude(&instead.unwrap_or_default());
 }
 
-/// Creates a cluster of three members that run the previous release, starting from empty directories.
-fn old_cluster() -> Cluster {
+/// Creates a cluster of three members that run an earlier release, starting from empty directories.
+fn old_cluster(release: &str) -> Cluster {
     let mut cluster = Cluster::launch(3, &[], None);
     for position in 0..3 {
         cluster.kill(position);
         fs::remove_dir_all(cluster.data_dir(position)).expect("a directory");
     }
-    select_binary(&mut cluster, true);
+    select_binary(&mut cluster, Some(release));
     (0..3).for_each(|position| cluster.spawn(position, &[]));
     cluster.leader();
     cluster
 }
 
-/// Restarts a member on the previous release if `is_previous`, else on the current build. Waits until the member has
+/// Restarts a member on `release`, or else on the current build. Waits until the member has
 /// caught up with the leader.
-fn restart_on_binary(cluster: &mut Cluster, position: usize, is_previous: bool) {
+fn restart_on_binary(cluster: &mut Cluster, position: usize, release: Option<&str>) {
     assert!(cluster.terminate(position).success());
-    select_binary(cluster, is_previous);
+    select_binary(cluster, release);
     cluster.restart(position);
     cluster.leader();
-    let key = format!("replaced-{position}-{is_previous}");
+    let key = format!("replaced-{position}-{release:?}");
     let value = cluster.log(position).len().to_string();
     cluster.submit_with_retries(&["SET", &key, &value]);
     let mut client = cluster.client(position);
@@ -99,17 +109,18 @@ fn push(addresses: &Addresses, is_over: &AtomicBool, count: &AtomicU64) -> BTree
 }
 
 #[test]
-#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+#[ignore = "builds the first release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
-    let mut cluster = old_cluster();
+    let mut cluster = old_cluster(FIRST_RELEASE);
     let addresses = cluster.addresses();
     let (is_over, count) = (AtomicBool::new(false), AtomicU64::new(0));
     let acknowledged = std::thread::scope(|scope| {
         let clients = [(); 4].map(|()| scope.spawn(|| push(&addresses, &is_over, &count)));
         let faults = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             // Two members are upgraded, and then downgraded again.
-            for (position, is_previous) in [(0, false), (1, false), (1, true), (0, true)] {
-                restart_on_binary(&mut cluster, position, is_previous);
+            let old = Some(FIRST_RELEASE);
+            for (position, release) in [(0, None), (1, None), (1, old), (0, old)] {
+                restart_on_binary(&mut cluster, position, release);
                 // Even an upgraded leader must refuse INCRBYFLOAT, because the members on the previous release could
                 // not apply it.
                 let reply = cluster
@@ -118,7 +129,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
                 assert!(matches!(reply, Value::Error(_)), "{reply:?}");
             }
             (0..3).for_each(|position| assert!(!cluster.log(position).contains(FORMAT_UPGRADED)));
-            (0..3).for_each(|position| restart_on_binary(&mut cluster, position, false));
+            (0..3).for_each(|position| restart_on_binary(&mut cluster, position, None));
             for position in 0..3 {
                 wait_until("the log switches", || {
                     cluster
@@ -129,7 +140,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
             }
             let sum = cluster.submit_with_retries(&["INCRBYFLOAT", "sum", "0.5"]);
             assert_eq!(sum, Value::bulk("0.5"));
-            (0..3).for_each(|position| restart_on_binary(&mut cluster, position, false));
+            (0..3).for_each(|position| restart_on_binary(&mut cluster, position, None));
         }));
         is_over.store(true, Ordering::Relaxed);
         let all = clients.map(|client| client.join().expect("it works"));
@@ -150,10 +161,118 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
 
     // The log format has been upgraded, so the previous release must refuse to start, and say why.
     assert!(cluster.terminate(0).success());
-    select_binary(&mut cluster, true);
+    select_binary(&mut cluster, Some(FIRST_RELEASE));
     cluster.spawn(0, &[]);
     assert_eq!(cluster.await_exit(0).code(), Some(2));
     let log = cluster.log(0);
     let last = log.lines().last().unwrap_or_default();
-    assert!(last.contains("format 5"), "{last}");
+    assert!(last.contains("format 6"), "{last}");
+}
+
+/// Appends a number to a list, and counts it in a hash.
+const SCRIPT: &str = "redis.call('RPUSH', KEYS[1], ARGV[1]); redis.call('HINCRBY', KEYS[2], 'count', 1); return ARGV[1]";
+
+/// Sends scripts with `ONCE` until `is_over` is set, and returns their number. Each must take effect exactly once.
+fn run_scripts(addresses: &Addresses, is_over: &AtomicBool, name: &str) -> usize {
+    let (mut connection, counter) = (None, format!("{name} counter"));
+    let numbers = (0..).take_while(|_| !is_over.load(Ordering::Relaxed));
+    let sent = numbers.map(|number| {
+        let (token, number) = (format!("{name} {number}"), number.to_string());
+        let words = ["ONCE", &token, "EVAL", SCRIPT, "2", name, &counter, &number];
+        assert_eq!(
+            addresses.submit_with_retries(&mut connection, &words),
+            Value::bulk(&number)
+        );
+    });
+    sent.count()
+}
+
+/// Appends numbers to two lists in transactions until `is_over` is set, and returns the acknowledged ones.
+fn run_transactions(addresses: &Addresses, is_over: &AtomicBool) -> Vec<Value> {
+    let (mut connection, mut acknowledged) = (None::<Client>, Vec::new());
+    for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+        // This read finds the leader.
+        addresses.submit_with_retries(&mut connection, &["LLEN", "left"]);
+        let (client, number) = (
+            connection.as_mut().expect("it has answered"),
+            number.to_string(),
+        );
+        let requests = [
+            &["MULTI"][..],
+            &["RPUSH", "left", &number],
+            &["RPUSH", "right", &number],
+            &["EXEC"],
+        ];
+        let sent = client.send(&requests.map(request).concat());
+        match sent.and_then(|()| (0..4).try_fold(Value::Null, |_, _| client.read())) {
+            Ok(Value::List(_)) => acknowledged.push(Value::bulk(&number)),
+            _ => connection = None,
+        }
+    }
+    acknowledged
+}
+
+fn elements(cluster: &Cluster, key: &str) -> Vec<Value> {
+    match cluster.submit_with_retries(&["LRANGE", key, "0", "-1"]) {
+        Value::List(elements) => elements,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Updates all members while one of them holds the version, goes back, and then updates them for good.
+fn update_with_a_rollback(cluster: &mut Cluster) {
+    cluster.set_options(&["--hold-version"]);
+    restart_on_binary(cluster, 0, None);
+    cluster.set_options(&[]);
+    (1..3).for_each(|position| restart_on_binary(cluster, position, None));
+    cluster.assert_member_fails("verify", 1, "--hold-version");
+    for position in (0..3).rev() {
+        assert_eq!(cluster.disk_format(position), 5);
+        restart_on_binary(cluster, position, Some(PREVIOUS_RELEASE));
+    }
+    cluster.assert_member_fails("verify", 1, "older release");
+    (0..3).for_each(|position| restart_on_binary(cluster, position, None));
+    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    cluster.run_member("verify");
+    (0..3).for_each(|position| restart_on_binary(cluster, position, None));
+}
+
+#[test]
+#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_under_scripts_and_transactions_loses_nothing() {
+    let mut cluster = old_cluster(PREVIOUS_RELEASE);
+    (0..3).for_each(|position| cluster.await_log(position, "contents have version 4"));
+    let (addresses, is_over) = (&cluster.addresses(), &AtomicBool::new(false));
+    let names = ["one", "two", "three"];
+    let (counts, acknowledged) = std::thread::scope(|scope| {
+        let scripts = names.map(|name| scope.spawn(move || run_scripts(addresses, is_over, name)));
+        let transactions = scope.spawn(|| run_transactions(addresses, is_over));
+        // Servers end with the thread that has started them, so the update runs on this one.
+        let updated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            update_with_a_rollback(&mut cluster)
+        }));
+        is_over.store(true, Ordering::Relaxed);
+        updated.expect("the update works");
+        let counts = scripts.map(|it| it.join().expect("it works"));
+        (counts, transactions.join().expect("it works"))
+    });
+    for (name, count) in names.into_iter().zip(counts) {
+        let expected: Vec<Value> = (0..count).map(|it| Value::bulk(&it.to_string())).collect();
+        assert!(
+            count > 20 && elements(&cluster, name) == expected,
+            "{name}: {count}"
+        );
+        let counted = cluster.submit_with_retries(&["HGET", &format!("{name} counter"), "count"]);
+        assert_eq!(counted.text(), count.to_string());
+    }
+    let left = elements(&cluster, "left");
+    assert!(left == elements(&cluster, "right"));
+    let mut stored = left.iter();
+    assert!(
+        acknowledged.len() > 20
+            && acknowledged
+                .iter()
+                .all(|it| stored.any(|other| other == it))
+    );
+    cluster.run_member("verify");
 }
