@@ -168,11 +168,13 @@ impl Member {
     }
 
     /// The time at which this leader must wake up and create an entry to expire keys. `None` if no key has a TTL, this
-    /// member is not the leader, an entry is in flight, or a log format upgrade is pending.
+    /// member is not the leader, requests are waiting, or a log format upgrade is pending.
     pub(super) fn next_expiry_wakeup(&self) -> Option<Time> {
         let is_leading = matches!(self.leadership, Leadership::Leading(_));
+        // Queued requests may wait for their trial. No entry can pass them, and theirs will have the time.
+        let is_idle = self.requests.proposed().len() == 0 && self.requests.gathered().is_empty();
         let at_ms = self.next_timestamp_ms().filter(|_| {
-            is_leading && !self.awaits_format_upgrade() && self.requests.proposed().len() == 0
+            is_leading && !self.awaits_format_upgrade() && is_idle
         })?;
         let left = Duration::from_millis(at_ms.saturating_sub(self.log_ms()));
         Some(self.consensus.now() + left)
