@@ -105,11 +105,14 @@ pub(super) fn check(sha1: &str, body: &[u8]) -> Result<(), Error> {
 fn with_engine<R>(runner: &mut dyn Runner, work: impl FnOnce(&Engine) -> R) -> Result<R, Failure> {
     let engine = ENGINE.take();
     let engine = engine.unwrap_or_else(|| Engine::new().expect("a state of Lua"));
-    let result = engine.state.watch(runner, || work(&engine))?;
-    if engine.state.meter.peak() <= MAX_KEPT_BYTES {
+    let result = engine.state.watch(runner, || work(&engine));
+    if engine.state.meter.peak() > MAX_KEPT_BYTES {
+        drop(engine);
+        meter::meter_trim();
+    } else if result.is_ok() {
         ENGINE.set(Some(engine));
     }
-    Ok(result)
+    result
 }
 
 impl Engine {
