@@ -103,7 +103,7 @@ impl<S: Restorable> Compactor<S> {
         let compactable_through = match role {
             Role::Leader(leader) => leader
                 .replicator
-                .compactable_through(core.now, &core.options.timing),
+                .compactable_through(core.listened_until(), &core.options.timing),
             _ => Index(u64::MAX),
         };
         let log = &mut core.log;

@@ -53,6 +53,10 @@ pub(super) struct Core<C> {
     rng: Xoshiro256PlusPlus,
     /// The current time, which is the latest one that was passed to `set_clock`.
     pub now: Time,
+    /// The time through which the caller has read its input; `None` if the caller does not report it.
+    pub input_read_at: Option<Time>,
+    /// The last time at which `now` was a heartbeat interval or more ahead of `input_read_at`.
+    pub busy_at: Time,
     pub timers: Timers,
 
     // Raft's persistent state (Figure 2 of the paper). The latest changes may not be on disk yet.
@@ -119,6 +123,8 @@ impl<C: Command> Core<C> {
             options,
             rng,
             now,
+            input_read_at: None,
+            busy_at: Time::ZERO,
             timers: Timers::default(),
             term: Term(0),
             voted_for: None,
@@ -235,6 +241,14 @@ impl<C: Command> Core<C> {
             self.now
         );
         self.now = now;
+        if now.since(self.listened_until()) >= self.options.timing.heartbeat_interval {
+            self.busy_at = now;
+        }
+    }
+
+    /// The time up to which a peer's silence is measured. Messages that arrived later may be waiting unread.
+    pub(super) fn listened_until(&self) -> Time {
+        self.input_read_at.map_or(self.now, |at| at.min(self.now))
     }
 
     /// Enters a later term, without a vote or a known leader (Raft §5.1).
@@ -306,14 +320,18 @@ impl<C: Command> Core<C> {
         self.log.id_at(index).map(|id| id.term) == Some(self.term)
     }
 
-    pub(super) fn send(&mut self, to: Id, body: Body<C>) {
+    pub(super) fn envelope(&self, to: Id, body: Body<C>) -> Envelope<C> {
         let message = Message {
             term: self.term,
             leader: self.leader.unwrap_or(Id::UNKNOWN),
             incarnation: self.incarnation,
             body,
         };
-        let envelope = Envelope { to, message };
+        Envelope { to, message }
+    }
+
+    pub(super) fn send(&mut self, to: Id, body: Body<C>) {
+        let envelope = self.envelope(to, body);
         // Vote requests and vote responses must wait until this replica's term and vote are durable.
         let is_vote_message =
             matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
@@ -375,6 +393,7 @@ impl<C: Command> Core<C> {
     /// Records that the disk writes with sequence numbers up to `number` are durable, and sends the messages that
     /// waited for them. Returns `true` if this replica's vote has just become durable.
     pub(super) fn note_durable(&mut self, number: u64) -> bool {
+        self.write_tracker.stop_timing_before(self.busy_at);
         self.write_tracker.note_durable(self.now, number);
         if let Some(extent) = self.log.write_tracker_mut() {
             extent.note_durable(number);
@@ -466,6 +485,9 @@ impl<C: Command> Core<C> {
             // The model checker can ignore the random number generator, which it reseeds before each step.
             rng: _,
             now: _,
+            // The model checker's replicas are never busy.
+            input_read_at: _,
+            busy_at: _,
             timers,
             term,
             voted_for,

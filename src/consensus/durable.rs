@@ -368,6 +368,11 @@ impl WriteTracker {
         self.sync_time
     }
 
+    /// Drops the running measurement if it began before `busy_at`. A busy replica notices the end of a write late.
+    pub(super) fn stop_timing_before(&mut self, busy_at: Time) {
+        self.timed.take_if(|(_, since)| *since < busy_at);
+    }
+
     /// Records that all writes through `number` are durable.
     ///
     /// # Panics

@@ -88,6 +88,22 @@ pub struct AppendResponse {
     pub sent_at: Time,
 }
 
+impl AppendResponse {
+    /// The response that a busy follower repeats. It answers no append, so it has no time to echo.
+    pub(super) fn keep_alive(receipt: Receipt) -> AppendResponse {
+        AppendResponse {
+            receipts: vec![receipt],
+            commit: Index::ZERO,
+            sent_at: Time::NEVER,
+        }
+    }
+
+    /// Whether this only says that the follower is alive, but too busy to read.
+    pub fn is_keep_alive(&self) -> bool {
+        self.sent_at == Time::NEVER
+    }
+}
+
 /// A follower's confirmation or refusal of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Receipt {

@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | [`node`] | the state machine's interface: inputs, outputs, changes of term and role |
 //! | `core` | state that a replica has in every role |
+//! | `busy` | keep-alives and timeouts for a caller whose own work can take long |
 //! | [`view`] | read-only access to the state |
 //! | [`durable`] | state that must be on stable storage, and messages that wait for it |
 //! | [`image`] | a model of the stored state, for simulations and checks |
@@ -29,6 +30,7 @@
 //! | [`entry`], [`message`], [`types`], [`time`] | basic data types |
 //! | [`bytes`] | serialization of byte fields |
 
+mod busy;
 pub mod bytes;
 mod compaction;
 pub mod configuration;

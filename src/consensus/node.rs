@@ -489,10 +489,10 @@ impl<C: Command> Consensus<C> {
                 self.core.leader = Some(leader);
             }
         }
-        if let Role::Follower(follower) = &mut self.role
-            && !in_doubt
-        {
-            follower.on_leader_message(&mut self.core);
+        match &mut self.role {
+            Role::Follower(follower) if in_doubt => follower.on_leader_doubt(),
+            Role::Follower(follower) => follower.on_leader_message(&mut self.core),
+            _ => {}
         }
         true
     }

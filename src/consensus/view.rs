@@ -106,7 +106,7 @@ impl<C: Command> Consensus<C> {
     /// Whether this leader has been waiting at least `timeout` for `follower` to respond. `false` on other replicas.
     pub fn is_silent(&self, follower: Id, timeout: Duration) -> bool {
         let progress = self.replicator().and_then(|it| it.find(follower));
-        progress.is_some_and(|it| it.contact.is_silent(self.core.now, timeout))
+        progress.is_some_and(|it| it.contact.is_silent(self.core.listened_until(), timeout))
     }
 
     /// The time at which this leader will suspect that it has lost its quorum, unless enough followers respond first.
@@ -117,8 +117,8 @@ impl<C: Command> Consensus<C> {
 
     /// Whether this replica is a leader that has waited too long for a quorum to respond, and so may be cut off.
     pub fn doubts_quorum(&self) -> bool {
-        self.doubts_quorum_at()
-            .is_some_and(|from| self.core.now >= from)
+        self.replicator()
+            .is_some_and(|it| it.doubts_quorum(&self.core))
     }
 
     /// The time of the last message from a peer.

@@ -35,6 +35,9 @@ impl CommitLatency {
             self.timed = None;
             return;
         }
+        // A commit that has waited for a long command says nothing about disks and the network.
+        let busy_at = consensus.busy_at().max(consensus.follower_busy_at());
+        self.timed.take_if(|(_, since)| *since < busy_at);
         if let Some((_, since)) = self
             .timed
             .take_if(|(index, _)| *index <= log.commit_index())

@@ -296,6 +296,21 @@ impl Member {
         self.consensus.receive(now, from, message);
     }
 
+    /// Records that the input which had arrived by `time` is passed in before the next [`advance`](Self::advance).
+    pub fn note_input_read(&mut self, time: Time) {
+        self.consensus.note_input_read(time);
+    }
+
+    /// Records that the messages of a long turn have left only by `now`.
+    pub fn note_sent_late(&mut self, now: Time) {
+        self.consensus.note_sent_late(now);
+    }
+
+    /// Records that a part of a long message from `peer` has arrived.
+    pub fn note_receiving(&mut self, now: Time, peer: Id) {
+        self.consensus.note_receiving(now, peer);
+    }
+
     /// Records that the writes from [`take_write`](Self::take_write) are durable, up to and including write `number`.
     pub fn note_durable(&mut self, now: Time, number: u64) {
         self.consensus.on_durable(now, number);

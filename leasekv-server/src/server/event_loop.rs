@@ -5,10 +5,13 @@
 //!
 //! A slow socket never stalls the loop, because output is buffered. Disk writes are queued for a separate thread, so a
 //! slow disk stalls the loop only when that queue is full.
+//!
+//! An iteration is called a *turn*. A costly command makes its turn long. [`keep_alive`] then keeps in touch with the
+//! other members, and the time does not count against those who were not heard meanwhile.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use log::{debug, error, info, warn};
@@ -20,6 +23,7 @@ use rustix::net::{AddressFamily, SocketType};
 use super::Shared;
 use super::commands::{channels, transactions};
 use super::connections::{Connection, Connections, Remote, mark_dirty};
+use super::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use super::links::Links;
 use super::metrics::Metrics;
 use super::node::Node;
@@ -47,6 +51,9 @@ const LISTEN_BACKLOG: i32 = 4_096;
 const SPARE_CONNECTIONS: usize = 32;
 /// The maximum number of bytes to read from one connection per iteration of the event loop.
 const READ_BYTES: usize = 256 << 10;
+/// The maximum number of reads from each member's connection after a long turn. With TLS, one read may yield as little
+/// as 4 KiB.
+const CATCH_UP_READS: usize = 256;
 /// A connection with unsent output is closed if no bytes move in either direction for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// When reply buffers exceed the memory limit, a client that has neither read nor sent anything for this long may be
@@ -88,7 +95,8 @@ struct Server {
     http: Option<TcpListener>,
     signals: Signals,
     tls: Option<Tls>,
-    links: Links,
+    links: Arc<Mutex<Links>>,
+    keep_alive: KeepAlive,
     shared: Shared,
     /// The read buffer, shared by all connections.
     buffer: Vec<u8>,
@@ -173,6 +181,9 @@ impl Server {
             waker,
         );
         links.update_members(&node);
+        let links = Arc::new(Mutex::new(links));
+        let hang_timeout = keep_alive::hang_timeout(settings.max_request_time);
+        let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(system)?;
         // Do not listen any earlier. The steps above can take seconds, and a client that is refused meanwhile can try
         // another member instead of waiting.
         let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
@@ -185,6 +196,7 @@ impl Server {
             signals,
             tls,
             links,
+            keep_alive,
             shared: Shared {
                 settings,
                 node,
@@ -202,26 +214,39 @@ impl Server {
 
     fn run(&mut self) -> Result<(), Failure> {
         let mut events = Events::with_capacity(1_024);
+        let mut was_long = false;
         loop {
-            self.wait(&mut events);
+            self.keep_alive.end_turn();
+            self.wait(&mut events, was_long);
+            self.keep_alive.begin_turn();
+            let polled_at = self.shared.node.now();
             for event in &events {
                 self.handle_event(event);
             }
+            if was_long {
+                self.read_members();
+            }
+            self.shared.node.begin_turn(polled_at);
             for index in std::mem::take(&mut self.ready) {
                 self.read(index);
             }
             let before = self.shared.node.known_leader();
-            self.shared.node.step()?;
-            for removed in self.links.update_members(&self.shared.node) {
+            self.shared
+                .node
+                .step(|node| self.keep_alive.prepare(node))?;
+            let removed = lock(&self.links).update_members(&self.shared.node);
+            for removed in removed {
                 // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
                 self.disconnect(removed, "the member was removed");
             }
-            self.shared.node.send_messages(&mut self.links);
+            let mut links = lock(&self.links);
+            self.shared.node.send_messages(&mut links);
             // Start replicating and saving new log entries before replying to clients, so that the entries commit
             // sooner.
             let now = self.shared.node.now();
-            self.links.advance(now, &mut self.shared.node.peers);
-            self.shared.node.store();
+            links.advance(now, polled_at, &mut self.shared.node.peers);
+            drop(links);
+            self.keep_alive.while_storing(|| self.shared.node.store());
             let is_replaced = self.shared.node.take_replaced();
             self.answer(is_replaced);
             if is_replaced {
@@ -237,6 +262,11 @@ impl Server {
             }
             for index in std::mem::take(&mut self.dirty) {
                 self.send(index);
+            }
+            let length = self.shared.node.now().since(polled_at);
+            was_long = length >= LONG_TURN;
+            if was_long {
+                self.note_long_turn(length);
             }
             self.resume();
             self.do_housekeeping();
@@ -254,15 +284,45 @@ impl Server {
         }
     }
 
-    fn wait(&mut self, events: &mut Events) {
+    /// Makes allowance for a long turn, in which nobody was served.
+    fn note_long_turn(&mut self, length: Duration) {
+        self.shared.node.note_long_turn(length);
         let now = self.shared.node.now();
-        let wait = match self.ready.is_empty() {
+        for connection in self.shared.connections.iter_mut() {
+            if let Some(since) = &mut connection.stuck_since {
+                *since = now.min(*since + length);
+            }
+        }
+    }
+
+    /// Reads what the other members have sent during a long turn. This comes before any timeout is checked and any
+    /// client is served.
+    fn read_members(&mut self) {
+        let connections = self.shared.connections.iter();
+        let members = connections.filter(|it| matches!(it.remote, Remote::Member(_)));
+        let members: Vec<usize> = members.map(|it| Connections::index_of(it.id)).collect();
+        for index in members {
+            for _ in 0..CATCH_UP_READS {
+                self.ready.retain(|other| *other != index);
+                self.read(index);
+                let connection = self.shared.connections.get(index);
+                if !connection.is_some_and(|it| it.is_ready) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Waits for an event or the next deadline. `is_behind` means that there is no time to wait.
+    fn wait(&mut self, events: &mut Events, is_behind: bool) {
+        let now = self.shared.node.now();
+        let wait = match self.ready.is_empty() && !is_behind {
             false => Duration::ZERO,
             true => {
                 let deadlines = [
                     Some(self.shared.node.member.deadline()),
                     self.shared.node.peers.deadline(now),
-                    self.links.deadline(),
+                    lock(&self.links).deadline(),
                 ];
                 let next = deadlines
                     .into_iter()
@@ -286,7 +346,7 @@ impl Server {
             Token(token) if token < FIRST_CONNECTION => {
                 let now = self.shared.node.now();
                 let peers = &mut self.shared.node.peers;
-                self.links.handle_event(event.token(), now, peers);
+                lock(&self.links).handle_event(event.token(), now, peers);
             }
             Token(token) => {
                 let index = token - FIRST_CONNECTION;
@@ -486,7 +546,7 @@ impl Server {
             if let Remote::Member(from) = connection.remote {
                 // A peer may reconnect before this server notices that the old connection is broken. Close the old one.
                 self.disconnect(from, "the member has opened another one");
-                self.links.reset_backoff(from, now);
+                lock(&self.links).reset_backoff(from, now);
             }
         }
         match connection.remote {
@@ -500,7 +560,13 @@ impl Server {
             }
             Remote::Member(from) => {
                 while let Some(frame) = frames::next_frame(bytes, &mut at)? {
+                    if frame.is_keep_alive() {
+                        lock(&self.links).note_busy(from, now);
+                    }
                     self.shared.node.receive(now, from, frame);
+                }
+                if at < bytes.len() {
+                    self.shared.node.member.note_receiving(now, from);
                 }
                 Ok(at)
             }
@@ -508,7 +574,7 @@ impl Server {
                 if http::answer(
                     bytes,
                     &self.shared,
-                    &self.links,
+                    &lock(&self.links),
                     connection.output.buffer_mut(),
                 ) {
                     connection.is_closing = true;

@@ -54,6 +54,13 @@ pub enum Frame {
     StatusUpdate(StatusUpdate),
 }
 
+impl Frame {
+    /// Whether this is a follower's notice that it is alive, but too busy to read.
+    pub fn is_keep_alive(&self) -> bool {
+        matches!(self, Frame::Message(Message { body: Body::AppendResponse(response), .. }) if response.is_keep_alive())
+    }
+}
+
 /// Writes the beginning of a connection: [`MAGIC`], the version, and the first frame.
 pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>) {
     to.extend_from_slice(&MAGIC);

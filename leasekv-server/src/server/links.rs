@@ -28,7 +28,7 @@ use super::tls::Tls;
 use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::StatusUpdate;
 use crate::member::{Batch, Peers};
-use leasekv::consensus::{Message, Time};
+use leasekv::consensus::{Envelope, Message, Time};
 use leasekv::id::Id;
 
 /// The limit for a link's send buffer. While it is exceeded, new messages are dropped.
@@ -42,7 +42,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The delay before reconnecting to a peer that has refused this member. The delay ends early if that peer successfully
 /// connects to this member.
 const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
-/// A link is closed if connecting or sending makes no progress for this long.
+/// A link is closed if connecting or sending makes no progress for this long, unless the peer says that it is busy.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The links to all other members.
@@ -203,6 +203,40 @@ impl Links {
         }
     }
 
+    /// Sends the open links' buffers, and `messages` on those links that have nothing else to send. Returns whether a
+    /// link has made progress and has more to send.
+    ///
+    /// This stands in for the event loop during a long turn, so it leaves the state of the links alone. The event loop
+    /// notices a broken connection later.
+    pub fn keep_alive(&mut self, messages: &[Envelope<Batch>]) -> bool {
+        let mut is_sending = false;
+        for link in &mut self.links {
+            let State::Open(stream, stuck_since) = &mut link.state else {
+                continue;
+            };
+            let envelope = messages.iter().find(|envelope| envelope.to == link.to);
+            if let Some(envelope) = envelope.filter(|_| link.output.is_empty()) {
+                frames::write_message(&envelope.message, link.output.buffer_mut());
+            }
+            let before = link.output.len();
+            let is_out = link.output.send(stream).unwrap_or(true);
+            if link.output.len() < before {
+                *stuck_since = None;
+                is_sending |= !is_out;
+            }
+        }
+        is_sending
+    }
+
+    /// Records that member `to` is too busy to read, so that its link does not count as stalled.
+    pub fn note_busy(&mut self, to: Id, now: Time) {
+        for link in self.links.iter_mut().filter(|link| link.to == to) {
+            if let State::Opening(_, _, since) | State::Open(_, Some(since)) = &mut link.state {
+                *since = now;
+            }
+        }
+    }
+
     /// Sends a status update to the other members. Skips members whose release is too old to understand it.
     pub fn broadcast_status(&mut self, update: &StatusUpdate) {
         let links = self.links.iter_mut();
@@ -233,7 +267,9 @@ impl Links {
     }
 
     /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
-    pub fn advance(&mut self, now: Time, peers: &mut Peers) {
+    ///
+    /// `polled_at` is when the event loop last looked for events. A stall is measured only up to then.
+    pub fn advance(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
         while let Ok((to, address, found)) = self.lookups.1.try_recv() {
             let is_waiting = |link: &Link| {
                 link.to == to && link.address == address && matches!(link.state, State::Resolving)
@@ -254,7 +290,7 @@ impl Links {
                 State::Broken(until) if until <= now => self.resolve_and_open(index, now, peers),
                 State::Broken(_) | State::Resolving => {}
                 State::Opening(..) | State::Open(..) => {
-                    if let Err(problem) = link.flush(now, peers) {
+                    if let Err(problem) = link.flush(now, polled_at, peers) {
                         link.close_and_retry(now, &problem, peers);
                     }
                 }
@@ -375,7 +411,7 @@ impl Link {
     /// # Errors
     ///
     /// If the connection is broken, or nothing was accepted for [`STALL_TIMEOUT`].
-    fn flush(&mut self, now: Time, peers: &mut Peers) -> Result<(), Problem> {
+    fn flush(&mut self, now: Time, polled_at: Time, peers: &mut Peers) -> Result<(), Problem> {
         let stuck_since = match &mut self.state {
             State::Opening(stream, _, since) => {
                 // Ignore `NotConnected`: the socket is still connecting, and mio will report when it is ready.
@@ -403,7 +439,7 @@ impl Link {
             }
             State::Broken(_) | State::Resolving => None,
         };
-        match stuck_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT) {
+        match stuck_since.is_some_and(|since| polled_at.since(since) >= STALL_TIMEOUT) {
             true if peers.is_unaccepted(self.to) => Err(Problem::Silent),
             true => Err(format!("no answer for {} s", STALL_TIMEOUT.as_secs()).into()),
             false => Ok(()),

@@ -17,6 +17,7 @@
 //! | [`serving`] | reads a client's requests and passes them on |
 //! | [`commands`] | commands about connections, the server and the cluster |
 //! | [`links`] | the connections that this member opens to the others |
+//! | [`keep_alive`] | signs of life for the other members during a long command |
 //! | [`frames`] | the protocol between members |
 //! | [`node`] | the member with its data directory and clocks |
 //! | [`problem`] | the reasons why a member is not ready |
@@ -42,6 +43,7 @@ pub mod frames;
 pub mod greeting;
 pub mod http;
 pub mod identity;
+pub mod keep_alive;
 pub mod links;
 pub mod machine;
 pub mod members;

@@ -18,7 +18,7 @@ use crate::member::{Batch, Member, Options, Peers};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
 use leasekv::consensus::message::Body;
-use leasekv::consensus::{LogId, Message, Term, Time};
+use leasekv::consensus::{Envelope, LogId, Message, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
 use leasekv::stored::jobs;
@@ -28,6 +28,8 @@ const FAIL_FAST_AFTER: Duration = Duration::from_secs(5);
 /// `CLUSTER INFO` reports a failure only after this long without a leader. A normal election should not show as a
 /// failure, because some clients would refuse to connect.
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(1);
+/// The longest time that a follower gets to catch up after a long turn, before it counts as behind.
+const MAX_CATCH_UP: Duration = Duration::from_secs(5);
 
 /// This server's Raft member, together with its data directory and clocks.
 #[derive(Debug)]
@@ -55,6 +57,10 @@ pub struct Node {
     written: (Term, Option<Id>, LogId),
     /// The pending disk write, if any, that saves the persistent part of `self.peers`.
     storing_peers: Option<Ticket>,
+    /// Until this time, stale keys are put down to the member's own long turns.
+    catches_up_until: Time,
+    /// Whether the keys were fresh, or the member was catching up, when the present turn began.
+    was_current: bool,
 }
 
 impl Node {
@@ -128,6 +134,8 @@ impl Node {
             problem: None,
             written: Default::default(),
             storing_peers: None,
+            catches_up_until: Time::ZERO,
+            was_current: false,
         };
         node.peers.record_start(rand::random());
         let failed = |failure: Failure| failure.to_string();
@@ -136,10 +144,10 @@ impl Node {
         while !node.directory.is_durable(ticket) {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();
-            node.step().map_err(failed)?;
+            node.step(|_| ()).map_err(failed)?;
             node.store();
         }
-        node.step().map_err(failed)?;
+        node.step(|_| ()).map_err(failed)?;
         Ok(node)
     }
 
@@ -166,13 +174,35 @@ impl Node {
         is_other && std::mem::take(&mut self.has_led)
     }
 
+    /// Records that a turn of the event loop has begun at `now`, and will read the input that has arrived by then.
+    pub fn begin_turn(&mut self, now: Time) {
+        self.member.note_input_read(now);
+        self.was_current = self.member.is_fresh(now) || now < self.catches_up_until;
+    }
+
+    /// Records that the present turn has been a long one. The member gets as long again to catch up.
+    pub fn note_long_turn(&mut self, length: Duration) {
+        let now = self.now();
+        self.member.note_sent_late(now);
+        if self.was_current {
+            let until = now + length.min(MAX_CATCH_UP);
+            self.catches_up_until = self.catches_up_until.max(until);
+        }
+    }
+
+    /// Whether this follower's keys are stale only because it has been busy. `READONLY` clients then wait instead of
+    /// getting an error, and the member stays ready.
+    pub fn is_catching_up(&self, now: Time) -> bool {
+        self.was_current && !self.member.consensus().is_leader() && !self.member.is_fresh(now)
+    }
+
     /// Processes everything that has happened since the last call: progress of the disk, messages, requests and
-    /// timeouts.
+    /// timeouts. Calls `before_work` just before the part that may take long.
     ///
     /// # Errors
     ///
     /// If the disk has failed, or the files in the data directory were removed.
-    pub fn step(&mut self) -> Result<(), Failure> {
+    pub fn step(&mut self, before_work: impl FnOnce(&Node)) -> Result<(), Failure> {
         let now = self.now();
         if let Some(number) = self.directory.durable(now)? {
             self.member.note_durable(now, number);
@@ -193,6 +223,7 @@ impl Node {
             lacks_room: self.directory.is_low_on_space,
         });
         self.member.sync_with_peers(now, &mut self.peers);
+        before_work(self);
         let wall = SystemTime::now().duration_since(UNIX_EPOCH);
         let wall = wall.unwrap_or_default().as_millis();
         let started = self.started;
@@ -207,7 +238,7 @@ impl Node {
         }
         self.note_problem();
         if self.has_working_leader() {
-            self.working_leader_at = Some(now);
+            self.working_leader_at = Some(self.now());
         }
         Ok(())
     }
@@ -248,6 +279,18 @@ impl Node {
             if takes_part && self.peers.is_reachable(envelope.to) {
                 links.send(envelope.to, &envelope.message);
             }
+        }
+    }
+
+    /// Adds the messages that show the other members that this one is alive while it is busy.
+    pub fn keep_alives(&self, messages: &mut Vec<Envelope<Batch>>) {
+        let consensus = self.member.consensus();
+        if self.peers.takes_part(consensus.now()) {
+            consensus.keep_alives(|envelope| {
+                if self.peers.is_reachable(envelope.to) {
+                    messages.push(envelope);
+                }
+            });
         }
     }
 
@@ -328,7 +371,8 @@ impl Node {
             ));
         }
         if !consensus.is_leader() {
-            return (!self.member.is_fresh(now)).then_some(Problem::Behind);
+            let is_current = self.member.is_fresh(now) || self.is_catching_up(now);
+            return (!is_current).then_some(Problem::Behind);
         }
         // A leader that counts as cut off stays so until a majority responds, even if its connections are back.
         // `doubts_quorum_at` is `Some` during the whole wait for responses; `doubts_quorum` is true only after a

@@ -59,7 +59,7 @@ fn admit(
     if client.is_refused() {
         return Admission::Refuse;
     }
-    if client.blocking_bytes().is_some() {
+    if client.blocking_bytes().is_some() || client.is_readonly && shared.node.is_catching_up(now) {
         return Admission::Wait;
     }
     let room = shared.settings.max_buffer_bytes;

@@ -135,6 +135,11 @@ impl Output {
     pub fn send(&mut self, to: &mut Stream) -> io::Result<bool> {
         while !self.is_empty() {
             match to.write(&self.bytes[self.sent..]) {
+                // With TLS this means that its buffer is full, because the socket has blocked.
+                Ok(0) if !matches!(to, Stream::Plain(_)) => {
+                    self.drop_sent();
+                    return Ok(false);
+                }
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => self.sent += count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {

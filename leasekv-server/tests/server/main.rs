@@ -17,6 +17,7 @@ mod harmful;
 mod invalid;
 mod large_items;
 mod limits;
+mod long_commands;
 mod members;
 mod moving;
 mod operating;

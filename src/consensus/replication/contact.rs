@@ -23,6 +23,10 @@ pub(crate) struct Contact {
     pub unanswered: u32,
     /// The time of the follower's last message.
     pub heard_at: Time,
+    /// Whether the follower's last message was a keep-alive, which says that it is too busy to read.
+    pub is_busy: bool,
+    /// The time of the follower's last keep-alive.
+    pub busy_at: Time,
 }
 
 impl Contact {
@@ -34,6 +38,8 @@ impl Contact {
             awaiting_since: None,
             unanswered: 0,
             heard_at,
+            is_busy: false,
+            busy_at: Time::ZERO,
         }
     }
 
@@ -59,6 +65,14 @@ impl Contact {
         self.unanswered = 0;
         self.missing = false;
         self.heard_at = now;
+        self.is_busy = false;
+    }
+
+    /// Records a keep-alive from the follower. It ends the follower's silence, but answers no append.
+    pub(crate) fn note_busy(&mut self, now: Time) {
+        self.awaiting_since = None;
+        self.is_busy = true;
+        self.busy_at = now;
     }
 
     /// Hashes this state for the model checker.
@@ -71,6 +85,9 @@ impl Contact {
             unanswered,
             // This time is only used to rank the followers, and `Routes` adds that ranking to the hash.
             heard_at: _,
+            // The model checker's replicas are never busy.
+            is_busy: _,
+            busy_at: _,
         } = self;
         (seeks_leader, missing, unanswered).hash(hasher);
         let interval = timing.heartbeat_interval;

@@ -85,6 +85,14 @@ impl Progress {
         }
     }
 
+    /// Whether appends must be empty for now, because a busy follower has yet to read the last one. Otherwise each
+    /// heartbeat would queue a probe's entries again, or another part of the backlog.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.contact.is_busy
+            && self.contact.unanswered > 0
+            && (self.has_backlog || !self.is_replicating())
+    }
+
     /// The time at which the next message to the follower is due. Usually that is a heartbeat, `interval` after the
     /// last message. There are three exceptions:
     ///

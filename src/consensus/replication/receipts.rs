@@ -71,6 +71,11 @@ pub(super) fn own_receipt<C: Command>(core: &Core<C>, outcome: AppendOutcome) ->
     }
 }
 
+/// A receipt that acknowledges nothing.
+pub(in crate::consensus) fn empty_receipt<C: Command>(core: &Core<C>) -> Receipt {
+    own_receipt(core, AppendOutcome::Matched(Index::ZERO))
+}
+
 fn send_pending<C: Command>(core: &mut Core<C>, pending: PendingReceipt) {
     if pending.may_commit {
         forwarding::commit_on_route(core, pending.leader, &pending.receipts, pending.matched);

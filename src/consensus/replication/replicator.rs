@@ -158,12 +158,54 @@ impl Replicator {
         Some(since + core.options.timing.quorum_doubt)
     }
 
+    /// Whether the leader has waited too long for a quorum to respond.
+    pub(in crate::consensus) fn doubts_quorum<C: Command>(&self, core: &Core<C>) -> bool {
+        self.doubts_quorum_at(core)
+            .is_some_and(|from| core.listened_until() >= from)
+    }
+
+    /// Lets the waits for a response that have begun at or after `from` begin at `now`.
+    pub(in crate::consensus) fn restart_waits_since(&mut self, from: Time, now: Time) {
+        for (_, progress) in &mut self.followers {
+            if progress.contact.awaiting_since >= Some(from) {
+                progress.contact.awaiting_since = Some(now);
+            }
+        }
+    }
+
+    /// For each follower, a heartbeat that asks for no response and can be repeated.
+    pub(in crate::consensus) fn keep_alives<C: Command>(
+        &self,
+        core: &Core<C>,
+        commit: Index,
+    ) -> impl Iterator<Item = (Id, Append<C>)> {
+        let in_doubt = self.doubts_quorum(core);
+        self.followers().map(move |(id, progress)| {
+            // Name an entry that the follower has, or it would refuse every repetition. Each log has index 0.
+            let sent = core.log.id_at(progress.next.previous());
+            let previous = sent.filter(|_| progress.is_replicating());
+            let heartbeat = Append {
+                previous: previous.unwrap_or_default(),
+                entries: Vec::new(),
+                // A newcomer may vote once its log reaches the commit index. Index 0 must not pass for that.
+                commit: previous.map_or(commit.max(Index(1)), |_| commit),
+                response_wanted: false,
+                deferred: core.now < self.earliest_commit_time,
+                in_doubt,
+                route: Vec::new(),
+                receipts: Vec::new(),
+                sent_at: core.now,
+            };
+            (id, heartbeat)
+        })
+    }
+
     /// Sends each follower the entries that it lacks, and then sends any heartbeats that are due. Appends to a follower
     /// are not pipelined until its log is known to match the leader's.
     pub(in crate::consensus) fn send_to_all<C: Command>(&mut self, core: &mut Core<C>) {
-        let (now, last) = (core.now, core.log.last_index());
+        let (now, last) = (core.listened_until(), core.log.last_index());
         let timeout = self.response_timeout(&core.options.timing);
-        let in_doubt = self.doubts_quorum_at(core).is_some_and(|from| now >= from);
+        let in_doubt = self.doubts_quorum(core);
         let due = self
             .followers()
             .filter(|(_, progress)| progress.wants_entries(now, last, timeout));
@@ -245,12 +287,18 @@ impl Replicator {
         let (now, timeout) = (core.now, self.response_timeout(&core.options.timing));
         let mut start = core.log.last_index().next();
         for &id in route {
-            start = start.min(self.follower(id).next_to_send(now, timeout));
+            start = start.min(
+                self.follower(id)
+                    .next_to_send(core.listened_until(), timeout),
+            );
         }
         // Compacted entries cannot be sent. A follower that needs them will reject this append, and then get a
         // snapshot.
         start = start.max(core.log.base().index.next());
-        let entries = core.log.batch(start, &core.options.limits);
+        let entries = match self.follower(first).is_congested() {
+            true => Vec::new(),
+            false => core.log.batch(start, &core.options.limits),
+        };
         let previous = core
             .log
             .id_at(start.previous())
@@ -321,6 +369,7 @@ impl Replicator {
                 continue;
             }
             match receipt.outcome {
+                _ if response.is_keep_alive() => progress.contact.note_busy(now),
                 AppendOutcome::Matched(index) if index <= last => {
                     progress.contact.note_heard(now);
                     progress.note_matched(index, last);
@@ -335,7 +384,9 @@ impl Replicator {
                 }
             }
         }
-        self.round_trips.note(now.since(response.sent_at));
+        if !response.is_keep_alive() {
+            self.round_trips.note(now.since(response.sent_at));
+        }
         self.check_reported_commit(core, from, response.commit)
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct Follower {
     heard_at: Option<Time>,
     /// Whether this follower suspects that the leader has failed. Hearing from the leader clears the flag.
     suspected: bool,
+    /// Whether the leader's last message was free of doubt about its quorum.
+    is_leader_sure: bool,
 }
 
 impl Follower {
@@ -43,6 +45,7 @@ impl Follower {
         Follower {
             heard_at: None,
             suspected,
+            is_leader_sure: false,
         }
     }
 
@@ -73,7 +76,10 @@ impl Follower {
 
     /// Starts a campaign if the election timeout has passed.
     pub(crate) fn advance<C: Command>(&self, core: &mut Core<C>) -> Option<Transition> {
-        if !core.timers.take_expired(Timer::Election, core.now) {
+        if !core
+            .timers
+            .take_expired(Timer::Election, core.listened_until())
+        {
             return None;
         }
         match core.leader {
@@ -110,7 +116,20 @@ impl Follower {
     pub(crate) fn on_leader_message<C: Command>(&mut self, core: &mut Core<C>) {
         self.heard_at = Some(core.now);
         self.suspected = false;
+        self.is_leader_sure = true;
         restart_election_timeout(core);
+    }
+
+    /// Records a message in which the leader doubts its quorum.
+    pub(crate) fn on_leader_doubt(&mut self) {
+        self.is_leader_sure = false;
+    }
+
+    /// Restarts the election timeout because a message from the leader is arriving, unless the leader is in doubt.
+    pub(crate) fn on_leader_bytes<C: Command>(&self, core: &mut Core<C>) {
+        if self.is_leader_sure {
+            restart_election_timeout(core);
+        }
     }
 
     /// Forgets the leader because its term is over. The election timeout is not restarted, because a higher term
@@ -154,7 +173,7 @@ impl Follower {
             false => timing.leader_stickiness,
         };
         let hears_leader = self
-            .leader_heard_ago(core.now)
+            .leader_heard_ago(core.listened_until())
             .is_some_and(|ago| ago < stickiness)
             && !core.options.makes(Mistake::NoPreVoteRefusal);
         let may_vote = voter::may_vote_for(core, request.last);
@@ -187,6 +206,8 @@ impl Follower {
         let Follower {
             heard_at,
             suspected,
+            // The model checker's messages arrive whole, and then this has no effect.
+            is_leader_sure: _,
         } = self;
         let limits = [
             timing.suspected_stickiness,

@@ -95,14 +95,9 @@ impl Leader {
     /// `reported_commit` is a commit index reported by a follower, or zero. Unlike in standard Raft, followers relay
     /// appends to each other, so a follower can be the first to know that a quorum has an entry.
     fn commit<C: Command>(&mut self, core: &mut Core<C>, reported_commit: Index) {
-        let held = self.replicator.durable_on_quorum(core).max(reported_commit);
-        let may_count = core.is_of_this_term(held) || core.options.makes(Mistake::CommitOlderTerms);
-        if core.now < self.replicator.earliest_commit_time()
-            || held <= core.log.commit_index()
-            || !may_count
-        {
+        let Some(held) = self.committable(core, reported_commit) else {
             return;
-        }
+        };
         let created_at = match core.options.makes(Mistake::LeaseFromAnswer) {
             true => core.now,
             false => core.log.held_since(held).expect("it is in the log"),
@@ -112,6 +107,20 @@ impl Leader {
         }
         self.lease.renew(created_at);
         core.log.commit_through(held);
+    }
+
+    /// The index through which [`commit`](Self::commit) may commit now; `None` if that would be nothing new.
+    fn committable<C: Command>(&self, core: &Core<C>, reported_commit: Index) -> Option<Index> {
+        let held = self.replicator.durable_on_quorum(core).max(reported_commit);
+        let may_count = core.is_of_this_term(held) || core.options.makes(Mistake::CommitOlderTerms);
+        let has_waited = core.now >= self.replicator.earliest_commit_time();
+        (has_waited && held > core.log.commit_index() && may_count).then_some(held)
+    }
+
+    /// The commit index as the next [`advance`](Self::advance) will leave it.
+    pub(crate) fn next_commit<C: Command>(&self, core: &Core<C>) -> Index {
+        self.committable(core, Index::ZERO)
+            .unwrap_or(core.log.commit_index())
     }
 
     /// Whether the membership may change now (thesis §4.1). There are two conditions:

@@ -1,0 +1,205 @@
+//! Keeps a member in touch with its peers while one turn of the event loop takes long, as it does for a costly command.
+//!
+//! A thread then repeats the member's [keep-alives](leasekv::consensus::Consensus::keep_alives), and sends what is
+//! left in the links' buffers. A frozen or dead process takes the thread with it, and so is noticed as quickly as an
+//! idle one. If only the event loop hangs, the thread gives up after [`hang_timeout`].
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use log::warn;
+
+use super::links::Links;
+use super::node::Node;
+use crate::member::Batch;
+use leasekv::consensus::Envelope;
+
+/// A turn is long from this duration on. It equals the heartbeat interval.
+pub const LONG_TURN: Duration = Duration::from_millis(100);
+/// The time between two keep-alives.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// The time between two attempts to send, while a peer is reading a link's backlog.
+const SENDING_INTERVAL: Duration = Duration::from_millis(2);
+/// The lower limit of [`hang_timeout`]. Plain commands have no time limit, so a low limit says little about a turn.
+const MIN_HANG_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the keep-alives go on while the event loop waits for room in the disk's queue.
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long one turn may take before the member counts as hung. A turn can hold three long jobs: it reads, applies an
+/// entry, and tries a request.
+pub fn hang_timeout(max_request_time: Duration) -> Duration {
+    max_request_time.saturating_mul(3).max(MIN_HANG_TIMEOUT)
+}
+
+/// The event loop's handle of the thread. The thread ends when this is dropped.
+#[derive(Debug)]
+pub struct KeepAlive {
+    state: Arc<Mutex<State>>,
+    thread: Thread,
+    hang_timeout: Duration,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    messages: Vec<Envelope<Batch>>,
+    /// The present turn; `None` while the event loop waits for events.
+    turn: Option<Turn>,
+    /// Whether the member has peers. Without any, the thread is parked.
+    has_peers: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Turn {
+    began: Instant,
+    /// How long after `began` the keep-alives end.
+    timeout: Duration,
+}
+
+/// Locks a value that the event loop shares with the thread.
+pub fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().expect("no thread panics with the lock")
+}
+
+impl KeepAlive {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    ///
+    /// If no thread can be started.
+    pub fn start(links: Arc<Mutex<Links>>, hang_timeout: Duration) -> io::Result<KeepAlive> {
+        let state = Arc::default();
+        let watched = Arc::downgrade(&state);
+        let send = move |messages: &[Envelope<Batch>]| lock(&links).keep_alive(messages);
+        let thread = thread::Builder::new().name("keep-alive".to_owned());
+        let thread = thread.spawn(move || watch(&watched, send))?;
+        Ok(KeepAlive {
+            state,
+            thread: thread.thread().clone(),
+            hang_timeout,
+        })
+    }
+
+    pub fn begin_turn(&self) {
+        lock(&self.state).turn = Some(Turn {
+            began: Instant::now(),
+            timeout: self.hang_timeout,
+        });
+    }
+
+    pub fn end_turn(&self) {
+        lock(&self.state).turn = None;
+    }
+
+    /// Replaces the messages to repeat by those that suit the member's present state.
+    pub fn prepare(&self, node: &Node) {
+        let mut state = lock(&self.state);
+        state.messages.clear();
+        node.keep_alives(&mut state.messages);
+        let has_peers = node.peers.ids().next().is_some();
+        if std::mem::replace(&mut state.has_peers, has_peers) != has_peers {
+            self.thread.unpark();
+        }
+    }
+
+    /// Runs `store`, which may block on the disk. A member whose disk hangs is given up after [`DISK_TIMEOUT`].
+    pub fn while_storing(&self, store: impl FnOnce()) {
+        if let Some(turn) = &mut lock(&self.state).turn {
+            turn.timeout = turn.timeout.min(turn.began.elapsed() + DISK_TIMEOUT);
+        }
+        store();
+        if let Some(turn) = &mut lock(&self.state).turn {
+            turn.timeout = self.hang_timeout;
+        }
+    }
+}
+
+impl Drop for KeepAlive {
+    fn drop(&mut self) {
+        // Release the state first, or the thread could park again.
+        self.state = Arc::default();
+        self.thread.unpark();
+    }
+}
+
+/// What the thread has to do at some moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Duty {
+    /// Nothing can be due before this time has passed.
+    Wait(Duration),
+    Send,
+    /// The turn has taken too long.
+    GiveUp,
+}
+
+fn duty(turn: Option<Turn>, now: Instant) -> Duty {
+    let Some(turn) = turn else {
+        return Duty::Wait(LONG_TURN);
+    };
+    match now.saturating_duration_since(turn.began) {
+        length if length < LONG_TURN => Duty::Wait(LONG_TURN - length),
+        length if length < turn.timeout => Duty::Send,
+        _ => Duty::GiveUp,
+    }
+}
+
+/// The thread's loop. The event loop never wakes it for a turn, because that would cost a system call each time.
+///
+/// `send` sends the links' backlog and the given messages, and returns whether a peer is reading a backlog.
+fn watch(state: &Weak<Mutex<State>>, send: impl Fn(&[Envelope<Batch>]) -> bool) {
+    let mut due_at = Instant::now();
+    let mut last_duty = Duty::Send;
+    while let Some(shared) = state.upgrade() {
+        // Keep the lock while sending, so that no keep-alive follows the messages of a later turn.
+        let state = lock(&shared);
+        let now = Instant::now();
+        let duty = duty(state.turn, now);
+        let pause = match duty {
+            Duty::Wait(pause) => pause,
+            Duty::Send => {
+                let mut messages = &[][..];
+                if now >= due_at {
+                    (messages, due_at) = (&state.messages, now + INTERVAL);
+                }
+                match send(messages) {
+                    true => SENDING_INTERVAL,
+                    false => due_at - now,
+                }
+            }
+            Duty::GiveUp => LONG_TURN,
+        };
+        let (turn, has_peers) = (state.turn, state.has_peers);
+        drop(state);
+        drop(shared);
+        if let Some(turn) = turn.filter(|_| duty == Duty::GiveUp && last_duty != duty) {
+            let seconds = turn.began.elapsed().as_secs();
+            warn!(
+                "busy for {seconds} s without a break: the others will regard this member as failed"
+            );
+        }
+        last_duty = duty;
+        match has_peers {
+            true => thread::sleep(pause),
+            false => thread::park(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keep_alives_begin_when_a_turn_is_long_and_end_when_it_hangs() {
+        let began = Instant::now();
+        let timeout = hang_timeout(Duration::from_secs(30));
+        let at = |ms| began + Duration::from_millis(ms);
+        let duties =
+            [30, 100, 89_999, 90_000].map(|ms| duty(Some(Turn { began, timeout }), at(ms)));
+        let rest = Duty::Wait(Duration::from_millis(70));
+        assert_eq!(duties, [rest, Duty::Send, Duty::Send, Duty::GiveUp]);
+        assert_eq!(duty(None, at(500)), Duty::Wait(LONG_TURN));
+        assert_eq!(hang_timeout(Duration::from_millis(1)), MIN_HANG_TIMEOUT);
+    }
+}
