@@ -600,6 +600,8 @@ impl Member {
             .take_ready(&self.store.keyspace, &mut self.requests.replies);
         self.wake(ready);
         self.requests
+            .note_progress(self.consensus.follower_busy_at());
+        self.requests
             .handle_timeouts(self.consensus.now(), &self.options);
         self.maintain_configuration();
         self.propose(&clock);
