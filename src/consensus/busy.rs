@@ -38,13 +38,15 @@ impl<C: Command> Consensus<C> {
     }
 
     /// Tells the replica that a part of a long message from `peer` has arrived. A leader's heartbeats queue up behind
-    /// such a message, so this postpones a follower's election.
+    /// such a message, so a follower postpones its election. If the message takes long, it also sends keep-alives.
     pub fn note_receiving(&mut self, now: Time, peer: Id) {
         self.core.set_clock(now);
-        if let Role::Follower(follower) = &self.role
+        if let Role::Follower(follower) = &mut self.role
             && self.core.leader == Some(peer)
+            && follower.on_leader_bytes(&mut self.core)
         {
-            follower.on_leader_bytes(&mut self.core);
+            let response = AppendResponse::keep_alive(receipts::empty_receipt(&self.core));
+            self.core.send(peer, Body::AppendResponse(response));
         }
     }
 
@@ -233,11 +235,18 @@ mod tests {
             pair.leader.keep_alives(|it| {
                 pair.follower.receive(now, LEADER, it.message);
             });
+            let mut reports = 0;
             for _ in 0..10 {
                 let now = pair.tick();
                 pair.follower.note_receiving(now, LEADER);
+                let sent: Vec<_> = pair.follower.drain_outbox().collect();
+                reports += sent
+                    .iter()
+                    .filter(|it| it.message.body.name() == "append_response")
+                    .count();
                 pair.follower.advance(now);
             }
+            assert!(reports > 0);
             assert_eq!(pair.follower.role() != RoleName::Follower, is_in_doubt);
         }
     }

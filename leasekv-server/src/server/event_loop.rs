@@ -239,13 +239,11 @@ impl Server {
                 // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
                 self.disconnect(removed, "the member was removed");
             }
-            let mut links = lock(&self.links);
-            self.shared.node.send_messages(&mut links);
+            self.shared.node.send_messages(&self.links);
             // Start replicating and saving new log entries before replying to clients, so that the entries commit
             // sooner.
             let now = self.shared.node.now();
-            links.advance(now, polled_at, &mut self.shared.node.peers);
-            drop(links);
+            lock(&self.links).advance(now, polled_at, &mut self.shared.node.peers);
             self.keep_alive.while_storing(|| self.shared.node.store());
             let is_replaced = self.shared.node.take_replaced();
             self.answer(is_replaced);

@@ -28,7 +28,7 @@ use super::tls::Tls;
 use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::StatusUpdate;
 use crate::member::{Batch, Peers};
-use leasekv::consensus::{Envelope, Message, Time};
+use leasekv::consensus::{Envelope, Time};
 use leasekv::id::Id;
 
 /// The limit for a link's send buffer. While it is exceeded, new messages are dropped.
@@ -195,12 +195,21 @@ impl Links {
         gone
     }
 
-    /// Sends a message to another member. The message is dropped if the link is not open or its buffer is full.
-    pub fn send(&mut self, to: Id, message: &Message<Batch>) {
-        let link = self.links.iter_mut().find(|link| link.to == to);
-        if let Some(link) = link.filter(|link| link.has_room()) {
-            frames::write_message(message, link.output.buffer_mut());
+    /// Whether the link to a member is open and its buffer is not full. If not, messages to it are to be dropped.
+    pub fn has_room(&self, to: Id) -> bool {
+        (self.links.iter()).any(|link| link.to == to && link.has_room())
+    }
+
+    /// Sends an encoded frame to a member whose link [has room](Self::has_room). Leaves `frame` empty.
+    pub fn send(&mut self, to: Id, frame: &mut Vec<u8>) {
+        if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
+            match link.output.buffer_mut() {
+                buffer if buffer.is_empty() => std::mem::swap(buffer, frame),
+                buffer => buffer.extend_from_slice(frame),
+            }
         }
+        frame.clear();
+        frame.shrink_to(KEPT_BYTES);
     }
 
     /// Sends the open links' buffers, and `messages` on those links that have nothing else to send. Returns whether a

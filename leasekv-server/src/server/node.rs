@@ -1,5 +1,6 @@
 //! Connects a Raft member to the real clocks and to its data directory.
 
+use std::sync::Mutex;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -7,8 +8,9 @@ use log::{info, warn};
 
 use super::directory::{Directory, Ticket};
 use super::disk_space::DiskSpace;
-use super::frames::Frame;
+use super::frames::{self, Frame};
 use super::identity::Identity;
+use super::keep_alive::lock;
 use super::links::Links;
 use super::members::checkpoints::Checkpoints;
 use super::problem::Problem;
@@ -61,6 +63,8 @@ pub struct Node {
     catches_up_until: Time,
     /// Whether the keys were fresh, or the member was catching up, when the present turn began.
     was_current: bool,
+    /// The buffer in which a message is encoded.
+    frame: Vec<u8>,
 }
 
 impl Node {
@@ -136,6 +140,7 @@ impl Node {
             storing_peers: None,
             catches_up_until: Time::ZERO,
             was_current: false,
+            frame: Vec::new(),
         };
         node.peers.record_start(rand::random());
         let failed = |failure: Failure| failure.to_string();
@@ -267,17 +272,20 @@ impl Node {
     }
 
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
-    pub fn send_messages(&mut self, links: &mut Links) {
+    pub fn send_messages(&mut self, links: &Mutex<Links>) {
         let now = self.now();
         // Send the status update before any vote. It tells the peers how recent this data directory is. If an older
         // backup is restored later, they can refuse it: it lacks the vote, and would let this member vote twice.
         if let Some(notice) = self.peers.take_status_update(now) {
-            links.broadcast_status(&notice);
+            lock(links).broadcast_status(&notice);
         }
         let takes_part = self.peers.takes_part(now);
         for envelope in self.member.take_messages() {
-            if takes_part && self.peers.is_reachable(envelope.to) {
-                links.send(envelope.to, &envelope.message);
+            let to = envelope.to;
+            if takes_part && self.peers.is_reachable(to) && lock(links).has_room(to) {
+                // Encode without the lock, so that a long message does not hold up the keep-alives.
+                frames::write_message(&envelope.message, &mut self.frame);
+                lock(links).send(to, &mut self.frame);
             }
         }
     }

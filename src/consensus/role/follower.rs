@@ -28,6 +28,8 @@ pub(crate) struct Follower {
     suspected: bool,
     /// Whether the leader's last message was free of doubt about its quorum.
     is_leader_sure: bool,
+    /// When this follower last told the leader that a long message is still arriving.
+    reported_at: Time,
 }
 
 impl Follower {
@@ -46,6 +48,7 @@ impl Follower {
             heard_at: None,
             suspected,
             is_leader_sure: false,
+            reported_at: Time::ZERO,
         }
     }
 
@@ -126,10 +129,17 @@ impl Follower {
     }
 
     /// Restarts the election timeout because a message from the leader is arriving, unless the leader is in doubt.
-    pub(crate) fn on_leader_bytes<C: Command>(&self, core: &mut Core<C>) {
+    /// Returns whether the leader is due a sign of life, because its message takes longer than heartbeats are apart.
+    pub(crate) fn on_leader_bytes<C: Command>(&mut self, core: &mut Core<C>) -> bool {
         if self.is_leader_sure {
             restart_election_timeout(core);
         }
+        let quiet_since = self.reported_at.max(self.heard_at.unwrap_or(Time::ZERO));
+        let is_due = core.now.since(quiet_since) >= core.options.timing.heartbeat_interval * 3 / 2;
+        if is_due {
+            self.reported_at = core.now;
+        }
+        is_due
     }
 
     /// Forgets the leader because its term is over. The election timeout is not restarted, because a higher term
@@ -206,8 +216,9 @@ impl Follower {
         let Follower {
             heard_at,
             suspected,
-            // The model checker's messages arrive whole, and then this has no effect.
+            // The model checker's messages arrive whole, and then these have no effect.
             is_leader_sure: _,
+            reported_at: _,
         } = self;
         let limits = [
             timing.suspected_stickiness,
