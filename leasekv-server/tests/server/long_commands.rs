@@ -49,7 +49,7 @@ fn run_for(
     command: &[&str],
     mut meanwhile: impl FnMut() + Send,
 ) -> usize {
-    let mut times = 100;
+    let mut times = 5;
     loop {
         let began = Instant::now();
         client.send(&combining(command, times)).expect("it is read");
@@ -62,7 +62,7 @@ fn run_for(
         if took >= long {
             return times;
         }
-        times = (times as f64 * (1.3 * long.div_duration_f64(took)).min(10.0)) as usize;
+        times = (times as f64 * (1.3 * long.div_duration_f64(took)).min(4.0)) as usize;
     }
 }
 
