@@ -2,8 +2,13 @@
 //! leader (Raft §7).
 //!
 //! The store's owner calls a [`Compactor`] in each step, and each call does only a little work. An entry is removed
-//! only if it is committed and covered by the snapshot. Entries that a live follower still lacks are kept for longer,
-//! up to a limit.
+//! only if it is committed, and covered by the snapshot or by the store itself. Entries that a live follower still
+//! lacks are kept for longer, up to a limit.
+//!
+//! The owner chooses one of two ways:
+//! - It takes a snapshot whenever one [is due](Compactor::is_due), and calls [`Compactor::compact`].
+//! - It calls [`Compactor::compact_through`], and takes a snapshot only if one [is needed](Compactor::is_needed) by a
+//!   follower, or for the disk. That is cheaper, because writes must copy what the store shares with a snapshot.
 
 use std::sync::Arc;
 
@@ -55,6 +60,12 @@ impl<S: Restorable> Compactor<S> {
             && covered.saturating_mul(2) <= log.last_index().0 - base.0
     }
 
+    /// Whether a follower waits for a snapshot, because [`compact_through`](Self::compact_through) has removed entries
+    /// that it lacks.
+    pub fn is_needed<C: Command>(&self, consensus: &Consensus<C>) -> bool {
+        matches!(&consensus.role, Role::Leader(leader) if leader.replicator.needs_snapshot())
+    }
+
     /// Returns an immutable copy of the store, for use as a snapshot. When the copy is no longer in use,
     /// [`compact`](Self::compact) frees it gradually.
     pub fn copy(&mut self, store: &S) -> Arc<dyn SnapshotState> {
@@ -89,6 +100,9 @@ impl<S: Restorable> Compactor<S> {
             state,
         });
         consensus.core.is_snapshot_new = log.is_stored();
+        if let Role::Leader(leader) = &mut consensus.role {
+            leader.replicator.on_snapshot_taken(&consensus.core);
+        }
     }
 
     /// Frees a bounded amount of memory from unused snapshots and old log entries.
@@ -96,9 +110,19 @@ impl<S: Restorable> Compactor<S> {
     /// An entry is removed only if the current snapshot covers it and the log exceeds `limit` bytes. For entries that a
     /// live follower still needs, the limit is three times as high.
     pub fn compact<C: Command>(&mut self, consensus: &mut Consensus<C>, limit: usize) {
+        self.compact_through(consensus, consensus.snapshot_last().index, limit);
+    }
+
+    /// Like [`compact`](Self::compact), but removes entries up to index `through` even if no snapshot covers them. From
+    /// then on, the caller must be able to take a snapshot through that index or a later one at any time.
+    pub fn compact_through<C: Command>(
+        &mut self,
+        consensus: &mut Consensus<C>,
+        through: Index,
+        limit: usize,
+    ) {
         self.copies
             .retain_mut(|copy| Arc::get_mut(copy).is_none_or(SnapshotState::free_some));
-        let through = consensus.snapshot_last().index;
         let Consensus { core, role } = consensus;
         let compactable_through = match role {
             Role::Leader(leader) => leader
@@ -122,6 +146,8 @@ impl<S: Restorable> Compactor<S> {
                 log.forget_base_time();
             }
         }
+        // A follower could not continue from a snapshot that ends before the log begins.
+        core.snapshot.take_if(|it| it.last.index < log.base().index);
     }
 
     /// Decodes the parts of the leader's snapshot that have arrived since the last call. After the final part, replaces
@@ -186,6 +212,80 @@ mod tests {
     };
     use crate::id::Id;
     use crate::kv::{self, store::Store};
+
+    /// Three replicas whose stores stay empty, and that take snapshots only on demand.
+    struct Cluster {
+        replicas: Vec<(Consensus<kv::Command>, Compactor<Store>, Store)>,
+        now: Time,
+        snapshots_taken: usize,
+    }
+
+    impl Cluster {
+        fn new() -> Cluster {
+            let ids = [Id(0), Id(1), Id(2)];
+            let replica = |id: Id| {
+                let peers: Vec<Id> = ids.into_iter().filter(|it| *it != id).collect();
+                let consensus =
+                    Consensus::new(id, &peers, Options::default(), id.0.into(), Time::ZERO);
+                (consensus, Compactor::default(), Store::new(10))
+            };
+            Cluster {
+                replicas: ids.map(replica).into(),
+                now: Time::ZERO,
+                snapshots_taken: 0,
+            }
+        }
+
+        /// Runs for five seconds, in which the leader keeps appending entries. The replica `absent` stands still.
+        fn run(&mut self, absent: Option<Id>) {
+            for _ in 0..500 {
+                self.now = self.now + std::time::Duration::from_millis(10);
+                for id in (0..3).map(Id).filter(|id| Some(*id) != absent) {
+                    let (consensus, compactor, store) = &mut self.replicas[usize::from(id.0)];
+                    consensus.advance(self.now);
+                    let commit = consensus.log().commit_index();
+                    if compactor.is_needed(consensus) {
+                        let state = compactor.copy(store);
+                        compactor.set_snapshot(consensus, commit, state);
+                        self.snapshots_taken += 1;
+                    }
+                    compactor.compact_through(consensus, commit, 1_000);
+                    compactor.install(consensus, store);
+                    let _ = consensus.renew_lease();
+                    consensus.flush(self.now);
+                    let sent: Vec<_> = consensus.drain_outbox().collect();
+                    for it in sent.into_iter().filter(|it| Some(it.to) != absent) {
+                        self.replicas[usize::from(it.to.0)]
+                            .0
+                            .receive(self.now, id, it.message);
+                    }
+                }
+            }
+        }
+
+        fn consensus(&self, id: Id) -> &Consensus<kv::Command> {
+            &self.replicas[usize::from(id.0)].0
+        }
+    }
+
+    #[test]
+    fn a_snapshot_is_taken_when_a_follower_needs_one_and_dropped_afterwards() {
+        let mut cluster = Cluster::new();
+        cluster.run(None);
+        let leader = cluster.consensus(Id(0)).leader().expect("a leader");
+        let follower = Id((leader.0 + 1) % 3);
+        cluster.run(Some(follower));
+        let base = cluster.consensus(leader).log().base().index;
+        assert!(base > cluster.consensus(follower).log().last_index());
+        assert_eq!(cluster.snapshots_taken, 0);
+
+        cluster.run(None);
+        assert!(cluster.consensus(follower).log().commit_index() > base);
+        assert_eq!(cluster.snapshots_taken, 1);
+        for (consensus, compactor, _) in &cluster.replicas {
+            assert!(consensus.core.snapshot.is_none() && compactor.copies.is_empty());
+        }
+    }
 
     #[test]
     fn a_partly_received_snapshot_is_freed_when_the_log_catches_up() {

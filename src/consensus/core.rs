@@ -84,7 +84,7 @@ pub(super) struct Core<C> {
     /// Whether this replica may help to bootstrap a new cluster, by voting or campaigning while its log is empty.
     pub may_bootstrap: bool,
     /// The latest snapshot, if there is one. It covers all compacted entries, and may also cover entries that are still
-    /// in the log.
+    /// in the log. It is dropped when the log is compacted beyond it.
     pub snapshot: Option<Snapshot>,
     /// Whether `snapshot` has yet to be handed to the caller, which writes it to disk.
     pub is_snapshot_new: bool,

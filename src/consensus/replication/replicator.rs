@@ -1,7 +1,7 @@
 //! The leader's side of replication: sending entries and snapshots to all followers, and handling their responses
 //! (Raft §5.3, §7).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub(crate) struct Replicator {
     /// The time before which nothing may be committed, because a deposed leader may still have a lease.
     earliest_commit_time: Time,
     round_trips: RttEstimator,
+    /// The followers that need a snapshot which has not been taken yet.
+    awaiting_snapshot: BTreeSet<Id>,
 }
 
 impl Replicator {
@@ -56,12 +58,15 @@ impl Replicator {
             followers: core.members.peers().iter().map(progress).collect(),
             earliest_commit_time,
             round_trips: RttEstimator::default(),
+            awaiting_snapshot: BTreeSet::new(),
         }
     }
 
     /// Updates the list of followers after a membership change.
     pub(in crate::consensus) fn update_followers<C: Command>(&mut self, core: &Core<C>) {
         self.followers.retain(|(id, _)| core.members.is_peer(*id));
+        self.awaiting_snapshot
+            .retain(|id| core.members.is_peer(*id));
         for (position, &peer) in core.members.peers().iter().enumerate() {
             if self.find(peer).is_none() {
                 let contact = Contact::new(core.now, true, Time::ZERO);
@@ -396,13 +401,27 @@ impl Replicator {
         if progress.transfer().is_some() || progress.next > core.log.base().index {
             return;
         }
-        let snapshot = core.snapshot.clone();
-        let snapshot = snapshot.expect("what is gone is in a snapshot");
+        let Some(snapshot) = core.snapshot.clone() else {
+            self.awaiting_snapshot.insert(id);
+            return;
+        };
         info!(
             "{id} lacks entries from {} on, which are gone: sending a snapshot through {}",
             progress.next, snapshot.last
         );
         progress.state = State::Snapshot(SnapshotTransfer::new(snapshot));
+    }
+
+    /// Whether a follower waits for a snapshot to be taken.
+    pub(in crate::consensus) fn needs_snapshot(&self) -> bool {
+        !self.awaiting_snapshot.is_empty()
+    }
+
+    /// Starts to send the new snapshot to the followers that have waited for one.
+    pub(in crate::consensus) fn on_snapshot_taken<C: Command>(&mut self, core: &Core<C>) {
+        for id in std::mem::take(&mut self.awaiting_snapshot) {
+            self.begin_transfer(core, id);
+        }
     }
 
     /// Handles a follower's response to a part of a snapshot.
@@ -483,7 +502,9 @@ impl Replicator {
             // The model checker need not tell states apart by round-trip times. They only affect the retry timeout,
             // which is hashed below.
             round_trips: _,
+            awaiting_snapshot,
         } = self;
+        awaiting_snapshot.hash(hasher);
         for (_, progress) in followers {
             progress.fingerprint(scale, &options.timing, hasher);
         }
