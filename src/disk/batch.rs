@@ -4,6 +4,8 @@ use super::item::{HardState, Item};
 
 /// The initial capacity of a batch's buffer: enough for one typical log entry.
 const INITIAL_CAPACITY: usize = 512;
+/// Enough for an entry's header, and for the metadata that usually follows the entries.
+const SPARE_BYTES: usize = 64;
 
 /// An ordered list of changes to the hard state and the log. A batch is atomic: after a crash, either all of its
 /// changes are there or none.
@@ -71,6 +73,8 @@ impl Batch {
             "entry {index} cannot follow entry {:?}",
             self.last_index
         );
+        // Leave room for the metadata that follows, so that growing the buffer does not copy a large entry again.
+        self.items.reserve(bytes.len() + SPARE_BYTES);
         Item::Entry { index, term, bytes }.write(&mut self.items);
         self.first_entry.get_or_insert(index);
         self.last_index = Some(index);

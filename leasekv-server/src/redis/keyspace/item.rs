@@ -73,15 +73,19 @@ impl Item {
         if key.len() + value.len() > MAX_PACKED_BYTES {
             return Item::large(key, OwnedValue::String(value.to_vec()), expiry_ms);
         }
-        let mut bytes = Vec::with_capacity(12 + key.len() + value.len());
-        let header = (key.len() as u32) << 1 | u32::from(expiry_ms.is_some());
-        bytes.extend_from_slice(&header.to_le_bytes());
-        if let Some(expiry_ms) = expiry_ms {
-            bytes.extend_from_slice(&expiry_ms.to_le_bytes());
+        let header = ((key.len() as u32) << 1 | u32::from(expiry_ms.is_some())).to_le_bytes();
+        let expiry = expiry_ms.map(u64::to_le_bytes);
+        let parts = [&header, expiry.as_slice().as_flattened(), key, value];
+        // An iterator of known length is collected with one allocation. Converting a `Vec` would take a second one.
+        let length = parts.iter().map(|part| part.len()).sum();
+        let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, length).collect();
+        let mut rest = Arc::get_mut(&mut bytes).expect("it is not shared yet");
+        for part in parts {
+            let (here, after) = rest.split_at_mut(part.len());
+            here.copy_from_slice(part);
+            rest = after;
         }
-        bytes.extend_from_slice(key);
-        bytes.extend_from_slice(value);
-        Item::Packed(bytes.into())
+        Item::Packed(bytes)
     }
 
     pub(super) fn from_collection(
