@@ -1,10 +1,13 @@
-//! Compares leasekv-server with etcd and Redis on one machine.
+//! Compares leasekv-server with etcd, Redis and Valkey on one machine.
 //!
 //! Usage: `cargo bench --bench peers [-- PART... SECONDS]`
 //!
 //! - PART selects a benchmark. By default, `puts`, `gets`, `pipeline`, `outage` and `memory` run. There is also
 //!   `large`, which fills one server with up to 10 million keys.
+//! - The PART `requests` compares scripts, job queues and processor time with `valkey-server`, or with Redis if that is
+//!   missing. Its rows also run singly: `job-bytes`, `job-rate`, `mixed`, `long-queues` and `processor`.
 //! - SECONDS is the length of each measurement (default 2).
+//! - The variable `BENCH_SERVER` names another leasekv-server to measure, such as an older release.
 //!
 //! This program starts and stops the servers: three for leasekv, three for etcd, and standalone Redis servers. They use
 //! free ports of 127.0.0.1 and temporary directories. Systems that are not installed are skipped. The Debian packages
@@ -22,6 +25,7 @@ mod large;
 mod load;
 mod memory;
 mod outage;
+mod requests;
 mod resp;
 mod systems;
 mod table;
@@ -32,7 +36,9 @@ use load::{Load, Measurement, Until};
 use systems::{Kind, System};
 use table::Table;
 
-const PARTS: [&str; 6] = ["puts", "gets", "pipeline", "outage", "memory", "large"];
+const PARTS: [&str; 7] = [
+    "puts", "gets", "pipeline", "outage", "memory", "large", "requests",
+];
 /// The number of measurements of each system.
 const ROUNDS: usize = 5;
 /// The number of keys in each benchmark, except for the `memory` and `large` benchmarks.
@@ -40,19 +46,20 @@ const KEYS: u64 = 20_000;
 
 fn main() {
     let (mut parts, mut seconds) = (Vec::new(), 2.0);
+    let known = [&PARTS[..], &requests::PARTS.map(|(name, _)| name)].concat();
     for argument in std::env::args().skip(1).filter(|it| it != "--bench") {
         match argument.parse::<f64>() {
             Ok(number) if number > 0.0 && number < 1e6 => seconds = number,
-            _ if PARTS.contains(&argument.as_str()) => parts.push(argument),
+            _ if known.contains(&argument.as_str()) => parts.push(argument),
             _ => {
-                eprintln!("peers: {argument}: expected seconds, or some of {PARTS:?}");
+                eprintln!("peers: {argument}: expected seconds, or some of {known:?}");
                 std::process::exit(2);
             }
         }
     }
     let wants = |part: &str| parts.is_empty() || parts.iter().any(|it| it == part);
     let duration = Duration::from_secs_f64(seconds);
-    println!("{ROUNDS} rounds of {seconds} s, {}", load_average());
+    println!("Rounds of {seconds} s, {}", load_average());
     let mut table = Table::new(&[Kind::Leasekv, Kind::Etcd, Kind::Redis, Kind::RedisSynced]);
     if wants("puts") || wants("gets") || wants("pipeline") {
         let mut systems = start(&[Kind::Leasekv, Kind::Etcd, Kind::Redis, Kind::RedisSynced]);
@@ -75,12 +82,22 @@ fn main() {
     if wants("memory") {
         memory::measure(&mut start(&[Kind::Leasekv, Kind::Redis]), &mut table);
     }
-    if parts.iter().any(|part| part == "large") {
+    let mut tables = vec![table];
+    let names = |part: &str| parts.iter().any(|it| it == part);
+    if names("large") {
         const SYSTEMS: &[Kind] = &[Kind::LeasekvAlone, Kind::RedisLogged];
-        table = Table::new(SYSTEMS);
+        let mut table = Table::new(SYSTEMS);
         large::measure(&mut start(SYSTEMS), duration, &mut table);
+        tables.push(table);
     }
-    println!("{table}\nAt the end: {}", load_average());
+    tables.push(requests::measure(
+        |part| names("requests") || names(part),
+        duration,
+    ));
+    for table in tables.iter().filter(|table| !table.is_empty()) {
+        println!("{table}");
+    }
+    println!("At the end: {}", load_average());
 }
 
 /// Starts the systems that are installed, and prints which ones are not.

@@ -4,7 +4,9 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
@@ -18,6 +20,10 @@ use crate::resp::Resp;
 
 /// The timeout for an election, a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The leasekv-server to measure: the program in the variable `BENCH_SERVER`, or else the one that Cargo has built.
+static SERVER: LazyLock<String> = LazyLock::new(|| {
+    std::env::var("BENCH_SERVER").unwrap_or(env!("CARGO_BIN_EXE_leasekv-server").to_owned())
+});
 
 /// A system to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +40,8 @@ pub(crate) enum Kind {
     RedisSynced,
     /// A single Redis that syncs its log once a second.
     RedisLogged,
+    /// A single Valkey that syncs its log before it acknowledges a write.
+    ValkeySynced,
 }
 
 impl Kind {
@@ -46,15 +54,17 @@ impl Kind {
             Kind::Redis => "Redis",
             Kind::RedisSynced => "Redis, synced",
             Kind::RedisLogged => "Redis with a log",
+            Kind::ValkeySynced => "Valkey, synced",
         }
     }
 
     /// The program that must be installed.
     pub(crate) fn program(self) -> &'static str {
         match self {
-            Kind::Leasekv | Kind::LeasekvAlone => env!("CARGO_BIN_EXE_leasekv-server"),
+            Kind::Leasekv | Kind::LeasekvAlone => &SERVER,
             Kind::Etcd => "etcd",
             Kind::Redis | Kind::RedisSynced | Kind::RedisLogged => "redis-server",
+            Kind::ValkeySynced => "valkey-server",
         }
     }
 
@@ -74,7 +84,7 @@ impl Kind {
     fn servers(self) -> usize {
         match self {
             Kind::Leasekv | Kind::Etcd => 3,
-            Kind::LeasekvAlone | Kind::Redis | Kind::RedisSynced | Kind::RedisLogged => 1,
+            _ => 1,
         }
     }
 }
@@ -146,7 +156,7 @@ impl System {
                     .arg("--data-dir")
                     .arg(&data);
             }
-            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged => {
+            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced => {
                 let synced = match self.kind {
                     Kind::RedisLogged => "everysec",
                     _ => "always",
@@ -191,7 +201,7 @@ impl System {
                 "GET /metrics HTTP/1.0\r\n\r\n",
                 "\netcd_server_is_leader 1\n",
             ),
-            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged => {
+            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced => {
                 ("INFO replication\r\nQUIT\r\n", "role:master")
             }
         };
@@ -255,7 +265,7 @@ impl System {
     }
 
     /// The total processor time of all servers.
-    fn processor_time(&self) -> Duration {
+    pub(crate) fn processor_time(&self) -> Duration {
         const TICKS_PER_SECOND: u64 = 100;
         let ticks = self.processes.iter().map(|process| {
             let stat = fs::read_to_string(format!("/proc/{}/stat", process.id()));
@@ -288,6 +298,19 @@ impl System {
         let line = status.lines().find_map(|line| line.strip_prefix(name));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
         kib.unwrap_or(0) * 1_024
+    }
+
+    /// The length of a server's files, without the zeros at their ends, which are preallocated space.
+    pub(crate) fn stored_bytes(&self, position: usize) -> usize {
+        fn bytes(path: &Path) -> usize {
+            if let Ok(files) = fs::read_dir(path) {
+                return files.flatten().map(|file| bytes(&file.path())).sum();
+            }
+            let contents = fs::read(path).unwrap_or_default();
+            let last = contents.iter().rposition(|byte| *byte != 0);
+            last.map_or(0, |last| last + 1)
+        }
+        bytes(&self.directory.path().join((position + 1).to_string()))
     }
 
     /// Whether a leasekv-server is writing a snapshot.

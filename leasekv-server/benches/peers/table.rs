@@ -23,6 +23,10 @@ impl Table {
         Table { table, systems }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.is_empty()
+    }
+
     fn row(&mut self, what: &str, figures: &[(Kind, f64)], share: String, wanted: String) {
         let mut row = vec![what.to_owned()];
         let columns = self.systems.iter();
