@@ -32,7 +32,8 @@ fn members_come_and_go_whatever_breaks() {
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds_with_changes() {
     if let Some(seeds) = seeds_from_env() {
-        return assert_no_violations(seeds, &plan_with_changes(members_from_env()));
+        assert_no_violations(seeds, &plan_with_changes(members_from_env()));
+        return;
     }
     assert_no_violations(0..2_000, &plan_with_changes(1));
     assert_no_violations(0..6_000, &plan_with_changes(3));

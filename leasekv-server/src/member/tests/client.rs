@@ -11,6 +11,7 @@ use super::cluster::Cluster;
 use super::event::{Event, Request};
 use super::locks::{self, Locker};
 use super::once_keys::{KeyRead, OnceKey};
+use super::scripts::{Expected, Scripts};
 use super::world::Plan;
 use crate::member::ConnectionId;
 use crate::redis::keyspace::clock::FIRST_VERSION;
@@ -36,11 +37,11 @@ fn push_to_pair(element: &str) -> Request {
     vec![b"exec".to_vec(), packed(&[push(PAIR.0), push(PAIR.1)])]
 }
 
-fn request(words: &[&str]) -> Request {
+pub(super) fn request(words: &[&str]) -> Request {
     words.iter().map(|word| word.as_bytes().to_vec()).collect()
 }
 
-fn packed(requests: &[Request]) -> Vec<u8> {
+pub(super) fn packed(requests: &[Request]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for request in requests {
         let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
@@ -72,6 +73,8 @@ pub(super) enum PendingRequest {
     PushLength,
     AcquireLock,
     ReleaseLock,
+    /// A request of the runs with scripts.
+    Script(Expected),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,6 +198,8 @@ fn supports_transactions(cluster: &Cluster, client: usize) -> bool {
 pub(super) struct Clients {
     pub(super) all: Vec<Client>,
     pub(super) once_keys: Vec<OnceKey>,
+    /// `None` unless the run has scripts.
+    pub(super) scripts: Option<Scripts>,
     /// Whether the clients have stopped sending requests.
     pub(super) is_idle: bool,
     /// Whether the workload includes values of several megabytes.
@@ -209,6 +214,7 @@ impl Clients {
         Clients {
             all: (0..CLIENTS).map(client).collect(),
             once_keys: Vec::new(),
+            scripts: plan.has_scripts.then(Scripts::default),
             is_idle: false,
             has_large,
             checks_follower_reads: plan.checks_follower_reads,
@@ -256,6 +262,7 @@ impl Clients {
         let mut requests: Vec<Request> = (0..length)
             .map(|_| self.make_request(cluster, client))
             .collect();
+        requests.extend(self.script_requests(cluster, client));
         requests.extend(self.watch_requests(cluster, client));
         let (index, connection) = (
             cluster.client_links[client].member,
@@ -274,6 +281,25 @@ impl Clients {
         };
         let delay = cluster.network_delay();
         cluster.schedule(delay, asked);
+    }
+
+    /// Returns some requests with scripts, now and then, if the run has scripts.
+    fn script_requests(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
+        let node = &cluster.nodes[cluster.client_links[client].member];
+        let version = node
+            .member
+            .as_ref()
+            .map_or(FIRST_VERSION, |it| it.version());
+        let client = &mut self.all[client];
+        let may_send = version > FIRST_VERSION && !client.is_readonly;
+        let scripts = self.scripts.as_mut();
+        let Some(scripts) = scripts.filter(|_| may_send && cluster.rng.random_bool(0.2)) else {
+            return Vec::new();
+        };
+        let requests = scripts.next_requests(version, cluster.next_number(), &mut cluster.rng);
+        let (requests, expected): (_, Vec<_>) = requests.into_iter().unzip();
+        (client.waiting).extend(expected.into_iter().map(PendingRequest::Script));
+        requests
     }
 
     /// Returns the client's next requests for testing `WATCH`. Calls alternate between two steps:
@@ -397,6 +423,14 @@ impl Clients {
         let now = cluster.now;
         let it = &mut self.all[client];
         let mut pending = it.waiting.pop_front().expect("one answer a request");
+        if let (PendingRequest::Script(expected), Some(scripts)) = (&pending, &mut self.scripts) {
+            let refusals = ["-MOVED", "-CLUSTERDOWN"];
+            if !refusals.iter().any(|it| reply.starts_with(it.as_bytes())) {
+                let checked = scripts.check_reply(client, expected, &reply, &mut cluster.coverage);
+                return checked.unwrap_or_else(|what| cluster.record_violation(what));
+            }
+            scripts.note_refusal(client, expected);
+        }
         if let Some(error) = reply.strip_prefix(b"-") {
             let error = String::from_utf8_lossy(error);
             if let PendingRequest::WriteOnce(position) = pending {
@@ -454,7 +488,10 @@ impl Clients {
                 }
             }
             PendingRequest::ReleaseLock => it.locker.note_release(),
-            PendingRequest::Push { .. } | PendingRequest::Watch | PendingRequest::PushLength => {}
+            PendingRequest::Push { .. }
+            | PendingRequest::Watch
+            | PendingRequest::PushLength
+            | PendingRequest::Script(_) => {}
         }
         // Lock tests use a script that appends to a list only if the client still holds its lock. The script returns 0
         // if it did not append.

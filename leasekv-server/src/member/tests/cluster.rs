@@ -7,13 +7,15 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::client::CLIENTS;
+use super::coverage::{Case, Coverage, LogReader};
 use super::event::{Event, Request};
 use super::node::{KEYSPACE_SEED, Node, start_peers};
+use super::scripts;
 use super::world::Plan;
 use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::{self, Handshake};
 use crate::member::{self, Answer, Batch, ConnectionId, Member, Options};
-use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
+use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, SCRIPT_FIXES_VERSION};
 use crate::redis::{Protocol, find, find_write};
 use leasekv::consensus::{Body, Configuration, Index, Members, RoleName};
 use leasekv::id::Id;
@@ -88,6 +90,9 @@ pub(super) struct Cluster {
     promises: RaftChecker<Batch>,
     /// A description of the first failed check, including when it failed.
     pub(super) violation: Option<String>,
+    has_scripts: bool,
+    log_reader: LogReader,
+    pub(super) coverage: Coverage,
     is_verbose: bool,
 }
 
@@ -103,6 +108,9 @@ impl Cluster {
         };
         options.consensus.limits.max_append_bytes = rng.random_range(200..5_000);
         options.consensus.mistake = plan.mistake;
+        if plan.has_scripts && rng.random_bool(0.8) {
+            options.entry_bytes = rng.random_range(64..300);
+        }
         if let Some(lease) = plan.lease {
             options.consensus.timing.lease = lease;
             options.shortest_lease = lease;
@@ -138,6 +146,9 @@ impl Cluster {
             events_this_instant: 0,
             promises: RaftChecker::with_disks(MAX_MACHINES),
             violation: None,
+            has_scripts: plan.has_scripts,
+            log_reader: LogReader::default(),
+            coverage: Coverage::default(),
             is_verbose: plan.is_verbose,
             rng,
         }
@@ -324,7 +335,13 @@ impl Cluster {
             seed,
             clock,
         );
-        let member = member.expect("it has left that itself");
+        let mut member = member.expect("it has left that itself");
+        if self.has_scripts {
+            member.set_limits(scripts::limits());
+        }
+        if member.keyspace().has_parts() {
+            self.coverage.count(Case::RestoredBetweenParts);
+        }
         if node.has_lost_data {
             self.promises.note_state_lost(id(index));
         }
@@ -339,6 +356,7 @@ impl Cluster {
         };
         let version = match self.upgrades_at <= now {
             true => LATEST_VERSION,
+            false if self.has_scripts => SCRIPT_FIXES_VERSION,
             false => FIRST_VERSION,
         };
         let mut peers = start_peers(member.consensus().members(), version, &kept, clock);
@@ -369,6 +387,10 @@ impl Cluster {
     /// Ends a member's process, which breaks all its connections.
     fn end_process(&mut self, index: usize) {
         self.log(|| format!("{index} ends"));
+        let member = self.nodes[index].member.as_ref();
+        if member.is_some_and(|it| it.keyspace().has_parts()) {
+            self.coverage.count(Case::CrashBetweenParts);
+        }
         self.nodes[index].end_process();
         if self.nodes.iter().all(|node| !node.knows_time) {
             // Suspend the checks of expiry times. No running member has learned the clock for key expiry from a new log
@@ -630,6 +652,12 @@ impl Cluster {
         };
         member.sync_with_peers(now, &mut node.peers);
         member.advance(now, wall_ms);
+        let read = self.log_reader.read(member, &mut self.coverage);
+        // A server takes a snapshot whenever its disk needs one.
+        if member.keyspace().has_parts() && self.has_scripts && self.rng.random_bool(0.002) {
+            member.store.take_snapshot(&mut member.consensus);
+            self.coverage.count(Case::SnapshotBetweenParts);
+        }
         let consensus = member.consensus();
         let present = (consensus.role(), member.version(), consensus.leader());
         let before = std::mem::replace(&mut node.last_logged, present);
@@ -664,6 +692,7 @@ impl Cluster {
         let notice = node.peers.take_status_update(now).filter(|_| node.may_send);
         self.schedule_disk(index);
         self.note_check(checked);
+        read.unwrap_or_else(|what| self.record_violation(what));
         if before != present {
             let (role, version, leader) = present;
             self.log(|| format!("{index} is {role:?} below {leader:?}, with version {version}"));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use super::cluster::{Cluster, id};
+use super::coverage::Case;
 use super::event::Event;
 use super::operators::Operators;
 use leasekv::machine::disk::DiskFaults;
@@ -92,6 +93,10 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
         9 => replace_directory(cluster, operators, index, for_a_while),
         _ => {
             cluster.log(|| format!("{index} resigns"));
+            let member = cluster.nodes[index].member.as_ref();
+            if member.is_some_and(|it| it.requests.unfinished().is_some()) {
+                cluster.coverage.count(Case::ResignationBetweenParts);
+            }
             cluster.with_member(index, |member, now| member.resign(now));
         }
     }

@@ -41,6 +41,9 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
     }
     check_members_agree(world)?;
     check_once_keys(world)?;
+    if let Some(scripts) = &world.clients.scripts {
+        scripts.check_keys(most_advanced(world)?.keyspace())?;
+    }
     locks::check_locks_exclusive(world)?;
     check_lists(world)
 }

@@ -7,6 +7,7 @@
 mod changes;
 mod client;
 mod cluster;
+mod coverage;
 mod event;
 mod failover;
 mod faults;
@@ -16,6 +17,7 @@ mod node;
 mod once_keys;
 mod operators;
 mod scenarios;
+mod scripts;
 mod slow_disks;
 mod snapshots;
 mod world;
@@ -28,11 +30,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use coverage::Coverage;
 use leasekv::consensus::mistakes::Mistake;
 use world::{Plan, World};
 
 /// Runs the simulation with a seed. The error describes the first violation.
 fn play(seed: u64, plan: &Plan) -> Result<(), String> {
+    play_and_count(seed, plan).map(drop)
+}
+
+fn play_and_count(seed: u64, plan: &Plan) -> Result<Coverage, String> {
     let played = catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(seed, plan);
         world.run_until(Duration::from_secs(6));
@@ -42,9 +49,12 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
             world.operators.finish_changes(&mut world.cluster);
             world.run_until(Duration::from_secs(15));
         }
+        if plan.has_scripts {
+            world.settle();
+        }
         match world.cluster.violation.take() {
             Some(violation) => Err(violation),
-            None => judge::judge(&mut world),
+            None => judge::judge(&mut world).map(|()| world.cluster.coverage),
         }
     }));
     played.unwrap_or_else(|panic| {
@@ -57,6 +67,16 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
 /// Simulates the seeds in parallel, and stops early once `max_failures` of them have failed. Returns each failed seed
 /// with a description of its violation.
 fn find_failures(seeds: Range<u64>, max_failures: usize, plan: &Plan) -> Vec<(u64, String)> {
+    play_many(seeds, max_failures, plan).0
+}
+
+/// Like [`find_failures`], but also returns the cases that the other runs have met.
+fn play_many(
+    seeds: Range<u64>,
+    max_failures: usize,
+    plan: &Plan,
+) -> (Vec<(u64, String)>, Coverage) {
+    let coverage = Mutex::new(Coverage::default());
     let (next, broken) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
     let work = || {
         loop {
@@ -65,8 +85,9 @@ fn find_failures(seeds: Range<u64>, max_failures: usize, plan: &Plan) -> Vec<(u6
             if seed >= seeds.end || has_enough() {
                 return;
             }
-            if let Err(what) = play(seed, plan) {
-                broken.lock().expect("no panic").push((seed, what));
+            match play_and_count(seed, plan) {
+                Ok(met) => coverage.lock().expect("no panic").add(&met),
+                Err(what) => broken.lock().expect("no panic").push((seed, what)),
             }
         }
     };
@@ -77,7 +98,7 @@ fn find_failures(seeds: Range<u64>, max_failures: usize, plan: &Plan) -> Vec<(u6
     });
     let mut broken = broken.into_inner().expect("no panic");
     broken.sort_unstable();
-    broken
+    (broken, coverage.into_inner().expect("no panic"))
 }
 
 /// Runs the simulation of a cluster with these seeds, and asserts that there is no violation.
@@ -89,11 +110,12 @@ fn play_all(members: usize, seeds: Range<u64>) {
     assert_no_violations(seeds, &plan);
 }
 
-/// Runs the simulation with each seed, and asserts that no run has a violation.
-fn assert_no_violations(seeds: Range<u64>, plan: &Plan) {
+/// Runs the simulation with each seed, and asserts that no run has a violation. Returns the cases that they met.
+fn assert_no_violations(seeds: Range<u64>, plan: &Plan) -> Coverage {
     let members = plan.members;
-    let broken = find_failures(seeds, usize::MAX, plan).into_iter();
+    let (broken, coverage) = play_many(seeds, usize::MAX, plan);
     let broken: Vec<String> = broken
+        .into_iter()
         .map(|(seed, what)| format!("{members} members, seed {seed}: {what}"))
         .collect();
     assert!(
@@ -102,6 +124,7 @@ fn assert_no_violations(seeds: Range<u64>, plan: &Plan) {
         broken.len(),
         broken.join("\n")
     );
+    coverage
 }
 
 #[test]
@@ -132,6 +155,7 @@ fn thousands_of_seeds() {
 ///
 /// - `LEASE_MS=N` sets the lease duration. The tests with injected bugs use 1500.
 /// - `LOCKS=1` makes the clients take locks.
+/// - `SCRIPTS=1` makes the clients send scripts.
 /// - `CHANGES=1` adds membership changes.
 #[test]
 #[ignore = "for a person who looks for the reason of a failure"]
@@ -141,6 +165,7 @@ fn one_seed() {
         members: members_from_env(),
         is_verbose: true,
         has_changes: env::var("CHANGES").is_ok(),
+        has_scripts: env::var("SCRIPTS").is_ok(),
         has_locks: env::var("LOCKS").is_ok(),
         ..Plan::default()
     };

@@ -28,6 +28,8 @@ pub(super) struct Plan {
     pub(super) checks_follower_reads: bool,
     /// Whether clients also use keys as distributed locks.
     pub(super) has_locks: bool,
+    /// Whether clients also send scripts, and members have low limits and small entries.
+    pub(super) has_scripts: bool,
     /// Whether events are printed.
     pub(super) is_verbose: bool,
 }
@@ -42,6 +44,7 @@ impl Default for Plan {
             has_changes: false,
             checks_follower_reads: false,
             has_locks: false,
+            has_scripts: false,
             is_verbose: false,
         }
     }
@@ -56,7 +59,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, plan: &Plan) -> World {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let has_large = rng.random_bool(0.04);
+        let has_large = rng.random_bool(0.04) && !plan.has_scripts;
         let mut cluster = Cluster::new(plan, has_large, rng);
         for index in 0..plan.members {
             cluster.schedule(Duration::ZERO, Event::Start { index, life: 0 });
@@ -97,6 +100,22 @@ impl World {
                 _ => cluster.handle_event(event),
             }
         }
+    }
+
+    /// Stops the clients, and runs until all members have applied the same entries, so that they can be compared.
+    pub(super) fn settle(&mut self) {
+        self.clients.is_idle = true;
+        for _ in 0..100 {
+            self.run_until(self.cluster.now + Duration::from_millis(10));
+            let nodes = self.cluster.nodes.iter().filter(|it| !it.has_lost_data);
+            let members = nodes.filter_map(|node| node.member.as_ref());
+            let applied: Vec<_> = members.map(|member| member.stats().applied).collect();
+            if applied.iter().min() == applied.iter().max() {
+                return;
+            }
+        }
+        let what = "the clients are idle, but a member stays behind".to_owned();
+        self.cluster.record_violation(what);
     }
 
     pub(super) fn run_for(&mut self, time: Duration) {
