@@ -173,9 +173,9 @@ impl Member {
         let is_leading = matches!(self.leadership, Leadership::Leading(_));
         // Queued requests may wait for their trial. No entry can pass them, and theirs will have the time.
         let is_idle = self.requests.proposed().len() == 0 && self.requests.gathered().is_empty();
-        let at_ms = self.next_timestamp_ms().filter(|_| {
-            is_leading && !self.awaits_format_upgrade() && is_idle
-        })?;
+        let at_ms = self
+            .next_timestamp_ms()
+            .filter(|_| is_leading && !self.awaits_format_upgrade() && is_idle)?;
         let left = Duration::from_millis(at_ms.saturating_sub(self.log_ms()));
         Some(self.consensus.now() + left)
     }

@@ -110,6 +110,7 @@ impl Cluster {
         options.consensus.mistake = plan.mistake;
         if plan.has_scripts && rng.random_bool(0.8) {
             options.entry_bytes = rng.random_range(64..300);
+            options.max_full_in_flight = rng.random_range(2..=8);
         }
         if let Some(lease) = plan.lease {
             options.consensus.timing.lease = lease;
@@ -658,6 +659,7 @@ impl Cluster {
             member.store.take_snapshot(&mut member.consensus);
             self.coverage.count(Case::SnapshotBetweenParts);
         }
+        let is_in_outcome = member.keyspace().has_parts() && member.requests.unfinished().is_some();
         let consensus = member.consensus();
         let present = (consensus.role(), member.version(), consensus.leader());
         let before = std::mem::replace(&mut node.last_logged, present);
@@ -693,6 +695,9 @@ impl Cluster {
         self.schedule_disk(index);
         self.note_check(checked);
         read.unwrap_or_else(|what| self.record_violation(what));
+        if is_in_outcome && self.has_scripts && self.has_faults && self.rng.random_bool(0.01) {
+            self.schedule(Duration::ZERO, Event::Interruption { index });
+        }
         if before != present {
             let (role, version, leader) = present;
             self.log(|| format!("{index} is {role:?} below {leader:?}, with version {version}"));

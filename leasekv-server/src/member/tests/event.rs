@@ -90,6 +90,10 @@ pub(super) enum Event {
     },
     /// A random fault occurs.
     Fault,
+    /// Something disturbs a leader that has logged only some parts of an outcome.
+    Interruption {
+        index: usize,
+    },
     Start {
         index: usize,
         life: u64,

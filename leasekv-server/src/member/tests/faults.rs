@@ -8,6 +8,7 @@ use super::cluster::{Cluster, id};
 use super::coverage::Case;
 use super::event::Event;
 use super::operators::Operators;
+use leasekv::consensus::Change;
 use leasekv::machine::disk::DiskFaults;
 
 /// Durations of a sync in microseconds: on fast disks, on busy ones, and on nearly unusable ones.
@@ -93,10 +94,6 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
         9 => replace_directory(cluster, operators, index, for_a_while),
         _ => {
             cluster.log(|| format!("{index} resigns"));
-            let member = cluster.nodes[index].member.as_ref();
-            if member.is_some_and(|it| it.requests.unfinished().is_some()) {
-                cluster.coverage.count(Case::ResignationBetweenParts);
-            }
             cluster.with_member(index, |member, now| member.resign(now));
         }
     }
@@ -107,6 +104,36 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
         let member = cluster.nodes[index].member.as_ref();
         if member.is_some_and(|member| member.has_resigned()) {
             cluster.crash_for(index, for_a_while);
+        }
+    }
+}
+
+/// Crashes a leader between the parts of an outcome, or makes it resign or change the configuration. Random faults
+/// rarely hit that moment.
+pub(super) fn interrupt_outcome(cluster: &mut Cluster, index: usize) {
+    let member = cluster.nodes[index].member.as_ref();
+    if member.is_none_or(|it| it.requests.unfinished().is_none()) {
+        return;
+    }
+    cluster.log(|| format!("{index} is interrupted in an outcome"));
+    match cluster.rng.random_range(0..4) {
+        0 => {
+            cluster.coverage.count(Case::ResignationBetweenParts);
+            cluster.with_member(index, |member, now| member.resign(now));
+        }
+        1 => cluster.with_member(index, |member, _| {
+            let consensus = &mut member.consensus;
+            let change = Change::Lease(consensus.lease_duration() - Duration::from_millis(1));
+            let present = consensus.log().configuration();
+            if let Some(Ok(next)) = present.map(|it| it.with_change(&change))
+                && consensus.may_configure()
+            {
+                consensus.propose_configuration(next);
+            }
+        }),
+        _ => {
+            let down = Duration::from_millis(cluster.rng.random_range(1..500));
+            cluster.crash_for(index, down);
         }
     }
 }

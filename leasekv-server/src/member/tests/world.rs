@@ -95,7 +95,8 @@ impl World {
                 Event::ClientTurn { .. } if self.clients.is_idle => {}
                 Event::ClientTurn { client } => self.clients.send_requests(cluster, client),
                 Event::OperatorTurn { operator } => self.operators.operate(cluster, operator),
-                Event::Fault if cluster.is_calm => {}
+                Event::Fault | Event::Interruption { .. } if cluster.is_calm => {}
+                Event::Interruption { index } => faults::interrupt_outcome(cluster, index),
                 Event::Fault => faults::inject_fault(cluster, &mut self.operators),
                 _ => cluster.handle_event(event),
             }
