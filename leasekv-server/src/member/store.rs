@@ -18,9 +18,8 @@ use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
 use leasekv::stored::opening::Recoverable;
 
-/// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. That makes
-/// snapshots of a large keyspace rare. Each snapshot slows down later writes, which must copy the data that they share
-/// with it.
+/// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. The larger
+/// a snapshot is, the further a follower may thus fall behind before it needs one.
 const SHARE_OF_KEYS: usize = 16;
 /// The number of inner tree nodes that each call of `compact` frees. Large collections are stored as trees, and a
 /// deleted one is freed gradually, to avoid a long pause.
@@ -75,17 +74,19 @@ impl Store {
         );
     }
 
-    /// Keeps the in-memory log short: takes a snapshot if one is due, and frees a little of the old entries, old
-    /// snapshots and deleted collections.
+    /// Keeps the in-memory log short: frees a little of the old entries, old snapshots and deleted collections. Takes a
+    /// snapshot only if a follower needs one, because writes must copy the data that they share with it.
     ///
     /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see `SHARE_OF_KEYS`.
     pub(super) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
         let limit = log_bytes.max(self.keyspace.bytes() / SHARE_OF_KEYS);
-        // A snapshot during a large outcome would free nothing, because it has all of the parts.
-        if self.compactor.is_due(consensus, limit) && !self.keyspace.has_parts() {
+        if self.compactor.is_needed(consensus) {
             self.take_snapshot(consensus);
         }
-        self.compactor.compact(consensus, limit);
+        // Removing the parts of an unfinished outcome would free nothing, and a follower may still need them.
+        let parts = self.keyspace.parts_mut().len() as u64;
+        let through = Index(self.applied.0.saturating_sub(parts));
+        self.compactor.compact_through(consensus, through, limit);
         crate::rope::free_some(FREED_AT_ONCE);
     }
 

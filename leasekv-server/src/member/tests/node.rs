@@ -121,7 +121,14 @@ impl Node {
             self.disk.raise_format(member.disk_format());
             self.peers.note_write();
         }
-        let snapshot = || member.snapshot_to_store();
+        // Store a snapshot only now and then, so that the leader often has none when a follower needs one.
+        let consensus = member.consensus();
+        let is_due = consensus.log().base().index > consensus.snapshot_last().index
+            && consensus.log().commit_index().0.is_multiple_of(16);
+        let snapshot = || match is_due {
+            true => member.take_snapshot(),
+            false => member.snapshot_to_store(),
+        };
         self.disk.submit(now, write, snapshot, rng);
         let kept = self.peers.take_metadata_to_save(self.clock.read(now));
         if !kept.is_empty() {
