@@ -1,5 +1,6 @@
 //! Compares the replies to random commands for lists, hashes, sets, sorted sets and streams with those of a real Redis.
 
+use leasekv_server::redis::keyspace::clock::{LATEST_VERSION, SCRIPT_FIXES_VERSION};
 use leasekv_server::redis::{Keyspace, Kind, Protocol, look_up, table};
 use leasekv_server::server::dump::requests::Export;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -226,7 +227,16 @@ pub(crate) fn compare(protocol: Protocol) {
             .map(|_| command(TEMPLATES[seed as usize % TEMPLATES.len()], &mut rng))
             .collect();
         let mut once_tokens = (0..).map(|token| rng.random_ratio(1, 4).then_some(token));
-        let mut keyspaces = [Keyspace::latest(seed), Keyspace::new(0)];
+        let mut keyspaces = [Keyspace::new(seed), Keyspace::new(0)];
+        // From log version 5 on, consumer groups count their lag as in Redis 8, not as in the Redis of this test.
+        let has_groups = TEMPLATES[seed as usize % TEMPLATES.len()].contains("xgroup");
+        let mut clock = keyspaces[0].clock();
+        clock.upgrade_to(if has_groups {
+            SCRIPT_FIXES_VERSION
+        } else {
+            LATEST_VERSION
+        });
+        keyspaces[0].set_clock(clock);
         keyspaces[0].set_time(now_ms());
         both.theirs(&parse_commands(&["flushall"]));
         let (first, second) = commands.split_at(COMMANDS / 2);

@@ -50,6 +50,12 @@ impl Clock {
         self.version
     }
 
+    /// Whether consumer groups leave out of their lag the entries that were trimmed before they were read. Scripts in
+    /// earlier entries may have stored the old numbers.
+    pub(super) fn has_exact_lags(&self) -> bool {
+        self.version >= OUTCOME_VERSION
+    }
+
     /// The current reading of this clock, as Unix time in milliseconds.
     pub fn unix_ms(&self) -> u64 {
         self.to_unix_ms(self.ms)

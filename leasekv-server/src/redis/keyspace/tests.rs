@@ -855,3 +855,34 @@ fn the_length_at_which_a_write_fails_is_the_same_in_both_protocols() {
         assert!(second > 0 && second == third, "{line}");
     }
 }
+
+#[test]
+fn entries_that_were_trimmed_unread_leave_a_groups_lag_from_version_5_on() {
+    for (version, lags) in [(4, [":2", ":1"]), (5, [":1", ":0"])] {
+        let mut keyspace = Keyspace::new(1);
+        let mut clock = keyspace.clock();
+        clock.upgrade_to(version);
+        keyspace.set_clock(clock);
+        let before = [
+            "xadd s 1 f v",
+            "xadd s 2 f v",
+            "xadd s 3 f v",
+            "xgroup create s g 0",
+            "xreadgroup group g c count 1 streams s >",
+        ];
+        before
+            .iter()
+            .for_each(|line| drop(run(&mut keyspace, line)));
+        for (line, lag) in ["xtrim s maxlen 1", "xreadgroup group g c streams s >"]
+            .into_iter()
+            .zip(lags)
+        {
+            run(&mut keyspace, line);
+            let groups = run(&mut keyspace, "xinfo groups s");
+            assert!(
+                groups.ends_with(&format!("lag {lag}")),
+                "version {version}: {groups}"
+            );
+        }
+    }
+}

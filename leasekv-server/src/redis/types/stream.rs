@@ -401,8 +401,19 @@ impl Stream {
         is_known.then(|| added - self.entries.len() as i64 + i64::from(id == self.first_id()))
     }
 
+    /// Whether the entries from `id` on include all that were ever added behind it.
+    pub(crate) fn is_whole_from(&self, id: EntryId) -> bool {
+        id >= self.first_id() && !self.has_gaps_from(id)
+    }
+
     /// The number of entries that a group has not read yet, if it is known.
-    pub(crate) fn lag(&self, group: &Group) -> Option<i64> {
+    ///
+    /// `is_exact` selects the rule of Redis 8. That of Redis 7.0 also counts entries that were trimmed unread.
+    pub(crate) fn lag(&self, group: &Group, is_exact: bool) -> Option<i64> {
+        let is_before_all = group.last_id.max(self.metadata.max_deleted) < self.first_id();
+        if is_exact && (self.entries.is_empty() || is_before_all) {
+            return Some(self.entries.len() as i64);
+        }
         let read = group
             .read
             .filter(|_| self.metadata.added > 0 && !self.has_gaps_from(group.last_id));

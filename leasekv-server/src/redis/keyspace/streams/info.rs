@@ -115,14 +115,17 @@ pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
         field("name", reply).bulk(&group.name);
         field("consumers", reply).count(stream.consumers(&group.name).len());
         field("pending", reply).count(stream.pending(&group.name, EntryId::ALL).len());
-        write_progress(stream, group, reply);
+        write_progress(stream, group, items.clock.has_exact_lags(), reply);
     })
 }
 
 /// Writes the three fields that tell how far a group has read.
-fn write_progress(stream: &Stream, group: &Group, reply: &mut Reply) {
+fn write_progress(stream: &Stream, group: &Group, is_exact: bool, reply: &mut Reply) {
     write_id(group.last_id, field("last-delivered-id", reply));
-    for (name, number) in [("entries-read", group.read), ("lag", stream.lag(group))] {
+    for (name, number) in [
+        ("entries-read", group.read),
+        ("lag", stream.lag(group, is_exact)),
+    ] {
         match number {
             Some(number) => field(name, reply).integer(number),
             None => field(name, reply).null(),
@@ -197,7 +200,7 @@ fn write_group(
     };
     reply.map(7);
     field("name", reply).bulk(&group.name);
-    write_progress(stream, group, reply);
+    write_progress(stream, group, items.clock.has_exact_lags(), reply);
     write_some(stream.pending(&group.name, EntryId::ALL), true, reply)?;
     field("consumers", reply).array(stream.consumers(&group.name).len());
     stream.consumers(&group.name).try_for_each(|it| {

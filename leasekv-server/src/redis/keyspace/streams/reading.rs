@@ -170,6 +170,7 @@ pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
 pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let reading = XreadArgs::parse(args)?;
     let (starts, now_ms) = (reading.start_ids(items)?, items.clock.ms());
+    let is_exact = items.clock.has_exact_lags();
     let (group, consumer) = reading.group_and_consumer.ok_or(Error::SYNTAX)?;
     write_streams(reading.keys, reply, |number, reply| {
         let (key, wants_new) = (reading.keys[number], reading.ids[number] == b">");
@@ -191,7 +192,7 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
                 deliveries: 1,
             };
             match wants_new {
-                true => deliver_new(stream, group, &delivery, &reading, reply),
+                true => deliver_new(stream, group, &delivery, &reading, is_exact, reply),
                 false => deliver_again(stream, &delivery, reading.count, reply),
             }
         })?;
@@ -205,12 +206,16 @@ fn deliver_new(
     mut group: Group,
     delivery: &Pending,
     reading: &XreadArgs,
+    is_exact: bool,
     reply: &mut Reply,
 ) -> Outcome {
     let entries = stream.after(group.last_id).take(reading.count);
     write_all(entries.clone(), reply, write_entry)?;
     for id in entries.map(|entry| entry.id).collect::<Vec<_>>() {
-        let counted = group.read.filter(|_| !stream.has_gaps_from(id));
+        let counted = group.read.filter(|_| match is_exact {
+            true => stream.is_whole_from(group.last_id),
+            false => !stream.has_gaps_from(id),
+        });
         group.read = counted
             .map(|read| read.saturating_add(1))
             .or_else(|| stream.added_through(id));
