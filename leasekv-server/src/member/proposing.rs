@@ -160,6 +160,10 @@ impl Member {
     fn next_timestamp_ms(&self) -> Option<u64> {
         let keyspace = &self.store.keyspace;
         let next_end_ms = keyspace.next_expiry_ms()?;
+        // The last entry has left expired keys, because one entry removes only so many.
+        if next_end_ms <= keyspace.time_ms() {
+            return Some(next_end_ms);
+        }
         let soonest = keyspace.time_ms().saturating_add(TIMESTAMP_INTERVAL_MS);
         match self.log_time.has_uninformed_peer(&self.consensus) {
             true => Some(soonest),

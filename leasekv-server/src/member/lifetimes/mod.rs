@@ -302,3 +302,13 @@ fn an_idle_leader_is_fresh_until_it_cannot_know_that_it_leads() {
     machines.run(20 * SECOND);
     assert!(machines.age(leader) > Some(10 * SECOND));
 }
+
+#[test]
+fn many_keys_that_expire_together_go_at_once_on_an_idle_cluster() {
+    let mut machines = upgraded_cluster(3);
+    let fill = "eval for\ti=1,30000\tdo\tredis.call('set',i,'x','px',5000)end 0";
+    assert_eq!(machines.submit(fill), "$-1");
+    assert_eq!(machines.submit("dbsize"), ":30000");
+    machines.run(6 * SECOND);
+    assert_eq!(machines.submit("dbsize"), ":0");
+}

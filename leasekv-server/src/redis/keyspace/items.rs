@@ -266,8 +266,9 @@ impl Items {
     }
 
     /// Removes up to `max_removed` expired keys, the earliest first, and frees some of the memory left over from
-    /// FLUSHDB or FLUSHALL.
-    pub(super) fn clean_up(&mut self, max_removed: usize) {
+    /// FLUSHDB or FLUSHALL. Returns the number of removed keys.
+    pub(super) fn clean_up(&mut self, max_removed: usize) -> usize {
+        let before = self.len();
         for _ in 0..max_removed {
             let Some(&(expiry_ms, hash)) = self.expiries.first() else {
                 break;
@@ -287,6 +288,7 @@ impl Items {
                 self.cleared.pop();
             }
         }
+        before - self.len()
     }
 
     pub(super) fn clear(&mut self) {

@@ -86,6 +86,8 @@ use super::table::{Command, Handler, Kind, Spec, look_up};
 
 /// Each time a log entry sets the clock, at most this many expired keys are removed from each database.
 const MAX_EXPIRED_PER_ENTRY: usize = 1000;
+/// From log version 5 on, this limit for all databases together applies instead.
+const MAX_EXPIRED_IN_ALL: usize = 4000;
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
 const MAX_EXPIRED_PER_WRITE: usize = 2;
 
@@ -174,10 +176,14 @@ impl Keyspace {
     /// expired keys, the earliest first. Use [`Keyspace::next_expiry_ms`] to find out whether any expired keys remain.
     pub fn set_clock(&mut self, clock: Clock) {
         self.writes_in_entry = 0;
+        let mut left = MAX_EXPIRED_IN_ALL;
         for items in self.databases.all_mut() {
             items.clock = clock;
             items.changed.clear();
-            items.clean_up(MAX_EXPIRED_PER_ENTRY);
+            match clock.version() < OUTCOME_VERSION {
+                true => _ = items.clean_up(MAX_EXPIRED_PER_ENTRY),
+                false => left -= items.clean_up(left),
+            }
         }
     }
 
