@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::replies::{ConnectionId, Replies};
 use super::requests::{Packed, Request};
-use crate::redis::keyspace::waiting::{BlockingRequest, KeyId};
+use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
 use crate::redis::{Keyspace, unpack};
 use leasekv::consensus::{Index, Time};
 
@@ -32,6 +32,8 @@ pub(super) struct Blocked {
     /// request that wakes up but finds no data can return to its old place, with its old deadline.
     positions: BTreeMap<ConnectionId, (Position, Time)>,
     last_position: Position,
+    /// The woken requests that are running again, as they were while they waited.
+    woken: BTreeMap<ConnectionId, BlockingRequest>,
     waiters: BTreeMap<Position, Waiter>,
     by_key: BTreeSet<(KeyId, Position)>,
     by_timeout: BTreeSet<(Time, Position)>,
@@ -51,6 +53,7 @@ impl Blocked {
     /// Assigns the next queue position to a new blocking request.
     pub(super) fn assign_position(&mut self, request: &Request) {
         self.last_position += 1;
+        self.woken.remove(&request.connection);
         self.positions
             .insert(request.connection, (self.last_position, request.arrived_at));
     }
@@ -58,17 +61,31 @@ impl Blocked {
     /// Cancels a connection's wait. Returns its waiting request, if any.
     pub(super) fn cancel(&mut self, connection: ConnectionId) -> Option<Request> {
         let (position, _) = self.positions.remove(&connection)?;
-        Some(self.remove(position)?.0)
+        self.woken.remove(&connection);
+        Some(self.remove(position)?.request)
     }
 
-    /// Handles the result of a command such as `BLPOP`. If the command found no data (`is_empty`) and has not been
+    pub(super) fn has(&self, connection: ConnectionId) -> bool {
+        let position = self.positions.get(&connection);
+        position.is_some_and(|(position, _)| self.waiters.contains_key(position))
+    }
+
+    /// Handles the reply to a command such as `BLPOP`. If the command found no data and has not been
     /// cancelled, puts the request in the wait queue and returns `true`.
     pub(super) fn note_run(
         &mut self,
         request: Request,
         wait: BlockingRequest,
-        is_empty: bool,
+        reply: &[u8],
     ) -> bool {
+        // A key of another type is an error only when the request arrives. Later it is just a key without data.
+        let woken = self.woken.remove(&request.connection);
+        let is_empty = matches!(reply, b"_\r\n" | b"*-1\r\n" | b"$-1\r\n")
+            || woken.is_some()
+                && !has_destination(request.spec)
+                && wait.group.is_empty()
+                && reply.starts_with(b"-WRONGTYPE");
+        let wait = woken.unwrap_or(wait);
         // This command may have left data in its keys, so recheck the other requests that are blocked on them.
         self.note_changes(wait.keys.iter().copied().map(Some));
         let Some(&(position, since)) = self.positions.get(&request.connection).filter(|_| is_empty)
@@ -94,17 +111,21 @@ impl Blocked {
         true
     }
 
-    fn remove(&mut self, position: Position) -> Option<Packed> {
-        let Waiter {
-            request,
-            wait,
-            until,
-        } = self.waiters.remove(&position)?;
-        for key in wait.keys {
-            self.by_key.remove(&(key, position));
+    fn remove(&mut self, position: Position) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&position)?;
+        for key in &waiter.wait.keys {
+            self.by_key.remove(&(*key, position));
         }
-        self.by_timeout.remove(&(until, position));
-        Some((request, wait.request))
+        self.by_timeout.remove(&(waiter.until, position));
+        Some(waiter)
+    }
+
+    /// Removes a request so that it can run again. `narrowed` replaces its arguments for this one run.
+    fn wake(&mut self, position: Position, narrowed: Option<Vec<u8>>) -> Option<Packed> {
+        let Waiter { request, wait, .. } = self.remove(position)?;
+        let args = narrowed.unwrap_or_else(|| wait.request.clone());
+        self.woken.insert(request.connection, wait);
+        Some((request, args))
     }
 
     /// Marks keys as changed, so that requests blocked on them are checked again. A `None` marks all keys.
@@ -124,7 +145,7 @@ impl Blocked {
     ///
     /// Also fails requests that have become invalid, such as an `XREADGROUP` whose consumer group was deleted.
     pub(super) fn take_ready(&mut self, keyspace: &Keyspace, replies: &mut Replies) -> Vec<Packed> {
-        let (mut ready, mut failed) = (BTreeSet::new(), BTreeMap::new());
+        let (mut ready, mut failed) = (BTreeMap::new(), BTreeMap::new());
         let mut examined = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
@@ -139,11 +160,14 @@ impl Blocked {
                     continue;
                 }
                 let (args, _) = unpack(&wait.request).expect("it was packed here");
+                let narrowed = keyspace.without_other_types(request.spec, &args);
+                let packed = narrowed.as_ref().unwrap_or(&wait.request);
+                let (args, _) = unpack(packed).expect("it was packed here");
                 let woken = woken_by_group.entry(&wait.group).or_insert(0);
                 match keyspace.servable_clients(request.spec, &args) {
                     Ok(supply) if supply > *woken => {
                         *woken += usize::from(request.is_write());
-                        ready.insert(*position);
+                        ready.insert(*position, narrowed.clone());
                     }
                     Ok(_) => unserved = Some(&wait.request),
                     Err(error) => drop(failed.insert(*position, (*request, error))),
@@ -158,19 +182,19 @@ impl Blocked {
         }
         ready
             .into_iter()
-            .filter_map(|position| self.remove(position))
+            .filter_map(|(position, narrowed)| self.wake(position, narrowed))
             .collect()
     }
 
     /// Removes and returns all requests, oldest first.
     pub(super) fn take_all(&mut self) -> Vec<Packed> {
-        std::iter::from_fn(|| self.remove(*self.waiters.keys().next()?)).collect()
+        std::iter::from_fn(|| self.wake(*self.waiters.keys().next()?, None)).collect()
     }
 
     /// Removes and returns a request that has timed out.
     pub(super) fn take_timed_out(&mut self, now: Time) -> Option<Request> {
         let (_, position) = self.by_timeout.first().filter(|(until, _)| *until <= now)?;
-        Some(self.remove(*position)?.0)
+        Some(self.remove(*position)?.request)
     }
 
     /// The time at which the next request times out.

@@ -356,6 +356,11 @@ impl Member {
         self.requests.note_disconnected(connection);
     }
 
+    /// Whether a client's blocking request waits for data.
+    pub fn is_blocked(&self, connection: ConnectionId) -> bool {
+        self.requests.blocked.has(connection)
+    }
+
     /// Times out a client's blocking request early, because the client seems to have disconnected.
     pub fn unblock(&mut self, connection: ConnectionId) {
         if let Some(request) = self.requests.blocked.cancel(connection) {
@@ -830,7 +835,11 @@ impl Member {
     /// clients.
     pub fn has_room(&self) -> bool {
         // Pending replies count towards the limit too, because a short request may have a long reply.
-        self.requests.bytes() < self.options.max_gathered_bytes && self.reading_time < WORK_PER_TURN
+        // All waiting requests may have to be held, so stay below that limit.
+        let waiting = self.requests.waiting_for_log() + self.requests.held();
+        waiting < self.options.max_held_requests / 4 * 3
+            && self.requests.bytes() < self.options.max_gathered_bytes
+            && self.reading_time < WORK_PER_TURN
     }
 
     /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no
@@ -860,16 +869,21 @@ impl Member {
         self.store.keyspace.clock().version()
     }
 
+    /// The highest format version in this member's log. The switch to it may not be committed yet.
+    pub fn stored_version(&self) -> u32 {
+        self.stored_version.max(self.version())
+    }
+
     /// The format version that the data directory needs in order to store this member's log and snapshots. The value
     /// never decreases.
     pub fn disk_format(&self) -> u32 {
         // Log version 1 needs directory format 2, version 2 needs format 3, and so on.
-        self.stored_version.max(self.version()) + 1
+        self.stored_version() + 1
     }
 
     /// Whether this member's log has been upgraded beyond format version 1. The upgrade cannot be undone.
     pub fn has_upgraded_format(&self) -> bool {
-        self.stored_version.max(self.version()) > FIRST_VERSION
+        self.stored_version() > FIRST_VERSION
     }
 
     /// How stale this member's data may be at `now`; `None` after a start, until it has caught up with the leader.

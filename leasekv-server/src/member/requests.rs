@@ -104,6 +104,7 @@ impl Requests {
         let tried = (self.proposed_groups()).filter_map(|group| group.tried.as_ref());
         self.gathered.iter().map(Group::bytes).sum::<usize>()
             + tried.map(|tried| tried.replies.bytes()).sum::<usize>()
+            + self.held_bytes
             + self.replies.bytes()
     }
 
@@ -185,7 +186,7 @@ impl Requests {
         }
     }
 
-    /// If a blocking request such as `BLPOP` has just run and replied null, withdraws that reply and lets the request
+    /// If a blocking request such as `BLPOP` has just run and found nothing, withdraws that reply and lets the request
     /// wait for data. `start` is the reply's offset in the reply buffer.
     pub(super) fn block_if_empty(
         &mut self,
@@ -202,10 +203,8 @@ impl Requests {
     }
 
     fn block_if_null(&mut self, request: &Request, wait: BlockingRequest, start: usize) {
-        self.replies.withhold(start, |reply| {
-            let is_null = matches!(reply, b"_\r\n" | b"*-1\r\n" | b"$-1\r\n");
-            self.blocked.note_run(*request, wait, is_null)
-        });
+        self.replies
+            .withhold(start, |reply| self.blocked.note_run(*request, wait, reply));
     }
 
     /// Answers a blocking request that has timed out or was cancelled.

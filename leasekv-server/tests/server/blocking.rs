@@ -191,3 +191,47 @@ fn a_read_after_a_push_sees_that_a_blocked_client_has_taken_the_element() {
         assert_eq!(submit(&mut client, "LLEN a"), Value::Integer(0));
     }
 }
+
+#[test]
+fn a_client_that_has_sent_much_behind_its_blocking_request_takes_nothing_after_it_has_gone() {
+    let (cluster, mut client) = start(1);
+    let [mut gone] = block(&cluster, ["BLPOP q 0"]);
+    gone.send(&request(&["ECHO", &"x".repeat(8 << 20)]))
+        .expect("it is read");
+    drop(gone);
+    await_blocked(&cluster, 0);
+    submit(&mut client, "RPUSH q job");
+    assert_eq!(submit(&mut client, "LLEN q"), Value::Integer(1));
+}
+
+#[test]
+fn a_key_that_gets_another_type_does_not_end_the_wait_for_the_others() {
+    let (cluster, mut client) = start(1);
+    let waits = [
+        "BLPOP k l 0",
+        "BLMPOP 0 2 k m LEFT",
+        "BZPOPMIN k z 0",
+        "XREAD BLOCK 0 STREAMS k s $ 0",
+        "BLPOP k none 0",
+    ];
+    let [mut pop, mut multi, mut sorted, mut stream, mut patient] = block(&cluster, waits);
+    for line in [
+        "SET k x",
+        "RPUSH l 1",
+        "RPUSH m 2",
+        "ZADD z 3 a",
+        "XADD s 1-1 f v",
+    ] {
+        submit(&mut client, line);
+    }
+    assert_eq!(reply(&mut pop), list(&["l", "1"]));
+    assert_eq!(
+        reply(&mut multi),
+        Value::List(vec![Value::bulk("m"), list(&["2"])])
+    );
+    assert_eq!(reply(&mut sorted), list(&["z", "a", "3"]));
+    assert!(matches!(reply(&mut stream), Value::List(streams) if streams.len() == 1));
+    submit(&mut client, "DEL k");
+    submit(&mut client, "RPUSH k 4");
+    assert_eq!(reply(&mut patient), list(&["k", "4"]));
+}

@@ -12,7 +12,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::packed::pack;
 use crate::redis::table::{Kind, Spec};
-use crate::redis::types::{List, SortedSet};
+use crate::redis::types::{List, SortedSet, Stream};
 
 /// A key's database number and hash.
 pub type KeyId = (usize, u64);
@@ -31,9 +31,13 @@ pub struct BlockingRequest {
 
 /// The keys that a blocking command pops from. For `BLMOVE a b`, this is only `a`.
 fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-    let has_destination = spec.keys == (1, 2, 1);
     spec.keys(args)
-        .take(if has_destination { 1 } else { usize::MAX })
+        .take(if has_destination(spec) { 1 } else { usize::MAX })
+}
+
+/// Whether a blocking command pushes the element that it pops, as `BLMOVE` does.
+pub fn has_destination(spec: &Spec) -> bool {
+    spec.keys == (1, 2, 1)
 }
 
 impl Keyspace {
@@ -78,6 +82,46 @@ impl Keyspace {
             group,
             request,
         })
+    }
+
+    /// Encodes a blocking request without those of its keys that hold another type, so that they do not keep it from the
+    /// data in the others. Returns `None` if that would remove no key, or all of them.
+    pub fn without_other_types(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<Vec<u8>> {
+        let (database, args) = split_prefix(prefixed);
+        let items = self.databases.get(database);
+        let keys: Vec<&[u8]> = sources(spec, args).collect();
+        let fits = |key: &[u8]| match spec.group {
+            "list" => items.collection::<List>(key).is_ok(),
+            // XREADGROUP fails if one of its streams is gone.
+            "stream" => spec.kind == Kind::Write || items.collection::<Stream>(key).is_ok(),
+            _ => items.collection::<SortedSet>(key).is_ok(),
+        };
+        let kept: Vec<usize> = (0..keys.len()).filter(|at| fits(keys[*at])).collect();
+        if kept.is_empty() || kept.len() == keys.len() {
+            return None;
+        }
+        let kept_from = |first: usize| kept.iter().map(move |at| args[first + at]);
+        let count = kept.len().to_string();
+        let mut words = prefixed[..prefixed.len() - args.len()].to_vec();
+        if spec.group == "stream" {
+            // XREAD … STREAMS key … id …
+            let first = args.len() - 2 * keys.len();
+            words.extend(&args[..first]);
+            words.extend(kept_from(first).chain(kept_from(first + keys.len())));
+        } else if spec.has_movable_keys() {
+            // BLMPOP timeout numkeys key … option …
+            words.extend([args[0], args[1], count.as_bytes()]);
+            words.extend(kept_from(3));
+            words.extend(&args[3 + keys.len()..]);
+        } else {
+            // BLPOP key … timeout
+            words.push(args[0]);
+            words.extend(kept_from(1));
+            words.push(args[1 + keys.len()]);
+        }
+        let mut packed = Vec::new();
+        pack(&words, &mut packed);
+        Some(packed)
     }
 
     /// Returns a `KeyId` (database number and hash) for each key in a request.
