@@ -38,6 +38,10 @@ pub struct Client {
     pub watches: Vec<u8>,
     /// The number of the selected database.
     pub database: usize,
+    /// Whether the client's last `SELECT` was refused because the store had only one database.
+    pub is_in_wrong_database: bool,
+    /// Whether the client treats this server as a Sentinel; `None` until a command has shown it.
+    pub is_for_sentinel: Option<bool>,
     pub subscriptions: Subscriptions,
     /// The name that the client has given to the connection.
     pub name: String,
@@ -123,6 +127,8 @@ impl Client {
             transaction: None,
             watches: Vec::new(),
             database: 0,
+            is_in_wrong_database: false,
+            is_for_sentinel: None,
             subscriptions: Subscriptions::default(),
             name: String::new(),
             library: Default::default(),
@@ -140,6 +146,11 @@ impl Client {
     /// The number of this client's requests that the Raft layer has not answered yet.
     pub fn waiting(&self) -> usize {
         self.pending.len()
+    }
+
+    /// The arrival of the oldest request that the Raft layer has not answered yet.
+    pub fn waiting_since(&self) -> Option<Time> {
+        Some(self.pending.front()?.0.at)
     }
 
     /// If the client is waiting in a blocking request such as `BLPOP`, returns that request's size in bytes.

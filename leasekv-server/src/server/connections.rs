@@ -34,6 +34,8 @@ pub struct Connection {
     pub is_closing: bool,
     /// Whether the other side has closed its sending direction. Bytes that it sent before may still have to be read.
     pub is_half_closed: bool,
+    /// Whether a read has found no more bytes since the socket's last event.
+    pub is_drained: bool,
     /// Whether the connection is in the event loop's list of connections to read from.
     pub is_ready: bool,
     /// Whether the connection is on the event loop's dirty list, because it may need flushing or closing.
@@ -161,6 +163,7 @@ impl Connections {
             remote,
             is_closing: false,
             is_half_closed: false,
+            is_drained: false,
             is_ready: false,
             is_dirty: false,
             is_paused: false,

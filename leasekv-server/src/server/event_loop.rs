@@ -62,6 +62,8 @@ const LOW_MEMORY_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// When the client limit is reached, a new connection has this long to identify itself as a cluster member. Otherwise
 /// it is closed.
 const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request may wait at a member that is cut off. One that is not in the log has been refused by then.
+const STRANDED_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// The time between two checks for connections that must be closed.
 const TICK: Duration = Duration::from_secs(1);
 /// The longest wait for pending replies at shutdown.
@@ -136,6 +138,14 @@ fn unblock_if_closed(connection: &Connection, node: &mut Node) {
     if (connection.is_half_closed || connection.is_closing) && connection.is_blocking() {
         node.member.unblock(member::ConnectionId(connection.id));
     }
+}
+
+/// Whether to read from a paused connection anyway. If a blocked client disconnects, the end of its connection arrives
+/// only behind all that it has sent. The bytes count towards `--max-buffers`.
+fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
+    !connection.is_drained
+        && connection.is_blocking()
+        && node.member.is_blocked(member::ConnectionId(connection.id))
 }
 
 impl Server {
@@ -352,6 +362,7 @@ impl Server {
                     return;
                 };
                 connection.is_half_closed |= event.is_read_closed();
+                connection.is_drained = false;
                 unblock_if_closed(connection, &mut self.shared.node);
                 if !connection.is_ready && !connection.is_paused {
                     connection.is_ready = true;
@@ -482,11 +493,17 @@ impl Server {
         }
         if std::mem::take(&mut connection.is_paused) {
             self.feed(connection, 0)?;
-            if connection.is_paused || connection.is_closing {
+            if connection.is_closing
+                || connection.is_paused && !must_read_ahead(connection, &self.shared.node)
+            {
                 return Ok(());
             }
         }
         let count = match connection.stream.read(&mut self.buffer) {
+            Ok(0) if connection.is_paused => {
+                (connection.is_half_closed, connection.is_drained) = (true, true);
+                return Ok(());
+            }
             Ok(0) if connection.is_done() => return Err("it was closed".to_owned()),
             // EOF. The other side may only have half-closed the connection, so still send the pending replies.
             Ok(0) => {
@@ -499,9 +516,16 @@ impl Server {
                 }
                 count
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                connection.is_drained = true;
+                return Ok(());
+            }
             Err(error) => return Err(error.to_string()),
         };
+        if connection.is_paused {
+            connection.input.extend_from_slice(&self.buffer[..count]);
+            return Ok(());
+        }
         if connection.is_half_closed || connection.stream.may_have_more(count, READ_BYTES) {
             connection.is_ready = true;
             self.ready.push(Connections::index_of(connection.id));
@@ -655,6 +679,31 @@ impl Server {
         }
     }
 
+    /// Disconnects the clients that would wait in vain at a member that is cut off, so that they try another one:
+    /// subscribers, and those who take this member for the leader. Others get `CLUSTERDOWN`.
+    fn disconnect_stranded_clients(&mut self, now: Time) {
+        let node = &self.shared.node;
+        // A write may still commit on slow disks. Without connections to a majority, waiting for that is no use.
+        let is_hopeless =
+            |since: Time| now.since(since) >= STRANDED_TIMEOUT && !node.peers.reaches_majority();
+        for connection in self.shared.connections.iter_mut() {
+            let Remote::Client(client) = &mut connection.remote else {
+                continue;
+            };
+            let is_misled = node.has_led() && client.needs_leader && !client.is_readonly;
+            if is_misled || client.subscriptions.count() > 0 {
+                if client.waiting_since().is_some_and(is_hopeless) {
+                    client.drop_pending();
+                }
+                connection.is_closing = true;
+                mark_dirty(connection, &mut self.dirty);
+            }
+        }
+        for index in std::mem::take(&mut self.dirty) {
+            self.send(index);
+        }
+    }
+
     /// Sends the output of a connection. Closes the connection if it is ending and all replies are sent.
     fn send(&mut self, index: usize) {
         let Some(mut connection) = self.shared.connections.take(index) else {
@@ -730,7 +779,8 @@ impl Server {
             let Some(connection) = self.shared.connections.get(index) else {
                 continue;
             };
-            match serving::must_wait(connection, &self.shared, now) {
+            let must_wait = serving::must_wait(connection, &self.shared, now);
+            match must_wait && !must_read_ahead(connection, &self.shared.node) {
                 true => self.paused.push(index),
                 false => self.ready.push(index),
             }
@@ -776,6 +826,9 @@ impl Server {
             return;
         }
         self.next_tick = now + TICK;
+        if self.shared.node.is_cut_off(now) {
+            self.disconnect_stranded_clients(now);
+        }
         let late = self.shared.connections.iter().filter(|connection| {
             let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
             let is_spare = matches!(

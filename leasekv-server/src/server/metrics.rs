@@ -120,8 +120,8 @@ impl Metrics {
         let (open, waiting_for_members) = links.stats();
         let buffers: usize = connections.iter().map(|it| it.measured_usage.bytes()).sum();
         vec![
-            ("leader", "1 if this member leads", f64::from(u8::from(consensus.is_leader()))),
-            ("leader_known", "1 if a leader is known", f64::from(u8::from(consensus.leader().is_some()))),
+            ("leader", "1 if this member leads", f64::from(u8::from(node.leads()))),
+            ("leader_known", "1 if a leader is known", f64::from(u8::from(node.claimed_leader().is_some()))),
             ("term", "The present term", consensus.term().0 as f64),
             ("lease_seconds", "The time for which reads may still be served without messages to other members", lease.as_secs_f64()),
             ("age_seconds", "How much older the keys here may be than the leader's", age),

@@ -27,6 +27,8 @@ use leasekv::stored::jobs;
 
 /// After this long without a leader, new requests fail immediately instead of waiting.
 const FAIL_FAST_AFTER: Duration = Duration::from_secs(5);
+/// A member that reaches no majority counts as cut off after this long without a leader.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 /// `CLUSTER INFO` reports a failure only after this long without a leader. A normal election should not show as a
 /// failure, because some clients would refuse to connect.
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(1);
@@ -348,6 +350,32 @@ impl Node {
         !self.has_working_leader()
             && (now.since(self.working_leader_at.unwrap_or(Time::ZERO)) >= FAIL_FAST_AFTER
                 || self.peers.refused().is_some())
+    }
+
+    /// Whether this member has been without a working leader for so long that its clients should try another member.
+    pub fn is_cut_off(&self, now: Time) -> bool {
+        let is_long_ago = |at: Time| now.since(at) >= CUT_OFF_AFTER;
+        let is_overdue = match self.problem {
+            Some(Problem::Behind) => self.staleness().is_some(),
+            _ => !self.has_working_leader() && self.working_leader_at.is_some_and(is_long_ago),
+        };
+        self.is_down(now) || is_overdue && !self.peers.reaches_majority()
+    }
+
+    /// The leader that this member reports to clients and monitors. A leader that is cut off does not step down in
+    /// Raft, but no longer claims to lead.
+    pub fn claimed_leader(&self) -> Option<Id> {
+        let leader = self.member.consensus().leader();
+        leader.filter(|_| !self.is_cut_off(self.now()))
+    }
+
+    /// Whether clients may still believe that this member is the leader.
+    pub fn has_led(&self) -> bool {
+        self.has_led
+    }
+
+    pub fn leads(&self) -> bool {
+        self.claimed_leader() == Some(self.identity.id)
     }
 
     /// Whether the cluster has a working leader, or had one a moment ago. `CLUSTER INFO` reports this as the cluster's

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Shared;
 use super::client::{Client, PendingRequest};
-use super::commands::{self, channels, scripts, transactions};
+use super::commands::{self, channels, databases, scripts, transactions};
 use super::connections::{Connection, Remote};
 use super::{export, members};
 use crate::member::{self, Member};
@@ -288,7 +288,8 @@ pub fn refusal(
     if needs_leader && shared.node.is_down(now) {
         return Some(Error::CLUSTER_DOWN);
     }
-    let refusal = shared.node.member.refusal(spec, args);
+    let refusal = databases::flush_refusal(client, spec, args);
+    let refusal = refusal.or_else(|| shared.node.member.refusal(spec, args));
     refusal.map(|error| match spec.command {
         Command::Exec => transactions::discarded(&error),
         _ => error,

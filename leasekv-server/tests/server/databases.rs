@@ -1,4 +1,4 @@
-//! Tests of numbered databases (`SELECT`) on a standalone server.
+//! Tests of numbered databases (`SELECT`).
 
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
@@ -97,6 +97,24 @@ fn databases_survive_a_crash_a_snapshot_and_a_dump() {
 }
 
 #[test]
+fn a_cluster_has_sixteen_databases_at_all_members() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let mut client = cluster.leader_client();
+    fill(&mut client);
+    select(&mut client, 2);
+    assert_eq!(client.submit(&["FLUSHDB"]), Value::ok());
+    let leader = cluster.leader();
+    cluster.kill(leader);
+    cluster.restart(leader);
+    (0..3).for_each(|position| select(&mut cluster.client(position), 15));
+    assert_eq!(
+        cluster.submit_with_retries(&["GET", "first"]),
+        Value::bulk("kept")
+    );
+    check(&mut cluster.leader_client());
+}
+
+#[test]
 fn a_connection_keeps_its_database_until_it_is_reset() {
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.client(0);
@@ -123,11 +141,24 @@ fn there_is_one_database_where_others_could_not_be_read() {
         Value::List(pair) => pair[1].text(),
         other => panic!("{other:?}"),
     };
-    let cluster = Cluster::start(3, &[]);
-    let mut client = cluster.client(0);
+    let cluster = Cluster::start(3, &["--hold-version"]);
+    let mut client = cluster.leader_client();
     let refused = error("ERR SELECT is not allowed in cluster mode");
     assert_eq!(client.submit(&["SELECT", "1"]), refused);
+    // Some libraries go on after the refusal. They must not empty database 0.
+    assert_eq!(client.submit(&["SET", "job", "1"]), Value::ok());
+    for flush in [
+        &["FLUSHDB"][..],
+        &["FLUSHALL"],
+        &["ONCE", "t", "FLUSHDB"],
+        &["EVAL", "redis.call('flushdb')", "0"],
+    ] {
+        let reply = client.submit(flush).text();
+        assert!(reply.contains("SELECT was refused"), "{flush:?}: {reply}");
+    }
+    assert_eq!(client.submit(&["DBSIZE"]), Value::Integer(1));
     select(&mut client, 0);
+    assert_eq!(client.submit(&["FLUSHDB"]), Value::ok());
     assert_eq!(databases(&mut client), "1");
 
     let mut single = Cluster::start(1, &["--hold-version"]);

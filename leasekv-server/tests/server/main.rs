@@ -11,6 +11,7 @@ mod backup;
 mod blocking;
 mod clients;
 mod crashes;
+mod cut_off;
 mod databases;
 mod forgetting;
 mod harmful;

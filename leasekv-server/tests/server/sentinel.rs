@@ -35,7 +35,7 @@ fn every_member_names_the_leader_and_the_others() {
         let mut client = cluster.client(position);
         let address = wait_until("it has heard of the leader", || {
             let address = client.submit(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
-            (address != Value::Null).then_some(address)
+            matches!(address, Value::List(_)).then_some(address)
         });
         let expected = [Value::bulk("127.0.0.1"), Value::bulk(&port(leader))];
         assert_eq!(address, Value::List(expected.to_vec()));
@@ -96,14 +96,38 @@ fn every_member_names_the_leader_and_the_others() {
         (field(&master, "flags") == "s_down,o_down,master").then_some(())
     });
     let address = client.submit(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
-    assert_eq!(address, Value::Null);
+    assert!(
+        address.text().starts_with("IDONTKNOW "),
+        "null would mean an unknown name"
+    );
+}
+
+#[test]
+fn a_connection_that_is_used_only_for_a_sentinel_is_told_that_it_has_one() {
+    let cluster = Cluster::start(3, &[]);
+    let is_sentinel = |client: &mut Client| {
+        client
+            .submit(&["INFO", "server"])
+            .text()
+            .contains("redis_mode:sentinel")
+    };
+    let [mut discovery, mut data] = [(); 2].map(|()| cluster.client(0));
+    assert!(!is_sentinel(&mut discovery));
+    data.submit(&["CONFIG", "GET", "databases"]);
+    for client in [&mut discovery, &mut data] {
+        client.submit(&["SENTINEL", "MASTERS"]);
+    }
+    assert_eq!(
+        (is_sentinel(&mut discovery), is_sentinel(&mut data)),
+        (true, false)
+    );
 }
 
 /// Waits until a member has heard of a leader.
 fn wait_for_leader(client: &mut Client) {
     wait_until("it has heard of the leader", || {
         let address = client.submit(&["SENTINEL", "get-master-addr-by-name", "mymaster"]);
-        (address != Value::Null).then_some(())
+        matches!(address, Value::List(_)).then_some(())
     });
 }
 

@@ -1,14 +1,15 @@
 //! Implements `SELECT`, and determines how many databases clients can use.
 
 use super::Caller;
-use crate::redis::Error;
 use crate::redis::database::{DATABASES, parse_number};
-use crate::redis::keyspace::clock::FIRST_VERSION;
+use crate::redis::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION};
+use crate::redis::{Command, Error, Spec};
 use crate::server::Shared;
+use crate::server::client::Client;
 
-/// Returns the number of databases that clients can select. The number is 1 if either of these holds:
-/// - The store was created as a cluster. Redis Cluster also has only one database.
-/// - The Raft log is held at format version 1 (`--hold-version`), for compatibility with the previous release.
+/// Returns the number of databases that clients can select. It is 1 in two cases:
+/// - The store was created as a cluster, and has not switched to log version 5 yet.
+/// - The Raft log is held at format version 1 (`--hold-version`), for compatibility with the first release.
 pub(super) fn count(shared: &Shared) -> usize {
     match !has_databases(shared) || is_held_back(shared) {
         true => 1,
@@ -30,10 +31,14 @@ fn is_cluster(shared: &Shared) -> bool {
     !members.is_sole_voter() || !members.peers().is_empty()
 }
 
-/// Whether the store supports several databases. As in Redis, a single server does and a cluster does not. What counts
-/// is how the store was created: later membership changes make no difference.
+/// Whether the store supports several databases. Before log version 5, only one that was created as a single server
+/// does.
 fn has_databases(shared: &Shared) -> bool {
     let node = &shared.node;
+    // If all members support version 5, the leader switches before it runs any request.
+    if node.member.stored_version().max(node.peers.version()) >= OUTCOME_VERSION {
+        return true;
+    }
     match node.member.consensus().log().configuration() {
         Some(configuration) => configuration
             .ids()
@@ -52,9 +57,33 @@ pub(super) fn select(
     args: &[&[u8]],
     shared: &Shared,
 ) -> Result<(), Error> {
-    caller.client.database = selected(args, shared)?;
+    let selected = selected(args, shared);
+    caller.client.is_in_wrong_database = selected.is_err() && count(shared) == 1;
+    caller.client.database = selected?;
     caller.reply(|reply| reply.ok());
     Ok(())
+}
+
+/// Refuses to delete all keys for a client whose `SELECT` was refused. Some libraries go on after that error, and would
+/// empty database 0 instead of their own.
+pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+    if !client.is_in_wrong_database {
+        return None;
+    }
+    let is_flush = |word: &[u8]| {
+        word.eq_ignore_ascii_case(b"flushdb") || word.eq_ignore_ascii_case(b"flushall")
+    };
+    let (spec, args) = spec.inner(args);
+    let may_flush = match spec.command {
+        Command::Flushdb | Command::Flushall => true,
+        Command::Eval => args
+            .iter()
+            .any(|arg| arg.split(|byte| !byte.is_ascii_alphabetic()).any(is_flush)),
+        _ => false,
+    };
+    may_flush.then_some(Error::constant(
+        "ERR this connection's SELECT was refused, so a flush would empty database 0. Send SELECT 0 first if that is meant",
+    ))
 }
 
 /// Returns the number of the database that a `SELECT` selects.

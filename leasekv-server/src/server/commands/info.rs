@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{REDIS_VERSION, databases};
+use super::REDIS_VERSION;
 use crate::redis;
 use crate::server::Shared;
 use leasekv::consensus::RoleName;
@@ -15,7 +15,7 @@ const DATABASES: [&str; redis::database::DATABASES] = [
 ];
 
 /// Builds the reply to `INFO [section ...]`. Without arguments, all sections are included.
-pub(super) fn text(args: &[&[u8]], shared: &Shared) -> String {
+pub(super) fn text(args: &[&[u8]], mode: &str, shared: &Shared) -> String {
     const ALL: [&str; 3] = ["all", "default", "everything"];
     let wanted: Vec<String> = args[1..]
         .iter()
@@ -24,7 +24,7 @@ pub(super) fn text(args: &[&[u8]], shared: &Shared) -> String {
     let wants_all =
         wanted.is_empty() || wanted.iter().any(|section| ALL.contains(&section.as_str()));
     let mut text = String::new();
-    for (name, lines) in sections(shared) {
+    for (name, lines) in sections(mode, shared) {
         if !wants_all && !wanted.iter().any(|section| *section == name.to_lowercase()) {
             continue;
         }
@@ -41,14 +41,14 @@ pub(super) fn text(args: &[&[u8]], shared: &Shared) -> String {
 
 type Lines = Vec<(&'static str, String)>;
 
-fn sections(shared: &Shared) -> [(&'static str, Lines); 8] {
+fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
     let (settings, node) = (&shared.settings, &shared.node);
     let (member, connections) = (&node.member, &shared.connections);
     let text = str::to_owned;
     let server = vec![
         ("redis_version", text(REDIS_VERSION)),
         ("leasekv_version", text(env!("CARGO_PKG_VERSION"))),
-        ("redis_mode", text(databases::mode(shared))),
+        ("redis_mode", text(mode)),
         ("os", text(std::env::consts::OS)),
         ("arch_bits", usize::BITS.to_string()),
         ("process_id", std::process::id().to_string()),
@@ -111,7 +111,7 @@ fn sections(shared: &Shared) -> [(&'static str, Lines); 8] {
 fn replication(shared: &Shared) -> Lines {
     let node = &shared.node;
     let consensus = node.member.consensus();
-    let leads = consensus.is_leader();
+    let leads = node.leads();
     let raft_role = match consensus.role() {
         RoleName::Follower if !consensus.members().is_voter(node.identity.id) => "learner",
         RoleName::Follower => "follower",
@@ -119,8 +119,8 @@ fn replication(shared: &Shared) -> Lines {
         RoleName::Candidate => "candidate",
         RoleName::Leader => "leader",
     };
-    let known = consensus
-        .leader()
+    let known = node
+        .claimed_leader()
         .map_or("-".to_owned(), |id| id.to_string());
     let lease = consensus.lease_left().map_or(0, |left| left.as_millis());
     let age = node
@@ -135,7 +135,7 @@ fn replication(shared: &Shared) -> Lines {
         let master = node.address(node.leader());
         let master = master.and_then(|address| address.rsplit_once(':'));
         let (host, port) = master.unwrap_or(("", "0"));
-        let link = if consensus.leader().is_some() {
+        let link = if node.claimed_leader().is_some() {
             "up"
         } else {
             "down"

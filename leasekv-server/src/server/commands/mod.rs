@@ -5,7 +5,7 @@
 pub mod channels;
 mod cluster;
 mod config;
-mod databases;
+pub mod databases;
 mod info;
 mod own;
 pub mod scripts;
@@ -85,6 +85,7 @@ fn answer(
     shared: &Shared,
     now: Time,
 ) -> Result<(), Error> {
+    sentinel::note_command(caller.client, spec);
     match spec.command {
         Command::Auth => return own::auth(caller, args, shared),
         Command::Hello => return own::hello(caller, args, shared),
@@ -119,6 +120,7 @@ fn answer(
         | Command::SentinelSentinels => sentinel::check_name(args[2])?,
         _ => {}
     }
+    let mode = sentinel::mode(caller.client, shared);
     let is_subscribed = caller.client.subscriptions.count() > 0;
     caller.reply(|reply| match spec.command {
         // In RESP2, subscribed clients expect only arrays.
@@ -139,7 +141,7 @@ fn answer(
         | Command::ConfigSet | Command::FunctionFlush => reply.ok(),
         // As in Redis, the connection is closed without a reply.
         Command::Shutdown => {}
-        Command::Info => reply.verbatim(&info::text(args, shared)),
+        Command::Info => reply.verbatim(&info::text(args, mode, shared)),
         Command::ConfigGet => config::get(&args[2..], shared, reply),
         Command::ClusterSlots => cluster::slots(shared, reply),
         Command::ClusterShards => cluster::shards(shared, reply),

@@ -94,7 +94,8 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     if let Some(name) = name {
         caller.client.name = name;
     }
-    let leads = shared.node.leader() == shared.node.identity.id;
+    let leads = shared.node.leader() == shared.node.identity.id
+        && !shared.node.is_cut_off(shared.node.now());
     let mode = databases::mode(shared);
     let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
     caller.reply(|reply| {
@@ -123,6 +124,7 @@ pub(super) fn reset(client: &mut Client, shared: &Shared) {
     client.transaction = None;
     client.subscriptions = Subscriptions::default();
     client.database = 0;
+    client.is_in_wrong_database = false;
     client.is_authenticated = shared.settings.password.is_none();
     client.name.clear();
 }

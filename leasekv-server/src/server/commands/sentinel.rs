@@ -8,12 +8,31 @@
 //! would answer with a redirect, which only Redis Cluster clients understand.
 
 use super::cluster::{self, NodeInfo};
-use crate::redis::{Error, Reply};
+use crate::redis::{Error, Reply, Spec};
 use crate::server::Shared;
+use crate::server::client::Client;
 use leasekv::id::Id;
 
 /// The name by which Sentinel clients ask for the master. Redis and most clients use this name in their documentation.
 const NAME: &str = "mymaster";
+
+/// Records whether a client uses its connection for a Sentinel, judging by a command about the server.
+pub(super) fn note_command(client: &mut Client, spec: &Spec) {
+    match spec.name.split('|').next() {
+        Some("sentinel") => client.is_for_sentinel = client.is_for_sentinel.or(Some(true)),
+        Some("cluster" | "config" | "readonly" | "select") => client.is_for_sentinel = Some(false),
+        _ => {}
+    }
+}
+
+/// The server's mode in `INFO`. StackExchange.Redis asks for it after its first `SENTINEL`, and refuses a sentinel that
+/// reports another mode.
+pub(super) fn mode(client: &Client, shared: &Shared) -> &'static str {
+    match client.is_for_sentinel == Some(true) && !client.needs_leader {
+        true => "sentinel",
+        false => super::databases::mode(shared),
+    }
+}
 
 /// Checks that a Sentinel request asks for the master `mymaster`.
 ///
@@ -29,8 +48,14 @@ pub(super) fn check_name(name: &[u8]) -> Result<(), Error> {
 
 /// Replies to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
 pub(super) fn address(name: &[u8], shared: &Shared, reply: &mut Reply<'_>) {
-    if check_name(name).is_err() || !shared.node.has_working_leader() {
+    if check_name(name).is_err() {
         return reply.null();
+    }
+    // Null would mean that the name is unknown. After an error, clients ask the next sentinel.
+    if !shared.node.has_working_leader() {
+        return reply.error(&Error::constant(
+            "IDONTKNOW this member knows no leader now",
+        ));
     }
     let leader = &cluster::members(shared)[0];
     reply.array(2);
@@ -114,7 +139,7 @@ pub(super) fn role(shared: &Shared, reply: &mut Reply<'_>) {
     let consensus = shared.node.member.consensus();
     let commit = consensus.log().commit_index().0;
     let offset = i64::try_from(commit).unwrap_or(i64::MAX);
-    if consensus.is_leader() {
+    if shared.node.leads() {
         let followers = members[1..].iter().filter(|member| member.is_reachable);
         let followers: Vec<&NodeInfo> = followers.collect();
         reply.array(3);
@@ -128,7 +153,7 @@ pub(super) fn role(shared: &Shared, reply: &mut Reply<'_>) {
             reply.bulk(offset.to_string().as_bytes());
         }
     } else {
-        let link = match consensus.leader() {
+        let link = match shared.node.claimed_leader() {
             Some(_) => "connected",
             None => "connect",
         };
