@@ -454,11 +454,10 @@ impl Member {
         let may_read = !request.is_write()
             && !self.requests.has_any_of(request.connection)
             && !self.awaits_pop(&request, args);
-        // A leader passes `SCRIPT` on to the other members by a log entry. A follower has only its own cache.
+        // A leader passes `SCRIPT` on to the other members by a log entry.
         let is_script = request.spec.command == Command::Script;
         let entry_bytes = self.options.entry_bytes;
         match self.leadership {
-            Leadership::Following(_) if is_script => self.read(&request, args),
             Leadership::Leading(_) | Leadership::Doubting(_)
                 if may_read && self.can_read_locally() && !(is_script && self.has_trials()) =>
             {

@@ -60,7 +60,7 @@ impl Member {
                 // `serve` queues a read again if it needs a log entry first, for example because its key has expired.
                 return self.requests.needs_entry;
             }
-        } else if !changes_something && !(is_idle && (self.must_renew() || self.must_log_time())) {
+        } else if !changes_something && !(is_idle && self.needs_empty_entry()) {
             return false;
         }
         let now = self.consensus.now();
@@ -89,6 +89,12 @@ impl Member {
         self.requests.note_proposed(id, entries, group);
         self.has_readers = false;
         true
+    }
+
+    /// Whether an idle leader has a reason to append an entry. One reason is to free the parts of an outcome that an
+    /// earlier leader has left unfinished.
+    fn needs_empty_entry(&self) -> bool {
+        self.must_renew() || self.must_log_time() || self.store.keyspace.has_parts()
     }
 
     pub(super) fn has_applied_all(&self) -> bool {
