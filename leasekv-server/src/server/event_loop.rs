@@ -760,6 +760,7 @@ impl Server {
             Remote::Member(id) => {
                 info!("the connection from member {id} is closed: {reason}");
                 let now = node.now();
+                node.peers.note_disconnected(*id);
                 node.member.note_peer_disconnected(now, *id);
             }
             Remote::Unknown { .. } | Remote::Http => debug!("{}: {reason}", connection.from),

@@ -15,6 +15,11 @@
 //! [status updates](StatusUpdate). These share one connection, so they arrive in order. The peer sends back only an
 //! [answer](HandshakeResponse), which accepts or rejects the handshake.
 //!
+//! The answer concerns that connection alone. The caller closes a rejected one, which changes nothing that is known
+//! about the peer. An accepted one replaces the peer's earlier connection, which the caller closes. If the accepted
+//! handshake was a late one, the peer notices that and connects again. The caller reports the end of the accepted
+//! connection with [`Peers::note_disconnected`].
+//!
 //! # Lost data
 //!
 //! If a member restarts with an empty or outdated directory, it has forgotten votes and log entries. It must stay out
@@ -116,15 +121,23 @@ struct Peer {
     stamp: Option<VersionStamp>,
     /// The last log index that the peer acknowledged while this member was the leader, and the term at that time.
     acknowledged: LogEnd,
-    /// Whether this member has rejected the peer's handshake.
-    is_refused: bool,
+    /// Whether a connection from the peer is open, and its handshake was accepted.
+    is_connected: bool,
+    /// Why this member has rejected the last handshake with the peer's ID; `None` if it has not.
+    rejected: Option<Refusal>,
     /// The reason why the peer has rejected this member's handshake; `None` if it has not.
     refusal: Option<Refusal>,
 }
 
 impl Peer {
     fn is_reachable(&self) -> bool {
-        self.link == LinkState::Open && !self.is_refused
+        self.link == LinkState::Open && self.shut_out().is_none()
+    }
+
+    /// Why the process that runs as this peer is rejected. A rejected handshake beside an accepted connection was a late
+    /// one, or came from another process.
+    fn shut_out(&self) -> Option<Refusal> {
+        self.rejected.filter(|_| !self.is_connected)
     }
 }
 
@@ -330,15 +343,24 @@ impl Peers {
         }
         let refusal = handshake.and_then(|it| self.refusal_reason(from, it));
         let peer = self.peers.entry(from).or_default();
+        peer.rejected = refusal;
         if refusal.is_none() {
+            peer.is_connected = true;
             peer.address = handshake.and_then(|it| it.address.clone());
+            peer.version = handshake.map(|it| it.version);
+            peer.state = handshake.map(|it| it.state);
         }
-        peer.is_refused = refusal.is_some();
-        peer.version = handshake.map(|it| it.version);
-        peer.state = handshake.map(|it| it.state);
         let handshake = handshake?;
         self.note_log(handshake.state.has_log);
         Some(HandshakeResponse { refusal })
+    }
+
+    /// Records that the accepted connection from a peer has ended. Do not call this for a connection that was rejected,
+    /// or that a later one has replaced.
+    pub fn note_disconnected(&mut self, from: Id) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.is_connected = false;
+        }
     }
 
     /// Returns the reason to refuse a member; `None` if it is accepted.
@@ -435,6 +457,18 @@ impl Peers {
         self.peers.get(&peer).is_some_and(Peer::is_reachable)
     }
 
+    /// Whether this member and a peer are connected in both directions.
+    pub fn is_linked(&self, peer: Id) -> bool {
+        let peer = self.peers.get(&peer);
+        peer.is_some_and(|peer| peer.is_reachable() && peer.is_connected)
+    }
+
+    /// Returns a voter that runs, but is connected with this member in only one direction.
+    pub fn half_linked_voter(&self) -> Option<Id> {
+        let mut voters = (self.peers.iter()).filter(|(id, _)| self.members.is_voter(**id));
+        voters.find_map(|(id, peer)| (peer.is_reachable() != peer.is_connected).then_some(*id))
+    }
+
     /// Whether this member and its reachable peers form a majority.
     pub fn reaches_majority(&self) -> bool {
         self.members
@@ -444,7 +478,7 @@ impl Peers {
     /// If no majority is reachable, returns a peer that this member has rejected, as a possible cause.
     pub fn refused_peer_without_majority(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
-        let refused = peers.find(|(_, peer)| peer.is_refused);
+        let refused = peers.find(|(_, peer)| peer.shut_out().is_some());
         refused
             .map(|(id, _)| *id)
             .filter(|_| !self.reaches_majority())

@@ -136,6 +136,7 @@ fn an_older_copy_is_refused_and_knows_why() {
     two.peers.note_write();
     two.save(after(1));
     two.send_status(after(1), &mut one);
+    one.peers.note_disconnected(two.id);
     let mut old = Member::start(2, &copy, 3).with_log();
     assert!(!old.link(&mut one));
     one.peers.note_link(old.id, LinkState::Open);
@@ -345,4 +346,37 @@ fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() 
     assert!((90..=100).contains(&counts(&mut one, Duration::from_millis(1))));
     let mut two = Member::start(2, &Metadata::new(), 2);
     assert!((9..=11).contains(&counts(&mut two, Duration::from_millis(100))));
+}
+
+#[test]
+fn a_refused_handshake_leaves_the_connected_member_as_it_is() {
+    let [mut one, mut two, mut three] =
+        [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+    let (mut late, copy) = (two.peers.handshake(), two.metadata.clone());
+    late.version = FIRST_VERSION;
+    late.state.lacks_room = true;
+    late.address = Some("elsewhere:1".to_owned());
+    two.peers.note_write();
+    two.save(after(1));
+    assert!(two.join(&mut one) && one.join(&mut two) && three.join(&mut one));
+    let copied = Member::start(2, &copy, 3).with_log().peers.handshake();
+    for handshake in [late, copied] {
+        let answer = one.peers.receive_handshake(two.id, Some(&handshake));
+        assert_eq!(answer.and_then(|it| it.refusal), Some(Refusal::OldCopy));
+        assert!(one.peers.is_linked(two.id) && one.peers.reaches_majority());
+        assert_eq!(one.peers.version(), 2);
+        assert!(!one.peers.lacks_disk_space());
+        assert!(one.peers.announced().all(|(id, ..)| id == one.id));
+    }
+}
+
+#[test]
+fn a_voter_that_is_connected_in_one_direction_is_named() {
+    let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+    assert_eq!(one.peers.half_linked_voter(), None);
+    assert!(one.link(&mut two));
+    assert_eq!(one.peers.half_linked_voter(), Some(two.id));
+    assert_eq!(two.peers.half_linked_voter(), Some(one.id));
+    assert!(two.link(&mut one));
+    assert_eq!(one.peers.half_linked_voter(), None);
 }
