@@ -57,6 +57,10 @@ pub struct Node {
     working_leader_at: Option<Time>,
     /// The reason why this member is not ready to serve clients, as last logged. `None` if it is ready.
     problem: Option<Problem>,
+    /// Whether this member has been ready since it started.
+    was_ready: bool,
+    /// Whether this member may be ready without a vote.
+    may_be_learner: bool,
     /// The Raft state last submitted to the disk thread, as (term, vote, last log entry).
     written: (Term, Option<Id>, LogId),
     /// The pending disk write, if any, that saves the persistent part of `self.peers`.
@@ -138,6 +142,8 @@ impl Node {
             has_led,
             working_leader_at: None,
             problem: None,
+            was_ready: false,
+            may_be_learner: settings.is_learner,
             written: Default::default(),
             storing_peers: None,
             catches_up_until: Time::ZERO,
@@ -339,7 +345,10 @@ impl Node {
 
     /// Whether there is a leader that can reach a majority, as far as this member can tell.
     pub fn has_working_leader(&self) -> bool {
-        matches!(self.problem, None | Some(Problem::Behind))
+        matches!(
+            self.problem,
+            None | Some(Problem::Behind | Problem::Learner | Problem::Unlinked(_))
+        )
     }
 
     /// Whether client requests should fail immediately instead of waiting for a leader.
@@ -391,6 +400,23 @@ impl Node {
     }
 
     fn present_problem(&self) -> Option<Problem> {
+        self.serving_problem().or_else(|| self.quorum_problem())
+    }
+
+    /// The reason why a member that serves clients could not stand in for another one, as in a rolling update.
+    fn quorum_problem(&self) -> Option<Problem> {
+        let (consensus, own) = (self.member.consensus(), self.identity.id);
+        if !consensus.members().is_voter(own) {
+            return (!self.may_be_learner).then_some(Problem::Learner);
+        }
+        let leader = consensus.leader();
+        let leader = leader.filter(|id| *id != own && !self.peers.is_linked(*id));
+        // Other voters matter only after a start. Later, the failure of one must not make the rest unready.
+        let voter = self.peers.half_linked_voter().filter(|_| !self.was_ready);
+        leader.or(voter).map(Problem::Unlinked)
+    }
+
+    fn serving_problem(&self) -> Option<Problem> {
         let (consensus, now) = (self.member.consensus(), self.now());
         let admission = self.peers.problem(now);
         let is_new = (admission.is_some() || !consensus.has_log())
@@ -423,11 +449,12 @@ impl Node {
     /// Logs a line if this member's readiness to serve clients has changed.
     fn note_problem(&mut self) {
         let problem = self.present_problem();
+        self.was_ready |= problem.is_none();
         if problem == self.problem {
             return;
         }
         match problem {
-            Some(problem @ Problem::Joining) => info!("not ready: {problem}"),
+            Some(problem @ (Problem::Joining | Problem::Learner)) => info!("not ready: {problem}"),
             Some(problem) => warn!("not ready: {problem}"),
             None => info!("ready: member {} leads", self.last_leader),
         }

@@ -30,6 +30,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("listen", "IP:PORT", "where clients and the other members connect [default: 127.0.0.1:6379]"),
     option("peers", "ID=HOST:PORT,...", "the other members of a new cluster. If this one is among them,\nits address is the one that is sent to clients"),
     option("join", "HOST:PORT,...", "if --data is empty, join the cluster of these members, at first without a vote"),
+    option("learner", "", "this member is meant to stay without a vote, so /ready does not wait for one"),
     option("advertise", "HOST:PORT", "the address of this member for clients and other members [default: --listen]"),
     option("data", "DIR", "the directory for all data (needed)"),
     option("password-file", "FILE", "the file with the password for clients and members;\nor set the variable LEASEKV_PASSWORD"),

@@ -21,6 +21,10 @@ pub enum Problem {
     NoMajority(Option<Id>),
     /// This member is a follower that has not caught up with its leader, so its data may be stale.
     Behind,
+    /// This member serves clients, but has no vote, and `--learner` does not say that this is intended.
+    Learner,
+    /// This member serves clients, but lacks a connection to or from the given voter.
+    Unlinked(Id),
 }
 
 impl fmt::Display for Problem {
@@ -35,6 +39,8 @@ impl fmt::Display for Problem {
                 RefusedPeer(*missed)
             ),
             Problem::Behind => f.write_str("this member has not caught up with its leader"),
+            Problem::Learner => f.write_str("this member is a learner, and counts for no majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it is to stay one"),
+            Problem::Unlinked(id) => write!(f, "this member and member {id} are not connected in both directions"),
         }
     }
 }

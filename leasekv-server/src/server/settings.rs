@@ -34,6 +34,8 @@ pub struct Settings {
     pub peers: BTreeMap<Id, String>,
     /// The addresses of an existing cluster to join. Used only if the data directory is empty.
     pub join: Vec<String>,
+    /// Whether this member is meant to stay without a vote.
+    pub is_learner: bool,
     /// The address at which clients and other members reach this member, if the options contain one.
     pub advertise: Option<String>,
     pub data: PathBuf,
@@ -187,6 +189,7 @@ impl Settings {
         let max_outcome = given.take("max-outcome", size, read_bytes)?;
         let disk_reserve = given.take("disk-reserve", size, read_bytes)?;
         let ends_with_parent = given.take("end-with-parent", "yes or no", flag)?;
+        let is_learner = given.take("learner", "yes or no", flag)?;
         let holds_version = given.take("hold-version", "yes or no", flag)?;
 
         let own = id.unwrap_or(Id(1));
@@ -232,6 +235,7 @@ impl Settings {
             listen,
             peers,
             join,
+            is_learner: is_learner.unwrap_or(false),
             advertise,
             data,
             cluster,
