@@ -20,6 +20,7 @@
 //! | [`keep_alive`] | signs of life for the other members during a long command |
 //! | [`frames`] | the protocol between members |
 //! | [`node`] | the member with its data directory and clocks |
+//! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
 //! | [`problem`] | the reasons why a member is not ready |
 //! | [`directory`] | the data directory: stores and recovers the member's state |
 //! | [`replay`] | replays the stored log; names and skips entries that cannot be applied |
@@ -48,6 +49,8 @@ pub mod links;
 pub mod machine;
 pub mod members;
 pub mod metrics;
+#[cfg(feature = "mistakes")]
+mod mistakes;
 pub mod node;
 pub mod options;
 pub mod problem;

@@ -96,11 +96,14 @@ impl Node {
             wake();
         })?;
         let now = Time::from_epoch(started.elapsed());
+        let options = Options::default();
+        #[cfg(feature = "mistakes")]
+        let options = super::mistakes::add_to(options)?;
         let member = Member::start(
             id,
             identity.initial_members.clone(),
             identity.seed,
-            Options::default(),
+            options,
             recovered,
             rand::random(),
             now,
