@@ -157,6 +157,8 @@ class Round:
     def transfer(self) -> None:
         if self.cluster.offers("transfer"):
             self.change("transfer", self.lineup()[1].id)
+        else:
+            self.say("skipped: this program has no `member transfer`")
 
     def add(self) -> None:
         if len(self.cluster.servers) >= MOST_VOTERS:
