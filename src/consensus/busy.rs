@@ -128,6 +128,7 @@ mod tests {
                 follower: new(FOLLOWER, LEADER),
                 now: Time::ZERO + Duration::from_secs(2),
             };
+            pair.leader.rely_on_links();
             pair.exchange();
             assert!(pair.leader.lease_left().is_some());
             pair

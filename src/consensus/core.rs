@@ -68,6 +68,8 @@ pub(super) struct Core<C> {
     pub leader: Option<Id>,
     /// How often this replica has suspected a leader failure in the current term.
     pub suspicions: u32,
+    /// Whether entries are sent only once; see `links.rs`.
+    pub has_reliable_links: bool,
     /// The latest commit index received from a leader, with the time at which it was sent (on the leader's clock).
     leader_commit: (Time, Index),
     incarnation: Incarnation,
@@ -131,6 +133,7 @@ impl<C: Command> Core<C> {
             log,
             leader: None,
             suspicions: 0,
+            has_reliable_links: false,
             leader_commit: (Time::ZERO, Index::ZERO),
             incarnation,
             peers,
@@ -494,6 +497,8 @@ impl<C: Command> Core<C> {
             log,
             leader,
             suspicions,
+            // A setting, like the options.
+            has_reliable_links: _,
             leader_commit,
             incarnation,
             peers,

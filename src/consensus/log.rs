@@ -190,6 +190,12 @@ impl<C> Log<C> {
             .collect()
     }
 
+    /// The estimated size of the `count` entries from `start` on.
+    pub(super) fn bytes_from(&self, start: Index, count: usize) -> usize {
+        let entries = self.held_from(start).take(count);
+        entries.map(|held| held.bytes).sum()
+    }
+
     /// The entry at `index`, if the log has it.
     pub fn entry(&self, index: Index) -> Option<&Entry<C>> {
         self.held(index).map(|held| &held.entry)

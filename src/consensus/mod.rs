@@ -20,6 +20,7 @@
 //! | `replication` | sending entries to all followers, and handling their acknowledgements (§5.3) |
 //! | [`log`], [`term_starts`], `queue` | the entries, when each one was added to this log, and the commit index |
 //! | [`snapshot`], `compaction` | snapshots, and removing the entries that they cover |
+//! | `links` | sending each entry only once, over links such as TCP |
 //! | `timers` | the times at which a replica acts without any input |
 //! | `lease` | the leader's lease, which committing an entry renews |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
@@ -40,6 +41,7 @@ pub mod entry;
 pub mod fingerprint;
 pub mod image;
 mod lease;
+mod links;
 pub mod log;
 pub mod members;
 pub mod message;

@@ -25,6 +25,7 @@
 //! | `store` | the keyspace with all applied entries, and its snapshots |
 //! | `observer` | lets the driver follow which entry is being applied |
 //! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
+//! | `lost_leader` | tells a crash of the leader from a reset of its connection |
 //! | `freshness` | how far this member's keys may be behind the leader's |
 //! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
 //! | `commit_latency` | measures commit latency, to choose the lease duration |
@@ -42,6 +43,7 @@ mod group;
 #[cfg(test)]
 mod lifetimes;
 mod log_time;
+mod lost_leader;
 mod observer;
 pub mod options;
 #[cfg(test)]
@@ -72,6 +74,7 @@ use leasekv::consensus::{Consensus, Envelope, Index, LogId, Members, Message, Te
 use leasekv::id::Id;
 use leasekv::stored::opening;
 use log_time::LogTime;
+use lost_leader::LostLeader;
 use options::WORK_PER_TURN;
 use requests::{Packed, Requests};
 use store::Store;
@@ -120,6 +123,7 @@ pub struct Member {
     leadership: Leadership,
     requests: Requests,
     log_time: LogTime,
+    lost_leader: Option<LostLeader>,
     freshness: Freshness,
     commit_latency: CommitLatency,
     /// Fallback addresses for members that the Raft configuration does not list. They come from the cluster's initial
@@ -223,7 +227,7 @@ impl Member {
     ) -> Result<Member, String> {
         let members = initial_members(id, &addresses);
         let consensus_options = options.consensus.clone();
-        let (consensus, keyspace) = match recovered {
+        let (mut consensus, keyspace) = match recovered {
             Some(recovered) => {
                 let restored = recovered.consensus;
                 let consensus =
@@ -235,6 +239,7 @@ impl Member {
                 Keyspace::new(keyspace_seed),
             ),
         };
+        consensus.rely_on_links();
         let versions = consensus
             .log()
             .entries()
@@ -243,6 +248,7 @@ impl Member {
         Ok(Member {
             store: Store::new(keyspace, consensus.log().base().index),
             log_time: LogTime::new(&consensus),
+            lost_leader: None,
             consensus,
             leadership: Leadership::Leaderless,
             requests: Requests::default(),
@@ -317,14 +323,22 @@ impl Member {
     }
 
     /// Records that the connection from `peer` has broken. Losing the leader's connection makes this member start an
-    /// election sooner.
+    /// election sooner, unless its own link to the leader stays open or opens again.
     pub fn note_peer_disconnected(&mut self, now: Time, peer: Id) {
         self.consensus.set_clock(now);
         self.log_time.note_disconnect(&self.consensus, peer);
         if self.consensus.leader() == Some(peer) {
-            self.consensus.suspect_leader();
-            self.consensus.hurry_election();
+            self.lost_leader = Some(LostLeader {
+                id: peer,
+                since: now,
+                link: peers::LinkState::Unreachable,
+            });
         }
+    }
+
+    /// Records that a new link to `peer` has opened. Messages on the previous one may have been lost.
+    pub fn note_link_opened(&mut self, peer: Id) {
+        self.consensus.note_link_opened(peer);
     }
 
     /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. Call
@@ -332,6 +346,9 @@ impl Member {
     pub fn sync_with_peers(&mut self, now: Time, peers: &mut Peers) {
         self.consensus.set_clock(now);
         peers.update_from(&self.consensus);
+        if let Some(lost) = &mut self.lost_leader {
+            lost.link = peers.link(lost.id);
+        }
         self.lacks_disk = peers.lacks_disk_space();
         self.allow_version(peers.version());
         self.consensus.allow_bootstrap(peers.may_bootstrap(now));
@@ -572,7 +589,9 @@ impl Member {
     /// Like [`advance`](Self::advance), but reads `clock` again after work that can take long. With the earlier time, a
     /// new entry would look overdue as soon as it is sent.
     pub fn advance_timed(&mut self, clock: impl Fn() -> Time, wall_ms: u64) {
-        self.consensus.advance(clock());
+        self.consensus.set_clock(clock());
+        self.lost_leader = (self.lost_leader).and_then(|it| it.advance(&mut self.consensus));
+        self.consensus.advance(self.consensus.now());
         if self.max_memory != self.store.keyspace.limits().max_memory {
             self.set_limits(RequestLimits {
                 max_memory: self.max_memory,
@@ -791,6 +810,7 @@ impl Member {
             self.next_expiry_wakeup(),
             resigns_at,
             self.steps_down_at,
+            self.lost_leader.and_then(|it| it.failed_at()),
         ];
         let times = times.into_iter().flatten();
         times.fold(self.consensus.deadline(), Time::min)

@@ -23,8 +23,8 @@ pub(crate) struct Contact {
     pub unanswered: u32,
     /// The time of the follower's last message.
     pub heard_at: Time,
-    /// Whether the follower's last message was a keep-alive, which says that it is too busy to read.
-    pub is_busy: bool,
+    /// Whether the last append said that the leader doubts its quorum.
+    pub was_told_doubt: bool,
     /// The time of the follower's last keep-alive.
     pub busy_at: Time,
 }
@@ -38,7 +38,7 @@ impl Contact {
             awaiting_since: None,
             unanswered: 0,
             heard_at,
-            is_busy: false,
+            was_told_doubt: false,
             busy_at: Time::ZERO,
         }
     }
@@ -65,13 +65,11 @@ impl Contact {
         self.unanswered = 0;
         self.missing = false;
         self.heard_at = now;
-        self.is_busy = false;
     }
 
     /// Records a keep-alive from the follower. It ends the follower's silence, but answers no append.
     pub(crate) fn note_busy(&mut self, now: Time) {
         self.awaiting_since = None;
-        self.is_busy = true;
         self.busy_at = now;
     }
 
@@ -85,8 +83,8 @@ impl Contact {
             unanswered,
             // This time is only used to rank the followers, and `Routes` adds that ranking to the hash.
             heard_at: _,
-            // The model checker's replicas are never busy.
-            is_busy: _,
+            // The model checker's replicas have no reliable links, and are never busy.
+            was_told_doubt: _,
             busy_at: _,
         } = self;
         (seeks_leader, missing, unanswered).hash(hasher);

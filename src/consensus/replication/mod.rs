@@ -17,6 +17,7 @@
 //! | [`progress`] | leader: the state of one follower, and when to send something to it |
 //! | [`contact`] | leader: whether one follower responds |
 //! | [`transfer`] | leader: a snapshot that is being sent to one follower |
+//! | [`window`] | leader: the unacknowledged appends on a reliable link |
 //! | [`round_trips`] | leader: measured round-trip times |
 
 mod contact;
@@ -28,3 +29,4 @@ pub(super) mod replicator;
 pub(super) mod round_trips;
 pub(super) mod storing;
 pub(super) mod transfer;
+mod window;

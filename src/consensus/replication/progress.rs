@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::contact::Contact;
 use super::transfer::SnapshotTransfer;
+use super::window::Window;
 use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::log::Log;
-use crate::consensus::options::Timing;
+use crate::consensus::options::{Limits, Timing};
 use crate::consensus::time::Time;
 use crate::consensus::types::{Index, LogId};
 
@@ -44,6 +45,10 @@ pub(crate) struct Progress {
     pub has_backlog: bool,
     /// The times of the latest messages to and from the follower.
     pub contact: Contact,
+    /// The unacknowledged appends. Always empty unless the links are reliable.
+    pub window: Window,
+    /// When `next` was last moved back. On a reliable link, refusals of earlier appends are no news.
+    pub backed_off_at: Time,
 }
 
 impl Progress {
@@ -57,6 +62,8 @@ impl Progress {
             sent_commit: Index::ZERO,
             has_backlog: false,
             contact,
+            window: Window::default(),
+            backed_off_at: Time::ZERO,
         }
     }
 
@@ -85,12 +92,23 @@ impl Progress {
         }
     }
 
-    /// Whether appends must be empty for now, because a busy follower has yet to read the last one. Otherwise each
-    /// heartbeat would queue a probe's entries again, or another part of the backlog.
-    pub(crate) fn is_congested(&self) -> bool {
-        self.contact.is_busy
-            && self.contact.unanswered > 0
-            && (self.has_backlog || !self.is_replicating())
+    /// Whether the next append on a reliable link may carry entries: the logs match, the follower responds, and the
+    /// window has room.
+    pub(crate) fn takes_entries(&self, now: Time, timeout: Duration, limits: &Limits) -> bool {
+        self.is_replicating()
+            && !self.contact.is_silent(now, timeout)
+            && self.window.has_room(limits)
+    }
+
+    /// Makes the next message, which is due at once, ask the follower what it has.
+    pub(crate) fn probe_again(&mut self) {
+        match &mut self.state {
+            State::Snapshot(transfer) => transfer.ask_again(),
+            State::Probe { .. } | State::Replicate => {
+                self.state = State::Probe { is_refused: false };
+                self.contact.seeks_leader = true;
+            }
+        }
     }
 
     /// The time at which the next message to the follower is due. Usually that is a heartbeat, `interval` after the
@@ -177,6 +195,7 @@ impl Progress {
     /// Records that the follower has acknowledged all entries up to `index`. `last` is the leader's last index.
     pub(crate) fn note_matched(&mut self, index: Index, last: Index) {
         self.matched = self.matched.max(index);
+        self.window.note_matched(index);
         let transfer = self.transfer();
         if transfer.is_none_or(|transfer| transfer.last().index <= index) {
             self.state = State::Replicate;
@@ -187,7 +206,7 @@ impl Progress {
 
     /// Handles a refused append: moves `next` back to where the two logs may match (Raft §5.3). The refusal is ignored
     /// if it is stale, or if a snapshot is being sent.
-    pub(crate) fn back_off<C>(&mut self, previous: Index, hint: LogId, log: &Log<C>) {
+    pub(crate) fn back_off<C>(&mut self, now: Time, previous: Index, hint: LogId, log: &Log<C>) {
         let is_outdated = previous <= self.matched || previous > log.last_index();
         if is_outdated || self.transfer().is_some() {
             return;
@@ -202,6 +221,8 @@ impl Progress {
             .find(|ours| ours.term <= hint.term)
             .map_or(self.matched, |ours| ours.index);
         self.next = fits.next();
+        self.window = Window::default();
+        self.backed_off_at = now;
         self.state = State::Probe { is_refused: true };
     }
 
@@ -215,6 +236,9 @@ impl Progress {
             sent_commit,
             has_backlog,
             contact,
+            // The model checker's replicas have no reliable links.
+            window: _,
+            backed_off_at: _,
         } = self;
         (matched, next, sent_through, sent_commit, has_backlog).hash(hasher);
         let interval = timing.heartbeat_interval;

@@ -12,7 +12,7 @@ use super::progress::{Progress, State};
 use super::round_trips::RttEstimator;
 use super::transfer::SnapshotTransfer;
 use crate::consensus::core::Core;
-use crate::consensus::entry::Command;
+use crate::consensus::entry::{Command, Entry};
 use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::members::nth_largest;
 use crate::consensus::message::{Append, AppendOutcome, AppendResponse, Body, SnapshotResponse};
@@ -211,14 +211,25 @@ impl Replicator {
         let (now, last) = (core.listened_until(), core.log.last_index());
         let timeout = self.response_timeout(&core.options.timing);
         let in_doubt = self.doubts_quorum(core);
-        let due = self
-            .followers()
-            .filter(|(_, progress)| progress.wants_entries(now, last, timeout));
-        let due: Vec<Id> = due.map(|(id, _)| id).collect();
-        for id in due {
-            self.send_along(core, &[id], true, in_doubt);
+        for position in 0..self.followers.len() {
+            let (id, progress) = &self.followers[position];
+            let id = *id;
+            if core.has_reliable_links && progress.is_replicating() {
+                while self.has_entries_for(core, &self.followers[position].1) {
+                    self.send_along(core, &[id], true, in_doubt);
+                }
+            } else if progress.wants_entries(now, last, timeout) {
+                self.send_along(core, &[id], true, in_doubt);
+            }
         }
         self.send_heartbeats(core, true, in_doubt);
+    }
+
+    /// Whether a follower on a reliable link is to be sent entries now.
+    fn has_entries_for<C: Command>(&self, core: &Core<C>, progress: &Progress) -> bool {
+        let timeout = self.response_timeout(&core.options.timing);
+        progress.next <= core.log.last_index()
+            && progress.takes_entries(core.listened_until(), timeout, &core.options.limits)
     }
 
     /// Sends the heartbeats that are due. A follower that is receiving a snapshot gets the next part instead.
@@ -289,20 +300,10 @@ impl Replicator {
         if rest.is_empty() && self.follower(first).transfer().is_some() {
             return self.send_part(core, first, in_doubt);
         }
-        let (now, timeout) = (core.now, self.response_timeout(&core.options.timing));
-        let mut start = core.log.last_index().next();
-        for &id in route {
-            start = start.min(
-                self.follower(id)
-                    .next_to_send(core.listened_until(), timeout),
-            );
-        }
-        // Compacted entries cannot be sent. A follower that needs them will reject this append, and then get a
-        // snapshot.
-        start = start.max(core.log.base().index.next());
-        let entries = match self.follower(first).is_congested() {
-            true => Vec::new(),
-            false => core.log.batch(start, &core.options.limits),
+        let now = core.now;
+        let (start, entries) = match core.has_reliable_links {
+            true => self.unsent_entries(core, first, in_doubt),
+            false => self.lacking_entries(core, route),
         };
         let previous = core
             .log
@@ -325,6 +326,65 @@ impl Replicator {
             sent_at: now,
         };
         core.send(first, Body::Append(append));
+    }
+
+    /// The start and the entries of an append with what any follower in `route` may lack.
+    fn lacking_entries<C: Command>(
+        &mut self,
+        core: &Core<C>,
+        route: &[Id],
+    ) -> (Index, Vec<Entry<C>>) {
+        let timeout = self.response_timeout(&core.options.timing);
+        let mut start = core.log.last_index().next();
+        for &id in route {
+            start = start.min(
+                self.follower(id)
+                    .next_to_send(core.listened_until(), timeout),
+            );
+        }
+        // Compacted entries cannot be sent. A follower that needs them will reject this append, and then get a
+        // snapshot.
+        start = start.max(core.log.base().index.next());
+        (start, core.log.batch(start, &core.options.limits))
+    }
+
+    /// The start and the entries of the next append on a reliable link. Adds the entries to the follower's window.
+    fn unsent_entries<C: Command>(
+        &mut self,
+        core: &Core<C>,
+        id: Id,
+        in_doubt: bool,
+    ) -> (Index, Vec<Entry<C>>) {
+        let (limits, timeout) = (
+            &core.options.limits,
+            self.response_timeout(&core.options.timing),
+        );
+        let progress = self.follower(id);
+        let start = progress.next.max(core.log.base().index.next());
+        if start > progress.next {
+            // The follower will probably refuse, and then get a snapshot.
+            progress.state = State::Probe { is_refused: false };
+        }
+        // The end of a doubt must not wait for a long append, because the follower's election timer is running.
+        let ends_doubt =
+            std::mem::replace(&mut progress.contact.was_told_doubt, in_doubt) && !in_doubt;
+        if ends_doubt || !progress.takes_entries(core.listened_until(), timeout, limits) {
+            return (start, Vec::new());
+        }
+        let entries = core.log.batch(start, limits);
+        if !entries.is_empty() {
+            let end = Index(start.previous().0 + entries.len() as u64);
+            let bytes = core.log.bytes_from(start, entries.len());
+            progress.window.note_sent(end, bytes);
+        }
+        (start, entries)
+    }
+
+    /// Schedules a message that asks follower `id` what it has, because messages to it may have been lost.
+    pub(crate) fn probe_again(&mut self, id: Id) {
+        if let Some(progress) = self.find_mut(id) {
+            progress.probe_again();
+        }
     }
 
     fn follower(&mut self, id: Id) -> &mut Progress {
@@ -382,9 +442,14 @@ impl Replicator {
                 AppendOutcome::Matched(index) => error!(
                     "ignoring {follower}, which claims to hold {index}, beyond our last {last}"
                 ),
+                AppendOutcome::Refused { .. }
+                    if core.has_reliable_links && response.sent_at < progress.backed_off_at =>
+                {
+                    progress.contact.note_heard(now);
+                }
                 AppendOutcome::Refused { previous, hint } => {
                     progress.contact.note_heard(now);
-                    progress.back_off(previous, hint, &core.log);
+                    progress.back_off(now, previous, hint, &core.log);
                     self.begin_transfer(core, follower);
                 }
             }

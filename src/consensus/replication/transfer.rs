@@ -102,6 +102,12 @@ impl SnapshotTransfer {
         }
     }
 
+    /// Makes a query for the follower's progress due at once.
+    pub(crate) fn ask_again(&mut self) {
+        self.sent_at = None;
+        self.tries = 1;
+    }
+
     /// Handles the follower's report of how many snapshot items it has, and continues the transfer from there.
     ///
     /// A response to the latest message may move the transfer backwards, because the follower may have restarted.

@@ -30,6 +30,8 @@ pub(crate) struct Follower {
     is_leader_sure: bool,
     /// When this follower last told the leader that a long message is still arriving.
     reported_at: Time,
+    /// When a part of a long message last arrived from a leader that is free of doubt.
+    receiving_at: Option<Time>,
 }
 
 impl Follower {
@@ -49,6 +51,7 @@ impl Follower {
             suspected,
             is_leader_sure: false,
             reported_at: Time::ZERO,
+            receiving_at: None,
         }
     }
 
@@ -132,6 +135,7 @@ impl Follower {
     /// Returns whether the leader is due a sign of life, because its message takes longer than heartbeats are apart.
     pub(crate) fn on_leader_bytes<C: Command>(&mut self, core: &mut Core<C>) -> bool {
         if self.is_leader_sure {
+            self.receiving_at = Some(core.now);
             restart_election_timeout(core);
         }
         let quiet_since = self.reported_at.max(self.heard_at.unwrap_or(Time::ZERO));
@@ -182,9 +186,8 @@ impl Follower {
             true => timing.suspected_stickiness,
             false => timing.leader_stickiness,
         };
-        let hears_leader = self
-            .leader_heard_ago(core.listened_until())
-            .is_some_and(|ago| ago < stickiness)
+        let heard_at = self.heard_at.and(self.heard_at.max(self.receiving_at));
+        let hears_leader = heard_at.is_some_and(|at| core.listened_until().since(at) < stickiness)
             && !core.options.makes(Mistake::NoPreVoteRefusal);
         let may_vote = voter::may_vote_for(core, request.last);
         if !hears_leader && request.last < core.log.last() {
@@ -219,6 +222,7 @@ impl Follower {
             // The model checker's messages arrive whole, and then these have no effect.
             is_leader_sure: _,
             reported_at: _,
+            receiving_at: _,
         } = self;
         let limits = [
             timing.suspected_stickiness,

@@ -432,6 +432,12 @@ impl Peers {
         }
     }
 
+    /// The state of this member's link to the peer `to`.
+    pub fn link(&self, to: Id) -> LinkState {
+        let peer = self.peers.get(&to);
+        peer.map_or(LinkState::Unreachable, |peer| peer.link)
+    }
+
     pub fn note_link(&mut self, to: Id, link: LinkState) {
         self.peer(to).link = link;
     }

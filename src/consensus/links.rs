@@ -1,0 +1,173 @@
+//! Support for a caller whose links deliver messages in order, and lose them only when a connection breaks, as TCP does.
+//!
+//! On such a link a late response means a slow link, and sending entries again would make it slower. So the leader
+//! sends each entry once, as far as a window allows, and its heartbeats and probes are empty. A heartbeat names the
+//! last entry sent. If the follower refuses it, something was lost, and only then does the leader go back.
+//!
+//! Safety and progress do not depend on the links being reliable. Loss merely costs a round trip more.
+
+use super::entry::Command;
+use super::message::{Body, Message, VoteRequest};
+use super::node::Consensus;
+use super::role::Role;
+use super::types::Term;
+use crate::id::Id;
+
+impl<C: Command> Consensus<C> {
+    /// Makes this replica send entries only once. Do not combine this with [`routes`](crate::routes).
+    pub fn rely_on_links(&mut self) {
+        self.core.has_reliable_links = true;
+    }
+
+    /// Tells the replica that a new connection to `peer` has opened, so that earlier messages may have been lost. At
+    /// the next [`flush`](Self::flush), a leader asks the peer what it has.
+    pub fn note_link_opened(&mut self, peer: Id) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.replicator.probe_again(peer);
+        }
+    }
+
+    /// A message that tests the links to a peer and back: a pre-vote request of term 0. It is outdated, so it changes
+    /// nothing, but the peer answers it. `None` if this replica may not send it yet.
+    pub fn echo_request(&self, to: Id) -> Option<Message<C>> {
+        let core = &self.core;
+        let request = Body::PreVote(VoteRequest {
+            last: core.log.last(),
+            leader_suspected: false,
+        });
+        let is_stored =
+            core.write_tracker.is_incarnation_durable() || core.awaited_write().is_none();
+        let is_allowed = core.term > Term(0) && is_stored;
+        is_allowed.then(|| Message {
+            term: Term(0),
+            ..core.envelope(to, request).message
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::consensus::{Index, Members, Options, Time};
+
+    /// Five of these fit into an append.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    struct Item;
+
+    impl Command for Item {
+        fn size_bound(&self) -> usize {
+            11_000
+        }
+
+        fn check(&self, _: Index, _: &Members) -> Result<(), String> {
+            Ok(())
+        }
+    }
+
+    const LEADER: Id = Id(1);
+    const FOLLOWER: Id = Id(2);
+
+    /// A leader and its only follower, with a queue of messages towards the follower.
+    struct Pair {
+        leader: Consensus<Item>,
+        follower: Consensus<Item>,
+        queue: VecDeque<Message<Item>>,
+        now: Time,
+    }
+
+    fn entries(message: &Message<Item>) -> usize {
+        match &message.body {
+            Body::Append(append) => append.entries.len(),
+            _ => 0,
+        }
+    }
+
+    impl Pair {
+        /// The leader has `count` entries to send.
+        fn new(count: usize) -> Pair {
+            let new = |id, peer| Consensus::new(id, &[peer], Options::default(), 1, Time::ZERO);
+            let mut pair = Pair {
+                leader: new(LEADER, FOLLOWER),
+                follower: new(FOLLOWER, LEADER),
+                queue: VecDeque::new(),
+                now: Time::ZERO + Duration::from_secs(2),
+            };
+            pair.leader.rely_on_links();
+            pair.deliver(20, Duration::ZERO);
+            for _ in 0..count {
+                pair.leader.propose(Item).expect("it leads");
+            }
+            pair
+        }
+
+        fn leader_turn(&mut self, after: Duration) {
+            self.now = self.now + after;
+            self.leader.advance(self.now);
+            self.leader.flush(self.now);
+            let sent = self.leader.drain_outbox();
+            self.queue.extend(sent.map(|it| it.message));
+        }
+
+        /// Delivers one message in each of `turns` turns. Returns the number of entries in them.
+        fn deliver(&mut self, turns: usize, each: Duration) -> usize {
+            let mut count = 0;
+            for _ in 0..turns {
+                self.leader_turn(each);
+                if let Some(message) = self.queue.pop_front() {
+                    count += entries(&message);
+                    self.follower.receive(self.now, LEADER, message);
+                }
+                for sent in self.follower.drain_outbox() {
+                    self.leader.receive(self.now, FOLLOWER, sent.message);
+                }
+            }
+            count
+        }
+
+        fn has_committed_all(&self) -> bool {
+            self.leader.log().commit_index() == self.leader.log().last_index()
+        }
+    }
+
+    #[test]
+    fn a_slow_link_carries_each_entry_once_and_queues_few() {
+        let mut pair = Pair::new(100);
+        for _ in 0..20 {
+            pair.leader_turn(Duration::from_secs(1));
+        }
+        assert_eq!(pair.queue.iter().map(entries).sum::<usize>(), 15);
+        assert_eq!(pair.deliver(200, Duration::from_millis(500)), 100);
+        assert!(pair.has_committed_all());
+    }
+
+    #[test]
+    fn after_a_reset_only_what_was_lost_is_sent_again_and_at_once() {
+        let mut pair = Pair::new(100);
+        let before = pair.deliver(4, Duration::from_micros(1));
+        pair.queue.clear();
+        pair.leader.note_link_opened(FOLLOWER);
+        assert_eq!(before + pair.deliver(50, Duration::from_micros(1)), 100);
+        assert!(pair.has_committed_all());
+    }
+
+    #[test]
+    fn a_heartbeat_finds_a_loss_that_nobody_has_reported() {
+        let mut pair = Pair::new(3);
+        pair.leader_turn(Duration::ZERO);
+        pair.queue.clear();
+        assert_eq!(pair.deliver(20, Duration::from_millis(500)), 3);
+        assert!(pair.has_committed_all());
+    }
+
+    #[test]
+    fn an_echo_request_is_answered_and_changes_nothing() {
+        let mut pair = Pair::new(0);
+        let request = pair.leader.echo_request(FOLLOWER).expect("it has a term");
+        pair.follower.receive(pair.now, LEADER, request);
+        assert_eq!(pair.follower.drain_outbox().count(), 1);
+        assert_eq!(pair.follower.leader(), Some(LEADER));
+    }
+}
