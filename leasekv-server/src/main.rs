@@ -2,11 +2,13 @@
 //! servers on this machine.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::fs::File;
+use std::io::{BufReader, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use leasekv_server::launcher;
+use leasekv_server::server::dump::reading::{self, Flaw};
 use leasekv_server::server::options::{self, GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY};
 use leasekv_server::server::replay::marker;
 use leasekv_server::server::settings::{
@@ -20,6 +22,7 @@ A replicated store for Redis clients: a member of a cluster, or a durable store 
 usage: leasekv-server --data DIR [--WORD VALUE]...
        leasekv-server --config FILE [--WORD VALUE]...
        leasekv-server --config FILE --dump [--skip-entry INDEX]...
+       leasekv-server --check-backup FILE
        leasekv-server member list | add | remove | replace | verify | recover ...
        leasekv-server cluster [--WORD VALUE]...
 
@@ -34,6 +37,7 @@ const MORE: &str = "
 `leasekv-server cluster` starts three on this machine; `leasekv-server cluster --help` has its words.
 
 Exit status: 0 stopped on request or removed, 1 failed, 2 a word, a file or an address cannot be used.
+With --check-backup: 0 whole, 1 not whole, 2 unreadable, 3 of an earlier release, without a checksum.
 RUST_LOG=off, warn, info [default] or debug sets the level of the log on stderr.
 ";
 
@@ -42,6 +46,7 @@ RUST_LOG=off, warn, info [default] or debug sets the level of the log on stderr.
 const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
     OptionSpec { name: "config", value: "FILE", help: "a file with the same options; those of the command line take precedence" },
     OptionSpec { name: "dump", value: "", help: "print all keys in --data as requests for redis-cli --pipe, and end" },
+    OptionSpec { name: "check-backup", value: "FILE", help: "verify that a backup from --dump is whole, and end; - is the standard input" },
     SKIP_ENTRY,
 ];
 
@@ -108,7 +113,9 @@ fn main() -> ExitCode {
         return print(concat!("leasekv-server ", env!("CARGO_PKG_VERSION"), "\n"));
     }
     let (settings, is_dump) = match read(arguments) {
-        Ok(read) => read,
+        Ok(Task::CheckBackup(file)) => return check_backup(&file),
+        Ok(Task::Dump(settings)) => (settings, true),
+        Ok(Task::Serve(settings)) => (settings, false),
         Err(problem) => return complain(&problem, 2),
     };
     if is_dump {
@@ -131,15 +138,52 @@ fn main() -> ExitCode {
     }
 }
 
-/// Reads the settings from the command line and the optional config file. The `bool` is true if `--dump` was given.
-fn read(arguments: Vec<String>) -> Result<(Settings, bool), String> {
+/// What the command line asks for.
+enum Task {
+    Serve(Settings),
+    Dump(Settings),
+    CheckBackup(String),
+}
+
+/// Reads the command line and the optional config file.
+fn read(arguments: Vec<String>) -> Result<Task, String> {
     let (given, found) = read_options(arguments, COMMAND_LINE_OPTIONS)?;
-    let is_dump = found.contains_key("dump");
-    let purpose = match is_dump {
-        true => Purpose::Dump,
-        false => Purpose::Serve,
+    match (found.get("check-backup"), found.contains_key("dump")) {
+        (Some(_), true) => Err(
+            "--dump and --check-backup are separate commands: make the backup, then check it"
+                .to_owned(),
+        ),
+        (Some(file), false) => Ok(Task::CheckBackup(file.clone())),
+        (None, true) => read_settings(given, &found, Purpose::Dump).map(Task::Dump),
+        (None, false) => read_settings(given, &found, Purpose::Serve).map(Task::Serve),
+    }
+}
+
+/// Runs `--check-backup`.
+fn check_backup(file: &str) -> ExitCode {
+    let (name, checked) = match file {
+        "-" => (
+            "the standard input",
+            reading::check(std::io::stdin().lock()),
+        ),
+        _ => {
+            let opened = File::open(file).map(BufReader::new).map_err(Flaw::from);
+            (file, opened.and_then(reading::check))
+        }
     };
-    Ok((read_settings(given, &found, purpose)?, is_dump))
+    let name = leasekv::text::printable(name);
+    match checked {
+        Ok(1) => print(&format!("{name}: the backup is whole, with 1 key\n")),
+        Ok(keys) => print(&format!("{name}: the backup is whole, with {keys} keys\n")),
+        Err(flaw) => {
+            let status = match flaw {
+                Flaw::Unreadable(_) => 2,
+                Flaw::Unsealed { .. } => 3,
+                _ => 1,
+            };
+            complain(&format!("{name}: {flaw}"), status)
+        }
+    }
 }
 
 /// Checks the options, including `--skip-entry` in `found`.

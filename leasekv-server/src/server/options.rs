@@ -105,6 +105,9 @@ impl GivenOptions {
                 true if name == SKIP_ENTRY.name && found.contains_key(name) => {
                     found.insert(word.name, format!("{},{value}", found[name]));
                 }
+                true if name == "check-backup" && found.contains_key(name) => {
+                    return Err(format!("--{name}: said twice"));
+                }
                 true => drop(found.insert(word.name, value)),
                 false => self.insert(word, value, format!("--{name}"))?,
             }
@@ -121,7 +124,10 @@ impl GivenOptions {
     pub fn parse_file(&mut self, file: &str, bytes: &[u8]) -> Result<(), String> {
         let text = text::decode(bytes).map_err(|problem| format!("{file}: {problem}"))?;
         let mut here = GivenOptions::default();
-        for (line, number) in text.lines().zip(1..) {
+        let lines = text
+            .lines()
+            .flat_map(|line| line.trim_end_matches('\r').split('\r'));
+        for (line, number) in lines.zip(1..) {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -290,6 +296,19 @@ mod tests {
         ] {
             let problem = GivenOptions::default().parse_file("a.conf", bytes);
             assert_eq!(problem.expect_err("a mistake"), expected);
+        }
+    }
+
+    #[test]
+    fn all_kinds_of_line_ends_are_read() {
+        for end in ["\n", "\r\n", "\r", "\r\r\n"] {
+            let file = ["# a comment", "", "id = 1", "port = 2", ""].join(end);
+            let problem = GivenOptions::default().parse_file("a.conf", file.as_bytes());
+            assert!(
+                problem
+                    .expect_err("a mistake")
+                    .starts_with("a.conf:4: port: ")
+            );
         }
     }
 

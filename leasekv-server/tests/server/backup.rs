@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
@@ -90,6 +90,9 @@ fn by_key(mut bytes: &[u8]) -> BTreeMap<Vec<u8>, DumpedKey> {
         let words: Vec<Vec<u8>> = words.collect();
         let length: usize = words.iter().map(Vec::len).sum();
         assert!(length < 1 << 20, "a request of {length} bytes");
+        if words[0] == b"ECHO" {
+            continue;
+        }
         let (requests, expiry) = keys.entry(words[1].clone()).or_default();
         match &words[0][..] {
             b"PEXPIREAT" => {
@@ -223,6 +226,61 @@ fn the_files_of_a_server_that_has_ended_are_read_and_not_changed() {
     );
 }
 
+/// Runs `--check-backup`. Returns the exit status and the output.
+fn check(file: &Path, input: Stdio) -> (Option<i32>, String) {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+    let output = program
+        .arg("--check-backup")
+        .arg(file)
+        .stdin(input)
+        .output();
+    let output = output.expect("it runs");
+    let said = [output.stdout, output.stderr].concat();
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&said).into_owned(),
+    )
+}
+
+#[test]
+fn a_backup_says_whether_it_is_whole() {
+    let mut cluster = Cluster::start(1, &[]);
+    let mut client = cluster.leader_client();
+    client.submit(&["SET", "text", "a value", "EX", "1000"]);
+    client.submit(&["XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM"]);
+    client.submit(&["SELECT", "3"]);
+    client.submit(&["RPUSH", "text", "a", "b"]);
+    let running = cluster.dump(0);
+    cluster.kill(0);
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("backup.resp");
+    assert_eq!(check(&file, Stdio::null()).0, Some(2));
+    for backup in [running, cluster.dump(0)] {
+        let text = String::from_utf8(backup).expect("a text");
+        let echo = "*2\r\n$4\r\nECHO\r\n";
+        let first_key = 1 + text[1..].find('*').expect("a request");
+        let end = text.rfind(echo).expect("an end");
+        for (contents, status, expected) in [
+            (&*text, 0, "the backup is whole, with 3 keys"),
+            (&text[..end], 1, "it is cut off"),
+            (&text.replace("a value", "a valve"), 1, "it was changed"),
+            (&text.repeat(2), 1, "it was extended"),
+            (&text.replace("\r\n", "\n"), 1, "line ends were converted"),
+            ("", 1, "it is empty"),
+            (&text[first_key..end], 3, "an earlier release"),
+        ] {
+            fs::write(&file, contents).expect("a file");
+            let input = fs::File::open(&file).expect("a file").into();
+            for (code, said) in [check(&file, Stdio::null()), check(Path::new("-"), input)] {
+                assert!(
+                    code == Some(status) && said.contains(expected),
+                    "{code:?} {said}"
+                );
+            }
+        }
+    }
+}
+
 #[test]
 fn a_dump_says_why_there_is_none() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -274,7 +332,7 @@ fn encrypted_servers_are_dumped_with_the_files_that_they_were_started_with() {
     // A server without peers needs no `--tls-ca`, and neither does `--dump` for it. But without a CA, `--dump` fails
     // once the certificate on disk differs from the one that the server uses.
     let single = Cluster::start_with(1, &alone, Some(authority.client_config()));
-    assert_eq!(expect_dump(dump(&single, 0, 1, &alone)), b"");
+    assert!(by_key(&expect_dump(dump(&single, 0, 1, &alone))).is_empty());
     authority.issue(directory.path(), "127.0.0.1");
     let said = expect_refusal(&dump(&single, 0, 1, &alone));
     assert!(

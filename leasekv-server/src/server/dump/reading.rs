@@ -1,0 +1,340 @@
+//! Reads a backup's requests one at a time, and verifies that it is whole.
+
+use std::fmt;
+use std::io::{self, BufRead, Read};
+
+use super::seal::{BEGINNING, COMMAND, Tally, number};
+
+/// The most memory for one request. No backup has a longer one, because keys and elements are limited.
+const MAX_REQUEST_BYTES: usize = 256 << 20;
+/// The memory that a word takes besides its bytes.
+const BYTES_PER_WORD: usize = size_of::<Vec<u8>>();
+/// The longest line with a length.
+const MAX_LINE_BYTES: u64 = 32;
+
+/// The reason why a file is not known to be a whole backup. Positions are offsets in bytes.
+#[derive(Debug)]
+pub enum Flaw {
+    Unreadable(io::Error),
+    Empty,
+    /// The file is something else, as the text says.
+    Foreign(&'static str),
+    LineEnds,
+    Cut {
+        at: u64,
+        keys: u64,
+    },
+    /// The request that begins here is invalid.
+    Malformed {
+        at: u64,
+    },
+    /// The last request does not match the ones before.
+    Changed,
+    Extended {
+        at: u64,
+    },
+    /// All requests are valid, but the file has neither the first nor the last request of today's backups.
+    Unsealed {
+        keys: u64,
+    },
+}
+
+impl fmt::Display for Flaw {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Flaw::Unreadable(error) => error.fmt(f),
+            Flaw::Empty => f.write_str("it is empty: the dump has failed, or an earlier release has dumped a store without keys"),
+            Flaw::Foreign(what) => write!(f, "it is not a backup as --dump prints it: {what}"),
+            Flaw::LineEnds => f.write_str("its line ends were converted, which also changes values. Copy the original again, as a binary file"),
+            Flaw::Cut { at, keys } => write!(f, "it is cut off: it ends after {at} bytes and {keys} keys, without a checksum"),
+            Flaw::Malformed { at } => write!(f, "it was changed: the request at byte {at} is invalid. If it was copied as text, line ends in its values may have been converted"),
+            Flaw::Changed => f.write_str("it was changed: the count or the checksum at its end does not match its contents"),
+            Flaw::Extended { at } => write!(f, "it was extended: the backup is whole, but other data follows its {at} bytes"),
+            Flaw::Unsealed { keys } => write!(f, "it cannot be verified: like a backup of an earlier release, it has no checksum. It has valid requests for {keys} keys, but more may be missing"),
+        }
+    }
+}
+
+impl From<io::Error> for Flaw {
+    fn from(error: io::Error) -> Flaw {
+        Flaw::Unreadable(error)
+    }
+}
+
+/// Reads a whole backup, and returns its number of keys.
+///
+/// # Errors
+///
+/// The reason why it is not known to be whole.
+pub fn check(from: impl BufRead) -> Result<u64, Flaw> {
+    let mut reader = Reader::new(from);
+    while reader.next_request()?.is_some() {}
+    Ok(reader.tally.keys)
+}
+
+/// A reader of a backup. It holds only one request in memory.
+pub struct Reader<R> {
+    from: R,
+    tally: Tally,
+    /// The number of bytes read.
+    position: u64,
+    /// The position at which the present request begins.
+    start: u64,
+    is_sealed: bool,
+    line: Vec<u8>,
+}
+
+impl<R> fmt::Debug for Reader<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Reader at byte {}", self.position)
+    }
+}
+
+impl<R: BufRead> Reader<R> {
+    pub fn new(from: R) -> Reader<R> {
+        Reader {
+            from,
+            tally: Tally::new(),
+            position: 0,
+            start: 0,
+            is_sealed: false,
+            line: Vec::new(),
+        }
+    }
+
+    /// Returns the words of the next request that restores data, or `None` at the end of a whole backup. The requests
+    /// are verified only then.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the backup is not known to be whole. After an error or `None`, do not call this again.
+    pub fn next_request(&mut self) -> Result<Option<Vec<Vec<u8>>>, Flaw> {
+        self.start = self.position;
+        if self.from.fill_buf()?.is_empty() {
+            return Err(match (self.position, self.is_sealed) {
+                (0, _) => Flaw::Empty,
+                (_, true) => self.cut(),
+                (_, false) => Flaw::Unsealed {
+                    keys: self.tally.keys,
+                },
+            });
+        }
+        let before = self.tally.clone();
+        let words = self.read_words()?;
+        match (&*words[0], &words[1..], self.start) {
+            (COMMAND, [text], 0) if text == BEGINNING => {
+                self.is_sealed = true;
+                self.next_request()
+            }
+            (b"SET" | b"DEL" | b"SELECT", _, 0) => Ok(Some(self.counted(words))),
+            (_, _, 0) => Err(Flaw::Foreign(
+                "its beginning is missing or changed, or a later release has written it",
+            )),
+            (COMMAND, [text], _) if text == before.end().as_bytes() => {
+                match self.from.fill_buf()? {
+                    [] => Ok(None),
+                    _ => Err(Flaw::Extended { at: self.position }),
+                }
+            }
+            (COMMAND, ..) => Err(Flaw::Changed),
+            _ => Ok(Some(self.counted(words))),
+        }
+    }
+
+    fn counted(&mut self, words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+        self.tally.add_request(&words[0]);
+        words
+    }
+
+    /// Reads a request, which has at least one word.
+    fn read_words(&mut self) -> Result<Vec<Vec<u8>>, Flaw> {
+        let (mut words, mut room) = (Vec::new(), MAX_REQUEST_BYTES);
+        for _ in 0..self.read_length(b'*')? {
+            let length = self.read_length(b'$')?;
+            let left = room.checked_sub(length.saturating_add(BYTES_PER_WORD));
+            room = left.ok_or_else(|| self.malformed())?;
+            let mut word = Vec::with_capacity((length + 2).min(1 << 20));
+            let count = (&mut self.from)
+                .take(length as u64 + 2)
+                .read_to_end(&mut word)?;
+            self.tally.add_bytes(&word);
+            self.position += count as u64;
+            if count < length + 2 {
+                return Err(self.cut());
+            }
+            if !word.ends_with(b"\r\n") {
+                return Err(self.malformed());
+            }
+            word.truncate(length);
+            words.push(word);
+        }
+        match words.is_empty() {
+            true => Err(self.malformed()),
+            false => Ok(words),
+        }
+    }
+
+    /// Reads a line that has `mark` and a number.
+    fn read_length(&mut self, mark: u8) -> Result<usize, Flaw> {
+        let is_first = self.position == 0;
+        self.line.clear();
+        let mut from = (&mut self.from).take(MAX_LINE_BYTES);
+        self.position += from.read_until(b'\n', &mut self.line)? as u64;
+        self.tally.add_bytes(&self.line);
+        let Some(rest) = self.line.strip_prefix(&[mark]) else {
+            return Err(match &*self.line {
+                [] => self.cut(),
+                line if is_first => Flaw::Foreign(describe(line)),
+                _ => self.malformed(),
+            });
+        };
+        let count = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        let (digits, end) = rest.split_at(count);
+        match end {
+            b"\r\n" => number(digits).ok_or_else(|| self.malformed()),
+            b"" | b"\r" if self.line.len() < MAX_LINE_BYTES as usize => Err(self.cut()),
+            [b'\r' | b'\n', ..] if is_first => Err(Flaw::LineEnds),
+            _ => Err(self.malformed()),
+        }
+    }
+
+    fn cut(&self) -> Flaw {
+        Flaw::Cut {
+            at: self.position,
+            keys: self.tally.keys,
+        }
+    }
+
+    fn malformed(&self) -> Flaw {
+        Flaw::Malformed { at: self.start }
+    }
+}
+
+/// Says what a file is that does not begin with a request.
+fn describe(start: &[u8]) -> &'static str {
+    match start {
+        [0x1f, 0x8b, ..]
+        | [0x28, 0xb5, 0x2f, 0xfd, ..]
+        | [0xfd, b'7', b'z', ..]
+        | [b'B', b'Z', b'h', ..] => "it is compressed. Unpack it into --check-backup -",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
+            "it was saved as text, with a byte order mark. Copy the original again, as a binary file"
+        }
+        _ if start.starts_with(b"REDIS") || start.starts_with(b"VALKEY") => "it is an RDB file",
+        _ => "it does not begin with a request",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::super::requests::request;
+    use super::super::seal::Sealer;
+    use super::*;
+
+    /// The requests for three keys. Some words look like parts of requests.
+    fn requests() -> Vec<u8> {
+        let all: [&[&[u8]]; 6] = [
+            &[b"SELECT", b"1"],
+            &[b"SET", b"SET", b"*3\r\n$3\r\nDEL\r\n"],
+            &[b"DEL", b"*list"],
+            &[b"RPUSH", b"*list", b"", b"DEL", b"a\nb"],
+            &[b"SELECT", b"0"],
+            &[b"SET", b"", b"\xff\0"],
+        ];
+        let mut bytes = Vec::new();
+        for words in all {
+            request(words, &mut bytes).expect("memory takes anything");
+        }
+        bytes
+    }
+
+    fn sealed(requests: &[u8], chunk_bytes: usize) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut sealer = Sealer::new(&mut bytes);
+        for chunk in requests.chunks(chunk_bytes) {
+            sealer.write_all(chunk).expect("memory takes anything");
+        }
+        sealer.end().expect("memory takes anything");
+        bytes
+    }
+
+    fn flaw(bytes: &[u8]) -> Flaw {
+        check(bytes).expect_err("it is not whole")
+    }
+
+    #[test]
+    fn a_whole_backup_has_its_keys_counted() {
+        for chunk_bytes in 1..50 {
+            let backup = sealed(&requests(), chunk_bytes);
+            let reader = io::BufReader::with_capacity(chunk_bytes, &*backup);
+            assert_eq!(check(reader).expect("it is whole"), 3);
+        }
+        assert_eq!(check(&*sealed(b"", 1)).expect("it is whole"), 0);
+    }
+
+    #[test]
+    fn every_cut_and_every_changed_bit_is_noticed() {
+        let backup = sealed(&requests(), 100);
+        for at in 1..backup.len() {
+            assert!(matches!(flaw(&backup[..at]), Flaw::Cut { .. }), "{at}");
+        }
+        for (at, bit) in (0..backup.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+            let mut changed = backup.clone();
+            changed[at] ^= 1 << bit;
+            assert!(!matches!(flaw(&changed), Flaw::Unsealed { .. }), "{at}");
+        }
+    }
+
+    #[test]
+    fn no_backup_with_a_piece_removed_or_repeated_is_whole() {
+        let (backup, mut random) = (sealed(&requests(), 100), StdRng::seed_from_u64(1));
+        for _ in 0..5_000 {
+            let [end, start] = [(); 2].map(|()| random.random_range(0..=backup.len()));
+            let spliced = [&backup[..end], &backup[start..]].concat();
+            assert_eq!(check(&*spliced).is_ok(), spliced == backup, "{end} {start}");
+        }
+    }
+
+    #[test]
+    fn each_flaw_is_named() {
+        let backup = sealed(&requests(), 100);
+        let text = String::from_utf8_lossy(&backup).into_owned();
+        let cases: [(Vec<u8>, &str); 11] = [
+            (Vec::new(), "it is empty"),
+            (
+                requests(),
+                "earlier release, it has no checksum. It has valid requests for 3 keys",
+            ),
+            ([&*backup, b"\n"].concat(), "it was extended"),
+            ([&*backup, &*backup].concat(), "it was extended"),
+            ([requests(), backup].concat(), "it was changed"),
+            (
+                text.replace("\r\n", "\n").into(),
+                "line ends were converted",
+            ),
+            (
+                text.replace("\r\n", "\r").into(),
+                "line ends were converted",
+            ),
+            (
+                text.replace('\n', "\r\n").into(),
+                "line ends were converted",
+            ),
+            (b"\x1f\x8b\x08".into(), "it is compressed"),
+            (b"REDIS0011".into(), "an RDB file"),
+            (
+                b"*1\r\n$18446744073709551615\r\n".into(),
+                "at byte 0 is invalid",
+            ),
+        ];
+        for (bytes, expected) in cases {
+            let message = flaw(&bytes).to_string();
+            assert!(message.contains(expected), "{message}");
+        }
+    }
+}
