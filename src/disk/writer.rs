@@ -94,7 +94,8 @@ pub enum Job {
 }
 
 impl Job {
-    fn bytes(&self) -> usize {
+    /// The length of the job's batch; 0 if it has none.
+    pub fn bytes(&self) -> usize {
         match self {
             Job::Write(batch) => batch.bytes(),
             Job::RaiseFormat(_) | Job::InstallSnapshot(..) => 0,
@@ -110,6 +111,8 @@ struct Compaction {
     /// The sequence number of the last log write queued before this snapshot. The snapshot is completed only once that
     /// write is durable. Otherwise the snapshot on disk could be ahead of the log.
     after: u64,
+    /// The least number of bytes of the snapshot to write for each byte of the log.
+    ratio: usize,
 }
 
 impl Shared {
@@ -195,12 +198,19 @@ impl Writer {
     /// Queues a snapshot for log compaction, cancelling any earlier one that is unfinished. The snapshot is written a
     /// few pieces at a time, between writes to the log.
     pub fn compact(&self, meta: SnapshotMeta, pieces: Box<dyn Pieces>) {
+        self.compact_with_ratio(meta, pieces, SNAPSHOT_TO_LOG_RATIO);
+    }
+
+    /// Like [`compact`](Self::compact), but writes at least `ratio` bytes of the snapshot for each byte of the log. This
+    /// slows down the log if the disk has little room for it.
+    pub fn compact_with_ratio(&self, meta: SnapshotMeta, pieces: Box<dyn Pieces>, ratio: usize) {
         let mut state = self.shared.state();
         state.progress.is_compacting = true;
         state.compaction = Some(Compaction {
             meta,
             pieces,
             after: state.last_number,
+            ratio: ratio.max(SNAPSHOT_TO_LOG_RATIO),
         });
         self.shared.wake_thread(state);
     }
@@ -394,10 +404,16 @@ impl<W: Fn()> Worker<W> {
         directory: &mut Directory<F>,
         compaction: &mut Option<Compaction>,
     ) -> Result<(), Failure> {
-        let Some(Compaction { pieces, after, .. }) = compaction else {
+        let Some(Compaction {
+            pieces,
+            after,
+            ratio,
+            ..
+        }) = compaction
+        else {
             return Ok(());
         };
-        let share = SNAPSHOT_BYTES_PER_TURN.max(SNAPSHOT_TO_LOG_RATIO * log_bytes);
+        let share = SNAPSHOT_BYTES_PER_TURN.max(ratio.saturating_mul(log_bytes));
         let mut written = 0;
         while written < share {
             if let Some(piece) = pieces.next() {

@@ -103,8 +103,22 @@ pub fn open<C: Storable, S: Recoverable<C>>(
     options: RecoveryOptions<S>,
     wake: impl Fn() + Send + 'static,
 ) -> Result<(Writer, Contents<C, S>), String> {
+    open_with(path, Settings::default(), options, wake)
+}
+
+/// Like [`open`], but with other settings than the default ones.
+///
+/// # Errors
+///
+/// As for [`open`].
+pub fn open_with<C: Storable, S: Recoverable<C>>(
+    path: &Path,
+    settings: Settings,
+    options: RecoveryOptions<S>,
+    wake: impl Fn() + Send + 'static,
+) -> Result<(Writer, Contents<C, S>), String> {
     let files = RealFiles::lock(path).map_err(|error| error.to_string())?;
-    let (directory, contents) = read(files, Settings::default(), options)?;
+    let (directory, contents) = read(files, settings, options)?;
     if let Some(torn) = &contents.torn {
         log::info!("a crash had left something unfinished, which is cut off: {torn}");
     }

@@ -65,7 +65,9 @@ use ::log::info;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION};
 use crate::redis::transaction::commands;
-use crate::redis::{Command, Error, Frozen, Keyspace, Kind, RequestLimits, Spec, slot, unpack};
+use crate::redis::{
+    Command, DiskRoom, Error, Frozen, Keyspace, Kind, RequestLimits, Spec, slot, unpack,
+};
 use commit_latency::CommitLatency;
 use freshness::Freshness;
 use group::Group;
@@ -136,6 +138,8 @@ pub struct Member {
     pub observer: Option<Box<dyn ApplyObserver>>,
     /// Whether writes must be refused because too many members are short of disk space.
     lacks_disk: bool,
+    /// The disk space that requests may use, and the keyspace's size when that was measured.
+    measured_room: (DiskRoom, usize),
     /// The latest version of the log format that all members can read.
     allowed_version: u32,
     /// The log format version to upgrade to without waiting for every member to confirm support. A membership change
@@ -258,6 +262,7 @@ impl Member {
             max_memory: None,
             observer: None,
             lacks_disk: false,
+            measured_room: (DiskRoom::UNLIMITED, 0),
             allowed_version: FIRST_VERSION,
             required_version: FIRST_VERSION,
             stored_version,
@@ -399,7 +404,13 @@ impl Member {
                 && spec.may_add(args);
             return is_refused.then_some(Error::DISK_FULL);
         }
-        // Only commands that can add data are refused. For a wrapper such as `EXEC` or `ONCE`, check the commands
+        if self.lacks_disk && spec.kind == Kind::Write && self.leadership.term().is_some() {
+            let logged = args.iter().map(|arg| arg.len() + 1).sum();
+            if !self.disk_room().fits(logged, [0, 0], false) {
+                return Some(Error::DISK_FULL);
+            }
+        }
+        // Otherwise only commands that can add data are refused. For a wrapper such as `EXEC` or `ONCE`, check the commands
         // inside it.
         let needs_memory = |spec: &Spec, args: &[&[u8]]| {
             let (spec, args) = spec.inner(args);

@@ -6,16 +6,31 @@ use super::Member;
 use super::batch::Batch;
 use super::group::{Group, TriedReplies};
 use super::options::WORK_PER_TURN;
-use crate::redis::Reply;
+use crate::redis::{DiskRoom, Reply};
 
 impl Member {
+    /// Sets the disk space that requests may use, given the present keyspace.
+    pub fn set_disk_room(&mut self, room: DiskRoom) {
+        self.measured_room = (room, self.store.keyspace.bytes());
+    }
+
+    /// The disk space that requests may still use.
+    pub(super) fn disk_room(&self) -> DiskRoom {
+        let (room, bytes) = self.measured_room;
+        room.without(2 * self.store.keyspace.bytes().saturating_sub(bytes))
+    }
+
     /// Whether `group` may enter the log only after a trial: it has a costly request, or its writes may find no space.
     pub(super) fn needs_trial(&self, group: &Group) -> bool {
         let may_fill = |max| {
             self.store.keyspace.key_bytes() + self.requests.proposed_growth() + group.growth > max
         };
+        let may_fill_disk = || {
+            let growth = self.requests.proposed_growth() + group.growth;
+            self.lacks_disk || !self.disk_room().is_ample_for(growth)
+        };
         let may_lack_space =
-            || group.growth > 0 && (self.lacks_disk || self.max_memory.is_some_and(may_fill));
+            || group.growth > 0 && (may_fill_disk() || self.max_memory.is_some_and(may_fill));
         self.has_trials() && (group.is_costly || may_lack_space())
     }
 
@@ -24,6 +39,7 @@ impl Member {
     ///
     /// All earlier entries must be applied.
     pub(super) fn try_group(&mut self, group: &mut Group, first: &Batch) -> VecDeque<Batch> {
+        let disk_room = self.disk_room();
         let keyspace = &mut self.store.keyspace;
         let (mut clock, key_bytes) = (keyspace.clock(), keyspace.key_bytes());
         first.update_clock(&mut clock);
@@ -32,6 +48,7 @@ impl Member {
         let (mut tried, mut count, mut growth) = (TriedReplies::default(), 0, 0);
         let parts = keyspace.trial(clock, options.entry_bytes, |trial| {
             trial.lacks_disk = self.lacks_disk;
+            trial.disk_room = disk_room;
             for (request, args) in group.each(&group.writes) {
                 let run = |reply: &mut Reply| trial.request(request.spec, &args, reply);
                 let start = tried.replies.bytes();

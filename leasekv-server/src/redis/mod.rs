@@ -47,7 +47,7 @@ pub use keyspace::{Frozen, Keyspace};
 pub use packed::{Args, pack, unpack};
 pub use parse::{Limits, Parser};
 pub use reply::{Protocol, Reply};
-pub use request_limits::{RequestLimits, Stopwatch};
+pub use request_limits::{DiskRoom, RequestLimits, Stopwatch};
 pub use slot::slot;
 pub use table::{Command, Kind, Spec, find, find_write, look_up};
 

@@ -64,6 +64,58 @@ impl Default for RequestLimits {
     }
 }
 
+/// The disk space that requests may still use, in bytes. Each takes its length in the log, and what it adds to snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskRoom {
+    /// The room for requests that add data.
+    pub for_growth: usize,
+    /// The room for all other requests. It includes `for_growth`.
+    pub for_others: usize,
+    /// The size up to which a request that adds no data runs even without room.
+    pub small_bytes: usize,
+    /// The free space. No request may log more than half of it, however much data it removes.
+    pub free_bytes: usize,
+}
+
+impl DiskRoom {
+    pub const UNLIMITED: DiskRoom = DiskRoom {
+        for_growth: usize::MAX,
+        for_others: usize::MAX,
+        small_bytes: usize::MAX,
+        free_bytes: usize::MAX,
+    };
+
+    /// The room that is left once `bytes` are used.
+    pub fn without(self, bytes: usize) -> DiskRoom {
+        DiskRoom {
+            for_growth: self.for_growth.saturating_sub(bytes),
+            for_others: self.for_others.saturating_sub(bytes),
+            free_bytes: self.free_bytes.saturating_sub(bytes),
+            ..self
+        }
+    }
+
+    /// Whether there is surely room for writes that neither log nor add more than `bytes`.
+    pub fn is_ample_for(self, bytes: usize) -> bool {
+        bytes <= self.for_growth / 2
+    }
+
+    /// Whether there is room for a request that logs `logged` bytes, and changes the keyspace's size from `before` to
+    /// `after`.
+    pub fn fits(self, logged: usize, [before, after]: [usize; 2], is_growth: bool) -> bool {
+        // New data is stored twice while a snapshot is written: in that one, and in the log or the snapshot before.
+        let cost = match after.checked_sub(before) {
+            Some(added) => added + added.max(logged),
+            None => logged.saturating_sub(before - after),
+        };
+        let room = match is_growth {
+            true => self.for_growth,
+            false => self.for_others.max(self.small_bytes),
+        };
+        cost <= room && logged <= self.free_bytes / 2
+    }
+}
+
 /// A limit that a request has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Limit {

@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::time::Duration;
 
-use log::info;
+use log::{info, warn};
 
+use super::disk_space::{DiskSpace, Reserve};
 use super::identity::Identity;
 use super::replay::Replay;
 use super::replay::marker::Marker;
-use crate::member::{Batch, Member, Recovered};
-use leasekv::consensus::{Time, Write};
-use leasekv::disk::{Failure, Job, Writer};
+use super::settings::Settings;
+use crate::member::{Member, Recovered};
+use leasekv::consensus::Time;
+use leasekv::disk::{self, Failure, Job, Writer};
 use leasekv::stored::opening::{self, Contents};
 use leasekv::stored::{codec, jobs};
 
@@ -21,6 +23,10 @@ const MIN_EXCESS_BYTES: usize = 64 << 20;
 /// On a nearly full disk, a snapshot is due sooner: when the stored snapshot and log together exceed the keyspace's
 /// size by this many bytes, or by 12.5% if that is more.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
+/// What a frame of the log takes besides its batches, in bytes.
+const FRAME_BYTES: usize = 32;
+/// The files in which Redis and Valkey keep their data by default.
+const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
 
 /// Identifies one submission to the disk thread. Later submissions have higher tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,15 +46,26 @@ pub struct Directory {
     pub metadata: BTreeMap<u8, Vec<u8>>,
     /// Records which of the recovered entries is being applied. It is to be passed on to the member.
     pub marker: Option<Marker>,
-    /// The Raft writes that the disk thread has not yet made durable, oldest first. Each has the disk thread's ticket,
-    /// the sequence number that Raft gave it, and the time of submission.
-    in_flight: VecDeque<(Ticket, u64, Time)>,
+    /// The Raft writes that the disk thread has not yet made durable, oldest first.
+    in_flight: VecDeque<Submitted>,
     /// The latencies of recent disk writes. The event loop drains this list into the metrics.
     pub sync_latencies: Vec<Duration>,
     /// The approximate size on disk of the snapshot plus the log.
     stored_bytes: usize,
-    /// Whether the disk is short of space: the next snapshot would leave less free space than the configured reserve.
-    pub is_low_on_space: bool,
+    /// The bytes that were logged since the last snapshot began. After a start, all stored bytes count.
+    logged_bytes: usize,
+    pub space: DiskSpace,
+}
+
+/// A Raft write that was passed to the disk thread.
+#[derive(Debug)]
+struct Submitted {
+    ticket: Ticket,
+    /// The sequence number that Raft gave it.
+    number: u64,
+    at: Time,
+    /// Its length in the log.
+    bytes: usize,
 }
 
 impl Directory {
@@ -59,13 +76,17 @@ impl Directory {
     ///
     /// An error message: the reason why the directory cannot be used.
     pub fn open(
-        path: &Path,
+        settings: &Settings,
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Directory, Option<Recovered>), String> {
+        let path = &settings.data;
+        warn_of_redis_files(path);
+        let reserve = Reserve::of(path, settings.disk_reserve);
+        let segments = disk::Settings::with_segment_bytes(reserve.segment_bytes());
         let mut marker = Marker::for_server(path);
         let options = Replay::options(identity, &BTreeSet::new(), &mut marker);
-        let (writer, contents) = opening::open(path, options, wake)?;
+        let (writer, contents) = opening::open_with(path, segments, options, wake)?;
         let Contents {
             recovered,
             metadata,
@@ -83,7 +104,8 @@ impl Directory {
             marker: Some(marker),
             in_flight: VecDeque::new(),
             sync_latencies: Vec::new(),
-            is_low_on_space: false,
+            logged_bytes: bytes,
+            space: DiskSpace::watch(path, reserve)?,
             stored_bytes: bytes,
         };
         Ok((directory, recovered))
@@ -97,12 +119,11 @@ impl Directory {
     pub fn durable(&mut self, now: Time) -> Result<Option<u64>, Failure> {
         let durable = self.writer.newly_durable()?.map(Ticket);
         let mut last = None;
-        while let Some((_, number, since)) = self
-            .in_flight
-            .pop_front_if(|(ticket, ..)| Some(*ticket) <= durable)
-        {
-            self.sync_latencies.push(now.since(since));
-            last = Some(number);
+        let is_durable = |write: &mut Submitted| Some(write.ticket) <= durable;
+        while let Some(write) = self.in_flight.pop_front_if(is_durable) {
+            self.sync_latencies.push(now.since(write.at));
+            self.space.note_written(write.bytes);
+            last = Some(write.number);
         }
         Ok(last)
     }
@@ -124,31 +145,43 @@ impl Directory {
         let keys = member.keyspace().bytes();
         if let Some(write) = member.take_write() {
             if write.snapshot.is_some() {
-                self.stored_bytes = keys;
+                (self.stored_bytes, self.logged_bytes) = (keys, 0);
             }
-            self.stored_bytes += log_bytes(&write);
             let commit = codec::write_index(member.consensus().log().commit_index());
             let mut jobs = jobs::jobs(&write, &commit);
             if member.disk_format() > self.format {
                 self.format = member.disk_format();
                 jobs.insert(0, Job::RaiseFormat(self.format));
             }
+            let bytes = jobs.iter().map(|job| job.bytes() + FRAME_BYTES).sum();
+            self.stored_bytes += bytes;
+            self.logged_bytes += bytes;
+            self.space.note_queued(bytes);
             let ticket = self.submit(jobs);
-            self.in_flight.push_back((ticket, write.number, now));
+            self.in_flight.push_back(Submitted {
+                ticket,
+                number: write.number,
+                at: now,
+                bytes,
+            });
         }
-        let excess = match self.is_low_on_space {
+        let excess = match self.space.is_low() {
             true => SHORT_EXCESS_BYTES.max(keys / 8),
             false => MIN_EXCESS_BYTES.max(keys / 4 * 3),
         };
-        if self.stored_bytes > keys + excess
+        let budget = self.space.log_budget(keys);
+        if (self.stored_bytes > keys + excess || self.logged_bytes > budget)
+            && self.space.fits_snapshot(keys)
             && !self.writer.progress().is_compacting
             && !member.keyspace().has_parts()
             && let Some(snapshot) = member.take_snapshot()
         {
             info!("storing a snapshot through {}", snapshot.last);
-            self.writer
-                .compact(jobs::snapshot_meta(&snapshot), jobs::pieces(&snapshot));
-            self.stored_bytes = keys;
+            // Until the snapshot is finished, the log may grow by half of its budget.
+            let ratio = keys.div_ceil(budget / 2);
+            let (meta, pieces) = (jobs::snapshot_meta(&snapshot), jobs::pieces(&snapshot));
+            self.writer.compact_with_ratio(meta, pieces, ratio);
+            (self.stored_bytes, self.logged_bytes) = (keys, 0);
         }
     }
 
@@ -158,7 +191,14 @@ impl Directory {
     }
 }
 
-fn log_bytes(write: &Write<Batch>) -> usize {
-    let batches = write.entries.iter().filter_map(|entry| entry.command());
-    batches.map(|batch| batch.requests.len()).sum()
+/// Warns if the directory has data of Redis, because its owner probably expects those keys to be loaded.
+fn warn_of_redis_files(directory: &Path) {
+    let paths = REDIS_FILES.iter().map(|name| directory.join(name));
+    for path in paths.filter(|path| path.exists()) {
+        warn!(
+            "{} is ignored: leasekv does not read the files of Redis, so its keys are NOT loaded. Copy them from a running Redis \
+             with a client, and move this out of --data",
+            path.display()
+        );
+    }
 }

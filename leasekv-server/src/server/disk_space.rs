@@ -1,14 +1,24 @@
 //! Watches the free disk space, and whether the data directory still exists.
+//!
+//! Only a snapshot frees disk space, so there must always be room for the next one. The *headroom* is the free space
+//! beyond that room. Once it is less than the reserve, the disk is *short*, and no data may be added. Other writes go on,
+//! and share the reserve as follows:
+//!
+//! - A snapshot begins when the log has taken a fifth of the headroom. Meanwhile the log takes half as much again at most.
+//! - A snapshot cannot free the log's last segment. That is an eighth of the reserve.
+//! - A single request must leave a quarter of the reserve, or three quarters if it adds data.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::thread::Thread;
 use std::time::Duration;
 
 use log::{info, warn};
 
+use crate::redis::DiskRoom;
 use leasekv::disk::Failure;
 
 /// The interval between checks of the free disk space.
@@ -21,21 +31,67 @@ const RESERVE_BYTES: u64 = 128 << 20;
 /// RESERVE_PER_DISK` free, whichever is less.
 const RESERVE_PER_DISK: u64 = 8;
 
+/// The least reserve, whatever `--disk-reserve` says: `MIN_RESERVE_BYTES` or `disk size / MIN_RESERVE_PER_DISK`,
+/// whichever is less. Deletions need it for their log entries.
+const MIN_RESERVE_BYTES: u64 = 16 << 20;
+const MIN_RESERVE_PER_DISK: u64 = 32;
+/// The length up to which a request that adds no data is logged although there is no headroom.
+const SMALL_REQUEST_BYTES: usize = 4 << 10;
+
+/// The disk space to keep free in addition to the next snapshot, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Reserve(u64);
+
+impl Reserve {
+    /// Chooses the reserve for a directory, which need not exist yet. `wanted` is the value of `--disk-reserve`.
+    pub fn of(directory: &Path, wanted: Option<u64>) -> Reserve {
+        let mut paths = directory.ancestors().chain([Path::new(".")]);
+        let (_, disk) = paths
+            .find_map(free_and_total_bytes)
+            .unwrap_or((0, u64::MAX));
+        let wanted = wanted.unwrap_or(RESERVE_BYTES.min(disk / RESERVE_PER_DISK));
+        Reserve(
+            wanted
+                .max(MIN_RESERVE_BYTES.min(disk / MIN_RESERVE_PER_DISK))
+                .max(4 << 10),
+        )
+    }
+
+    /// The part of the reserve that the server relies on. A larger reserve only stops growth sooner.
+    fn margin(self) -> u64 {
+        self.0.min(RESERVE_BYTES)
+    }
+
+    /// The size of the log's segments.
+    pub fn segment_bytes(self) -> u64 {
+        self.margin() / 8
+    }
+}
+
 /// The free space on the disk that contains the data directory.
 #[derive(Debug)]
 pub struct DiskSpace {
-    reserve_bytes: u64,
+    reserve: Reserve,
     directory: PathBuf,
     measured: Arc<Measurement>,
-    was_low: bool,
+    watcher: Thread,
+    /// The bytes of log that were passed to the disk thread since the start.
+    queued_bytes: u64,
+    /// The free space that the next snapshots need, as of the last [`update`](Self::update).
+    snapshot_bytes: u64,
+    is_low: bool,
 }
 
 /// What the background thread found when it last checked the data directory and its disk.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Measurement {
-    /// The disk space that is available for the next snapshot, in bytes. It includes the space of an unfinished
-    /// snapshot, and of obsolete snapshots that are about to be removed.
-    free_bytes: AtomicU64,
+    /// The bytes of log that were written since the start. The event loop sets this.
+    written_bytes: AtomicU64,
+    /// The disk space that is available for the next snapshot, plus `written_bytes` at that time. It includes the space
+    /// of an unfinished snapshot, and of obsolete snapshots that are about to be removed.
+    free_and_written_bytes: AtomicU64,
+    /// The free space plus the size of the snapshots and the log.
+    capacity_bytes: AtomicU64,
     /// Whether the directory is empty or does not exist.
     is_emptied: AtomicBool,
 }
@@ -44,27 +100,24 @@ impl DiskSpace {
     /// Starts a thread that regularly measures the free disk space and checks that `directory` still has files. Both
     /// can block, so they must not run on the event loop.
     ///
-    /// `reserve_bytes` is how much space must remain free after writing the next snapshot. `None` selects the default.
-    ///
     /// # Errors
     ///
     /// If the thread cannot be started.
-    pub fn watch(directory: &Path, reserve_bytes: Option<u64>) -> Result<DiskSpace, String> {
-        let (free, disk) = free_and_total_bytes(directory);
-        let reserve_bytes = reserve_bytes.unwrap_or(RESERVE_BYTES.min(disk / RESERVE_PER_DISK));
-        let measured = Arc::new(Measurement {
-            free_bytes: AtomicU64::new(free),
-            is_emptied: AtomicBool::new(false),
-        });
+    pub fn watch(directory: &Path, reserve: Reserve) -> Result<DiskSpace, String> {
+        let measured = Arc::new(Measurement::default());
+        measured.measure(directory);
         let (watched, shared) = (directory.to_owned(), Arc::downgrade(&measured));
         let watch = move || watch(&watched, &shared);
         let thread = std::thread::Builder::new().name("room".to_owned());
-        thread.spawn(watch).map_err(|error| error.to_string())?;
+        let thread = thread.spawn(watch).map_err(|error| error.to_string())?;
         Ok(DiskSpace {
-            reserve_bytes,
+            reserve,
             directory: directory.to_owned(),
             measured,
-            was_low: false,
+            watcher: thread.thread().clone(),
+            queued_bytes: 0,
+            snapshot_bytes: 0,
+            is_low: false,
         })
     }
 
@@ -86,25 +139,128 @@ impl DiskSpace {
         }
     }
 
-    /// Whether writing a snapshot of `snapshot_bytes` would leave less free disk space than `--disk-reserve` requires.
-    pub fn is_low(&mut self, snapshot_bytes: usize) -> bool {
-        let free = self.measured.free_bytes.load(Ordering::Relaxed);
-        let mut needed = self.reserve_bytes.saturating_add(snapshot_bytes as u64);
-        if self.was_low {
-            // Hysteresis: after a shortage, require a little extra space, so that the result does not flap.
-            needed = needed.saturating_add(self.reserve_bytes / 8);
+    /// Records that `bytes` of log were passed to the disk thread. They count as used from now on.
+    pub fn note_queued(&mut self, bytes: usize) {
+        self.queued_bytes += bytes as u64;
+    }
+
+    /// Records that `bytes` of the queued log are on the disk.
+    pub fn note_written(&self, bytes: usize) {
+        let written = &self.measured.written_bytes;
+        let before = written.fetch_add(bytes as u64, Ordering::Relaxed);
+        // On a small disk, several snapshots may free space within one interval.
+        let step = self.reserve.margin() / 32;
+        if before / step != (before + bytes as u64) / step {
+            self.watcher.unpark();
         }
-        let is_short = free < needed;
-        if is_short != self.was_low {
-            self.was_low = is_short;
-            match is_short {
+    }
+
+    /// The space that is free for the log and the next snapshot.
+    pub fn free_bytes(&self) -> u64 {
+        let measured = self.measured.free_and_written_bytes.load(Ordering::Relaxed);
+        measured.saturating_sub(self.queued_bytes)
+    }
+
+    /// The free space below which the disk is short.
+    pub fn needed_bytes(&self) -> u64 {
+        // Hysteresis: after a shortage, require a little extra space, so that the result does not flap.
+        let extra = if self.is_low { self.reserve.0 / 8 } else { 0 };
+        let reserve = self.reserve.0.saturating_add(extra);
+        reserve.saturating_add(self.snapshot_bytes)
+    }
+
+    /// Whether the disk is short of space, as of the last [`update`](Self::update).
+    pub fn is_low(&self) -> bool {
+        self.is_low
+    }
+
+    /// Decides whether the disk is short of space for a keyspace of `key_bytes`, and logs a change.
+    pub fn update(&mut self, key_bytes: usize) {
+        let (free, keys) = (self.free_bytes(), key_bytes as u64);
+        // Short commands can create much data. The next snapshot then takes more space than it frees, and must still
+        // leave room for the one after it.
+        let capacity = self.measured.capacity_bytes.load(Ordering::Relaxed);
+        self.snapshot_bytes = keys + keys.saturating_sub(capacity.saturating_sub(free));
+        let needed = self.needed_bytes();
+        if (free < needed) != self.is_low {
+            self.is_low = free < needed;
+            match self.is_low {
                 true => warn!(
                     "the disk is short of room: {free} bytes are free, and {needed} should be"
                 ),
                 false => info!("the disk has room again: {free} bytes are free"),
             }
         }
-        is_short
+    }
+
+    /// The disk space that a leader's requests may use. `is_cluster_short` says whether too few members have their
+    /// reserve free.
+    pub fn room(&self, is_cluster_short: bool) -> DiskRoom {
+        let (free, margin) = (self.free_bytes(), self.reserve.margin());
+        let headroom = free.saturating_sub(self.snapshot_bytes);
+        // The majority's disks decide. If this one is not like them, assume that they have the same reserve.
+        let (free, headroom) = match (self.is_low, is_cluster_short) {
+            (true, false) => (margin, margin),
+            (false, true) => (free, margin / 2),
+            _ => (free, headroom),
+        };
+        DiskRoom {
+            for_growth: to_usize(headroom.saturating_sub(margin / 4 * 3)),
+            for_others: to_usize(headroom.saturating_sub(margin / 4)),
+            small_bytes: if free > margin / 8 {
+                SMALL_REQUEST_BYTES
+            } else {
+                0
+            },
+            free_bytes: to_usize(free),
+        }
+    }
+
+    /// How long the log may become before the disk needs a snapshot of `key_bytes`. At least 2.
+    pub fn log_budget(&self, key_bytes: usize) -> usize {
+        let headroom = self.free_bytes().saturating_sub(key_bytes as u64);
+        let spare = headroom.saturating_sub(self.reserve.0);
+        to_usize(spare.max(headroom / 4).max(self.reserve.margin() / 64))
+    }
+
+    /// Whether there is room for a snapshot of `key_bytes`, and for the log meanwhile. Without it, a snapshot would fill
+    /// the disk and end the process.
+    pub fn fits_snapshot(&self, key_bytes: usize) -> bool {
+        self.free_bytes() >= key_bytes as u64 + self.reserve.margin() / 32
+    }
+}
+
+fn to_usize(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+impl Measurement {
+    /// Measures the free space. If that is unknown, it counts as endless.
+    fn measure(&self, directory: &Path) {
+        let written = self.written_bytes.load(Ordering::Relaxed);
+        let (free, _) = free_and_total_bytes(directory).unwrap_or((u64::MAX, u64::MAX));
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        let files = entries.filter_map(|entry| {
+            let name = entry.file_name().into_string().ok()?;
+            Some((name, entry.metadata().ok()?.len()))
+        });
+        let (snapshots, log): (Vec<_>, Vec<_>) = files
+            .filter(|(name, _)| name.starts_with("snapshot-") || name.starts_with("log-"))
+            .partition(|(name, _)| name.starts_with("snapshot-"));
+        let (unfinished, mut whole): (Vec<_>, Vec<_>) = snapshots
+            .into_iter()
+            .partition(|(name, _)| name.ends_with(".tmp"));
+        // Count old snapshots as free space, because they will soon be removed. Count an unfinished snapshot as free
+        // space too, or it would be counted twice: the server always demands room for a complete new snapshot.
+        whole.sort_unstable();
+        let newest = whole.pop();
+        let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);
+        let free = free.saturating_add(passing.sum());
+        let stored = log.iter().chain(&newest).map(|(_, bytes)| bytes);
+        let capacity = free.saturating_add(stored.sum());
+        self.capacity_bytes.store(capacity, Ordering::Relaxed);
+        let free = free.saturating_add(written);
+        self.free_and_written_bytes.store(free, Ordering::Relaxed);
     }
 }
 
@@ -115,33 +271,15 @@ fn watch(directory: &Path, shared: &Weak<Measurement>) {
             Err(error) => error.kind() == ErrorKind::NotFound,
         };
         seen.is_emptied.store(is_emptied, Ordering::Relaxed);
-        let (free_bytes, _) = free_and_total_bytes(directory);
-        seen.free_bytes.store(free_bytes, Ordering::Relaxed);
+        seen.measure(directory);
         drop(seen);
-        std::thread::sleep(INTERVAL);
+        std::thread::park_timeout(INTERVAL);
     }
 }
 
-/// Returns (free bytes, total bytes) for the file system that holds `directory`. Both are `u64::MAX` if unknown.
-fn free_and_total_bytes(directory: &Path) -> (u64, u64) {
-    let system = match rustix::fs::statvfs(directory) {
-        Ok(system) if system.f_blocks > 0 => system,
-        _ => return (u64::MAX, u64::MAX),
-    };
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let files = entries.filter_map(|entry| {
-        let name = entry.file_name().into_string().ok()?;
-        Some((name, entry.metadata().ok()?.len()))
-    });
-    let snapshots = files.filter(|(name, _)| name.starts_with("snapshot-"));
-    let (unfinished, mut whole): (Vec<_>, Vec<_>) =
-        snapshots.partition(|(name, _)| name.ends_with(".tmp"));
-    // Count old snapshots as free space, because they will soon be removed. Count an unfinished snapshot as free space
-    // too, or it would be counted twice: the server always demands room for a complete new snapshot.
-    whole.sort_unstable();
-    whole.pop();
-    let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);
-    let [free, all] =
-        [system.f_bavail, system.f_blocks].map(|it| it.saturating_mul(system.f_frsize));
-    (free.saturating_add(passing.sum()), all)
+/// Returns (free bytes, total bytes) for the file system that holds `directory`; `None` if they are unknown.
+fn free_and_total_bytes(directory: &Path) -> Option<(u64, u64)> {
+    let system = rustix::fs::statvfs(directory).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(system.f_frsize);
+    (system.f_blocks > 0).then(|| (bytes(system.f_bavail), bytes(system.f_blocks)))
 }

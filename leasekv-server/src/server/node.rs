@@ -7,7 +7,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use log::{info, warn};
 
 use super::directory::{Directory, Ticket};
-use super::disk_space::DiskSpace;
 use super::frames::{self, Frame};
 use super::identity::Identity;
 use super::keep_alive::lock;
@@ -46,7 +45,6 @@ pub struct Node {
     pub directory: Directory,
     /// The keys that are kept for `member verify`.
     pub checkpoints: Checkpoints,
-    disk_space: DiskSpace,
     started: Instant,
     /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
     last_leader: Id,
@@ -90,7 +88,7 @@ impl Node {
         let identity = Identity::read(settings)?;
         let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
-        let (mut directory, recovered) = Directory::open(path, &identity, move || {
+        let (mut directory, recovered) = Directory::open(settings, &identity, move || {
             // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
             let _ = woken.try_send(());
             wake();
@@ -139,7 +137,6 @@ impl Node {
             identity,
             directory,
             checkpoints: Checkpoints::default(),
-            disk_space: DiskSpace::watch(path, settings.disk_reserve)?,
             started,
             last_leader: id,
             has_led,
@@ -231,13 +228,15 @@ impl Node {
         // Exit if the data files were deleted. But a standalone server keeps running, because its memory holds the only
         // remaining copy of the keys.
         if !self.member.consensus().members().peers().is_empty() {
-            self.disk_space.check_files_exist()?;
+            self.directory.space.check_files_exist()?;
         }
-        self.directory.is_low_on_space = self.disk_space.is_low(self.member.keyspace().bytes());
+        self.directory.space.update(self.member.keyspace().bytes());
         self.peers.set_state(Status {
             has_log: self.member.consensus().has_log(),
-            lacks_room: self.directory.is_low_on_space,
+            lacks_room: self.directory.space.is_low(),
         });
+        let room = self.directory.space.room(self.peers.lacks_disk_space());
+        self.member.set_disk_room(room);
         self.member.sync_with_peers(now, &mut self.peers);
         before_work(self);
         let wall = SystemTime::now().duration_since(UNIX_EPOCH);

@@ -16,7 +16,7 @@ use super::{Keyspace, run_or_reply_error, tokens, transactions};
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::reply::{Protocol, Reply};
-use crate::redis::request_limits::{Guard, Limit};
+use crate::redis::request_limits::{DiskRoom, Guard, Limit};
 use crate::redis::script;
 use crate::redis::specs::{FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN};
 use crate::redis::table::{Command, Kind, Spec, look_up};
@@ -86,6 +86,8 @@ impl Keyspace {
 struct Usage {
     /// The memory of all keys before the request.
     key_bytes_before: usize,
+    /// The same, with tokens and scripts.
+    bytes_before: usize,
     /// The length of the outcome before the request.
     outcome_before: usize,
     /// Whether it has run a command that Redis refuses when memory is full.
@@ -102,15 +104,21 @@ pub struct Trial<'k> {
     usage: Usage,
     /// Whether to refuse requests that need disk space.
     pub lacks_disk: bool,
+    /// The disk space for all requests of the trial.
+    pub disk_room: DiskRoom,
+    /// The keyspace's size before the first request.
+    bytes_at_start: usize,
 }
 
 impl Trial<'_> {
     fn new(keyspace: &mut Keyspace, part_bytes: usize) -> Trial<'_> {
         Trial {
+            bytes_at_start: keyspace.bytes(),
             keyspace,
             outcome: OutcomeWriter::new(part_bytes),
             usage: Usage::default(),
             lacks_disk: false,
+            disk_room: DiskRoom::UNLIMITED,
         }
     }
 
@@ -133,11 +141,17 @@ impl Trial<'_> {
             return (self.keyspace).read(spec, args, self.keyspace.time_ms(), reply);
         }
         // A plain write may take the keys beyond the limit, as in Redis. Its own size bounds the excess.
-        if !(is_costly || (is_full || self.lacks_disk) && spec.may_add(args)) {
+        let may_fill_disk = || {
+            let room = self.disk_room_after(self.outcome.len(), self.keyspace.bytes());
+            let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
+            !room.is_ample_for(bytes + super::padding_bytes(spec, args))
+        };
+        if !(is_costly || (is_full || self.lacks_disk) && spec.may_add(args) || may_fill_disk()) {
             return self.run(spec, args, reply);
         }
         self.usage = Usage {
             key_bytes_before: key_bytes,
+            bytes_before: self.keyspace.bytes(),
             outcome_before: self.outcome.len(),
             ..Usage::default()
         };
@@ -161,12 +175,23 @@ impl Trial<'_> {
         });
     }
 
+    /// The disk space that is left once the outcome has `logged` bytes, and the keyspace has a size of `bytes`.
+    fn disk_room_after(&self, logged: usize, bytes: usize) -> DiskRoom {
+        let added = bytes.saturating_sub(self.bytes_at_start);
+        self.disk_room.without(added + added.max(logged))
+    }
+
     /// Decides whether there is space to keep the changes of the request that has just run. If not, returns the limit.
     fn lacking_space(&self) -> Option<Limit> {
         let (usage, key_bytes) = (self.usage, self.keyspace.key_bytes());
         let added = key_bytes.saturating_sub(usage.key_bytes_before);
         let logged = self.outcome.len() - usage.outcome_before;
         if self.lacks_disk && usage.has_added && (added > 0 || logged > PART_BYTES) {
+            return Some(Limit::Disk);
+        }
+        let room = self.disk_room_after(usage.outcome_before, usage.bytes_before);
+        let sizes = [usage.bytes_before, self.keyspace.bytes()];
+        if !room.fits(logged, sizes, usage.has_added && added > 0) {
             return Some(Limit::Disk);
         }
         let max = self.keyspace.limits.max_memory?;

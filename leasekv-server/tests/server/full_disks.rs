@@ -1,0 +1,225 @@
+//! Tests of servers on small file systems that they fill. These need mount namespaces; without them, they say so and pass.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use tempfile::TempDir;
+
+use crate::client::{Client, Value, request};
+use crate::cluster::{Cluster, wait_until};
+
+const DISK_BYTES: usize = 16 << 20;
+
+/// A tmpfs of `DISK_BYTES`. It exists in the namespace of a process that ends when its input is closed.
+struct Disk {
+    holder: Child,
+    path: PathBuf,
+    _mount_point: TempDir,
+}
+
+impl Disk {
+    fn new() -> Option<Disk> {
+        let mount_point = tempfile::tempdir().expect("a directory");
+        let script =
+            format!("mount -t tmpfs -o size={DISK_BYTES} none \"$0\" && echo && read line");
+        let mut command = Command::new("unshare");
+        command
+            .args(["-rm", "sh", "-c", &script])
+            .arg(mount_point.path());
+        let holder = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .ok()?;
+        let mut disk = Disk {
+            path: format!("/proc/{}/root{}", holder.id(), mount_point.path().display()).into(),
+            holder,
+            _mount_point: mount_point,
+        };
+        BufReader::new(disk.holder.stdout.take()?)
+            .lines()
+            .next()?
+            .ok()?;
+        Some(disk)
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        // Waiting closes its input.
+        let _ = self.holder.wait();
+    }
+}
+
+/// Starts `count` servers, each on a disk of its own.
+fn start(count: usize) -> Option<(Vec<Disk>, Cluster)> {
+    let Some(disks) = (0..count).map(|_| Disk::new()).collect::<Option<Vec<_>>>() else {
+        eprintln!("this test cannot run: `unshare -rm` cannot mount a tmpfs");
+        return None;
+    };
+    let mut cluster = Cluster::start(count, &[]);
+    for (position, disk) in disks.iter().enumerate() {
+        cluster.terminate(position);
+        let data = cluster.data_dir(position);
+        for file in fs::read_dir(&data).expect("a directory").flatten() {
+            fs::copy(file.path(), disk.path.join(file.file_name())).expect("a copy");
+        }
+        fs::remove_dir_all(&data).expect("it is removed");
+        std::os::unix::fs::symlink(&disk.path, data).expect("a link");
+        cluster.restart(position);
+    }
+    Some((disks, cluster))
+}
+
+fn is_refusal(reply: &Value) -> bool {
+    matches!(reply, Value::Error(error) if error.starts_with("MISCONF"))
+}
+
+/// Adds the keys 0, 1, ... by `command` with `arguments`, until that is refused for good. Returns their number.
+fn fill(cluster: &Cluster, command: &str, arguments: &[&str]) -> usize {
+    let (mut count, mut refusals, mut connection) = (0, 0, None);
+    while refusals < 30 {
+        let key = count.to_string();
+        let words = [&[command, &key], arguments].concat();
+        match cluster
+            .addresses()
+            .submit_with_retries(&mut connection, &words)
+        {
+            reply if is_refusal(&reply) => refusals += 1,
+            Value::Error(error) => panic!("{error}"),
+            _ => (count, refusals) = (count + 1, 0),
+        }
+    }
+    count
+}
+
+/// Sends a request `count` times, in pipelines. Returns how often it has run; otherwise it must be refused.
+fn flood(client: &mut Client, words: &[&str], count: usize) -> usize {
+    let mut accepted = 0;
+    for _ in 0..count / 20 {
+        client.send(&request(words).repeat(20)).expect("it is read");
+        for _ in 0..20 {
+            match client.read().expect("a reply") {
+                reply if is_refusal(&reply) => {}
+                Value::Error(error) => panic!("{error}"),
+                _ => accepted += 1,
+            }
+        }
+    }
+    accepted
+}
+
+/// Asserts that the servers start again with `count` keys, and take new ones once those are deleted.
+fn assert_recovers(cluster: &mut Cluster, count: usize) {
+    let all: Vec<_> = cluster.running().collect();
+    all.iter().for_each(|position| cluster.kill(*position));
+    all.iter().for_each(|position| cluster.restart(*position));
+    assert_eq!(
+        cluster.submit_with_retries(&["DBSIZE"]),
+        Value::Integer(count as i64)
+    );
+    for key in 0..count {
+        assert_eq!(
+            cluster.submit_with_retries(&["DEL", &key.to_string()]),
+            Value::Integer(1)
+        );
+    }
+    wait_until("there is room", || {
+        (cluster.submit_with_retries(&["SET", "a", "1"]) == Value::ok()).then_some(())
+    });
+}
+
+#[test]
+fn writes_that_add_no_data_never_fill_a_short_disk() {
+    let Some((_disks, mut cluster)) = start(1) else {
+        return;
+    };
+    let text = "x".repeat(50_000);
+    let count = fill(&cluster, "SET", &[&text]);
+    assert!(count * text.len() > DISK_BYTES / 3, "{count} keys");
+    let (mut client, times) = (cluster.leader_client(), DISK_BYTES / text.len());
+    let script = "redis.call('PUBLISH', 'channel', ARGV[1])";
+    for words in [
+        &["PUBLISH", "channel", &text][..],
+        &["DEL", &text],
+        &["EXPIRE", &text, "1"],
+        &["EVAL", script, "0", &text],
+    ] {
+        assert!(flood(&mut client, words, times) > 0, "{}", words[0]);
+    }
+    assert!(is_refusal(&client.submit(&[
+        "PUBLISH",
+        "channel",
+        &"x".repeat(4 << 20)
+    ])));
+    assert_eq!(client.submit(&["GET", "0"]), Value::bulk(&text));
+    assert_recovers(&mut cluster, count);
+}
+
+#[test]
+fn the_followers_disks_do_not_fill_either() {
+    let Some((_disks, mut cluster)) = start(3) else {
+        return;
+    };
+    let text = "x".repeat(50_000);
+    let (count, mut connection) = (fill(&cluster, "SET", &[&text]), None);
+    for _ in 0..DISK_BYTES / text.len() {
+        let reply = cluster
+            .addresses()
+            .submit_with_retries(&mut connection, &["PUBLISH", "channel", &text]);
+        assert!(
+            reply == Value::Integer(0) || is_refusal(&reply),
+            "{reply:?}"
+        );
+    }
+    assert_recovers(&mut cluster, count);
+}
+
+#[test]
+fn data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots() {
+    let Some((_disks, mut cluster)) = start(1) else {
+        return;
+    };
+    let mut client = cluster.leader_client();
+    for script in [
+        "local text = ('x'):rep(1e6) for i = 1, 20 do redis.call('PUBLISH', 'channel', text) end",
+        "for i = 1, 10 do redis.call('SETRANGE', i, 1e6, 'x') end",
+    ] {
+        assert!(
+            is_refusal(&client.submit(&["EVAL", script, "0"])),
+            "{script}"
+        );
+    }
+    assert!(is_refusal(
+        &client.submit(&["SETRANGE", "a", "10000000", "x"])
+    ));
+    let count = fill(&cluster, "SETRANGE", &["200000", "x"]);
+    assert!(
+        flood(
+            &mut client,
+            &["PUBLISH", "channel", &"x".repeat(50_000)],
+            400
+        ) > 0
+    );
+    assert_recovers(&mut cluster, count);
+}
+
+#[test]
+fn a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions() {
+    let Some((disks, mut cluster)) = start(1) else {
+        return;
+    };
+    let text = "x".repeat(50_000);
+    let count = fill(&cluster, "SET", &[&text]);
+    cluster.terminate(0);
+    let system = rustix::fs::statvfs(&disks[0].path).expect("a file system");
+    let free = (system.f_bavail * system.f_frsize) as usize;
+    fs::write(disks[0].path.join("other"), vec![1; free - (1 << 20)]).expect("a file");
+    cluster.restart(0);
+    let mut client = cluster.leader_client();
+    assert_eq!(flood(&mut client, &["PUBLISH", "channel", &text], 40), 0);
+    assert!(flood(&mut client, &["PUBLISH", "channel", &text[..4_000]], 400) < 400);
+    assert_recovers(&mut cluster, count);
+}
