@@ -922,7 +922,7 @@ pub(super) static SPECS: &[Spec] = &[
         summary: "Accept settings for Redis' encodings, which have no effect here; all others cannot be changed", ..special(ConfigSet, Connection) },
     Spec { name: "config|resetstat", arity: 2, flags: "admin noscript loading stale", keys: (0, 0, 0),
         key_flags: "", categories: "admin slow dangerous", group: "server", since: "2.0.0", syntax: "",
-        summary: "Changes nothing: what is counted is counted from the start on", ..special(ConfigResetstat, Connection) },
+        summary: "Resets the statistics of INFO", ..special(ConfigResetstat, Connection) },
     Spec { name: "discard", arity: 1, flags: "noscript loading stale fast allow_busy", keys: (0, 0, 0),
         key_flags: "", categories: "fast transaction",
         group: "transactions", since: "2.0.0", syntax: "",

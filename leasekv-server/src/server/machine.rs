@@ -38,6 +38,16 @@ pub fn lower_thread_priority() {
     }
 }
 
+/// The memory of this process that is in RAM, in bytes. `None` if the system does not tell, as only Linux does.
+pub fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let size = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kibibytes << 10)
+}
+
 /// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server
 /// can accept: `clients`, or fewer if the system does not allow that many files.
 pub fn raise_file_limit(clients: usize) -> usize {

@@ -14,12 +14,15 @@ mod crashes;
 mod cut_off;
 mod databases;
 mod forgetting;
+#[cfg(target_os = "linux")]
+mod full_disks;
 mod harmful;
 mod invalid;
 mod large_items;
 mod limits;
 mod long_commands;
 mod members;
+mod monitoring;
 mod moving;
 mod operating;
 mod pipelines;

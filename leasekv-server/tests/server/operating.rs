@@ -22,7 +22,7 @@ fn signal(client: &mut Client, signal: Signal) {
 }
 
 /// Sends an HTTP request, and returns the response.
-fn http(address: SocketAddr, method: &str, target: &str) -> String {
+pub(crate) fn http(address: SocketAddr, method: &str, target: &str) -> String {
     let mut socket = TcpStream::connect(address).expect("it listens");
     write!(socket, "{method} {target} HTTP/1.1\r\nhost: a\r\n\r\n").expect("it is read");
     let mut response = String::new();

@@ -182,11 +182,24 @@ fn probes_and_prometheus_are_answered_over_http() {
             "no {line} in\n{metrics}"
         );
     }
-    let quoted = include_str!("../../../docs/server.md").split('`');
-    let documented: Vec<_> = quoted.filter(|it| it.starts_with("leasekv_")).collect();
+    let pages = [
+        include_str!("../../../docs/server.md"),
+        include_str!("../../../docs/production.md"),
+    ];
+    let words = pages
+        .iter()
+        .flat_map(|page| page.split(|it: char| it != '_' && !it.is_alphanumeric()));
+    let documented: Vec<_> = words.filter(|it| it.starts_with("leasekv_")).collect();
     assert!(!documented.is_empty());
     for name in documented {
-        let is_offered = metrics.contains(&format!("# TYPE {name} "));
-        assert!(is_offered, "docs/server.md names {name}");
+        let is_offered = [
+            format!("# TYPE {name} "),
+            format!("\n{name} "),
+            format!("\n{name}{{"),
+        ];
+        // Only a leader with followers has these.
+        let is_offered = is_offered.iter().any(|it| metrics.contains(it))
+            || crate::monitoring::LAGS.contains(&name);
+        assert!(is_offered, "the manual names {name}");
     }
 }

@@ -5,7 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::REDIS_VERSION;
 use crate::redis;
-use crate::server::Shared;
+use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::server::{Shared, machine, metrics};
 use leasekv::consensus::RoleName;
 
 /// The label of each database's line in the output of `INFO`.
@@ -69,9 +70,14 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
     let keyspace = member.keyspace();
     let memory = vec![
         ("used_memory", keyspace.key_bytes().to_string()),
+        (
+            "used_memory_rss",
+            machine::resident_bytes().unwrap_or(0).to_string(),
+        ),
         ("maxmemory_policy", text("noeviction")),
         ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
     ];
+    let space = &node.directory.space;
     let persistence = vec![
         ("loading", "0".to_owned()),
         ("aof_enabled", "1".to_owned()),
@@ -79,13 +85,20 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
             "aof_pending_bio_fsync",
             node.directory.unsynced().to_string(),
         ),
+        ("disk_free_bytes", space.free_bytes().to_string()),
+        ("disk_needed_bytes", space.needed_bytes().to_string()),
+        ("disk_short", u8::from(space.is_low()).to_string()),
+        ("data_format", member.disk_format().to_string()),
+        ("log_version", member.version().to_string()),
+        ("latest_log_version", LATEST_VERSION.to_string()),
     ];
+    let counted = shared.metrics.statistics(connections);
     let stats = vec![
-        ("total_connections_received", connections.total.to_string()),
         (
-            "total_commands_processed",
-            shared.metrics.commands.to_string(),
+            "total_connections_received",
+            counted.connections.to_string(),
         ),
+        ("total_commands_processed", counted.commands.to_string()),
     ];
     let day = SystemTime::now().duration_since(UNIX_EPOCH);
     let day_ms = u64::try_from(day.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
@@ -161,5 +174,24 @@ fn replication(shared: &Shared) -> Lines {
             consensus.log().commit_index().to_string(),
         ),
     ]);
+    let (voters, learners) = metrics::voters_and_learners(node);
+    lines.extend([
+        ("ready", u8::from(node.problem().is_none()).to_string()),
+        ("voters", voters.to_string()),
+        ("learners", learners.to_string()),
+    ]);
+    let lags = metrics::follower_lags(node);
+    if !lags.is_empty() {
+        let list = |value: fn(&metrics::Lag) -> u128| {
+            let pairs = lags
+                .iter()
+                .map(|lag| format!("{}={}", lag.member, value(lag)));
+            pairs.collect::<Vec<_>>().join(",")
+        };
+        lines.extend([
+            ("follower_lag_entries", list(|lag| lag.entries.into())),
+            ("follower_lag_ms", list(|lag| lag.time.as_millis())),
+        ]);
+    }
     lines
 }

@@ -114,6 +114,7 @@ fn answer(
             scripts::answer(caller, args, shared);
             return Ok(());
         }
+        Command::ConfigResetstat => shared.metrics.reset_statistics(&shared.connections),
         Command::ConfigSet => config::check_set(&args[2..], shared)?,
         Command::Shutdown => check_shutdown(&args[1..], shared)?,
         Command::SentinelMaster | Command::SentinelReplicas | Command::SentinelSlaves
