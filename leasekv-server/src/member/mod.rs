@@ -567,6 +567,13 @@ impl Member {
     }
 
     fn read(&mut self, request: &Request, args: &[&[u8]]) {
+        if self
+            .requests
+            .replies
+            .is_flooded_by(request.connection, self.options.max_reply_bytes)
+        {
+            return self.requests.replies.close(request.connection);
+        }
         self.has_readers = true;
         let start = self.requests.replies.bytes();
         let (keyspace, now_ms) = (&self.store.keyspace, self.log_ms());
@@ -709,7 +716,13 @@ impl Member {
                         run_without_replies(&mut self.store.keyspace, batch);
                         self.requests.answer_tried(tried);
                     }
-                    Some(group) => self.store.run(batch, &group, now_ms, &mut self.requests),
+                    Some(group) => self.store.run(
+                        batch,
+                        &group,
+                        now_ms,
+                        self.options.max_reply_bytes,
+                        &mut self.requests,
+                    ),
                     None => {
                         run_without_replies(&mut self.store.keyspace, batch);
                         // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their

@@ -33,6 +33,9 @@ pub struct Options {
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
     pub max_gathered_bytes: usize,
+    /// The most bytes of replies in one iteration of the event loop. Beyond it, a client that is due further replies is
+    /// disconnected. The server admits requests by an estimate of their replies, which can be far too low.
+    pub max_reply_bytes: usize,
     /// The maximum number of requests that may wait for a leader. If more arrive, the oldest request is refused.
     pub max_held_requests: usize,
     /// The maximum total size of the requests that wait for a leader, in bytes. If it is exceeded, the oldest request
@@ -54,6 +57,7 @@ impl Default for Options {
             entry_bytes: PART_BYTES,
             max_full_in_flight: 8,
             max_gathered_bytes: 16 << 20,
+            max_reply_bytes: 544 << 20,
             max_held_requests: 65_536,
             max_held_bytes: 64 << 20,
             log_bytes: 16 << 20,

@@ -37,6 +37,11 @@ impl Replies {
         self.ends.push((to, Some(self.bytes.len())));
     }
 
+    /// Whether the replies take more than `max_bytes`, and the last one is for `connection` already.
+    pub(super) fn is_flooded_by(&self, connection: ConnectionId, max_bytes: usize) -> bool {
+        self.bytes.len() > max_bytes && self.ends.last().is_some_and(|(to, _)| *to == connection)
+    }
+
     /// Takes back the most recent reply if `is_withheld` returns `true` for it. This lets a blocking command such as
     /// `BLPOP` wait instead of replying nil. `start` is the reply's offset in the buffer.
     pub(super) fn withhold(&mut self, start: usize, is_withheld: impl FnOnce(&[u8]) -> bool) {

@@ -50,7 +50,14 @@ impl Store {
     ///
     /// `group` lists the requests in execution order: the batch's writes, and any reads between them. `now_ms` is the
     /// current time, from which reads compute remaining TTLs.
-    pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, all: &mut Requests) {
+    pub(super) fn run(
+        &mut self,
+        batch: &Batch,
+        group: &Group,
+        now_ms: u64,
+        max_reply_bytes: usize,
+        all: &mut Requests,
+    ) {
         set_clock(&mut self.keyspace, batch);
         self.keyspace.parts_mut().clear();
         let requests = group.each(batch.writes());
@@ -59,6 +66,19 @@ impl Store {
             &mut self.keyspace,
             requests,
             |keyspace, spec, args, request| {
+                if all
+                    .replies
+                    .is_flooded_by(request.connection, max_reply_bytes)
+                {
+                    if spec.kind == Kind::Write {
+                        keyspace.write(
+                            spec,
+                            args,
+                            &mut Reply::new(Protocol::Resp2, &mut Vec::new()),
+                        );
+                    }
+                    return all.replies.close(request.connection);
+                }
                 let start = all.replies.bytes();
                 all.replies
                     .add(request.connection, request.protocol, |reply| {

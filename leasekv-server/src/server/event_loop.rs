@@ -633,6 +633,7 @@ impl Server {
             node,
             metrics,
             connections,
+            settings,
             ..
         } = &mut self.shared;
         let now = node.now();
@@ -646,8 +647,10 @@ impl Server {
             let Remote::Client(client) = &mut connection.remote else {
                 return;
             };
-            let closes_instead =
-                |reply: &[u8]| is_replaced && !client.is_readonly && reply.starts_with(b"-MOVED ");
+            let is_flooded = connection.output.len() > settings.max_unread_bytes();
+            let closes_instead = |reply: &[u8]| {
+                is_flooded || is_replaced && !client.is_readonly && reply.starts_with(b"-MOVED ")
+            };
             match answer {
                 member::Answer::Reply(bytes) if !closes_instead(bytes) => {
                     if let Some(request) = client.answer(bytes, &mut connection.output)

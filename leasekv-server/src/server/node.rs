@@ -94,7 +94,10 @@ impl Node {
             wake();
         })?;
         let now = Time::from_epoch(started.elapsed());
-        let options = Options::default();
+        let options = Options {
+            max_reply_bytes: settings.max_unread_bytes(),
+            ..Options::default()
+        };
         #[cfg(feature = "mistakes")]
         let options = super::mistakes::add_to(options)?;
         let member = Member::start(

@@ -120,6 +120,14 @@ impl fmt::Debug for Password {
 const MAX_REQUEST_BYTES_LIMIT: usize = 32 << 20;
 
 impl Settings {
+    /// The most bytes of unread replies for one client. Only replies that are far longer than their estimates get here,
+    /// because the server reads no requests beyond `--max-buffers`.
+    pub fn max_unread_bytes(&self) -> usize {
+        self.max_buffer_bytes
+            .saturating_mul(2)
+            .saturating_add(32 << 20)
+    }
+
     /// Reads the settings from the options. `variable` returns the value of an environment variable.
     ///
     /// # Errors

@@ -144,3 +144,30 @@ fn an_outcome_of_many_entries_reaches_all_members_and_survives_restarts() {
     await_everywhere(&cluster, &["LLEN", "queue"], &Value::Integer(1_000));
     await_everywhere(&cluster, &["EXISTS", "delayed"], &Value::Integer(0));
 }
+
+#[test]
+fn replies_that_are_far_longer_than_expected_end_only_their_connection() {
+    let cluster = small_cluster(&["--max-buffers", "4mb"]);
+    let grow = request(&[
+        "EVAL",
+        "redis.call('SETRANGE', KEYS[1] .. '!', 4000000, 'x')",
+        "1",
+        "k",
+    ]);
+    let produce = request(&["EVAL", "return string.rep('x', 4000000)", "0"]);
+    for pipeline in [
+        [grow, request(&["GET", "k!"]).repeat(200)].concat(),
+        produce.repeat(200),
+    ] {
+        let mut client = cluster.leader_client();
+        client.send(&pipeline).expect("it is read");
+        // This write follows the pipeline in the log, so all of its replies exist before any is read.
+        assert_eq!(
+            cluster.submit_with_retries(&["SET", "other", "1"]),
+            Value::ok()
+        );
+        let replies = std::iter::from_fn(|| client.read().ok()).take(200).count();
+        assert!(replies < 200, "{replies}");
+    }
+    await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(2));
+}
