@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use super::client::Client;
+use super::liveness::Incoming;
 use super::stream::{Output, Stream};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
@@ -47,6 +48,8 @@ pub struct Connection {
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub measured_usage: BufferUsage,
+    /// The signs of life on a member's connection.
+    pub liveness: Incoming,
 }
 
 /// The memory that the buffers of a client's connection use, in bytes.
@@ -169,6 +172,7 @@ impl Connections {
             is_paused: false,
             stuck_since: None,
             measured_usage: BufferUsage::default(),
+            liveness: Incoming::default(),
         });
         match index < self.slots.len() {
             true => self.slots[index] = Some(connection),

@@ -23,6 +23,7 @@ use rustix::net::{AddressFamily, SocketType};
 use super::Shared;
 use super::commands::{channels, transactions};
 use super::connections::{Connection, Connections, Remote, mark_dirty};
+use super::frames::Frame;
 use super::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use super::links::Links;
 use super::metrics::Metrics;
@@ -30,7 +31,7 @@ use super::node::Node;
 use super::settings::Settings;
 use super::signals::Signals;
 use super::stream::Stream;
-use super::tls::Tls;
+use super::tls::{Tls, Usage};
 use super::{export, frames, greeting, http, identity, machine, members, serving};
 use crate::member;
 use leasekv::consensus::Time;
@@ -172,6 +173,10 @@ impl Server {
             settings.listen = listener.local_addr().map_err(system)?;
         }
         if !settings.join.is_empty() && !identity::exists(&settings) {
+            if let Some(tls) = &tls {
+                let address = settings.advertise.clone();
+                tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string()))?;
+            }
             members::asking::join(&settings)?;
         }
         let signals = Signals::listen(poll.registry(), SIGNALS).map_err(system)?;
@@ -181,6 +186,9 @@ impl Server {
                 warn!("the loop cannot be woken: {error}");
             }
         })?;
+        if let Some(tls) = &tls {
+            tls.check_member(&Usage::of(&node))?;
+        }
         let registry = poll.registry().try_clone().map_err(system)?;
         let mut links = Links::new(
             &settings,
@@ -247,9 +255,10 @@ impl Server {
             let removed = lock(&self.links).update_members(&self.shared.node);
             for removed in removed {
                 // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
-                self.disconnect(removed, "the member was removed");
+                self.disconnect(removed, "the member was removed", |_| true);
             }
             self.shared.node.send_messages(&self.links);
+            lock(&self.links).ping(&self.shared.node);
             // Start replicating and saving new log entries before replying to clients, so that the entries commit
             // sooner.
             let now = self.shared.node.now();
@@ -277,6 +286,9 @@ impl Server {
                 self.note_long_turn(length);
             }
             self.resume();
+            if self.shared.node.now() >= self.next_tick {
+                self.disconnect_silent_members(polled_at);
+            }
             self.do_housekeeping();
             if self.shared.node.peers.is_removed() {
                 let id = self.shared.node.identity.id;
@@ -354,7 +366,9 @@ impl Server {
             Token(token) if token < FIRST_CONNECTION => {
                 let now = self.shared.node.now();
                 let peers = &mut self.shared.node.peers;
-                lock(&self.links).handle_event(event.token(), now, peers);
+                if let Some(opened) = lock(&self.links).handle_event(event.token(), now, peers) {
+                    self.shared.node.member.note_link_opened(opened);
+                }
             }
             Token(token) => {
                 let index = token - FIRST_CONNECTION;
@@ -389,7 +403,7 @@ impl Server {
         let (Some(tls), Some(files)) = (&self.tls, &self.shared.settings.tls) else {
             return info!("SIGHUP: there are no TLS files to read again");
         };
-        match tls.reload(files) {
+        match tls.reload_for(files, &Usage::of(&self.shared.node)) {
             Ok(()) => info!("SIGHUP: new connections use the TLS files as they are now"),
             Err(problem) => {
                 warn!("SIGHUP: the TLS files that were read before stay in use: {problem}")
@@ -566,8 +580,6 @@ impl Server {
         if let Remote::Unknown { .. } = connection.remote {
             at = greeting::identify(connection, bytes, &mut self.shared, now)?;
             if let Remote::Member(from) = connection.remote {
-                // A peer may reconnect before this server notices that the old connection is broken. Close the old one.
-                self.disconnect(from, "the member has opened another one");
                 lock(&self.links).reset_backoff(from, now);
             }
         }
@@ -580,18 +592,8 @@ impl Server {
             Remote::Member(from) if !self.shared.node.peers.knows(from) => {
                 Err("the member was removed".to_owned())
             }
-            Remote::Member(from) => {
-                while let Some(frame) = frames::next_frame(bytes, &mut at)? {
-                    if frame.is_keep_alive() {
-                        lock(&self.links).note_busy(from, now);
-                    }
-                    self.shared.node.receive(now, from, frame);
-                }
-                if at < bytes.len() {
-                    self.shared.node.member.note_receiving(now, from);
-                }
-                Ok(at)
-            }
+            Remote::Member(_) if at == bytes.len() => Ok(at),
+            Remote::Member(from) => Ok(at + self.receive(connection, from, &bytes[at..], now)?),
             Remote::Http => {
                 if http::answer(
                     bytes,
@@ -607,13 +609,72 @@ impl Server {
         }
     }
 
-    /// Closes the connection from another member, without reporting that member as failed.
-    fn disconnect(&mut self, member: Id, reason: &str) {
-        let connections = &mut self.shared.connections;
-        let is_old = |old: &&Connection| matches!(old.remote, Remote::Member(id) if id == member);
-        let old = connections.iter().find(is_old).map(|old| old.id);
-        let old = old.and_then(|number| connections.take(Connections::index_of(number)));
-        if let Some(mut old) = old {
+    /// Processes bytes that a member has sent after its handshake. Returns the number of processed bytes.
+    fn receive(
+        &mut self,
+        connection: &mut Connection,
+        from: Id,
+        bytes: &[u8],
+        now: Time,
+    ) -> Result<usize, String> {
+        if !connection.liveness.is_in_use() {
+            // The peer has reconnected. Its handshake alone did not show that, because it may have been a late one.
+            let is_old =
+                |other: &Connection| other.liveness.is_in_use() || other.id < connection.id;
+            self.disconnect(from, "the member has opened another one", is_old);
+        }
+        let (mut at, mut has_ping, mut has_answer) = (0, false, false);
+        while let Some(frame) = frames::next_frame(bytes, &mut at)? {
+            has_ping |= matches!(frame, Frame::Ping);
+            has_answer |= frame.is_answer();
+            if matches!(frame, Frame::Busy) {
+                lock(&self.links).note_busy(from, now);
+            }
+            self.shared.node.receive(now, from, frame);
+        }
+        if at < bytes.len() {
+            self.shared.node.member.note_receiving(now, from);
+        }
+        if has_answer || at < bytes.len() {
+            lock(&self.links).note_echo(from, now);
+        }
+        if connection.liveness.note_bytes(now, has_ping) && connection.output.is_empty() {
+            connection.output.buffer_mut().push(frames::ACK);
+        }
+        Ok(at)
+    }
+
+    /// Closes the connections from members on which nothing has arrived for long. `polled_at` is when the event loop
+    /// last looked for input.
+    fn disconnect_silent_members(&mut self, polled_at: Time) {
+        let node = &self.shared.node;
+        let is_dead = |it: &&Connection| {
+            let Remote::Member(id) = it.remote else {
+                return false;
+            };
+            let sends_echoes = node.echo_request(id, polled_at).is_some();
+            it.liveness.is_dead(it.since, polled_at, sends_echoes)
+        };
+        let dead = self.shared.connections.iter().filter(is_dead);
+        let dead: Vec<usize> = dead.map(|it| Connections::index_of(it.id)).collect();
+        for index in dead {
+            if let Some(mut connection) = self.shared.connections.take(index) {
+                connection.stream.abort();
+                self.close(&connection, "nothing arrives on it");
+            }
+        }
+    }
+
+    /// Closes those connections from another member that `is_meant` selects, without reporting that member as failed.
+    fn disconnect(&mut self, member: Id, reason: &str, is_meant: impl Fn(&Connection) -> bool) {
+        let old = self.shared.connections.iter();
+        let old = old
+            .filter(|it| matches!(it.remote, Remote::Member(id) if id == member) && is_meant(it));
+        let old: Vec<usize> = old.map(|it| Connections::index_of(it.id)).collect();
+        for index in old {
+            let Some(mut old) = self.shared.connections.take(index) else {
+                continue;
+            };
             // For a member's connection, `close` would tell Raft that the member may have failed. Avoid that by making
             // the connection anonymous.
             old.remote = Remote::Unknown {
@@ -764,7 +825,9 @@ impl Server {
                 info!("the connection from member {id} is closed: {reason}");
                 let now = node.now();
                 node.peers.note_disconnected(*id);
-                node.member.note_peer_disconnected(now, *id);
+                if connection.liveness.is_in_use() {
+                    node.member.note_peer_disconnected(now, *id);
+                }
             }
             Remote::Unknown { .. } | Remote::Http => debug!("{}: {reason}", connection.from),
         }

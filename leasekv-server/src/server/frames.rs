@@ -7,6 +7,9 @@
 //! 2. The peer replies with one frame: a zero byte and an [`HandshakeResponse`], or a plain-text reason for refusing.
 //! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`].
 //!
+//! A response that ends with `PING_OFFER` allows two empty frames, [`Frame::Ping`] and [`Frame::Busy`]. After the first
+//! ping, the peer sends single bytes back as acknowledgements (see [`liveness`](super::liveness)).
+//!
 //! Members that run the previous release (commit 3f83848) ignore the `Handshake` and do not support `StatusUpdate`. In
 //! step 2, they use only plain text, and an empty frame means "accepted".
 
@@ -45,6 +48,15 @@ pub struct Hello<'a> {
 /// A flag in a frame's length field. If it is set, the frame holds a `StatusUpdate` instead of a consensus message.
 const STATUS_FLAG: u32 = 1 << 31;
 
+/// The end of a handshake response from a member that knows pings. Older releases ignore it.
+const PING_OFFER: &[u8] = b"\0pings";
+/// The encoding of [`Frame::Ping`].
+pub const PING: [u8; 4] = STATUS_FLAG.to_le_bytes();
+/// The encoding of [`Frame::Busy`].
+pub const BUSY: [u8; 4] = [0; 4];
+/// The byte that acknowledges the arrival of a ping or other bytes.
+pub const ACK: u8 = 6;
+
 /// A frame that another member sends after the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
@@ -52,12 +64,28 @@ pub enum Frame {
     Message(Message<Batch>),
     /// An update on the sender's status.
     StatusUpdate(StatusUpdate),
+    /// Asks for an [`ACK`].
+    Ping,
+    /// The sender is alive, but too busy to read.
+    Busy,
 }
 
 impl Frame {
-    /// Whether this is a follower's notice that it is alive, but too busy to read.
-    pub fn is_keep_alive(&self) -> bool {
-        matches!(self, Frame::Message(Message { body: Body::AppendResponse(response), .. }) if response.is_keep_alive())
+    /// Whether the frame suggests that its sender gets this member's messages: it is a response, or comes from a leader
+    /// that has no doubt about its quorum.
+    pub fn is_answer(&self) -> bool {
+        let Frame::Message(message) = self else {
+            return false;
+        };
+        match &message.body {
+            Body::Append(append) => !append.in_doubt,
+            Body::Snapshot(part) => !part.in_doubt,
+            Body::PreVote(_) | Body::Vote(_) | Body::TimeoutNow => false,
+            Body::AppendResponse(_)
+            | Body::SnapshotResponse(_)
+            | Body::PreVoteResponse(_)
+            | Body::VoteResponse(_) => true,
+        }
     }
 }
 
@@ -127,7 +155,13 @@ pub fn write_response(answer: &HandshakeResponse, to: &mut Vec<u8>) {
     write(to, |to| {
         to.push(0);
         encode(answer, to);
+        to.extend_from_slice(PING_OFFER);
     });
+}
+
+/// Whether the peer's answer to the handshake allows pings.
+pub fn offers_pings(frame: &[u8]) -> bool {
+    frame.ends_with(PING_OFFER)
 }
 
 /// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
@@ -137,6 +171,7 @@ pub fn write_response(answer: &HandshakeResponse, to: &mut Vec<u8>) {
 ///
 /// If the peer refused the connection, or the frame is invalid.
 pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> {
+    let frame = frame.strip_suffix(PING_OFFER).unwrap_or(frame);
     match frame.split_first() {
         None => Ok(None),
         Some((0, answer)) => Ok(Some(take(answer)?.0)),
@@ -156,6 +191,8 @@ pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String>
         return Ok(None);
     };
     Ok(Some(match is_status {
+        true if frame.is_empty() => Frame::Ping,
+        false if frame.is_empty() => Frame::Busy,
         true => Frame::StatusUpdate(take(frame)?.0),
         false => {
             let (mut message, rest): (Message<Batch>, _) = take(frame)?;

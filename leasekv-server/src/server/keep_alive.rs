@@ -3,6 +3,8 @@
 //! A thread then repeats the member's [keep-alives](leasekv::consensus::Consensus::keep_alives), and sends what is
 //! left in the links' buffers. A frozen or dead process takes the thread with it, and so is noticed as quickly as an
 //! idle one. If only the event loop hangs, the thread gives up after [`hang_timeout`].
+//!
+//! The thread measures work, so its clock need not count suspended time. Its messages renew no lease.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -71,7 +73,7 @@ impl KeepAlive {
     pub fn start(links: Arc<Mutex<Links>>, hang_timeout: Duration) -> io::Result<KeepAlive> {
         let state = Arc::default();
         let watched = Arc::downgrade(&state);
-        let send = move |messages: &[Envelope<Batch>]| lock(&links).keep_alive(messages);
+        let send = move |messages: Option<&[Envelope<Batch>]>| lock(&links).keep_alive(messages);
         let thread = thread::Builder::new().name("keep-alive".to_owned());
         let thread = thread.spawn(move || watch(&watched, send))?;
         Ok(KeepAlive {
@@ -146,8 +148,8 @@ fn duty(turn: Option<Turn>, now: Instant) -> Duty {
 
 /// The thread's loop. The event loop never wakes it for a turn, because that would cost a system call each time.
 ///
-/// `send` sends the links' backlog and the given messages, and returns whether a peer is reading a backlog.
-fn watch(state: &Weak<Mutex<State>>, send: impl Fn(&[Envelope<Batch>]) -> bool) {
+/// `send` sends the links' backlog and the keep-alives if they are due, and returns whether a peer is reading a backlog.
+fn watch(state: &Weak<Mutex<State>>, send: impl Fn(Option<&[Envelope<Batch>]>) -> bool) {
     let mut due_at = Instant::now();
     let mut last_duty = Duty::Send;
     while let Some(shared) = state.upgrade() {
@@ -158,9 +160,9 @@ fn watch(state: &Weak<Mutex<State>>, send: impl Fn(&[Envelope<Batch>]) -> bool) 
         let pause = match duty {
             Duty::Wait(pause) => pause,
             Duty::Send => {
-                let mut messages = &[][..];
+                let mut messages = None;
                 if now >= due_at {
-                    (messages, due_at) = (&state.messages, now + INTERVAL);
+                    (messages, due_at) = (Some(&state.messages[..]), now + INTERVAL);
                 }
                 match send(messages) {
                     true => SENDING_INTERVAL,

@@ -2,10 +2,10 @@
 //! opens its own link back.
 //!
 //! A broken link reconnects with exponential backoff. While a link is down or its buffer is full, messages are dropped.
-//! Raft tolerates that.
+//! Raft tolerates that. An open link that passes no bytes counts as broken (see [`liveness`](super::liveness)).
 //!
 //! A peer's address may have changed, so a link tries up to three addresses in turn: the one that the peer has
-//! announced, the one in the Raft configuration, and the one in `--peers`.
+//! announced, the one in the Raft configuration, and the one in `--peers`. A name may in turn have several IP addresses.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,6 +21,8 @@ use mio::{Interest, Registry, Token, Waker};
 
 use super::frames::{self, Hello};
 use super::identity::Identity;
+use super::liveness::{ANSWER_TIMEOUT, Outgoing};
+use super::machine;
 use super::node::Node;
 use super::settings::Settings;
 use super::stream::{Output, Stream};
@@ -38,12 +40,24 @@ const KEPT_BYTES: usize = 1 << 20;
 /// The pause before a broken link is opened again. It doubles with each failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The upper limit for the reconnect backoff.
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// The delay before reconnecting to a peer that has refused this member. The delay ends early if that peer successfully
 /// connects to this member.
 const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
-/// A link is closed if connecting or sending makes no progress for this long, unless the peer says that it is busy.
-const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A link that breaks after it has been open for this long is opened again at once.
+const STABLE_AFTER: Duration = Duration::from_millis(100);
+/// The time for TCP to connect. A new attempt finds a healed network sooner than TCP's retransmissions do.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
+/// The time for a whole attempt, up to the peer's response, unless the peer says that it is busy.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
+/// The time for a whole attempt if the peer has connected to this member within as long. Then it is merely slow.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// When the peer connects to this member, an unanswered attempt of this age is begun again.
+const STALE_AFTER: Duration = Duration::from_millis(300);
+/// If looking up a name takes longer, the previous result is used.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
+/// The maximum number of IP addresses that are tried for one name.
+const MAX_IP_ADDRESSES: usize = 16;
 
 /// The links to all other members.
 #[derive(Debug)]
@@ -64,7 +78,7 @@ pub struct Links {
 }
 
 /// A finished address lookup, as `(member, host and port, result)`.
-type Lookup = (Id, String, io::Result<SocketAddr>);
+type Lookup = (Id, String, io::Result<Vec<SocketAddr>>);
 
 #[derive(Debug)]
 struct Link {
@@ -73,6 +87,15 @@ struct Link {
     addresses: Vec<String>,
     /// The peer address that the link is using, or will try next.
     address: String,
+    /// The IP addresses of `address` that are left to try, the next one last.
+    untried: Vec<SocketAddr>,
+    /// The name that was last looked up, and its IP addresses.
+    found: Option<(String, Vec<SocketAddr>)>,
+    /// The IP address at which the link was last open. It is tried first.
+    reached: Option<SocketAddr>,
+    is_looking_up: bool,
+    /// Attempts that begin before this time get the [`PATIENT_TIMEOUT`].
+    patient_until: Time,
     token: Token,
     state: State,
     output: Output,
@@ -87,13 +110,34 @@ struct Link {
 enum State {
     /// The link is closed, and will be opened again at this time.
     Broken(Time),
-    /// The address of the other member is being looked up.
-    Resolving,
-    /// The link is connecting, or waiting for the peer's handshake response. Holds the response bytes received so far,
-    /// and the start time of the attempt.
-    Opening(Stream, Vec<u8>, Time),
-    /// The link is ready for messages. While the socket accepts no data, the `Time` says when the stall began.
-    Open(Stream, Option<Time>),
+    /// The address of the other member has been looked up since this time.
+    Resolving(Time),
+    /// The link is connecting, or waiting for the peer's handshake response.
+    Opening(Stream, Attempt),
+    /// The link has been ready for messages since the given time.
+    Open(Stream, Outgoing, Time),
+}
+
+/// An attempt to open a link.
+#[derive(Debug)]
+struct Attempt {
+    /// When the attempt began, or the peer last said that it is busy.
+    since: Time,
+    is_connected: bool,
+    is_patient: bool,
+    /// The bytes of the response that have arrived.
+    response: Vec<u8>,
+}
+
+impl Attempt {
+    fn fails_at(&self) -> Time {
+        self.since
+            + match (self.is_patient, self.is_connected) {
+                (true, _) => PATIENT_TIMEOUT,
+                (false, true) => HANDSHAKE_TIMEOUT,
+                (false, false) => CONNECT_TIMEOUT,
+            }
+    }
 }
 
 /// The reason why a link was closed or cannot be opened.
@@ -123,7 +167,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Problem::Unreachable(text) | Problem::Refused(text) => f.write_str(text),
-            Problem::Silent => write!(f, "no answer for {} s", STALL_TIMEOUT.as_secs()),
+            Problem::Silent => f.write_str("it does not answer on the connection"),
         }
     }
 }
@@ -186,6 +230,7 @@ impl Links {
             };
             if link.addresses[0] != first && link.address != first {
                 first.clone_into(&mut link.address);
+                link.untried.clear();
                 link.state = State::Broken(Time::ZERO);
             }
             if addresses.clone().ne(&link.addresses) {
@@ -203,6 +248,9 @@ impl Links {
     /// Sends an encoded frame to a member whose link [has room](Self::has_room). Leaves `frame` empty.
     pub fn send(&mut self, to: Id, frame: &mut Vec<u8>) {
         if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
+            if let State::Open(_, liveness, _) = &mut link.state {
+                liveness.note_message_sent(frame.len());
+            }
             match link.output.buffer_mut() {
                 buffer if buffer.is_empty() => std::mem::swap(buffer, frame),
                 buffer => buffer.extend_from_slice(frame),
@@ -212,37 +260,75 @@ impl Links {
         frame.shrink_to(KEPT_BYTES);
     }
 
-    /// Sends the open links' buffers, and `messages` on those links that have nothing else to send. Returns whether a
-    /// link has made progress and has more to send.
+    /// Sends the open links' buffers. With `messages`, also tells the peers that this member is busy, and sends the
+    /// messages on those links that have nothing else to send. Returns whether a link has made progress and has more to
+    /// send.
     ///
     /// This stands in for the event loop during a long turn, so it leaves the state of the links alone. The event loop
     /// notices a broken connection later.
-    pub fn keep_alive(&mut self, messages: &[Envelope<Batch>]) -> bool {
+    pub fn keep_alive(&mut self, messages: Option<&[Envelope<Batch>]>) -> bool {
         let mut is_sending = false;
         for link in &mut self.links {
-            let State::Open(stream, stuck_since) = &mut link.state else {
+            let State::Open(stream, liveness, _) = &mut link.state else {
                 continue;
             };
-            let envelope = messages.iter().find(|envelope| envelope.to == link.to);
-            if let Some(envelope) = envelope.filter(|_| link.output.is_empty()) {
-                frames::write_message(&envelope.message, link.output.buffer_mut());
+            if let Some(messages) = messages {
+                let envelope = messages.iter().find(|envelope| envelope.to == link.to);
+                if let Some(envelope) = envelope.filter(|_| link.output.is_empty()) {
+                    frames::write_message(&envelope.message, link.output.buffer_mut());
+                }
+                if liveness.takes_pings {
+                    link.output.buffer_mut().extend(frames::BUSY);
+                }
             }
             let before = link.output.len();
             let is_out = link.output.send(stream).unwrap_or(true);
-            if link.output.len() < before {
-                *stuck_since = None;
-                is_sending |= !is_out;
-            }
+            is_sending |= !is_out && link.output.len() < before;
         }
         is_sending
     }
 
-    /// Records that member `to` is too busy to read, so that its link does not count as stalled.
+    /// Records that member `to` is too busy to read, so that its link does not count as dead.
     pub fn note_busy(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
-            if let State::Opening(_, _, since) | State::Open(_, Some(since)) = &mut link.state {
-                *since = now;
+            match &mut link.state {
+                State::Opening(_, attempt) if attempt.is_connected => attempt.since = now,
+                State::Open(_, liveness, _) => liveness.note_answer(now),
+                _ => {}
             }
+        }
+    }
+
+    /// Records that member `to` has [answered](frames::Frame::is_answer) on its own link. That counts only if its
+    /// release knows no pings.
+    pub fn note_echo(&mut self, to: Id, now: Time) {
+        for link in self.links.iter_mut().filter(|link| link.to == to) {
+            if let State::Open(_, liveness, _) = &mut link.state
+                && !liveness.takes_pings
+            {
+                liveness.note_answer(now);
+            }
+        }
+    }
+
+    /// Adds the pings that are due to the links' buffers.
+    pub fn ping(&mut self, node: &Node) {
+        let now = node.now();
+        for link in &mut self.links {
+            let State::Open(_, liveness, _) = &mut link.state else {
+                continue;
+            };
+            if !liveness.take_due_ping(now) {
+                continue;
+            }
+            if liveness.takes_pings {
+                link.output.buffer_mut().extend(frames::PING);
+            } else if let Some(request) = node.echo_request(link.to, now) {
+                frames::write_message(&request, link.output.buffer_mut());
+            } else {
+                continue;
+            }
+            liveness.note_ping_sent(now);
         }
     }
 
@@ -255,13 +341,14 @@ impl Links {
     }
 
     /// Handles a mio readiness event for a link's socket: reads from the socket, and closes the link if that fails.
-    pub fn handle_event(&mut self, token: Token, now: Time, peers: &mut Peers) {
-        let link = self.links.iter_mut().find(|link| link.token == token);
-        if let Some(link) = link
-            && let Err(problem) = link.receive(peers)
-        {
+    /// Returns the peer if its link has just opened.
+    pub fn handle_event(&mut self, token: Token, now: Time, peers: &mut Peers) -> Option<Id> {
+        let link = self.links.iter_mut().find(|link| link.token == token)?;
+        let was_open = link.is_open();
+        if let Err(problem) = link.receive(now, peers) {
             link.close_and_retry(now, &problem, peers);
         }
+        (link.is_open() && !was_open).then_some(link.to)
     }
 
     /// Resets the reconnect backoff for member `to`. Call this when `to` has connected to this member, which shows that
@@ -269,108 +356,99 @@ impl Links {
     pub fn reset_backoff(&mut self, to: Id, now: Time) {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             link.backoff = MIN_BACKOFF;
-            if let State::Broken(until) = &mut link.state {
-                *until = now.min(*until);
+            link.patient_until = now + PATIENT_TIMEOUT;
+            match &mut link.state {
+                State::Broken(until) => *until = now.min(*until),
+                State::Opening(_, attempt)
+                    if !attempt.is_patient && now.since(attempt.since) >= STALE_AFTER =>
+                {
+                    link.untried.clear();
+                    link.state = State::Broken(now);
+                }
+                _ => {}
             }
         }
     }
 
     /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
     ///
-    /// `polled_at` is when the event loop last looked for events. A stall is measured only up to then.
+    /// `polled_at` is when the event loop last looked for events. A peer's silence is measured only up to then.
     pub fn advance(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
         while let Ok((to, address, found)) = self.lookups.1.try_recv() {
-            let is_waiting = |link: &Link| {
-                link.to == to && link.address == address && matches!(link.state, State::Resolving)
-            };
-            let Some(index) = self.links.iter().position(is_waiting) else {
-                continue;
-            };
-            if let Err(problem) = found
-                .map_err(Problem::from)
-                .and_then(|address| self.open(index, address, now, peers))
-            {
-                self.links[index].close_and_retry(now, &problem, peers);
+            if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
+                link.finish_lookup(address, found, now, peers);
             }
         }
         for index in 0..self.links.len() {
             let link = &mut self.links[index];
-            match link.state {
-                State::Broken(until) if until <= now => self.resolve_and_open(index, now, peers),
-                State::Broken(_) | State::Resolving => {}
-                State::Opening(..) | State::Open(..) => {
-                    if let Err(problem) = link.flush(now, polled_at, peers) {
-                        link.close_and_retry(now, &problem, peers);
-                    }
+            let advanced = match link.state {
+                State::Opening(..) | State::Open(..) => link.flush(now, polled_at, peers),
+                _ if link.deadline() > now => Ok(()),
+                State::Broken(_) if link.untried.is_empty() => self.resolve(index, now, peers),
+                State::Broken(_) => self.open(index, now, peers),
+                State::Resolving(_) => {
+                    link.use_found(now);
+                    Ok(())
                 }
+            };
+            if let Err(problem) = advanced {
+                self.links[index].close_and_retry(now, &problem, peers);
             }
         }
     }
 
-    /// The time by which [`advance`](Self::advance) must be called again, to reconnect a link or detect a timeout.
+    /// The time by which [`ping`](Self::ping) and [`advance`](Self::advance) must be called again.
     pub fn deadline(&self) -> Option<Time> {
-        let deadlines = self.links.iter().filter_map(|link| match link.state {
-            State::Broken(until) => Some(until),
-            State::Resolving | State::Open(_, None) => None,
-            State::Opening(_, _, since) | State::Open(_, Some(since)) => {
-                Some(since + STALL_TIMEOUT)
-            }
-        });
-        deadlines.min()
+        self.links.iter().map(Link::deadline).min()
     }
 
     /// Returns the number of open links, and the number of unsent bytes on all links.
     pub fn stats(&self) -> (usize, usize) {
         let open = self.links.iter();
-        let open = open.filter(|link| matches!(link.state, State::Open(..)));
+        let open = open.filter(|link| link.is_open());
         (
             open.count(),
             self.links.iter().map(|link| link.output.len()).sum(),
         )
     }
 
-    /// Looks up the address of a link, and opens the link. Host names are looked up on a separate thread, because this
-    /// may take seconds.
-    fn resolve_and_open(&mut self, index: usize, now: Time, peers: &mut Peers) {
-        let (to, address) = (self.links[index].to, self.links[index].address.clone());
+    /// Looks up the address of a link, or opens the link if it is an IP address. Host names are looked up on a separate
+    /// thread, because this may take seconds.
+    fn resolve(&mut self, index: usize, now: Time, peers: &Peers) -> Result<(), Problem> {
+        let link = &mut self.links[index];
+        let (to, address) = (link.to, link.address.clone());
         if address == peers.own_address() {
             // This member may have taken over the address of a failed peer. Do not connect to ourselves: treat the peer
             // as unreachable.
-            let problem = Problem::Unreachable("that is this member's own address".to_owned());
-            return self.links[index].close_and_retry(now, &problem, peers);
+            return Err("that is this member's own address".to_owned().into());
         }
-        self.links[index].state = State::Resolving;
         if let Ok(address) = address.parse() {
-            if let Err(problem) = self.open(index, address, now, peers) {
-                self.links[index].close_and_retry(now, &problem, peers);
-            }
-            return;
+            link.untried.push(address);
+            return self.open(index, now, peers);
+        }
+        link.state = State::Resolving(now);
+        if link.is_looking_up {
+            return Ok(());
         }
         let (found, wake) = (self.lookups.0.clone(), self.wake.clone());
         let look_up = move || {
-            let first = address.to_socket_addrs().and_then(|mut all| {
-                let none = || io::Error::new(ErrorKind::NotFound, "the name has no address");
-                all.next().ok_or_else(none)
-            });
+            let all = address.to_socket_addrs();
+            let all = all.map(|all| all.take(MAX_IP_ADDRESSES).collect());
             // Ignore errors: if the server has shut down during the lookup, the result is no longer needed.
-            let _ = found.send((to, address, first));
+            let _ = found.send((to, address, all));
             let _ = wake.wake();
         };
         let thread = std::thread::Builder::new().name("names".to_owned());
-        if let Err(error) = thread.spawn(look_up) {
-            self.links[index].close_and_retry(now, &error.into(), peers);
-        }
+        thread.spawn(look_up)?;
+        link.is_looking_up = true;
+        Ok(())
     }
 
-    fn open(
-        &mut self,
-        index: usize,
-        address: SocketAddr,
-        now: Time,
-        peers: &Peers,
-    ) -> Result<(), Problem> {
+    /// Begins to connect to the link's next IP address.
+    fn open(&mut self, index: usize, now: Time, peers: &Peers) -> Result<(), Problem> {
         let link = &mut self.links[index];
-        let socket = TcpStream::connect(address)?;
+        let address = link.untried.pop();
+        let socket = TcpStream::connect(address.expect("an address is left"))?;
         // Disable Nagle's algorithm. It would hold each message back until the previous one is ACKed, and on a one-way
         // connection the peer delays its ACKs by about 40 ms.
         let at_once = socket.set_nodelay(true);
@@ -390,7 +468,13 @@ impl Links {
         };
         link.output = Output::with_idle_capacity(KEPT_BYTES);
         frames::write_opening(&hello, &peers.handshake(), link.output.buffer_mut());
-        link.state = State::Opening(stream, Vec::new(), now);
+        let attempt = Attempt {
+            since: now,
+            is_connected: false,
+            is_patient: now < link.patient_until,
+            response: Vec::new(),
+        };
+        link.state = State::Opening(stream, attempt);
         Ok(())
     }
 }
@@ -401,6 +485,11 @@ impl Link {
             to,
             address: addresses[0].clone(),
             addresses,
+            untried: Vec::new(),
+            found: None,
+            reached: None,
+            is_looking_up: false,
+            patient_until: Time::ZERO,
             token,
             state: State::Broken(Time::ZERO),
             output: Output::with_idle_capacity(KEPT_BYTES),
@@ -410,59 +499,112 @@ impl Link {
         }
     }
 
+    fn is_open(&self) -> bool {
+        matches!(self.state, State::Open(..))
+    }
+
     /// Whether the link is open and its buffer is not full.
     fn has_room(&self) -> bool {
-        matches!(self.state, State::Open(..)) && self.output.len() <= MAX_WAITING_BYTES
+        self.is_open() && self.output.len() <= MAX_WAITING_BYTES
+    }
+
+    fn deadline(&self) -> Time {
+        match &self.state {
+            State::Broken(until) => *until,
+            State::Resolving(since) if self.has_found() => *since + LOOKUP_TIMEOUT,
+            State::Resolving(_) => Time::NEVER,
+            State::Opening(_, attempt) => attempt.fails_at(),
+            State::Open(_, liveness, _) => liveness.deadline(),
+        }
+    }
+
+    /// Whether an earlier lookup has found IP addresses for the present address.
+    fn has_found(&self) -> bool {
+        (self.found.as_ref()).is_some_and(|(name, _)| *name == self.address)
+    }
+
+    /// Makes the link try the IP addresses that were found, or look the name up if there are none.
+    fn use_found(&mut self, now: Time) {
+        if let Some((_, all)) = self.found.as_ref().filter(|_| self.has_found()) {
+            self.untried = all.iter().rev().copied().collect();
+            self.untried.sort_by_key(|it| Some(*it) == self.reached);
+        }
+        self.state = State::Broken(now);
+    }
+
+    fn finish_lookup(
+        &mut self,
+        name: String,
+        found: io::Result<Vec<SocketAddr>>,
+        now: Time,
+        peers: &mut Peers,
+    ) {
+        self.is_looking_up = false;
+        let is_waiting = matches!(self.state, State::Resolving(_));
+        let problem = match found {
+            Ok(all) if all.is_empty() => "the name has no address".to_owned(),
+            Err(error) => error.to_string(),
+            Ok(all) => {
+                self.found = Some((name, all));
+                if is_waiting {
+                    self.use_found(now);
+                }
+                return;
+            }
+        };
+        if is_waiting {
+            self.close_and_retry(now, &problem.into(), peers);
+        }
     }
 
     /// Sends the buffered bytes, as far as the connection accepts them.
     ///
     /// # Errors
     ///
-    /// If the connection is broken, or nothing was accepted for [`STALL_TIMEOUT`].
+    /// If the connection is broken, or the peer has not answered in time.
     fn flush(&mut self, now: Time, polled_at: Time, peers: &mut Peers) -> Result<(), Problem> {
-        let stuck_since = match &mut self.state {
-            State::Opening(stream, _, since) => {
+        let is_dead = |state: &State| matches!(state, State::Open(_, liveness, _) if polled_at >= liveness.dead_at());
+        match &mut self.state {
+            State::Opening(stream, attempt) => {
                 // Ignore `NotConnected`: the socket is still connecting, and mio will report when it is ready.
-                match self.output.send(stream) {
-                    Err(error) if error.kind() != ErrorKind::NotConnected => {
-                        return Err(error.into());
-                    }
-                    _ => {
-                        if stream.socket().peer_addr().is_ok() {
-                            peers.note_link(self.to, Contact::Unaccepted);
-                        }
-                        Some(*since)
-                    }
+                if let Err(error) = self.output.send(stream)
+                    && error.kind() != ErrorKind::NotConnected
+                {
+                    return Err(error.into());
+                }
+                if !attempt.is_connected && stream.socket().peer_addr().is_ok() {
+                    attempt.is_connected = true;
+                    peers.note_link(self.to, Contact::Unaccepted);
+                }
+                if polled_at >= attempt.fails_at() {
+                    return Err(match attempt.is_connected {
+                        true => Problem::Silent,
+                        false => "it does not answer".to_owned().into(),
+                    });
                 }
             }
-            State::Open(stream, stuck_since) => {
-                let before = self.output.len();
-                let is_out = self.output.send(stream)?;
-                *stuck_since = match is_out {
-                    true => None,
-                    false if self.output.len() < before => Some(now),
-                    false => stuck_since.or(Some(now)),
-                };
-                *stuck_since
+            State::Open(stream, ..) => {
+                self.output.send(stream)?;
             }
-            State::Broken(_) | State::Resolving => None,
-        };
-        match stuck_since.is_some_and(|since| polled_at.since(since) >= STALL_TIMEOUT) {
-            true if peers.is_unaccepted(self.to) => Err(Problem::Silent),
-            true => Err(format!("no answer for {} s", STALL_TIMEOUT.as_secs()).into()),
+            State::Broken(_) | State::Resolving(_) => {}
+        }
+        if is_dead(&self.state) {
+            // An answer may be waiting whose event has not been handled yet.
+            self.receive(now, peers)?;
+        }
+        match is_dead(&self.state) {
+            true => Err(Problem::Silent),
             false => Ok(()),
         }
     }
 
-    /// Reads the peer's handshake response. The peer sends nothing else on this connection, so later reads only detect
-    /// a disconnect.
-    fn receive(&mut self, peers: &mut Peers) -> Result<(), Problem> {
+    /// Reads the peer's handshake response, and later its acknowledgements.
+    fn receive(&mut self, now: Time, peers: &mut Peers) -> Result<(), Problem> {
         let mut buffer = [0; 1_024];
         loop {
             let stream = match &mut self.state {
-                State::Opening(stream, ..) | State::Open(stream, _) => stream,
-                State::Broken(_) | State::Resolving => return Ok(()),
+                State::Opening(stream, _) | State::Open(stream, ..) => stream,
+                State::Broken(_) | State::Resolving(_) => return Ok(()),
             };
             let count = match stream.read(&mut buffer) {
                 Ok(0) => {
@@ -477,58 +619,85 @@ impl Link {
                     _ => return Err(error.into()),
                 },
             };
-            let State::Opening(_, answer, _) = &mut self.state else {
-                return Err("the other member has sent more than one answer"
-                    .to_owned()
-                    .into());
+            let answer = match &mut self.state {
+                State::Opening(_, attempt) => &mut attempt.response,
+                State::Open(_, liveness, _) if liveness.takes_pings => {
+                    liveness.note_answer(now);
+                    continue;
+                }
+                _ => {
+                    return Err("the other member has sent more than one answer"
+                        .to_owned()
+                        .into());
+                }
             };
             answer.extend_from_slice(&buffer[..count]);
             if let Some(frame) = frames::next(answer, &mut 0, frames::MAX_HELLO_BYTES)? {
+                let liveness = Outgoing::new(frames::offers_pings(frame), now);
                 let answer = frames::read_response(frame).map_err(Problem::Refused)?;
                 let heard = peers.receive_response(self.to, answer.as_ref());
                 heard.map_err(Problem::Refused)?;
                 self.takes_status_updates = answer.is_some();
-                self.note_open(peers);
+                self.note_open(liveness, now, peers);
             }
         }
     }
 
-    fn note_open(&mut self, peers: &mut Peers) {
+    fn note_open(&mut self, liveness: Outgoing, now: Time, peers: &mut Peers) {
         info!("linked to member {} at {}", self.to, self.address);
         peers.note_link(self.to, Contact::Open);
         peers.note_reached_address(self.to, &self.address);
         self.backoff = MIN_BACKOFF;
         self.problem.clear();
-        let opening = std::mem::replace(&mut self.state, State::Resolving);
-        if let State::Opening(stream, ..) = opening {
-            self.state = State::Open(stream, None);
+        self.untried.clear();
+        let opening = std::mem::replace(&mut self.state, State::Broken(now));
+        if let State::Opening(mut stream, _) = opening {
+            self.reached = stream.socket().peer_addr().ok();
+            if !liveness.takes_pings {
+                // An older leader's heartbeats pass for answers, so let TCP watch the link, too.
+                machine::limit_retransmission(&*stream.socket(), ANSWER_TIMEOUT);
+            }
+            self.state = State::Open(stream, liveness, now);
         }
     }
 
-    /// Closes the link, and schedules the next attempt to open it. A link tries the peer's `addresses` in turn: if
-    /// opening has failed, the next one is tried at once. After the last one, or if the link was open, it waits for the
+    /// Closes the link, and schedules the next attempt to open it. A link tries the peer's `addresses` and their IP
+    /// addresses in turn: if opening has failed, the next one is tried at once. After the last one, it waits for the
     /// backoff and starts over. Only problems with `addresses[0]` are logged, and not twice in a row.
     fn close_and_retry(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
+        let was_open = self.is_open();
+        let mut state = std::mem::replace(&mut self.state, State::Broken(now));
+        self.output = Output::with_idle_capacity(KEPT_BYTES);
+        if let (Problem::Silent, State::Open(stream, ..)) = (problem, &mut state) {
+            stream.abort();
+        }
+        if !self.untried.is_empty() && !matches!(problem, Problem::Refused(_)) {
+            return;
+        }
+        self.untried.clear();
         let text = problem.to_string();
         if self.problem != text && self.address == self.addresses[0] {
             warn!("no link to member {} at {}: {text}", self.to, self.address);
+            peers.note_link_problem(self.to, &text);
             self.problem = text;
         }
-        let (contact, backoff) = match problem {
-            Problem::Unreachable(_) => (Contact::Unreachable, self.backoff),
-            Problem::Silent => (Contact::Unaccepted, self.backoff),
-            Problem::Refused(_) => (Contact::Unaccepted, REFUSED_BACKOFF),
+        let (began, is_stable) = match state {
+            State::Opening(_, attempt) => (attempt.since, false),
+            State::Open(_, _, since) => (now, now.since(since) >= STABLE_AFTER),
+            State::Broken(_) | State::Resolving(_) => (now, false),
+        };
+        let (contact, retry_at) = match problem {
+            // One reset does not show that the peer is down. The next attempt will.
+            Problem::Unreachable(_) if is_stable => (Contact::Connecting, now),
+            Problem::Unreachable(_) => (Contact::Unreachable, began + self.backoff),
+            Problem::Silent => (Contact::Unaccepted, began + self.backoff),
+            Problem::Refused(_) => (Contact::Unaccepted, now + REFUSED_BACKOFF),
         };
         peers.note_link(self.to, contact);
-        let next = self
-            .addresses
-            .iter()
-            .skip_while(|it| **it != self.address)
-            .nth(1)
-            .filter(|_| !matches!(self.state, State::Open(..)));
-        self.state = State::Broken(now + next.map_or(backoff, |_| Duration::ZERO));
+        let mut later = self.addresses.iter().skip_while(|it| **it != self.address);
+        let next = later.nth(1).filter(|_| !was_open);
+        self.state = State::Broken(next.map_or(retry_at, |_| now));
         self.address = next.unwrap_or(&self.addresses[0]).clone();
-        self.output = Output::with_idle_capacity(KEPT_BYTES);
         self.backoff = MAX_BACKOFF.min(self.backoff * 2);
     }
 }

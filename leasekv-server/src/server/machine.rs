@@ -30,6 +30,17 @@ pub fn keep_alive(socket: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
+/// Makes a connection fail if sent bytes stay unacknowledged for `timeout`. Works only on Linux.
+pub fn limit_retransmission(socket: impl AsFd, timeout: Duration) {
+    let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+    #[cfg(target_os = "linux")]
+    if let Err(error) = sockopt::set_tcp_user_timeout(socket, ms) {
+        warn!("TCP's timeout cannot be set: {error}");
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = (socket, ms);
+}
+
 /// Lowers the calling thread's priority. Works only on Linux, which has per-thread priorities.
 pub fn lower_thread_priority() {
     #[cfg(target_os = "linux")]

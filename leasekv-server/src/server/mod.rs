@@ -17,10 +17,12 @@
 //! | [`serving`] | reads a client's requests and passes them on |
 //! | [`commands`] | commands about connections, the server and the cluster |
 //! | [`links`] | the connections that this member opens to the others |
+//! | [`liveness`] | decides when a connection between members is dead |
 //! | [`keep_alive`] | signs of life for the other members during a long command |
 //! | [`frames`] | the protocol between members |
 //! | [`node`] | the member with its data directory and clocks |
 //! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
+//! | [`clock`] | the member's clock, which counts suspended time |
 //! | [`problem`] | the reasons why a member is not ready |
 //! | [`directory`] | the data directory: stores and recovers the member's state |
 //! | [`replay`] | replays the stored log; names and skips entries that cannot be applied |
@@ -33,6 +35,7 @@
 //! | [`signals`], [`machine`] | signals and other services of the operating system |
 
 pub mod client;
+pub mod clock;
 pub mod commands;
 pub mod connections;
 pub mod directory;
@@ -46,6 +49,7 @@ pub mod http;
 pub mod identity;
 pub mod keep_alive;
 pub mod links;
+pub mod liveness;
 pub mod machine;
 pub mod members;
 pub mod metrics;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use log::{info, warn};
 
+use super::clock::Clock;
 use super::directory::{Directory, Ticket};
 use super::frames::{self, Frame};
 use super::identity::Identity;
@@ -45,7 +46,7 @@ pub struct Node {
     pub directory: Directory,
     /// The keys that are kept for `member verify`.
     pub checkpoints: Checkpoints,
-    started: Instant,
+    clock: Clock,
     /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
     last_leader: Id,
     /// Whether clients may believe that this member is the leader. Set while it leads, and at startup if its last vote
@@ -84,7 +85,7 @@ impl Node {
     ///
     /// An error message: the reason why the directory cannot be used.
     pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
-        let started = Instant::now();
+        let (clock, started) = (Clock::start(), Instant::now());
         let identity = Identity::read(settings)?;
         let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
@@ -93,7 +94,7 @@ impl Node {
             let _ = woken.try_send(());
             wake();
         })?;
-        let now = Time::from_epoch(started.elapsed());
+        let now = clock.now();
         let options = Options {
             max_reply_bytes: settings.max_unread_bytes(),
             ..Options::default()
@@ -140,7 +141,7 @@ impl Node {
             identity,
             directory,
             checkpoints: Checkpoints::default(),
-            started,
+            clock,
             last_leader: id,
             has_led,
             working_leader_at: None,
@@ -169,7 +170,7 @@ impl Node {
 
     /// Returns the time of the monotonic clock.
     pub fn now(&self) -> Time {
-        Time::from_epoch(self.started.elapsed())
+        self.clock.now()
     }
 
     /// Returns the present leader, or else the last known leader. If no leader was ever known, returns this member.
@@ -244,8 +245,8 @@ impl Node {
         before_work(self);
         let wall = SystemTime::now().duration_since(UNIX_EPOCH);
         let wall = wall.unwrap_or_default().as_millis();
-        let started = self.started;
-        let clock = || Time::from_epoch(started.elapsed());
+        let clock = self.clock;
+        let clock = || clock.now();
         self.member
             .advance_timed(clock, u64::try_from(wall).unwrap_or(u64::MAX));
         if let Some(checkpoint) = self.member.take_checkpoint() {
@@ -273,6 +274,7 @@ impl Node {
     pub fn receive(&mut self, now: Time, from: Id, frame: Frame) {
         match frame {
             Frame::StatusUpdate(notice) => self.peers.receive_status(now, from, notice),
+            Frame::Ping | Frame::Busy => {}
             Frame::Message(message) => {
                 if let Some(has_log) = has_log(&message) {
                     self.peers.note_message(from, has_log);
@@ -301,6 +303,13 @@ impl Node {
                 lock(links).send(to, &mut self.frame);
             }
         }
+    }
+
+    /// The message that tests the links to and from a peer of an older release; `None` if none may be sent now.
+    pub fn echo_request(&self, to: Id, now: Time) -> Option<Message<Batch>> {
+        let is_allowed = self.peers.takes_part(now) && self.peers.is_reachable(to);
+        let request = is_allowed.then(|| self.member.consensus().echo_request(to));
+        request.flatten()
     }
 
     /// Adds the messages that show the other members that this one is alive while it is busy.

@@ -48,13 +48,12 @@ pub fn own_address(mut listen: SocketAddr) -> SocketAddr {
 }
 
 /// Resolves an address of the form "host:port".
-fn resolve(address: &str) -> Result<SocketAddr, String> {
+fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     let (host, port) = address.rsplit_once(':').ok_or("it has no port")?;
     let host = host.trim_matches(['[', ']']);
     let port = port.parse::<u16>().map_err(|error| error.to_string())?;
     let found = (host, port).to_socket_addrs();
-    let found = found.map_err(|error| error.to_string())?.next();
-    found.ok_or_else(|| "the name has no address".to_owned())
+    Ok(found.map_err(|error| error.to_string())?.collect())
 }
 
 trait Wire: Read + Write {}
@@ -68,18 +67,27 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Looks up an address of the form "host:port", and [connects](Self::connect) to it.
+    /// Looks up an address of the form "host:port", and [connects](Self::connect) to the first of its IP addresses at
+    /// which a server replies.
     pub(super) fn resolve_and_connect(
         name: &str,
         settings: &Settings,
         timeout: Duration,
     ) -> Result<Server, RequestError> {
-        Server::connect(
-            resolve(name).map_err(RequestError::Connection)?,
-            name,
-            settings,
-            timeout,
-        )
+        let mut problems = None;
+        for address in resolve(name).map_err(RequestError::Connection)? {
+            match Server::connect(address, name, settings, timeout) {
+                Err(RequestError::Connection(problem)) => {
+                    problems = Some(match problems {
+                        Some(earlier) => format!("{earlier}; at {address}: {problem}"),
+                        None => problem,
+                    });
+                }
+                reached => return reached,
+            }
+        }
+        let problem = problems.unwrap_or_else(|| "the name has no address".to_owned());
+        Err(RequestError::Connection(problem))
     }
 
     /// Connects to `address` and sends the password, if there is one.

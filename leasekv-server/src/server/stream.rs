@@ -1,9 +1,11 @@
 //! A connection with or without TLS, and a buffer for its output.
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::time::Duration;
 
 use mio::net::TcpStream;
-use rustls::{ClientConnection, ServerConnection, StreamOwned};
+use rustix::net::sockopt::set_socket_linger;
+use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
 
 /// A non-blocking connection. Reads and writes that are not possible now fail with [`ErrorKind::WouldBlock`].
 ///
@@ -26,6 +28,12 @@ impl Stream {
             Stream::Accepted(stream) => &mut stream.sock,
             Stream::Opened(stream) => &mut stream.sock,
         }
+    }
+
+    /// Makes the drop of a dead connection discard its unsent bytes, which the system would go on sending for minutes.
+    pub fn abort(&mut self) {
+        // If this fails, the connection merely ends in the ordinary way.
+        let _ = set_socket_linger(&*self.socket(), Some(Duration::ZERO));
     }
 
     /// Whether the other side has presented a valid certificate.
@@ -65,10 +73,16 @@ impl Drop for Stream {
 
 impl Read for Stream {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Stream::Plain(socket) => socket.read(to),
+        let read = match self {
+            Stream::Plain(socket) => return socket.read(to),
             Stream::Accepted(stream) => stream.read(to),
             Stream::Opened(stream) => stream.read(to),
+        };
+        match read {
+            // Many clients end without `close_notify`, and may still wait for replies. Both protocols have lengths, so
+            // a truncated request is never run.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
+            read => read,
         }
     }
 }
@@ -85,10 +99,23 @@ impl Write for Stream {
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Stream::Plain(_) => Ok(()),
-            Stream::Accepted(stream) => stream.flush(),
-            Stream::Opened(stream) => stream.flush(),
+            Stream::Accepted(stream) => flush_tls(&mut stream.conn, &mut stream.sock),
+            Stream::Opened(stream) => flush_tls(&mut stream.conn, &mut stream.sock),
         }
     }
+}
+
+/// Writes all encrypted bytes to the socket. The `flush` of rustls reports success once it has written some, and the
+/// end of a reply would stay behind.
+fn flush_tls<S>(connection: &mut ConnectionCommon<S>, socket: &mut TcpStream) -> io::Result<()> {
+    while connection.wants_write() {
+        match connection.write_tls(socket) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(())
 }
 
 /// A buffer for bytes that are to be sent.

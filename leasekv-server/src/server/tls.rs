@@ -1,20 +1,23 @@
 //! Creates TLS connections from the certificates and keys in the settings.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use log::warn;
 use mio::net::TcpStream;
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme, StreamOwned, version};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
-use rustls::{DigitallySignedStruct, SignatureScheme, StreamOwned, version};
 
+use super::node::Node;
 use super::settings::TlsFiles;
 use super::stream::Stream;
 use leasekv::text;
@@ -29,6 +32,121 @@ struct Configs {
     accepting: Arc<ServerConfig>,
     /// The configuration for connections to other members. `None` if no CA file is configured.
     opening: Option<Arc<ClientConfig>>,
+    /// `None` if no CA file is configured.
+    own: Option<OwnCertificate>,
+}
+
+/// What a server needs its certificate for.
+#[derive(Clone, Copy, Debug)]
+pub struct Usage<'a> {
+    /// The "host:port" at which other members connect to it.
+    address: &'a str,
+    has_peers: bool,
+    /// Whether it cannot work without its peers.
+    needs_peers: bool,
+}
+
+impl Usage<'_> {
+    pub fn of(node: &Node) -> Usage<'_> {
+        let members = node.member.consensus().members();
+        Usage {
+            address: node.peers.own_address(),
+            has_peers: !members.peers().is_empty(),
+            needs_peers: !members.is_sole_voter(),
+        }
+    }
+}
+
+/// This server's certificate, with the checks that other members apply to it.
+#[derive(Debug)]
+struct OwnCertificate {
+    path: PathBuf,
+    chain: Vec<CertificateDer<'static>>,
+    as_client: Arc<dyn ClientCertVerifier>,
+    as_server: Arc<WebPkiServerVerifier>,
+}
+
+/// A reason why other members would refuse a certificate.
+#[derive(Debug, PartialEq, Eq)]
+enum Flaw {
+    /// It lacks this extended key usage.
+    Purpose(&'static str),
+    Expired,
+    /// It is not valid for this host. Peers may know the member under another name.
+    Name(String),
+    /// Peers may still accept it, because their clocks or their authorities may differ.
+    Other(String),
+}
+
+impl OwnCertificate {
+    fn flaws(&self, address: &str) -> Vec<Flaw> {
+        let (own, between, now) = (&self.chain[0], &self.chain[1..], UnixTime::now());
+        let mut flaws = Vec::new();
+        let client = self.as_client.verify_client_cert(own, between, now);
+        flaws.extend(client.err().and_then(|it| Flaw::of(it, "clientAuth")));
+        if let (Ok(name), Ok(parsed)) = (server_name(address), ParsedCertificate::try_from(own)) {
+            let server = (self.as_server).verify_server_cert(own, between, &name, &[], now);
+            flaws.extend(server.err().and_then(|it| Flaw::of(it, "serverAuth")));
+            if verify_server_name(&parsed, &name).is_err() {
+                flaws.push(Flaw::Name(name.to_str().into_owned()));
+            }
+        }
+        flaws.dedup();
+        flaws
+    }
+
+    /// Returns the first flaw that `is_fatal` selects as an error. Logs the others.
+    fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
+        for flaw in self.flaws(address) {
+            let text = format!("other members would refuse this certificate: {flaw}");
+            match is_fatal(&flaw) {
+                true => return Err(problem(&self.path, text)),
+                false => warn!("{}", problem(&self.path, text)),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Flaw {
+    /// The flaw that a check for `purpose` has found. `None` for a wrong name, which is checked separately.
+    fn of(error: rustls::Error, purpose: &'static str) -> Option<Flaw> {
+        use CertificateError as E;
+        let rustls::Error::InvalidCertificate(error) = error else {
+            return Some(Flaw::Other(error.to_string()));
+        };
+        Some(match error {
+            E::NotValidForName | E::NotValidForNameContext { .. } => return None,
+            E::InvalidPurpose | E::InvalidPurposeContext { .. } => Flaw::Purpose(purpose),
+            E::Expired | E::ExpiredContext { .. } => Flaw::Expired,
+            E::UnknownIssuer | E::BadSignature => {
+                Flaw::Other("it is not signed by an authority in --tls-ca".to_owned())
+            }
+            other => Flaw::Other(other.to_string()),
+        })
+    }
+
+    /// Whether no member can accept the certificate, however it is set up.
+    fn is_certain(&self) -> bool {
+        matches!(self, Flaw::Purpose(_) | Flaw::Expired)
+    }
+}
+
+impl std::fmt::Display for Flaw {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Flaw::Purpose(purpose) => write!(
+                f,
+                "its extended key usage lacks {purpose}; members both open and accept connections"
+            ),
+            Flaw::Expired => f.write_str("it has expired"),
+            Flaw::Name(host) => write!(
+                f,
+                "it is not valid for the name {host} in this member's address (see --advertise)"
+            ),
+            Flaw::Other(text) => f.write_str(text),
+        }
+    }
 }
 
 impl Tls {
@@ -50,6 +168,38 @@ impl Tls {
     pub fn reload(&self, files: &TlsFiles) -> Result<(), String> {
         *self.configs() = Configs::read(files)?;
         Ok(())
+    }
+
+    /// Like [`reload`](Self::reload), but first checks the certificate as [`check_member`](Self::check_member) does.
+    ///
+    /// # Errors
+    ///
+    /// Also if the server has peers, and these would certainly refuse the certificate.
+    pub fn reload_for(&self, files: &TlsFiles, usage: &Usage<'_>) -> Result<(), String> {
+        let configs = Configs::read(files)?;
+        configs.check(usage.address, |flaw| usage.has_peers && flaw.is_certain())?;
+        *self.configs() = configs;
+        Ok(())
+    }
+
+    /// Checks the server's certificate as other members would, and logs what they might refuse.
+    ///
+    /// # Errors
+    ///
+    /// If the server needs other members, and these would certainly refuse the certificate.
+    pub fn check_member(&self, usage: &Usage<'_>) -> Result<(), String> {
+        let is_fatal = |flaw: &Flaw| usage.needs_peers && flaw.is_certain();
+        self.configs().check(usage.address, is_fatal)
+    }
+
+    /// Checks the certificate of a server that is about to join a cluster, and to be reached at `address`.
+    ///
+    /// # Errors
+    ///
+    /// If the members would refuse the certificate.
+    pub fn check_joiner(&self, address: &str) -> Result<(), String> {
+        let is_fatal = |flaw: &Flaw| !matches!(flaw, Flaw::Other(_));
+        self.configs().check(address, is_fatal)
     }
 
     fn configs(&self) -> MutexGuard<'_, Configs> {
@@ -85,6 +235,11 @@ impl Tls {
 }
 
 impl Configs {
+    fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
+        let own = self.own.as_ref();
+        own.map_or(Ok(()), |own| own.check(address, is_fatal))
+    }
+
     fn read(files: &TlsFiles) -> Result<Configs, String> {
         let provider = provider();
         let own = certificates(&files.certificates)?;
@@ -101,6 +256,7 @@ impl Configs {
             return Ok(Configs {
                 accepting: Arc::new(accepting),
                 opening: None,
+                own: None,
             });
         };
         let authorities = Arc::new(authorities(path)?);
@@ -112,19 +268,27 @@ impl Configs {
         );
         let clients = clients.allow_unauthenticated().build();
         let clients = clients.map_err(|error| problem(path, error))?;
-        let accepting = accepting.with_client_cert_verifier(clients);
+        let accepting = accepting.with_client_cert_verifier(Arc::clone(&clients));
         let accepting = accepting
             .with_single_cert(own.clone(), key.clone_key())
             .map_err(unusable)?;
+        let servers =
+            WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build();
+        let servers = servers.map_err(|error| problem(path, error))?;
+        let opening = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&version::TLS13])
+            .map(|config| config.with_webpki_verifier(Arc::clone(&servers)))
+            .and_then(|config| config.with_client_auth_cert(own.clone(), key))
+            .map_err(|error| problem(path, error))?;
         Ok(Configs {
             accepting: Arc::new(accepting),
-            opening: Some(Arc::new(client_config(
-                provider,
-                authorities,
-                own,
-                key,
-                path,
-            )?)),
+            opening: Some(Arc::new(opening)),
+            own: Some(OwnCertificate {
+                path: files.certificates.clone(),
+                chain: own,
+                as_client: clients,
+                as_server: servers,
+            }),
         })
     }
 }
@@ -229,23 +393,6 @@ fn server_name(address: &str) -> Result<ServerName<'static>, String> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned());
     name.map_err(|error| format!("{host}: {error}"))
-}
-
-fn client_config(
-    provider: Arc<CryptoProvider>,
-    authorities: Arc<RootCertStore>,
-    own: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-    path: &Path,
-) -> Result<ClientConfig, String> {
-    let servers =
-        WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build();
-    let servers = servers.map_err(|error| problem(path, error))?;
-    ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&version::TLS13])
-        .map(|config| config.with_webpki_verifier(servers))
-        .and_then(|config| config.with_client_auth_cert(own, key))
-        .map_err(|error| problem(path, error))
 }
 
 /// Reads a PEM file.

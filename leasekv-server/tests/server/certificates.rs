@@ -30,8 +30,19 @@ impl Authority {
 
     /// Issues a certificate for `host`, and writes three files: `cert`, `key`, and `ca` (this authority's certificate).
     pub(crate) fn issue(&self, directory: &Path, host: &str) {
+        self.issue_with(directory, host, |_| {});
+    }
+
+    /// Like [`issue`](Self::issue), but lets `change` alter the certificate.
+    pub(crate) fn issue_with(
+        &self,
+        directory: &Path,
+        host: &str,
+        change: impl Fn(&mut CertificateParams),
+    ) {
         let key = KeyPair::generate().expect("a key");
-        let params = CertificateParams::new(vec![host.to_owned()]).expect("a host");
+        let mut params = CertificateParams::new(vec![host.to_owned()]).expect("a host");
+        change(&mut params);
         let signed = params.signed_by(&key, &self.issuer).expect("a certificate");
         let write = |name: &str, text: String| {
             fs::write(directory.join(name), text).expect("a file");

@@ -1,12 +1,12 @@
 //! Tests that the server stays available when there are many clients, or when some clients use a lot of memory.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, Transport, wait_until, with_and_without_tls};
 
 #[test]
 fn ten_thousand_clients_are_served() {
@@ -60,37 +60,27 @@ fn one_client_too_many_is_told_so() {
 }
 
 /// If a client does not read its replies, the server stops reading its requests. It continues when the client reads.
-#[test]
-fn a_slow_reader_gets_everything_in_the_end() {
+fn a_slow_reader_gets_everything_in_the_end(transport: Transport) {
     const COUNT: usize = 3_000;
-    let cluster = Cluster::start(1, &[]);
+    let cluster = Cluster::start_over(transport, 1, &[]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(100_000);
     assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
-    let (mut reader, mut writer) = client.split();
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            for _ in 0..COUNT {
-                writer
-                    .write_all(&request(&["GET", "a"]))
-                    .expect("it is read");
-            }
-        });
-        std::thread::sleep(Duration::from_millis(300));
-        assert_eq!(
-            cluster.client(0).submit(&["PING"]),
-            Value::Simple("PONG".to_owned())
-        );
-        for _ in 0..COUNT {
-            assert_eq!(reader.read().expect("a reply").text().len(), value.len());
-        }
-    });
+    let pipeline = request(&["GET", "a"]).repeat(COUNT);
+    client.send(&pipeline).expect("it is read");
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(
+        cluster.client(0).submit(&["PING"]),
+        Value::Simple("PONG".to_owned())
+    );
+    for _ in 0..COUNT {
+        assert_eq!(client.read().expect("a reply").text().len(), value.len());
+    }
 }
 
 /// A client that never reads is disconnected once its replies exceed the server's memory limit for buffers.
-#[test]
-fn a_client_that_never_reads_is_cut_off() {
-    let cluster = Cluster::start(1, &["--max-buffers", "2000000"]);
+fn a_client_that_never_reads_is_cut_off(transport: Transport) {
+    let cluster = Cluster::start_over(transport, 1, &["--max-buffers", "2000000"]);
     let mut client = cluster.leader_client();
     assert_eq!(
         client.submit(&["SET", "a", &"x".repeat(1_000_000)]),
@@ -162,19 +152,21 @@ fn a_request_that_is_too_long_ends_its_connection_with_a_word() {
     assert!(client.is_closed());
 }
 
-#[test]
-fn a_half_closed_connection_still_gets_its_replies() {
-    let cluster = Cluster::start(1, &[]);
-    let client = cluster.leader_client();
-    let (mut reader, mut writer) = client.split();
-    writer
-        .write_all(b"SET a 1\r\nGET a\r\n")
-        .expect("it is read");
-    writer.shutdown_write();
+fn a_half_closed_connection_still_gets_its_replies(transport: Transport) {
+    let cluster = Cluster::start_over(transport, 1, &[]);
+    let (mut client, socket) = cluster.leader_client().split();
+    client.send(b"SET a 1\r\nGET a\r\n").expect("it is read");
+    socket.shutdown_write();
     let mut text = String::new();
-    reader
+    client
         .stream()
         .read_to_string(&mut text)
         .expect("replies, then the end");
     assert_eq!(text, "+OK\r\n$1\r\n1\r\n");
 }
+
+with_and_without_tls!(
+    a_slow_reader_gets_everything_in_the_end,
+    a_client_that_never_reads_is_cut_off,
+    a_half_closed_connection_still_gets_its_replies,
+);

@@ -14,10 +14,36 @@ use rustls::ClientConfig;
 use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
+use crate::certificates::Authority;
 use crate::client::{Client, Value};
 
 /// The timeout of [`wait_until`]. It is generous, because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Whether a test's connections are encrypted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Transport {
+    Plain,
+    Tls,
+}
+
+/// Makes two tests of each function that takes a [`Transport`].
+macro_rules! with_and_without_tls {
+    ($($name:ident),+ $(,)?) => {$(
+        mod $name {
+            #[test]
+            fn plain() {
+                super::$name($crate::cluster::Transport::Plain);
+            }
+
+            #[test]
+            fn tls() {
+                super::$name($crate::cluster::Transport::Tls);
+            }
+        }
+    )+};
+}
+pub(crate) use with_and_without_tls;
 
 /// The server processes of one test: either a cluster or a single standalone server. Methods identify a server by its
 /// index, which starts at 0. Its member ID is the index plus one.
@@ -34,6 +60,8 @@ pub(crate) struct Cluster {
     shell_prelude: String,
     /// The settings for encrypted connections of clients; `None` for plain connections.
     tls: Option<Arc<ClientConfig>>,
+    /// The directory of the TLS files, if the cluster has made them itself.
+    certificates: Option<TempDir>,
     processes: Vec<Option<Child>>,
 }
 
@@ -41,6 +69,22 @@ impl Cluster {
     /// Starts `count` servers, and waits until they form a cluster. `options` are additional command-line options.
     pub(crate) fn start(count: usize, options: &[&str]) -> Cluster {
         Cluster::start_with(count, options, None)
+    }
+
+    /// Like [`start`](Self::start), with the given transport for clients and members.
+    pub(crate) fn start_over(transport: Transport, count: usize, options: &[&str]) -> Cluster {
+        let Transport::Tls = transport else {
+            return Cluster::start(count, options);
+        };
+        let (authority, directory) = (Authority::new(), tempfile::tempdir().expect("a directory"));
+        authority.issue(directory.path(), "127.0.0.1");
+        let [cert, key, ca] =
+            ["cert", "key", "ca"].map(|it| directory.path().join(it).display().to_string());
+        let files = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
+        let options = [options, &files].concat();
+        let mut cluster = Cluster::start_with(count, &options, Some(authority.client_config()));
+        cluster.certificates = Some(directory);
+        cluster
     }
 
     /// Like [`start`](Self::start), but clients use encrypted connections if `tls` is given.
@@ -76,6 +120,7 @@ impl Cluster {
             options: options.iter().map(|&word| word.to_owned()).collect(),
             shell_prelude: String::new(),
             tls,
+            certificates: None,
             processes: (0..count).map(|_| None).collect(),
         };
         (0..count).for_each(|position| cluster.restart(position));

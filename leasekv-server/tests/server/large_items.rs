@@ -2,7 +2,7 @@
 //! restart of all members.
 
 use crate::client::Value;
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, Transport, wait_until, with_and_without_tls};
 
 /// The maximum length of a request and of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
@@ -47,9 +47,8 @@ fn write_list(cluster: &Cluster) -> i64 {
     length
 }
 
-#[test]
-fn keys_of_any_size_survive_snapshots_transfers_and_restarts() {
-    let mut cluster = Cluster::start(3, &[]);
+fn keys_of_any_size_survive_snapshots_transfers_and_restarts(transport: Transport) {
+    let mut cluster = Cluster::start_over(transport, 3, &[]);
     wait_until("the log has switched", || {
         (cluster.submit_with_retries(&["HMSET", "first", "a", "1"]) == Value::ok()).then_some(())
     });
@@ -90,3 +89,5 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts() {
     let stored = logs.filter(|log| log.contains("storing a snapshot"));
     assert!(stored.count() >= 2, "too few snapshots were stored");
 }
+
+with_and_without_tls!(keys_of_any_size_survive_snapshots_transfers_and_restarts,);

@@ -6,6 +6,7 @@ mod certificates;
 mod client;
 mod cluster;
 mod operator;
+mod proxy;
 
 mod backup;
 mod blocking;
@@ -20,6 +21,7 @@ mod harmful;
 mod invalid;
 mod large_items;
 mod limits;
+mod links;
 mod long_commands;
 mod members;
 mod monitoring;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::client::{Client, Value, request};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Transport, with_and_without_tls};
 
 /// Sends a whole pipeline, and then reads its replies.
 fn answers(client: &mut Client, pipeline: &[u8], count: usize) -> Vec<Value> {
@@ -13,10 +13,9 @@ fn answers(client: &mut Client, pipeline: &[u8], count: usize) -> Vec<Value> {
         .collect()
 }
 
-#[test]
-fn a_pipeline_is_answered_though_nothing_is_read_before_its_end() {
+fn a_pipeline_is_answered_though_nothing_is_read_before_its_end(transport: Transport) {
     const COUNT: usize = 3_000;
-    let cluster = Cluster::start(1, &[]);
+    let cluster = Cluster::start_over(transport, 1, &[]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(10_000);
     let both = [
@@ -30,11 +29,25 @@ fn a_pipeline_is_answered_though_nothing_is_read_before_its_end() {
     }
 }
 
+/// The requests keep arriving while the socket accepts no more replies.
+fn each_request_of_a_pipeline_that_fills_both_directions_runs_once(transport: Transport) {
+    const COUNT: usize = 10_000;
+    let cluster = Cluster::start_over(transport, 1, &[]);
+    let mut client = cluster.leader_client();
+    let value = "x".repeat(1_000);
+    let all = [
+        request(&["SET", "a", &value]),
+        request(&["GET", "a"]),
+        request(&["INCR", "n"]),
+    ];
+    let replies = answers(&mut client, &all.concat().repeat(COUNT), 3 * COUNT);
+    assert_eq!(replies.last(), Some(&Value::Integer(COUNT as i64)));
+}
+
 /// A client pipelines one write and a million PINGs. The PONGs must wait for the write's reply, and must all fit within
 /// `--max-buffers` meanwhile.
-#[test]
-fn a_million_pings_behind_a_write_are_answered() {
-    let cluster = Cluster::start(1, &["--max-buffers", "20000000"]);
+fn a_million_pings_behind_a_write_are_answered(transport: Transport) {
+    let cluster = Cluster::start_over(transport, 1, &["--max-buffers", "20000000"]);
     let mut client = cluster.leader_client();
     let pipeline = [request(&["INCR", "n"]), b"PING\r\n".repeat(1_000_000)].concat();
     let replies = answers(&mut client, &pipeline, 1_000_001);
@@ -45,10 +58,9 @@ fn a_million_pings_behind_a_write_are_answered() {
 
 /// A client sends requests without reading the replies. Once the reply buffer is full, the server must answer each
 /// further request with an error, so that the client can tell which ones ran.
-#[test]
-fn requests_whose_replies_find_no_room_are_refused() {
+fn requests_whose_replies_find_no_room_are_refused(transport: Transport) {
     const COUNT: usize = 3_000;
-    let cluster = Cluster::start(1, &["--max-buffers", "4000000"]);
+    let cluster = Cluster::start_over(transport, 1, &["--max-buffers", "4000000"]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(50_000);
     let both = [
@@ -74,10 +86,9 @@ fn requests_whose_replies_find_no_room_are_refused() {
 
 /// A client pipelines a SET and many GETs of a large value. After the SET, the server must not run all the GETs at
 /// once, because their replies would exceed `--max-buffers`.
-#[test]
-fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once() {
+fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once(transport: Transport) {
     const COUNT: usize = 300;
-    let cluster = Cluster::start(1, &["--max-buffers", "50000000"]);
+    let cluster = Cluster::start_over(transport, 1, &["--max-buffers", "50000000"]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(5_000_000);
     let pipeline = [
@@ -94,9 +105,8 @@ fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once() {
 
 /// `SET … NX GET` is a short write with a long reply. While the client reads no replies, the server must run only as
 /// many of them as fit into `--max-buffers` and the socket's buffer.
-#[test]
-fn short_writes_with_long_replies_are_not_all_run_at_once() {
-    let cluster = Cluster::start(1, &["--max-buffers", "4000000"]);
+fn short_writes_with_long_replies_are_not_all_run_at_once(transport: Transport) {
+    let cluster = Cluster::start_over(transport, 1, &["--max-buffers", "4000000"]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(1_000_000);
     assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
@@ -110,10 +120,9 @@ fn short_writes_with_long_replies_are_not_all_run_at_once() {
     assert!(count.parse::<u32>().expect("a number") < 100, "{count}");
 }
 
-#[test]
-fn a_pipeline_to_a_follower_is_sent_to_the_leader() {
+fn a_pipeline_to_a_follower_is_sent_to_the_leader(transport: Transport) {
     const COUNT: usize = 100_000;
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start_over(transport, 3, &[]);
     let leader = cluster.leader();
     let mut client = cluster.client((leader + 1) % 3);
     let expected = format!("MOVED 15495 {}", cluster.address(leader));
@@ -124,10 +133,9 @@ fn a_pipeline_to_a_follower_is_sent_to_the_leader() {
 
 /// Without a leader, a request fails after a timeout. The server reads a long pipeline in many chunks, and must not
 /// restart the timeout for each chunk.
-#[test]
-fn without_a_leader_a_long_pipeline_is_refused() {
+fn without_a_leader_a_long_pipeline_is_refused(transport: Transport) {
     const COUNT: usize = 100_000;
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start_over(transport, 3, &[]);
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     cluster.kill(leader);
@@ -142,3 +150,14 @@ fn without_a_leader_a_long_pipeline_is_refused() {
     let state = client.submit(&["CLUSTER", "INFO"]).text();
     assert!(state.contains("cluster_state:fail"), "{state}");
 }
+
+with_and_without_tls!(
+    a_pipeline_is_answered_though_nothing_is_read_before_its_end,
+    each_request_of_a_pipeline_that_fills_both_directions_runs_once,
+    a_million_pings_behind_a_write_are_answered,
+    requests_whose_replies_find_no_room_are_refused,
+    long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once,
+    short_writes_with_long_replies_are_not_all_run_at_once,
+    a_pipeline_to_a_follower_is_sent_to_the_leader,
+    without_a_leader_a_long_pipeline_is_refused,
+);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::addresses::free_addresses;
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, Transport, wait_until, with_and_without_tls};
 
 #[test]
 fn three_servers_are_one_store_and_followers_name_the_leader() {
@@ -65,11 +65,10 @@ fn clients_find_the_leader_and_all_members() {
     }
 }
 
-#[test]
-fn replies_of_a_long_pipeline_come_in_order_whoever_gives_them() {
+fn replies_of_a_long_pipeline_come_in_order_whoever_gives_them(transport: Transport) {
     const COUNT: usize = 20_000;
-    let cluster = Cluster::start(1, &[]);
-    let client = cluster.leader_client();
+    let cluster = Cluster::start_over(transport, 1, &[]);
+    let mut client = cluster.leader_client();
     let mut pipeline = Vec::new();
     for number in 0..COUNT {
         let number = number.to_string();
@@ -77,19 +76,16 @@ fn replies_of_a_long_pipeline_come_in_order_whoever_gives_them() {
         pipeline.extend(request(&["GET", "n"]));
         pipeline.extend(request(&["ECHO", &number]));
     }
-    let (mut reader, mut writer) = client.split();
-    std::thread::scope(|scope| {
-        scope.spawn(move || writer.write_all(&pipeline).expect("it is read"));
-        for number in 0..COUNT {
-            assert_eq!(reader.read().expect("a reply"), Value::ok());
-            for _ in 0..2 {
-                assert_eq!(
-                    reader.read().expect("a reply"),
-                    Value::bulk(&number.to_string())
-                );
-            }
+    client.send(&pipeline).expect("it is read");
+    for number in 0..COUNT {
+        assert_eq!(client.read().expect("a reply"), Value::ok());
+        for _ in 0..2 {
+            assert_eq!(
+                client.read().expect("a reply"),
+                Value::bulk(&number.to_string())
+            );
         }
-    });
+    }
 }
 
 #[test]
@@ -203,3 +199,5 @@ fn probes_and_prometheus_are_answered_over_http() {
         assert!(is_offered, "the manual names {name}");
     }
 }
+
+with_and_without_tls!(replies_of_a_long_pipeline_come_in_order_whoever_gives_them,);

@@ -1,7 +1,13 @@
 //! Tests of encrypted connections. Members also check each other's certificates.
 
 use std::fs;
+use std::path::Path;
 
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{CertificateParams, date_time_ymd};
+use rustix::process::Signal;
+
+use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
@@ -62,5 +68,70 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
             .skip_while(|line| !line.contains("ending"))
             .any(|line| line.contains("linked to"))
     );
+    assert!(cluster.log(2).contains("not signed by an authority"));
     assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+}
+
+/// The options for the files that [`Authority::issue`] writes.
+fn tls_options(directory: &Path) -> Vec<String> {
+    let option = |name| {
+        [
+            format!("--tls-{name}"),
+            directory.join(name).display().to_string(),
+        ]
+    };
+    ["cert", "key", "ca"].map(option).concat()
+}
+
+#[test]
+fn a_certificate_that_no_member_accepts_is_refused_at_a_reload_and_at_the_start() {
+    let (authority, directory) = (Authority::new(), tempfile::tempdir().expect("a directory"));
+    authority.issue(directory.path(), "127.0.0.1");
+    let options = tls_options(directory.path());
+    let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    let mut cluster = Cluster::start_with(2, &options, Some(authority.client_config()));
+    cluster.terminate(1);
+    type Change = fn(&mut CertificateParams);
+    let flaws: [(Change, &str); 3] = [
+        (|it| it.not_after = date_time_ymd(2001, 1, 1), "has expired"),
+        (
+            |it| it.extended_key_usages = vec![ClientAuth],
+            "lacks serverAuth",
+        ),
+        (
+            |it| it.extended_key_usages = vec![ServerAuth],
+            "lacks clientAuth",
+        ),
+    ];
+    for (count, (change, reason)) in (1..).zip(flaws) {
+        authority.issue_with(directory.path(), "127.0.0.1", change);
+        cluster.signal(0, Signal::HUP);
+        cluster.await_log(0, reason);
+        assert_eq!(cluster.log(0).matches("stay in use").count(), count);
+        cluster.spawn(1, &[]);
+        assert!(!cluster.await_exit(1).success());
+        assert!(cluster.log(1).contains(reason));
+    }
+
+    let single = Cluster::start_with(1, &options, Some(authority.client_config()));
+    assert_eq!(single.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+    assert!(single.log(0).contains("lacks clientAuth"));
+}
+
+#[test]
+fn a_joiner_with_a_wrong_name_in_its_certificate_is_told_so() {
+    let (authority, directory) = (Authority::new(), tempfile::tempdir().expect("a directory"));
+    authority.issue(directory.path(), "127.0.0.1");
+    let options = tls_options(directory.path());
+    let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    let mut cluster = Cluster::start_with(1, &options, Some(authority.client_config()));
+    authority.issue(directory.path(), "other.example");
+    let joiner = cluster.add(free_addresses(1)[0]);
+    cluster.spawn(joiner, &["--join", &cluster.address(0).to_string()]);
+    assert!(!cluster.await_exit(joiner).success());
+    assert!(
+        cluster
+            .log(joiner)
+            .contains("not valid for the name 127.0.0.1")
+    );
 }

@@ -108,6 +108,8 @@ pub struct Peers {
 struct Peer {
     /// The state of the outgoing connection to the peer.
     link: LinkState,
+    /// Why the outgoing connection has last failed.
+    link_problem: String,
     /// The address at which this member last reached the peer.
     reached_address: String,
     /// The address that the peer announced in its last accepted handshake.
@@ -436,6 +438,19 @@ impl Peers {
     pub fn link(&self, to: Id) -> LinkState {
         let peer = self.peers.get(&to);
         peer.map_or(LinkState::Unreachable, |peer| peer.link)
+    }
+
+    /// Records why the link to the peer `to` has failed.
+    pub fn note_link_problem(&mut self, to: Id, problem: &str) {
+        problem.clone_into(&mut self.peer(to).link_problem);
+    }
+
+    /// The learners to which no link is open, each with the reason.
+    pub fn unlinked_learners(&self) -> impl Iterator<Item = (Id, &str)> {
+        self.peers.iter().filter_map(|(id, peer)| {
+            let has_failed = peer.link != LinkState::Open && !peer.link_problem.is_empty();
+            (has_failed && !self.members.is_voter(*id)).then_some((*id, &*peer.link_problem))
+        })
     }
 
     pub fn note_link(&mut self, to: Id, link: LinkState) {

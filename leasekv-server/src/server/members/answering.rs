@@ -43,7 +43,13 @@ pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> b
     let answer = match leader.and_then(|id| member.address(id)) {
         Some(address) => Err(Error::moved(0, address)),
         None => run(&words.collect::<Vec<_>>(), shared).map_err(|unreached| match unreached {
-            GoalError::Waiting(reason) => Error::new(format!("{TRY_AGAIN}{reason}")),
+            GoalError::Waiting(mut reason) => {
+                for (id, problem) in shared.node.peers.unlinked_learners() {
+                    let problem = problem.replace(char::is_control, " ");
+                    reason += &format!("; no link to member {id}: {problem}");
+                }
+                Error::new(format!("{TRY_AGAIN}{reason}"))
+            }
             GoalError::Refused(reason) => Error::new(format!("ERR {reason}")),
         }),
     };

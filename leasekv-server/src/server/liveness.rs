@@ -1,0 +1,162 @@
+//! Decides when a connection between members is dead. TCP alone takes minutes to give up, and never notices a proxy
+//! that has stopped forwarding.
+//!
+//! The opening side pings, and the accepting side acknowledges pings and other bytes on the same connection. So a slow
+//! link stays open as long as bytes arrive. A member that is too busy to read says so on its own links.
+//!
+//! Older releases know no pings. They are sent an [echo request](leasekv::consensus::Consensus::echo_request) instead,
+//! and answer on their own link.
+
+use std::time::Duration;
+
+use leasekv::consensus::Time;
+
+/// The time between two pings.
+const PING_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a ping may stay unanswered.
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time between two acknowledgements while bytes arrive and the pings are queued behind them.
+const ACK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long an incoming connection may be silent. The opening side normally gives up first.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// An older release answers only whole messages. This much time is allowed for each of their bytes.
+const TIME_PER_BYTE: Duration = Duration::from_micros(1);
+
+/// The state of the side that has opened the connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Outgoing {
+    /// Whether the peer's release knows pings.
+    pub takes_pings: bool,
+    ping_at: Time,
+    /// When the oldest unanswered ping was sent.
+    awaiting_since: Option<Time>,
+    /// The additional time that an older release gets, for the longest message so far.
+    allowance: Duration,
+}
+
+impl Outgoing {
+    pub fn new(takes_pings: bool, now: Time) -> Outgoing {
+        Outgoing {
+            takes_pings,
+            ping_at: now,
+            awaiting_since: None,
+            allowance: Duration::ZERO,
+        }
+    }
+
+    /// Whether a ping is due. If so, schedules the next one.
+    pub fn take_due_ping(&mut self, now: Time) -> bool {
+        let is_due = now >= self.ping_at;
+        if is_due {
+            self.ping_at = now + PING_INTERVAL;
+        }
+        is_due
+    }
+
+    pub fn note_ping_sent(&mut self, now: Time) {
+        self.awaiting_since.get_or_insert(now);
+    }
+
+    pub fn note_message_sent(&mut self, bytes: usize) {
+        if !self.takes_pings {
+            let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+            self.allowance = self.allowance.max(TIME_PER_BYTE * bytes);
+        }
+    }
+
+    /// Records a sign that the peer gets this link's bytes, or is too busy to read them.
+    pub fn note_answer(&mut self, now: Time) {
+        self.awaiting_since = None;
+        if !self.takes_pings {
+            self.ping_at = now + PING_INTERVAL;
+        }
+    }
+
+    /// When the link counts as dead, unless an answer arrives first.
+    pub fn dead_at(&self) -> Time {
+        let end = |since| since + ANSWER_TIMEOUT + self.allowance;
+        self.awaiting_since.map_or(Time::NEVER, end)
+    }
+
+    pub fn deadline(&self) -> Time {
+        self.ping_at.min(self.dead_at())
+    }
+}
+
+/// The state of the side that has accepted the connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Incoming {
+    /// When bytes last arrived after the handshake.
+    heard_at: Option<Time>,
+    /// When bytes were last acknowledged. `None` before the first ping, because older releases expect no such thing.
+    acknowledged_at: Option<Time>,
+}
+
+impl Incoming {
+    /// Whether the peer has sent anything after the handshake. Until then, it may have given up this connection.
+    pub fn is_in_use(&self) -> bool {
+        self.heard_at.is_some()
+    }
+
+    /// Records that bytes have arrived, with or without a ping. Returns whether to acknowledge them.
+    pub fn note_bytes(&mut self, now: Time, has_ping: bool) -> bool {
+        self.heard_at = Some(now);
+        let is_old = |at| now.since(at) >= ACK_INTERVAL;
+        let is_due = has_ping || self.acknowledged_at.is_some_and(is_old);
+        if is_due {
+            self.acknowledged_at = Some(now);
+        }
+        is_due
+    }
+
+    /// Whether a connection that was accepted at `since` is dead. `sends_echoes` says whether this member can make an
+    /// older release speak; if not, its silence means nothing.
+    pub fn is_dead(&self, since: Time, now: Time, sends_echoes: bool) -> bool {
+        (sends_echoes || self.acknowledged_at.is_some())
+            && now.since(self.heard_at.unwrap_or(since)) >= SILENCE_TIMEOUT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Time {
+        Time::ZERO + Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn a_link_dies_two_seconds_after_its_first_unanswered_ping() {
+        let mut link = Outgoing::new(true, at(0));
+        for now in (0..2_000).step_by(100).map(at) {
+            if link.take_due_ping(now) {
+                link.note_ping_sent(now);
+            }
+            if now == at(600) {
+                link.note_answer(now);
+            }
+        }
+        assert_eq!(link.dead_at(), at(3_000));
+    }
+
+    #[test]
+    fn an_older_release_gets_time_for_a_long_message() {
+        for (takes_pings, end) in [(true, 2_000), (false, 6_000)] {
+            let mut link = Outgoing::new(takes_pings, at(0));
+            link.note_message_sent(4_000_000);
+            link.note_ping_sent(at(0));
+            assert_eq!(link.dead_at(), at(end));
+        }
+    }
+
+    #[test]
+    fn bytes_are_acknowledged_only_to_a_peer_that_pings() {
+        let mut connection = Incoming::default();
+        let arrivals = [(500, false), (600, true), (700, false), (900, false)];
+        let acks = arrivals.map(|(ms, has_ping)| connection.note_bytes(at(ms), has_ping));
+        assert_eq!(acks, [false, true, false, true]);
+        let are_dead = [3_800, 3_900].map(|ms| connection.is_dead(at(0), at(ms), false));
+        assert_eq!(are_dead, [false, true]);
+        assert!(!Incoming::default().is_dead(at(0), at(60_000), false));
+    }
+}

@@ -1,0 +1,143 @@
+//! Tests of the connections between members, when these are slow, stall or are reset.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use crate::addresses::free_addresses;
+use crate::client::{Value, request};
+use crate::cluster::{Cluster, wait_until};
+use crate::proxy::Proxy;
+
+/// Three members, each of which the others reach through a proxy.
+fn behind_proxies() -> (Cluster, Vec<Proxy>) {
+    let mut cluster = Cluster::launch(0, &[], None);
+    let addresses = free_addresses(3);
+    let proxies: Vec<Proxy> = addresses.iter().copied().map(Proxy::start).collect();
+    cluster.set_peers(&proxies.iter().map(|it| it.address).collect::<Vec<_>>());
+    for address in addresses {
+        let position = cluster.add(address);
+        cluster.restart(position);
+    }
+    await_links(&proxies);
+    write_to_all(&cluster, "first");
+    (cluster, proxies)
+}
+
+fn await_links(proxies: &[Proxy]) {
+    wait_until("each member has two working connections", || {
+        (proxies.iter().all(|it| it.working_count() == 2)).then_some(())
+    });
+}
+
+/// Writes a value, and waits until all running members have it.
+fn write_to_all(cluster: &Cluster, value: &str) {
+    wait_until("the write succeeds", || {
+        let reply = cluster.leader_client().try_submit(&["SET", "last", value]);
+        (reply.ok()? == Value::ok()).then_some(())
+    });
+    for position in cluster.running() {
+        cluster.await_value(position, "last", value);
+    }
+}
+
+fn count_in_logs(cluster: &Cluster, text: &str) -> usize {
+    (0..3).map(|it| cluster.log(it).matches(text).count()).sum()
+}
+
+#[test]
+fn stalled_links_are_opened_again_also_between_idle_followers() {
+    let (cluster, proxies) = behind_proxies();
+    proxies.iter().for_each(|it| it.stall(false));
+    await_links(&proxies);
+    write_to_all(&cluster, "second");
+}
+
+#[test]
+fn a_silent_cut_closes_both_ends_of_all_links_and_heals() {
+    let (cluster, proxies) = behind_proxies();
+    proxies.iter().for_each(|it| it.stall(true));
+    wait_until("both ends have given up", || {
+        let ends = ["does not answer", "nothing arrives"];
+        (ends.iter().all(|it| count_in_logs(&cluster, it) >= 6)).then_some(())
+    });
+    proxies.iter().for_each(|it| it.stall(false));
+    write_to_all(&cluster, "second");
+}
+
+#[test]
+fn resets_cause_no_election() {
+    let (cluster, proxies) = behind_proxies();
+    let (leader, elections) = (cluster.leader(), count_in_logs(&cluster, "leading term"));
+    for round in 0..6 {
+        proxies[(leader + 1 + round % 2) % 3].reset();
+        await_links(&proxies);
+        write_to_all(&cluster, &round.to_string());
+    }
+    assert_eq!(count_in_logs(&cluster, "leading term"), elections);
+}
+
+/// The long value alone takes more time than the timeouts for elections and for links.
+#[test]
+fn a_slow_link_carries_each_byte_once_and_stays_open() {
+    let (cluster, proxies) = behind_proxies();
+    let follower = &proxies[(cluster.leader() + 1) % 3];
+    let events = || ["leading term", "no link to"].map(|it| count_in_logs(&cluster, it));
+    let (events_before, bytes_before) = (events(), follower.passed());
+    proxies.iter().for_each(|it| it.throttle(500_000));
+    let pipeline = [
+        request(&["SET", "long", &"x".repeat(1_600_000)]),
+        request(&["SET", "short", &"x".repeat(10_000)]).repeat(40),
+    ];
+    let (pipeline, mut client) = (pipeline.concat(), cluster.leader_client());
+    client.send(&pipeline).expect("it is read");
+    for _ in 0..41 {
+        assert_eq!(client.read().expect("a reply"), Value::ok());
+    }
+    write_to_all(&cluster, "second");
+    assert_eq!(events(), events_before);
+    let sent = follower.passed() - bytes_before;
+    assert!(sent < pipeline.len() * 11 / 10, "{sent}");
+}
+
+#[test]
+fn a_follower_that_has_missed_entries_gets_them_once() {
+    let (mut cluster, proxies) = behind_proxies();
+    let late = (cluster.leader() + 1) % 3;
+    cluster.kill(late);
+    let (mut client, value) = (cluster.leader_client(), "x".repeat(100_000));
+    for _ in 0..20 {
+        assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
+    }
+    proxies[late].throttle(1_250_000);
+    let before = proxies[late].passed();
+    cluster.restart(late);
+    write_to_all(&cluster, "second");
+    let sent = proxies[late].passed() - before;
+    assert!(sent < 22 * value.len(), "{sent}");
+}
+
+#[test]
+fn a_late_handshake_leaves_the_working_connection_open() {
+    let mut cluster = Cluster::launch(0, &[], None);
+    let addresses = free_addresses(2);
+    cluster.set_peers(&addresses);
+    for address in &addresses {
+        cluster.add(*address);
+    }
+    let listener = TcpListener::bind(addresses[1]).expect("it is free");
+    cluster.restart(0);
+    let mut handshake = vec![0; 4_096];
+    let (mut held, _) = listener.accept().expect("member 1 connects");
+    let length = held.read(&mut handshake).expect("a handshake");
+    drop((held, listener));
+    cluster.restart(1);
+    write_to_all(&cluster, "first");
+
+    let losses = cluster.log(0).matches("no link to").count();
+    let mut late = TcpStream::connect(addresses[1]).expect("it listens");
+    late.write_all(&handshake[..length]).expect("it is read");
+    late.read_exact(&mut [0]).expect("a response");
+    drop(late);
+    write_to_all(&cluster, "second");
+    assert_eq!(cluster.log(0).matches("no link to").count(), losses);
+}
