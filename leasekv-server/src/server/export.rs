@@ -122,6 +122,8 @@ fn copy(export: &Export, mut stream: Stream) -> io::Result<()> {
     let socket = stream.socket();
     rustix::io::ioctl_fionbio(&*socket, false)?;
     set_socket_timeout(&*socket, Timeout::Send, Some(SEND_TIMEOUT))?;
+    // After a write has timed out, rustls tries to read. That must not wait for ever.
+    set_socket_timeout(&*socket, Timeout::Recv, Some(Duration::from_millis(1)))?;
     let mut to = BufWriter::with_capacity(PART_BYTES, Bulks(stream));
     export.write(&mut to)?;
     to.flush()?;
