@@ -701,3 +701,28 @@ impl Link {
         self.backoff = MAX_BACKOFF.min(self.backoff * 2);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use leasekv::consensus::Members;
+
+    #[test]
+    fn all_ip_addresses_of_a_name_are_tried_and_the_last_good_one_first() {
+        let (now, name) = (Time::ZERO, "b.example:7001");
+        let members = Members::new(Id(1), &[Id(2)]);
+        let peers = Peers::start(&members, "a.example:7001".into(), 1, &BTreeMap::new(), now);
+        let mut peers = peers.expect("nothing is stored");
+        let all = [1, 2, 3].map(|last| SocketAddr::from(([192, 0, 2, last], 7001)));
+        let mut link = Link::new(Id(2), vec![name.to_owned()], Token(0));
+        (link.state, link.reached) = (State::Resolving(now), Some(all[1]));
+        link.finish_lookup(name.to_owned(), Ok(all.to_vec()), now, &mut peers);
+        let mut tried = Vec::new();
+        while link.deadline() == now {
+            tried.push(link.untried.pop().expect("an address is left"));
+            link.close_and_retry(now, &"refused".to_owned().into(), &mut peers);
+        }
+        assert_eq!(tried, [all[1], all[0], all[2]]);
+        assert_eq!(peers.link(Id(2)), Contact::Unreachable);
+    }
+}
