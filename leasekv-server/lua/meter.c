@@ -1,5 +1,8 @@
 /* See `meter.h`. */
 
+#define _GNU_SOURCE
+
+#include <pthread.h>
 #include <stdint.h>
 #include <string.h>
 #ifdef __GLIBC__
@@ -14,13 +17,12 @@
 #include "ldo.h"
 #include "lgc.h"
 #include "lstate.h"
+#include "lstring.h"
 
 /* An instruction costs one more unit of work for this many bytes of the largest value. */
 #define WEIGHT_BYTES 8192
 /* Longer strings are hashed a word at a time. */
 #define SHORT_BYTES 1024
-/* The stack that handlers of a stack overflow may use. */
-#define HANDLER_BYTES (64 << 10)
 
 /*
  * Stops the script if it must stop. An error of this kind calls no handler. `pcall` and coroutines do catch it, but the
@@ -41,10 +43,25 @@ void meter_raise(lua_State *L) {
   lua_error(L);
 }
 
+/* This calls no handler, because the stack has no room for one. */
 void meter_overflow(lua_State *L) {
-  size_t missing = G(L)->meter->stack_end - (size_t)__builtin_frame_address(0);
-  if (missing > HANDLER_BYTES) luaD_throw(L, LUA_ERRERR);
-  luaG_runerror(L, "C stack overflow");
+  setsvalue2s(L, L->top, luaS_newliteral(L, "C stack overflow"));
+  incr_top(L);
+  luaD_throw(L, LUA_ERRRUN);
+}
+
+/* Returns the lowest address of this thread's stack, or `SIZE_MAX` if it is unknown. */
+size_t meter_stack_bottom(void) {
+  void *bottom = (void *)SIZE_MAX;
+#ifdef __linux__
+  pthread_attr_t attributes;
+  size_t size;
+  if (pthread_getattr_np(pthread_self(), &attributes) == 0) {
+    pthread_attr_getstack(&attributes, &bottom, &size);
+    pthread_attr_destroy(&attributes);
+  }
+#endif
+  return (size_t)bottom;
 }
 
 void meter_refuse_write(lua_State *L) {

@@ -315,6 +315,47 @@ fn a_request_that_reaches_a_limit_changes_nothing_and_names_the_option() {
 }
 
 #[test]
+fn claiming_one_entry_many_times_reaches_the_limit_for_replies() {
+    let mut keyspace = limited(Some(8 << 20));
+    keyspace.set_limits(RequestLimits {
+        outcome_bytes: 8 << 20,
+        ..keyspace.limits().clone()
+    });
+    let add = format!("xadd s 1-0 field {}", "x".repeat(1 << 20));
+    commit(&mut keyspace, &[words(&add), words("xgroup create s g 0")]);
+    let claim = format!("xclaim s g c 0{} force", " 1-0".repeat(60));
+    let reply = one(&mut keyspace, words(&claim));
+    assert!(reply.starts_with("-OOM"), "{reply:.100}");
+    assert_eq!(one(&mut keyspace, words("xpending s g - + 1")), "*0");
+}
+
+#[test]
+fn the_copies_of_messages_for_subscribers_count_as_memory() {
+    let mut keyspace = Keyspace::latest(1);
+    keyspace.set_limits(RequestLimits {
+        max_memory: Some(1 << 20),
+        ..RequestLimits::default()
+    });
+    let script =
+        "local text = ('x'):rep(1e6) for i = 1, 60 do redis.call('publish', 'c', text) end";
+    let reply = one(&mut keyspace, eval(script));
+    assert!(reply.starts_with("-OOM"), "{reply}");
+}
+
+#[test]
+fn estimates_know_of_kept_replies_and_of_moved_elements() {
+    let mut keyspace = limited(None);
+    let value = "x".repeat(5_000);
+    let (set, push) = (format!("set k {value}"), format!("rpush l {value}"));
+    commit(&mut keyspace, &[&set, &push, "once t getdel k"].map(words));
+    let once: [&[u8]; 4] = [b"once", b"t", b"getdel", b"k"];
+    let spec = |args: &[&[u8]]| find(args[0]).expect("a command");
+    assert!(keyspace.reply_bytes(spec(&once), &once) >= 5_000);
+    let moving: [&[u8]; 3] = [b"rpoplpush", b"l", b"other"];
+    assert!(keyspace.value_bytes(spec(&moving), &moving) >= 5_000);
+}
+
+#[test]
 fn an_ordinary_error_keeps_earlier_writes() {
     let mut keyspace = limited(None);
     let reply = one(
@@ -333,10 +374,15 @@ fn reads_have_the_time_limit_too() {
         &mut keyspace,
         words(&format!("sadd s {}", members.join(" "))),
     );
+    let (name, pattern) = ("a".repeat(30_000), format!("*[{}]b", "a".repeat(30_000)));
+    one(&mut keyspace, words(&format!("sadd {name} {name}")));
     let endless = vec!["eval_ro".into(), "while true do end".into(), "0".into()];
     for request in [
         endless,
         words(&format!("sintercard 999{}", " s".repeat(999))),
+        words(&format!("keys {pattern}")),
+        words(&format!("scan 0 match {pattern}")),
+        words(&format!("sscan {name} 0 match {pattern}")),
     ] {
         let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
         let mut bytes = Vec::new();

@@ -1,51 +1,65 @@
 //! The patterns of KEYS and SCAN: `*`, `?`, `[abc]` and `[^a-c]`. After `\`, a character has no special meaning.
 
+use std::convert::Infallible;
+
 /// Whether a pattern matches the whole text. The running time is at most proportional to the product of both lengths.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    let Ok(is_match) = try_match(pattern, text, |_| Ok::<(), Infallible>(()));
+    is_match
+}
+
+/// Like [`matches`], but tells `spend` how many bytes of the pattern each step reads, and stops if that fails.
+pub(super) fn try_match<E>(
+    pattern: &[u8],
+    text: &[u8],
+    mut spend: impl FnMut(usize) -> Result<(), E>,
+) -> Result<bool, E> {
     let (mut p, mut t) = (0, 0);
     // The point to backtrack to: the values of `p` and `t` just after the latest `*`. On a mismatch, that `*` consumes
     // one more byte of the text, and matching resumes from there.
     let mut star = None;
     loop {
         if pattern.get(p) == Some(&b'*') {
+            spend(1)?;
             p += 1;
             star = Some((p, t));
             continue;
         }
-        let fits = match text.get(t) {
-            None if p == pattern.len() => return true,
+        let (fits, used) = match text.get(t) {
+            None if p == pattern.len() => return Ok(true),
             // The text has ended before the pattern. Extending the match of the last `*` would leave even less text for
             // the rest of the pattern, so there is no match.
-            None => return false,
+            None => return Ok(false),
             Some(&byte) => match_one(&pattern[p..], byte),
         };
+        spend(used)?;
         match (fits, star) {
-            (Some(used), _) => {
+            (true, _) => {
                 p += used;
                 t += 1;
             }
-            (None, Some((after, from))) => {
+            (false, Some((after, from))) => {
                 p = after;
                 t = from + 1;
                 star = Some((after, t));
             }
-            (None, None) => return false,
+            (false, None) => return Ok(false),
         }
     }
 }
 
-/// Matches `byte` against the first element of `pattern`, such as `a`, `?` or `[a-c]`. Returns the element's length if
-/// it matches.
-fn match_one(pattern: &[u8], byte: u8) -> Option<usize> {
+/// Matches `byte` against the first element of `pattern`, such as `a`, `?` or `[a-c]`. Returns whether it matches, and
+/// the element's length.
+fn match_one(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {
-        [] => None,
-        [b'?', ..] => Some(1),
+        [] => (false, 0),
+        [b'?', ..] => (true, 1),
         [b'[', class @ ..] => {
             let (is_in, used) = class_has(class, byte);
-            is_in.then_some(used + 1)
+            (is_in, used + 1)
         }
-        [b'\\', literal, ..] => (*literal == byte).then_some(2),
-        [literal, ..] => (*literal == byte).then_some(1),
+        [b'\\', literal, ..] => (*literal == byte, 2),
+        [literal, ..] => (*literal == byte, 1),
     }
 }
 

@@ -363,6 +363,7 @@ impl Spec {
                     | "lpos"
                     | "lrem"
                     | "xautoclaim"
+                    | "xclaim"
                     | "xreadgroup"
                     | "zrangestore"
                     | "sdiff"

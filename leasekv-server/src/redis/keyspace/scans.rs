@@ -4,7 +4,7 @@ use super::item::Item;
 use super::items::Items;
 use super::limits::{Outcome, write_each};
 use crate::redis::errors::Error;
-use crate::redis::glob::matches;
+use crate::redis::glob::try_match;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
 
@@ -13,6 +13,8 @@ const MAX_KEYS: usize = 100_000;
 /// The maximum number of keys that one SCAN examines, even if its COUNT is higher.
 const MAX_SCANNED: i64 = 10_000;
 const DEFAULT_SCANNED: i64 = 10;
+/// The time limit is checked after this many bytes of a pattern have been compared.
+const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
 
 pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     if items.len() > MAX_KEYS {
@@ -24,7 +26,37 @@ pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
     let keys = all
         .filter(|item| items.is_alive(item))
         .map(|item| item.key());
-    write_keys(keys.filter(|key| matches(args[1], key)).collect(), reply)
+    write_keys(matching(Some(args[1]), keys, |key| key, reply)?, reply)
+}
+
+/// Returns the values whose names match `pattern`; without one, all of them.
+///
+/// # Errors
+/// If the request reaches its time limit. A single long name can take hours with a long pattern.
+pub(super) fn matching<T>(
+    pattern: Option<&[u8]>,
+    all: impl IntoIterator<Item = T>,
+    name: impl Fn(&T) -> &[u8],
+    reply: &Reply,
+) -> Result<Vec<T>, Error> {
+    let Some(pattern) = pattern else {
+        return Ok(all.into_iter().collect());
+    };
+    let (mut found, mut unchecked_bytes) = (Vec::new(), 0);
+    let mut spend = |bytes: usize| {
+        unchecked_bytes += bytes;
+        if unchecked_bytes < BYTES_BETWEEN_CHECKS {
+            return Ok(());
+        }
+        unchecked_bytes = 0;
+        reply.check_time()
+    };
+    for value in all {
+        if try_match(pattern, name(&value), &mut spend)? {
+            found.push(value);
+        }
+    }
+    Ok(found)
 }
 
 fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
@@ -40,7 +72,6 @@ pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
     let (found, next) = scan.next_page(items.iter_from_cursor(cursor));
     let wanted = found.into_iter().filter(|item| {
         items.is_alive(item)
-            && scan.matches(item.key())
             && scan.kind.is_none_or(|kind| {
                 item.value()
                     .type_name()
@@ -48,7 +79,7 @@ pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
                     .eq_ignore_ascii_case(kind)
             })
     });
-    let keys = wanted.map(|item| item.key()).collect();
+    let keys = matching(scan.pattern, wanted.map(Item::key), |key| key, reply)?;
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());
     write_keys(keys, reply)
@@ -64,7 +95,7 @@ pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Error> {
 /// The options of SCAN, HSCAN, SSCAN and ZSCAN.
 pub(super) struct Scan<'a> {
     count: i64,
-    pattern: Option<&'a [u8]>,
+    pub(super) pattern: Option<&'a [u8]>,
     kind: Option<&'a [u8]>,
 }
 
@@ -90,10 +121,6 @@ impl<'a> Scan<'a> {
             }
         }
         Ok(scan)
-    }
-
-    pub(super) fn matches(&self, name: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| matches(pattern, name))
     }
 
     /// Takes one page of a scan from `rest`, the remaining `(hash, value)` pairs. Returns the page and the next cursor:

@@ -51,6 +51,11 @@ impl Keyspace {
     pub fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split_prefix(args);
         let items = self.databases.get(database);
+        if let (Command::Once, [_, token, ..]) = (spec.command, args)
+            && let Some(answered) = self.tokens.reply(token)
+        {
+            return answered.len();
+        }
         let (spec, args) = spec.inner(args);
         // Estimate the total size of the values that the request accesses. `elements` limits how many elements of each
         // collection are included.
@@ -109,11 +114,13 @@ impl Keyspace {
     }
 
     /// Estimates the size of the largest value that a request stores, not counting data sent in the request itself. For
-    /// example, RENAME stores an existing value, and SETRANGE adds zero padding.
+    /// example, RENAME and LMOVE store an existing value, and SETRANGE adds zero padding.
     pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split_prefix(args);
         match spec.inner(args) {
-            (spec, [_, key, ..]) if matches!(spec.command, Command::Rename | Command::Renamenx) => {
+            (spec, [_, key, ..])
+                if matches!(spec.name, "rename" | "renamenx" | "lmove" | "rpoplpush") =>
+            {
                 let items = self.databases.get(database);
                 items
                     .get(key)

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::arguments::{is, require, signed};
 use super::limits::{Outcome, write_each};
-use super::scans::{Scan, parse_cursor};
+use super::scans::{Scan, matching, parse_cursor};
 use crate::redis::types::{CollectionType, Slot, Table};
 use crate::rope::Element;
 
@@ -83,7 +83,7 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     let all = items.collection_or_empty::<T>(args[1])?;
     let slots = all.table().slots();
     let scan = Scan::parse(if slots.is_empty() { &[] } else { &args[3..] }, false)?;
-    let (mut found, next) = match slots.len() <= MAX_SMALL_LEN {
+    let (found, next) = match slots.len() <= MAX_SMALL_LEN {
         true => (all.members(), 0),
         false => {
             let rest = slots.range(slots.partition_point(|slot| slot.cursor < cursor)..usize::MAX);
@@ -91,7 +91,7 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
         }
     };
     found.iter().for_each(|slot| items.note_visit(&slot.name));
-    found.retain(|slot| scan.matches(&slot.name));
+    let found = matching(scan.pattern, found, |slot| &slot.name, reply)?;
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());
     reply.array(found.len() * (1 + usize::from(T::WITH_VALUES.is_some())));

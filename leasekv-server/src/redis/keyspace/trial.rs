@@ -94,6 +94,8 @@ struct Usage {
     has_added: bool,
     /// Whether any command has made a key smaller, or removed one.
     has_freed: bool,
+    /// The size of its messages. A member with subscribers copies them all before it delivers the first.
+    published_bytes: usize,
 }
 
 /// A running trial. See the module's documentation.
@@ -249,6 +251,7 @@ impl Trial<'_> {
         match (spec.command, split_prefix(args).1) {
             // Subscribers get the message when the entry is applied.
             (Command::Publish, [_, channel, _]) => {
+                self.usage.published_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
                 self.keyspace.begin_write(split_prefix(args).0);
                 reply.count(self.keyspace.channels().receivers(channel).count());
             }
@@ -344,6 +347,6 @@ impl Host for Trial<'_> {
 
     fn held_bytes(&self) -> usize {
         let added = (self.keyspace.key_bytes()).saturating_sub(self.usage.key_bytes_before);
-        added + self.outcome.len() - self.usage.outcome_before
+        added + self.usage.published_bytes + self.outcome.len() - self.usage.outcome_before
     }
 }

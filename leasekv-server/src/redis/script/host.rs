@@ -67,5 +67,9 @@ impl Host {
 /// Returns `text` as a Lua string. Its length counts towards the limit on how much work a script may do.
 pub(super) fn return_string(args: &Arguments, host: &Host, text: &[u8]) -> Result<MultiValue> {
     host.budget.spend_on_string(text.len())?;
+    if !host.is_frozen() {
+        // The text and Lua's copy exist at the same time.
+        host.budget.hold(2 * text.len())?;
+    }
     args.lua.create_string(text)?.into_lua_multi(args.lua)
 }

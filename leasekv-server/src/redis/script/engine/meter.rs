@@ -28,6 +28,8 @@ const CONSTANT_BYTES: usize = 32 << 10;
 /// The stack that Lua may use, and what library functions in Rust may add. Both fit into a thread's usual 2 MiB.
 const STACK_BYTES: usize = 512 << 10;
 const LIBRARY_STACK_BYTES: usize = 1 << 20;
+/// The stack that Lua may use on a larger thread. It is enough for Lua's own limit of 200 nested calls of `gsub`.
+const LARGE_STACK_BYTES: usize = 2 << 20;
 /// The garbage that is always worth waiting for, if the allowance has room for it.
 const MIN_GARBAGE_BYTES: usize = 8 << 20;
 
@@ -56,6 +58,18 @@ unsafe extern "C-unwind" {
     /// Returns free memory to the system.
     pub(super) safe fn meter_trim();
     fn meter_protect(state: *mut lua_State) -> c_int;
+    safe fn meter_stack_bottom() -> usize;
+}
+
+thread_local! {
+    static STACK_BOTTOM: usize = meter_stack_bottom();
+}
+
+/// Returns the lowest address that Lua's part of the stack may reach, if it begins at `top`.
+fn stack_end(top: usize) -> usize {
+    let left = STACK_BOTTOM.with(|bottom| top.saturating_sub(*bottom));
+    let bytes = left.saturating_sub(2 * LIBRARY_STACK_BYTES);
+    top.saturating_sub(bytes.clamp(STACK_BYTES, LARGE_STACK_BYTES))
 }
 
 /// The meter of one Lua state.
@@ -154,7 +168,7 @@ impl MeteredLua {
         shared.weight.set(1);
         shared
             .stack_end
-            .set(ptr::from_ref(&runner).addr().saturating_sub(STACK_BYTES));
+            .set(stack_end(ptr::from_ref(&runner).addr()));
         let result = meter.guard(|| meter.check().ok().map(|()| work()));
         meter.runner.set(None);
         shared.stack_end.set(0);
@@ -260,8 +274,8 @@ impl Meter {
         let (base, live, held) = (self.base.get(), self.live.get(), self.held.get());
         // SAFETY: There is a runner, so the state is valid.
         let added = || unsafe { meter_used(self.state.get()) }.saturating_sub(base);
-        // Lua needs twice the size of a string to build it, and cannot collect meanwhile.
-        let ceiling = allowed.saturating_mul(2).saturating_add(base + (1 << 20));
+        // Lua builds a string in a buffer before it copies it, and cannot collect meanwhile.
+        let ceiling = allowed.saturating_add(allowed / 2 + base + (1 << 20));
         self.shared.ceiling.set(ceiling);
         self.peak.update(|peak| peak.max(added()));
 

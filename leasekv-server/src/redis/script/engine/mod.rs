@@ -42,11 +42,7 @@ const MAX_CHECK_BYTES: usize = 256 << 20;
 thread_local! {
     static ENGINE: Cell<Option<Engine>> = const { Cell::new(None) };
     /// As in Redis 7, each script continues the random numbers of the one before.
-    static RANDOM: Random = {
-        let random = Random::default();
-        random.seed(0);
-        random
-    };
+    static RANDOM: Random = Random::default();
 }
 
 struct Engine {

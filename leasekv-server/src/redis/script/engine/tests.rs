@@ -197,6 +197,13 @@ fn garbage_does_not_count() {
 }
 
 #[test]
+fn the_copy_of_a_new_string_counts_as_memory() {
+    let eval = |text| Echo::new(usize::MAX, 32 * MIB).eval(text);
+    assert_eq!(eval("return #('x'):rep(15e6)"), ":15000000");
+    assert_eq!(eval("return #('x'):rep(30e6)"), "OutOfMemory");
+}
+
+#[test]
 fn memory_is_given_back() {
     eval("return #('x'):rep(5e7)");
     assert!(ENGINE.take().is_none());
@@ -225,6 +232,23 @@ fn deep_recursion_is_an_ordinary_error() {
         "error({})",
     ] {
         assert!(eval(text).starts_with("-ERR"), "{text}: {}", eval(text));
+    }
+}
+
+#[test]
+fn a_large_stack_has_room_for_as_many_nested_callbacks_as_redis() {
+    let nested = |depth: usize| {
+        eval(&format!(
+            "local function f(n) return n == 0 and 'a' or (('x'):gsub('x', function() return f(n - 1) end)) end \
+             return f({depth})"
+        ))
+    };
+    let thread = std::thread::Builder::new().stack_size(8 * MIB);
+    let replies = thread.spawn(move || [nested(190), nested(1_000)]);
+    let [within, beyond] = replies.expect("a thread").join().expect("no panic");
+    assert_eq!(within, "$1\r\na");
+    for reply in [beyond, nested(1_000)] {
+        assert!(reply.contains("C stack overflow"), "{reply}");
     }
 }
 
@@ -276,6 +300,12 @@ fn a_script_leaves_nothing_for_the_next_one() {
 
 #[test]
 fn random_numbers_differ_between_scripts_unless_seeded() {
+    let first_of_thread = std::thread::spawn(|| shown("math.random(100)"));
+    assert_eq!(
+        first_of_thread.join().expect("no panic"),
+        "40",
+        "as in Redis"
+    );
     let seeded = "math.randomseed(5) return math.random(1e9)";
     let (first, after_first) = (eval(seeded), shown("math.random()"));
     assert_eq!(eval(seeded), first);
