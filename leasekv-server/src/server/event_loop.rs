@@ -52,8 +52,7 @@ const LISTEN_BACKLOG: i32 = 4_096;
 const SPARE_CONNECTIONS: usize = 32;
 /// The maximum number of bytes to read from one connection per iteration of the event loop.
 const READ_BYTES: usize = 256 << 10;
-/// The maximum number of reads from each member's connection after a long turn. With TLS, one read may yield as little
-/// as 4 KiB.
+/// The maximum number of reads from each member's connection after a long turn.
 const CATCH_UP_READS: usize = 256;
 /// A connection with unsent output is closed if no bytes move in either direction for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);

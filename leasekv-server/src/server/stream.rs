@@ -73,18 +73,30 @@ impl Drop for Stream {
 
 impl Read for Stream {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        let read = match self {
-            Stream::Plain(socket) => return socket.read(to),
-            Stream::Accepted(stream) => stream.read(to),
-            Stream::Opened(stream) => stream.read(to),
-        };
-        match read {
-            // Many clients end without `close_notify`, and may still wait for replies. Both protocols have lengths, so
-            // a truncated request is never run.
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
-            read => read,
+        match self {
+            Stream::Plain(socket) => socket.read(to),
+            Stream::Accepted(stream) => read_tls(stream, to),
+            Stream::Opened(stream) => read_tls(stream, to),
         }
     }
+}
+
+/// Reads all records that have arrived and fit into `to`. One read of rustls yields only one.
+fn read_tls(stream: &mut impl Read, to: &mut [u8]) -> io::Result<usize> {
+    let mut filled = 0;
+    while filled < to.len() {
+        match stream.read(&mut to[filled..]) {
+            Ok(0) => break,
+            Ok(count) => filled += count,
+            // Many clients end without `close_notify`, and may still wait for replies. Both protocols have lengths, so
+            // a truncated request is never run.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
+            // The next read fails again, or finds the end.
+            Err(_) if filled > 0 => break,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(filled)
 }
 
 impl Write for Stream {
