@@ -23,7 +23,7 @@ usage: leasekv-server --data DIR [--WORD VALUE]...
        leasekv-server --config FILE [--WORD VALUE]...
        leasekv-server --config FILE --dump [--skip-entry INDEX]...
        leasekv-server --check-backup FILE
-       leasekv-server member list | add | remove | replace | verify | recover ...
+       leasekv-server member list | add | remove | replace | transfer | verify | recover ...
        leasekv-server cluster [--WORD VALUE]...
 
 example: leasekv-server --id 1 --listen 127.0.0.1:7001 \\
@@ -59,6 +59,7 @@ usage: leasekv-server member COMMAND [--WORD VALUE]...
   add NEW                    give a new member its vote, once it has caught up
   remove OLD                 remove a member; its process ends
   replace OLD NEW            do both, in the order that is safe
+  transfer [ID]              make this member the leader, or else any other one
   verify                     compare the keys of all members, and name those that differ
   recover                    after the loss of a majority: make the stopped member in --data
                              the only member of a new cluster. Acknowledged writes may be lost
@@ -81,6 +82,7 @@ const MEMBER_OPTIONS: &[OptionSpec] = &[
     OptionSpec { name: "at", value: "HOST:PORT,...", help: "any members of the cluster [default: the server at --listen]" },
     OptionSpec { name: "config", value: "FILE", help: "a server's config file, for its address, password, TLS files and directory" },
     OptionSpec { name: "timeout", value: "SECONDS", help: "give up after this time [default: 600]" },
+    OptionSpec { name: "force", value: "", help: "with recover: go on although a former member answers" },
     SKIP_ENTRY,
 ];
 
@@ -239,9 +241,12 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
                     .to_owned(),
             );
         }
-        let settings = settings(Purpose::Dump)?;
+        let mut settings = settings(Purpose::Dump)?;
+        settings.is_forced = found.contains_key("force");
         warn_of_failed_replay(&settings);
         members::recovery::recover(&settings)
+    } else if found.contains_key("force") {
+        return Err("--force works only with `member recover`".to_owned());
     } else {
         let (request, settings) = (member_request(&command)?, settings(Purpose::Client)?);
         let at = match found.get("at") {
@@ -285,10 +290,12 @@ fn member_request<'a>(command: &[&'a str]) -> Result<Vec<&'a str>, String> {
     match *command {
         ["list"] => Ok(vec!["LIST"]),
         ["verify"] => Ok(Vec::new()),
+        ["transfer"] => Ok(vec!["TRANSFER"]),
+        ["transfer", to] => Ok(vec!["TRANSFER", id(to)?]),
         ["add", new] => Ok(vec!["ADD", id_or_address(new)?]),
         ["remove", old] => Ok(vec!["REMOVE", id(old)?]),
         ["replace", old, new] => Ok(vec!["REPLACE", id(old)?, id_or_address(new)?]),
-        _ => Err("member: expected list, add NEW, remove OLD, replace OLD NEW, verify or recover; see member --help".to_owned()),
+        _ => Err("member: expected list, add NEW, remove OLD, replace OLD NEW, transfer [ID], verify or recover; see member --help".to_owned()),
     }
 }
 

@@ -440,13 +440,34 @@ impl<C: Command> Core<C> {
         }
     }
 
+    /// Accepts `peer` without regard to its incarnation, if its message of `term` comes before any vote. The peer has
+    /// nothing to forget yet. Returns whether that is so. A fixed group keeps the stricter rule.
+    pub(super) fn meet_before_votes(&mut self, peer: Id, term: Term) -> bool {
+        let is_early = self.options.members_change && term == Term::default() && self.term == term;
+        if is_early {
+            self.peers.entry(peer).or_default();
+        }
+        is_early
+    }
+
+    /// The peers from which this replica has accepted a message, also before a restart.
+    pub(super) fn known_peers(&self) -> impl Iterator<Item = Id> {
+        let known = self.peers.iter().filter(|(_, it)| it.incarnation.is_some());
+        known.map(|(id, _)| *id)
+    }
+
     /// Checks that `peer` has not lost its data. A peer picks a new random `incarnation` whenever it starts with empty
     /// storage. The first call records this value, and later calls return `false` if it differs.
     pub(super) fn check_incarnation(&mut self, peer: Id, incarnation: Incarnation) -> bool {
         if !self.accepts_from(peer) {
             return false;
         }
+        // While no member has a log, a peer cannot have lost one.
+        let is_new_cluster = self.options.members_change
+            && self.may_bootstrap
+            && self.log.last() == LogId::default();
         let known = &mut self.peers.entry(peer).or_default().incarnation;
+        known.take_if(|known| is_new_cluster && *known != incarnation);
         self.known_incarnations += usize::from(known.is_none());
         let known = *known.get_or_insert(incarnation);
         if known != incarnation {

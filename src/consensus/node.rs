@@ -256,7 +256,15 @@ impl<C: Command> Consensus<C> {
     /// Returns whether a voter was asked. That voter may still lose the election.
     pub fn transfer_leadership(&mut self) -> bool {
         match &mut self.role {
-            Role::Leader(leader) => leader.transfer_leadership(&mut self.core),
+            Role::Leader(leader) => leader.transfer_leadership(&mut self.core, None),
+            _ => false,
+        }
+    }
+
+    /// Like [`transfer_leadership`](Self::transfer_leadership), but asks no other voter than `successor`.
+    pub fn transfer_leadership_to(&mut self, successor: Id) -> bool {
+        match &mut self.role {
+            Role::Leader(leader) => leader.transfer_leadership(&mut self.core, Some(successor)),
             _ => false,
         }
     }
@@ -356,7 +364,8 @@ impl<C: Command> Consensus<C> {
             warn!("ignoring a message on behalf of {origin}, which is no other member: {message}");
             return false;
         }
-        core.check_incarnation(from, message.incarnation)
+        core.meet_before_votes(from, message.term)
+            || core.check_incarnation(from, message.incarnation)
     }
 
     fn on_message(&mut self, from: Id, message: Message<C>) {

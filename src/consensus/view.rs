@@ -121,6 +121,11 @@ impl<C: Command> Consensus<C> {
             .is_some_and(|it| it.doubts_quorum(&self.core))
     }
 
+    /// The peers from which this replica has accepted a message, also before a restart.
+    pub fn known_peers(&self) -> impl Iterator<Item = Id> {
+        self.core.known_peers()
+    }
+
     /// The time of the last message from a peer.
     pub fn heard_at(&self, peer: Id) -> Option<Time> {
         self.core.heard_at(peer)

@@ -53,6 +53,8 @@ pub enum Record {
     /// Each member keeps a copy of its keys after this batch, so that they can be compared. The number identifies the
     /// comparison.
     Checkpoint(u64),
+    /// A random ID that tells this cluster from others whose members have the same IDs.
+    ClusterId(u64),
 }
 
 const VERSION: &[u8] = b"#version";
@@ -60,6 +62,7 @@ const WALL_CLOCK: &[u8] = b"#day";
 const PART: &[u8] = b"#part";
 const LAST_PART: &[u8] = b"#last";
 const CHECKPOINT: &[u8] = b"#checkpoint";
+const CLUSTER_ID: &[u8] = b"#cluster";
 
 impl Record {
     pub fn pack(self, to: &mut Vec<u8>) {
@@ -69,6 +72,7 @@ impl Record {
             Record::Part(earlier) => (PART, earlier),
             Record::LastPart(earlier) => (LAST_PART, earlier),
             Record::Checkpoint(id) => (CHECKPOINT, id),
+            Record::ClusterId(id) => (CLUSTER_ID, id),
         };
         pack(&[name, &number.to_le_bytes()], to);
     }
@@ -101,6 +105,7 @@ impl Record {
             ([PART, _], Some(earlier)) => Record::Part(earlier),
             ([LAST_PART, _], Some(earlier)) => Record::LastPart(earlier),
             ([CHECKPOINT, _], Some(id)) => Record::Checkpoint(id),
+            ([CLUSTER_ID, _], Some(id)) => Record::ClusterId(id),
             _ => {
                 let name = String::from_utf8_lossy(&words[0][..words[0].len().min(40)]);
                 return Err(format!("unknown record {name:?}"));
@@ -140,6 +145,7 @@ impl Batch {
             match record {
                 Record::Version(version) => clock.upgrade_to(version),
                 Record::WallClock(ms) => clock.set_unix_time(ms),
+                Record::ClusterId(id) => clock.set_cluster_id(id),
                 Record::Part(_) | Record::LastPart(_) | Record::Checkpoint(_) => {}
             }
         }
@@ -149,6 +155,14 @@ impl Batch {
     pub fn version(&self) -> Option<u32> {
         self.records().find_map(|record| match record {
             Record::Version(version) => Some(version),
+            _ => None,
+        })
+    }
+
+    /// The [cluster's ID](Record::ClusterId), if this batch sets it.
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.records().find_map(|record| match record {
+            Record::ClusterId(id) => Some(id),
             _ => None,
         })
     }

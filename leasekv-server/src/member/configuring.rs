@@ -61,8 +61,36 @@ impl Member {
         }
     }
 
+    /// Corrects the address of a learner that the leader cannot reach. Returns `Ok` once the address is stored.
+    ///
+    /// # Errors
+    ///
+    /// The change is still in progress, or was refused. The error says why.
+    pub fn move_learner(&mut self, id: Id, address: &str, peers: &Peers) -> Result<(), GoalError> {
+        self.update_leadership();
+        let present = self.consensus.log().configuration();
+        let Some(present) = present.filter(|_| self.may_configure()) else {
+            return Err(GoalError::Waiting(
+                "a leader with a majority is needed".to_owned(),
+            ));
+        };
+        let change = Change::Move(id, address.to_owned());
+        if present.with_change(&change).map_err(GoalError::Refused)? == *present {
+            return Ok(());
+        }
+        if self.consensus.members().is_voter(id) {
+            return Err(GoalError::Refused(format!("member {id} has a vote")));
+        }
+        if self.health(id, peers) == Health::Lost {
+            self.change(&change);
+        }
+        Err(GoalError::Waiting(format!(
+            "member {id} has another address"
+        )))
+    }
+
     /// How long a follower may take to acknowledge an entry and still count as healthy.
-    fn health_timeout(&self) -> Duration {
+    pub(super) fn health_timeout(&self) -> Duration {
         self.consensus.options().timing.quorum_doubt + 4 * self.commit_latency.commit_time
     }
 

@@ -73,7 +73,12 @@ impl Goal {
             return Ok(Step::Reached(id));
         }
         let change = self.change(present, &health)?;
-        let next = present.with_change(&change).map_err(GoalError::Refused)?;
+        let mut next = present.with_change(&change).map_err(GoalError::Refused)?;
+        if let (Goal::Replace { old, .. }, Change::Promote(new)) = (self, &change)
+            && let Some(seat) = next.seats.get_mut(new)
+        {
+            seat.ticket = Some(replacement_ticket(*old));
+        }
         let members = next.members(Id::UNKNOWN);
         if members.is_quorum(|id| health(id) == Health::Current) {
             return Ok(Step::Configure(next));
@@ -105,7 +110,11 @@ impl Goal {
             Goal::Add(id) => is_voter(present, id).then_some(id),
             Goal::Remove(id) => is_removed(id).then_some(id),
             Goal::Replace { old, new } => {
-                (is_removed(old) && is_voter(present, new)).then_some(new)
+                let has_joined = present
+                    .seats
+                    .get(&new)
+                    .is_some_and(|it| it.ticket.is_some());
+                (is_removed(old) && is_voter(present, new) && has_joined).then_some(new)
             }
         }
     }
@@ -175,6 +184,13 @@ impl Goal {
                     "member {new} is not new: it is one of the cluster's first members"
                 )))
             }
+            Goal::Replace { old, new }
+                if is_voter(present, new) && !is_half_replaced(present, old, new) =>
+            {
+                Err(GoalError::Refused(format!(
+                    "member {new} is not new: it has a vote already. The order is `member replace OLD NEW`; to remove member {old} without a replacement, use `member remove`"
+                )))
+            }
             Goal::Replace { old, new } => {
                 let promotion = promote(new)?;
                 // If the old member has failed, remove it first. Promoting the new member first could raise the quorum
@@ -187,6 +203,23 @@ impl Goal {
             }
         }
     }
+}
+
+/// The ticket of a member that has got its vote to replace `old`. Its own ticket has served its purpose by then.
+fn replacement_ticket(old: Id) -> u64 {
+    u64::MAX - u64::from(old.0)
+}
+
+/// Whether the voter `new` has got its vote to replace `old`, which is still a member.
+///
+/// `member add` and earlier releases leave no record of that. Their sign is an even number of voters, of which `new` is
+/// the latest.
+fn is_half_replaced(present: &Configuration, old: Id, new: Id) -> bool {
+    let has_joined = |id: &Id| present.seats[id].ticket.is_some();
+    present.seats[&new].ticket == Some(replacement_ticket(old))
+        || is_voter(present, old)
+            && present.voters().count().is_multiple_of(2)
+            && present.voters().filter(has_joined).max() == Some(new)
 }
 
 fn is_voter(configuration: &Configuration, id: Id) -> bool {
@@ -257,6 +290,39 @@ mod tests {
             Err(GoalError::Waiting(_))
         ));
         assert_eq!(present, three_and_a_learner());
+    }
+
+    #[test]
+    fn a_voter_is_new_only_in_a_replacement_that_has_begun() {
+        let replace = |old, new| Goal::Replace {
+            old: Id(old),
+            new: Id(new),
+        };
+        let mut present =
+            Configuration::initial([(Id(1), "old:1".to_owned())], Duration::from_secs(1));
+        let grow = |present: &mut Configuration, id: u16, has_vote: bool| {
+            let join = Goal::Join {
+                id: None,
+                address: format!("new:{id}"),
+                ticket: id.into(),
+            };
+            reach(present, &join, &[]).expect("it joins");
+            if has_vote {
+                reach(present, &Goal::Add(Id(id)), &[]).expect("it has caught up");
+            }
+        };
+        (2..=4).for_each(|id| grow(&mut present, id, id < 4));
+        for mistake in [replace(4, 2), replace(4, 3), replace(2, 3), replace(1, 3)] {
+            let refused = reach(&mut present, &mistake, &[]);
+            assert!(matches!(refused, Err(GoalError::Refused(_))), "{mistake:?}");
+        }
+        assert_eq!(reach(&mut present, &replace(2, 4), &[]), Ok(vec![4, 3]));
+        assert_eq!(reach(&mut present, &replace(2, 4), &[]), Ok(vec![]));
+        assert!(reach(&mut present, &replace(2, 1), &[]).is_err());
+        // Two voters are three in the middle of a replacement.
+        assert_eq!(reach(&mut present, &Goal::Remove(Id(1)), &[]), Ok(vec![2]));
+        grow(&mut present, 5, false);
+        assert_eq!(reach(&mut present, &replace(3, 5), &[]), Ok(vec![3, 2]));
     }
 
     #[test]

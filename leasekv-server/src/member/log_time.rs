@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::batch::{Batch, Record};
-use crate::redis::keyspace::clock::{Clock, FIRST_VERSION};
+use crate::redis::keyspace::clock::{Clock, FIRST_VERSION, OUTCOME_VERSION};
 use leasekv::consensus::{Consensus, Index, LogId, Term, Time};
 use leasekv::id::Id;
 
@@ -52,12 +52,15 @@ pub(super) struct LogTime {
     ///
     /// The leader sets this to its own last index when it is elected, and again when the peer disconnects.
     restored_by_peers: BTreeMap<Id, Index>,
+    /// The random ID that the cluster gets if this member logs the switch to version 5.
+    new_cluster_id: u64,
 }
 
 impl LogTime {
-    pub(super) fn new(consensus: &Consensus<Batch>) -> LogTime {
+    pub(super) fn new(consensus: &Consensus<Batch>, new_cluster_id: u64) -> LogTime {
         LogTime {
             restored: consensus.log().last(),
+            new_cluster_id,
             ..LogTime::default()
         }
     }
@@ -105,7 +108,7 @@ impl LogTime {
 
     /// Builds a timestamped log entry from `writes`. If needed, the entry starts with records that:
     ///
-    /// - upgrade the log format to `version`;
+    /// - upgrade the log format to `version`, and give the cluster its random ID;
     /// - hold this machine's wall-clock time, if the Unix time according to the log differs from it.
     ///
     /// `record` is a further record for the entry.
@@ -125,6 +128,9 @@ impl LogTime {
                 at: now,
             });
             Record::Version(version).pack(&mut requests);
+            if version >= OUTCOME_VERSION && self.clock.cluster_id().is_none() {
+                Record::ClusterId(self.new_cluster_id).pack(&mut requests);
+            }
         }
         if self.is_wall_clock_off(now, ROUNDING_MS) {
             Record::WallClock(self.wall_clock.ms_at(now)).pack(&mut requests);

@@ -30,6 +30,7 @@
 //! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
 //! | `commit_latency` | measures commit latency, to choose the lease duration |
 //! | `configuring` | the leader's changes of members, addresses and lease |
+//! | `transferring` | moves the leadership at an operator's request |
 //! | [`peers`] | information about the other members: their versions, their directories, and whether they have data |
 //! | [`options`] | timeouts and limits, with their reasons |
 
@@ -55,6 +56,7 @@ mod requests;
 mod store;
 #[cfg(test)]
 mod tests;
+mod transferring;
 mod trying;
 
 use std::collections::BTreeMap;
@@ -80,6 +82,7 @@ use lost_leader::LostLeader;
 use options::WORK_PER_TURN;
 use requests::{Packed, Requests};
 use store::Store;
+use transferring::Transfer;
 
 pub use batch::Batch;
 pub use observer::ApplyObserver;
@@ -147,14 +150,18 @@ pub struct Member {
     required_version: u32,
     /// The highest log format version among the entries that are on disk or on their way there.
     stored_version: u32,
+    /// The last cluster ID among those entries. It may not be committed.
+    stored_cluster_id: Option<u64>,
     /// Whether a read was answered since the last entry was proposed. If so, the leader renews its lease early.
     has_readers: bool,
-    /// The time of the next attempt to transfer the leadership; `None` unless this member is shutting down or being
-    /// removed. While it is set, new writes wait for the next leader.
+    /// The time of the next attempt to transfer the leadership; `None` unless this member is shutting down, being
+    /// removed or asked to hand over. While it is set, new writes wait for the next leader.
     resigns_at: Option<Time>,
     /// The deadline for handing over the leadership, if this leader is being removed from the cluster. At the deadline
     /// it steps down even if no other member has taken over.
     steps_down_at: Option<Time>,
+    /// The hand-over that an operator has asked for. It ends at `steps_down_at`.
+    transfer: Option<Transfer>,
     /// The time spent on costly reads since the last [`advance`](Self::advance).
     reading_time: Duration,
     /// The number of a checkpoint that this leader has to log.
@@ -249,9 +256,12 @@ impl Member {
             .entries()
             .filter_map(|(_, entry)| entry.command()?.version());
         let stored_version = versions.fold(FIRST_VERSION, u32::max);
+        let stored_cluster_id = (consensus.log().entries())
+            .filter_map(|(_, entry)| entry.command()?.cluster_id())
+            .last();
         Ok(Member {
             store: Store::new(keyspace, consensus.log().base().index),
-            log_time: LogTime::new(&consensus),
+            log_time: LogTime::new(&consensus, seed),
             lost_leader: None,
             consensus,
             leadership: Leadership::Leaderless,
@@ -266,8 +276,10 @@ impl Member {
             allowed_version: FIRST_VERSION,
             required_version: FIRST_VERSION,
             stored_version,
+            stored_cluster_id,
             commit_latency: CommitLatency::default(),
             steps_down_at: None,
+            transfer: None,
             has_readers: false,
             resigns_at: None,
             reading_time: Duration::ZERO,
@@ -354,6 +366,11 @@ impl Member {
         if let Some(lost) = &mut self.lost_leader {
             lost.link = peers.link(lost.id);
         }
+        let committed_id = self.store.keyspace.clock().cluster_id();
+        peers.set_cluster_id(committed_id, self.stored_cluster_id);
+        if peers.take_failover_request() == Some(self.consensus.term().0) {
+            self.begin_transfer(None);
+        }
         self.lacks_disk = peers.lacks_disk_space();
         self.allow_version(peers.version());
         self.consensus.allow_bootstrap(peers.may_bootstrap(now));
@@ -371,6 +388,7 @@ impl Member {
         self.consensus.set_clock(now);
         self.resigns_at.get_or_insert(now);
         self.steps_down_at = None;
+        self.transfer = None;
     }
 
     /// Records that a client has disconnected. Its requests may still take effect.
@@ -774,12 +792,21 @@ impl Member {
             .take_if(|at| *at <= now || !self.consensus.is_leader())
             .is_some()
         {
-            self.consensus.step_down();
+            // A leader that has asked nobody to take over still has its lease, and can go on.
+            if self.transfer.take().is_none_or(|it| it.has_asked) {
+                self.consensus.step_down();
+            }
             self.resigns_at = None;
         }
         let is_due = self.resigns_at.is_some_and(|at| at <= now);
         if is_due && self.can_hand_over() {
-            self.consensus.transfer_leadership();
+            let has_asked = match self.transfer.and_then(|it| it.to) {
+                Some(to) => self.consensus.transfer_leadership_to(to),
+                None => self.consensus.transfer_leadership(),
+            };
+            if let Some(transfer) = &mut self.transfer {
+                transfer.has_asked |= has_asked;
+            }
             self.resigns_at = Some(now + HANDOVER_RETRY_INTERVAL);
         }
     }
@@ -859,6 +886,11 @@ impl Member {
             .iter()
             .filter_map(|entry| entry.command()?.version());
         self.stored_version = versions.fold(self.stored_version, u32::max);
+        if self.store.keyspace.clock().cluster_id().is_none() {
+            let mut entries = write.entries.iter().rev();
+            let id = entries.find_map(|entry| entry.command()?.cluster_id());
+            self.stored_cluster_id = id.or(self.stored_cluster_id);
+        }
         Some(write)
     }
 

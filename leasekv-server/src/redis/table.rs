@@ -105,6 +105,7 @@ pub enum Command {
     ScriptLoad,
     Select,
     Sentinel,
+    SentinelFailover,
     SentinelGetmasteraddrbyname,
     SentinelMaster,
     SentinelMasters,

@@ -33,7 +33,7 @@ use super::signals::Signals;
 use super::stream::Stream;
 use super::tls::{Tls, Usage};
 use super::{export, frames, greeting, http, identity, machine, members, serving};
-use crate::member;
+use crate::member::{self, peers::REJOIN};
 use leasekv::consensus::Time;
 use leasekv::disk::Failure;
 use leasekv::id::Id;
@@ -171,7 +171,8 @@ impl Server {
         if settings.listen.port() == 0 {
             settings.listen = listener.local_addr().map_err(system)?;
         }
-        if !settings.join.is_empty() && !identity::exists(&settings) {
+        let has_joined = identity::exists(&settings);
+        if !settings.join.is_empty() && !has_joined {
             if let Some(tls) = &tls {
                 let address = settings.advertise.clone();
                 tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string()))?;
@@ -187,6 +188,9 @@ impl Server {
         })?;
         if let Some(tls) = &tls {
             tls.check_member(&Usage::of(&node))?;
+        }
+        if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
+            members::asking::announce(&settings, &node).map_err(system)?;
         }
         let registry = poll.registry().try_clone().map_err(system)?;
         let mut links = Links::new(
@@ -292,7 +296,7 @@ impl Server {
             if self.shared.node.peers.is_removed() {
                 let id = self.shared.node.identity.id;
                 error!(
-                    "member {id} was removed from its cluster, so this process ends. To join again, start it with an empty directory, with --join and without --id"
+                    "member {id} was removed from its cluster, so this process ends. To join again, {REJOIN}"
                 );
                 return Ok(());
             }

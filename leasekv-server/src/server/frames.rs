@@ -96,8 +96,9 @@ pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>)
     write(to, |to| {
         encode(hello, to);
         encode(handshake, to);
-        if let Some(address) = &handshake.address {
-            encode(address, to);
+        encode(&handshake.address.as_deref().unwrap_or_default(), to);
+        if let Some(lineage) = &handshake.lineage {
+            encode(lineage, to);
         }
     });
 }
@@ -114,9 +115,13 @@ pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String
         true => None,
         false => {
             let (handshake, rest) = take(rest)?;
-            let address = take_if_any(rest)?.and_then(read_address);
+            let (address, rest) = match rest.is_empty() {
+                true => ("", rest),
+                false => take(rest)?,
+            };
             Some(Handshake {
-                address,
+                address: read_address(address),
+                lineage: take_if_any(rest)?,
                 ..handshake
             })
         }
@@ -139,7 +144,12 @@ pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
 /// Writes a frame with a status update.
 pub fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
     let start = to.len();
-    write(to, |to| encode(update, to));
+    write(to, |to| {
+        encode(update, to);
+        if let Some(term) = &update.failover_term {
+            encode(term, to);
+        }
+    });
     to[start + 3] |= (STATUS_FLAG >> 24) as u8;
 }
 
@@ -155,6 +165,9 @@ pub fn write_response(answer: &HandshakeResponse, to: &mut Vec<u8>) {
     write(to, |to| {
         to.push(0);
         encode(answer, to);
+        if let Some(lineage) = &answer.lineage {
+            encode(lineage, to);
+        }
         to.extend_from_slice(PING_OFFER);
     });
 }
@@ -174,7 +187,11 @@ pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> 
     let frame = frame.strip_suffix(PING_OFFER).unwrap_or(frame);
     match frame.split_first() {
         None => Ok(None),
-        Some((0, answer)) => Ok(Some(take(answer)?.0)),
+        Some((0, answer)) => {
+            let (answer, rest) = take(answer)?;
+            let lineage = take_if_any(rest)?;
+            Ok(Some(HandshakeResponse { lineage, ..answer }))
+        }
         Some(_) => Err(format!("refused: {}", String::from_utf8_lossy(frame))),
     }
 }
@@ -193,7 +210,14 @@ pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String>
     Ok(Some(match is_status {
         true if frame.is_empty() => Frame::Ping,
         false if frame.is_empty() => Frame::Busy,
-        true => Frame::StatusUpdate(take(frame)?.0),
+        true => {
+            let (update, rest) = take(frame)?;
+            let failover_term = take_if_any(rest)?;
+            Frame::StatusUpdate(StatusUpdate {
+                failover_term,
+                ..update
+            })
+        }
         false => {
             let (mut message, rest): (Message<Batch>, _) = take(frame)?;
             if let Body::Snapshot(part) = &mut message.body {
@@ -269,6 +293,7 @@ mod tests {
     use super::*;
     use crate::member::peers::handshake::{LogEnd, Refusal, Status};
     use crate::member::peers::history::History;
+    use crate::member::peers::lineage::Lineage;
     use leasekv::consensus::message::Append;
     use leasekv::consensus::{Entry, Incarnation, Index, LogId, Payload, Term, Time};
 
@@ -319,6 +344,12 @@ mod tests {
             state: Status::default(),
             log: LogEnd::default(),
             address: Some("a.example:7001".to_owned()),
+            lineage: Some(Lineage {
+                committed_id: Some(u64::MAX),
+                logged_id: Some(u64::MAX),
+                origin: Some(77),
+                peer_origins: vec![(Id(0xFFF0), u32::MAX); 42],
+            }),
         }
     }
 
@@ -327,6 +358,7 @@ mod tests {
         let notice = StatusUpdate {
             moment: introduction().history.stamp(),
             state: Status::default(),
+            failover_term: Some(3),
         };
         let mut bytes = Vec::new();
         write_opening(&HELLO, &introduction(), &mut bytes);
@@ -350,6 +382,8 @@ mod tests {
         encode(&HELLO, &mut bytes);
         assert_eq!(read_hello(&bytes), Ok((HELLO, None)));
         encode(&introduction(), &mut bytes);
+        let (_, bare) = read_hello(&bytes).expect("as e7062f87 writes it");
+        assert!(bare.is_some_and(|it| it.address.is_none() && it.lineage.is_none()));
         // The previous release decodes only the `Hello`, and ignores the bytes after it.
         assert_eq!(postcard::from_bytes(&bytes), Ok(HELLO));
         assert_eq!(read_response(b""), Ok(None));
@@ -379,6 +413,7 @@ mod tests {
     fn an_answer_is_read_as_it_was_written() {
         let answer = HandshakeResponse {
             refusal: Some(Refusal::OldCopy),
+            lineage: introduction().lineage,
         };
         let mut bytes = Vec::new();
         write_response(&answer, &mut bytes);

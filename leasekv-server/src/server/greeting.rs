@@ -7,7 +7,7 @@ use super::Shared;
 use super::client::Client;
 use super::connections::{Connection, Remote};
 use super::frames::{self, Hello};
-use crate::member::peers;
+use crate::member::peers::{self, handshake::Refusal};
 use leasekv::consensus::Time;
 
 /// The error that a new client gets when the connection limit is reached. The text is the same as in Redis.
@@ -73,7 +73,13 @@ pub fn identify(
         Ok((from, handshake)) => {
             let peers = &mut shared.node.peers;
             let answer = peers.receive_handshake(from, handshake.as_ref());
+            let has_lineage = handshake.is_some_and(|it| it.lineage.is_some());
             match &answer {
+                // Earlier releases cannot decode this refusal.
+                Some(answer) if answer.refusal == Some(Refusal::Stranger) && !has_lineage => {
+                    let reason = peers::refusal_message(from, Refusal::Stranger);
+                    frames::write_refusal(&reason, connection.output.buffer_mut());
+                }
                 None => frames::write_refusal("", connection.output.buffer_mut()),
                 Some(answer) => frames::write_response(answer, connection.output.buffer_mut()),
             }

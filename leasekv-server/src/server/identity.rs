@@ -3,11 +3,12 @@
 //! A cluster's initial members derive their identity from their options. A member that joins later gets its identity
 //! from the leader. Either way, the identity is stored in the data directory's `header` file for later starts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::dump::files::ReadOnly;
 use super::settings::Settings;
-use crate::member;
+use crate::member::peers::{INITIAL_MEMBERS, Metadata};
+use crate::member::{self, Member};
 use crate::redis::Keyspace;
 use leasekv::disk::{DirectoryOwner, header};
 use leasekv::id::Id;
@@ -60,6 +61,47 @@ impl Identity {
             seed,
             initial_members,
         })
+    }
+
+    /// Checks `--peers` while the log does not name the members yet. With `--cluster`, the header cannot reveal that
+    /// the option has changed, and a member without it would lead alone.
+    ///
+    /// Returns the value to store under [`INITIAL_MEMBERS`], if that is new.
+    ///
+    /// # Errors
+    ///
+    /// An error message: the directory belongs to a cluster of other members.
+    pub fn check_initial_members(
+        &self,
+        settings: &Settings,
+        member: &Member,
+        metadata: &Metadata,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let consensus = member.consensus();
+        if consensus.log().configuration().is_some() || self.initial_members.is_empty() {
+            return Ok(None);
+        }
+        let given: BTreeSet<Id> = self.initial_members.keys().copied().collect();
+        let stored = metadata.get(&INITIAL_MEMBERS);
+        let stored: Option<BTreeSet<Id>> = stored.and_then(|it| postcard::from_bytes(it).ok());
+        if stored.as_ref() == Some(&given) {
+            return Ok(None);
+        }
+        // Earlier releases have stored only the members that they have heard from.
+        let mut known = stored.clone().unwrap_or_default();
+        known.extend(consensus.known_peers().chain([self.id]));
+        let is_unused = !consensus.has_log() && consensus.voted_for().is_none();
+        if is_unused && given.len() > 1 || stored.is_none() && known.is_subset(&given) {
+            return Ok(Some(
+                postcard::to_stdvec(&given).expect("memory takes anything"),
+            ));
+        }
+        let known: Vec<String> = known.iter().map(Id::to_string).collect();
+        Err(format!(
+            "{} belongs to a cluster with the members {}: start it with the --peers of its first start",
+            settings.data.display(),
+            known.join(", ")
+        ))
     }
 
     /// Whether the cluster was created with `id` as its only member. The seed for hashing keys is derived from the

@@ -15,6 +15,7 @@ use super::links::Links;
 use super::members::checkpoints::Checkpoints;
 use super::problem::Problem;
 use super::settings::{NEEDS_AUTHORITIES, Settings};
+use crate::member::peers::INITIAL_MEMBERS;
 use crate::member::peers::handshake::Status;
 use crate::member::{Batch, Member, Options, Peers};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
@@ -124,6 +125,9 @@ impl Node {
         };
         let metadata = std::mem::take(&mut directory.metadata);
         check_options(settings, &member)?;
+        if let Some(ids) = identity.check_initial_members(settings, &member, &metadata)? {
+            directory.submit(vec![jobs::set_metadata(INITIAL_MEMBERS, &ids)]);
+        }
         let (members, log) = (member.consensus().members(), member.consensus().log());
         let own_entry = log
             .configuration()
@@ -260,6 +264,12 @@ impl Node {
             self.working_leader_at = Some(self.now());
         }
         Ok(())
+    }
+
+    /// Whether this member has joined its cluster, but has received nothing yet, and so knows no other member.
+    pub fn awaits_first_entry(&self) -> bool {
+        let consensus = self.member.consensus();
+        !consensus.has_log() && !consensus.members().is_voter(self.identity.id)
     }
 
     /// The address of a member, as "host:port"; `None` if it is unknown.
@@ -497,7 +507,7 @@ fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
     let names_strangers = settings.peers.keys().any(|id| !members.contains(*id));
     if was_always_alone && (names_strangers || !settings.join.is_empty()) {
         return Err(format!(
-            "{} has the data of a single server, which cannot become a member of another cluster. To join one, use an empty directory. To let this server grow, start it without --peers and --join, and start the others with --join",
+            "{} has the data of a single server, which cannot become a member of another cluster. To join one, keep this directory, and name a new one with --data. To let this server grow, start it without --peers and --join, and start the others with --join",
             settings.data.display()
         ));
     }

@@ -69,6 +69,8 @@ pub struct Settings {
     pub holds_version: bool,
     /// The log entries that `--dump` and `member recover` skip. A server ignores this.
     pub skipped_entries: BTreeSet<Index>,
+    /// Whether `member recover` goes on although a former member answers. A server ignores this.
+    pub is_forced: bool,
 }
 
 /// The task that the program was started for. It determines which settings are required.
@@ -261,6 +263,7 @@ impl Settings {
             ends_with_parent: ends_with_parent.unwrap_or(false),
             holds_version: holds_version.unwrap_or(false),
             skipped_entries: BTreeSet::new(),
+            is_forced: false,
         })
     }
 

@@ -18,6 +18,7 @@ mod forgetting;
 #[cfg(target_os = "linux")]
 mod full_disks;
 mod harmful;
+mod identities;
 mod invalid;
 mod large_items;
 mod limits;
@@ -39,5 +40,6 @@ mod starting;
 mod tls;
 mod together;
 mod transactions;
+mod transferring;
 mod upgrading;
 mod verifying;

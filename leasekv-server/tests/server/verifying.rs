@@ -68,7 +68,7 @@ fn a_member_that_differs_is_named_with_the_key() {
         .find(|index| with_copy(format!("--dump --skip-entry {index}")).contains("\"new\""));
     assert_eq!(
         with_copy(format!(
-            "member recover --skip-entry {}",
+            "member recover --force --skip-entry {}",
             index.expect("the entry")
         )),
         ""

@@ -160,14 +160,19 @@ impl Leader {
 
     /// Transfers the leadership: asks a voter that holds the whole log to start an election immediately (thesis §3.10).
     /// This leader gives up its lease, so the successor need not wait for the lease to end. Returns whether a voter was
-    /// asked.
-    pub(crate) fn transfer_leadership<C: Command>(&mut self, core: &mut Core<C>) -> bool {
+    /// asked. If `wanted` names a voter, no other is asked.
+    pub(crate) fn transfer_leadership<C: Command>(
+        &mut self,
+        core: &mut Core<C>,
+        wanted: Option<Id>,
+    ) -> bool {
         let last = core.log.last_index();
         if !self.lease.was_held() || core.log.commit_index() < last {
             return false;
         }
         let followers = self.replicator.followers();
         let up_to_date = followers
+            .filter(|(id, _)| wanted.is_none_or(|wanted| wanted == *id))
             .filter(|(id, progress)| core.members.is_voter(*id) && progress.matched == last);
         let successor = up_to_date.max_by_key(|(_, progress)| progress.contact.heard_at);
         let Some((successor, _)) = successor else {

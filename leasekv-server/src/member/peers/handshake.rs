@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::history::{History, VersionStamp};
+use super::lineage::Lineage;
 
 /// The first message on a connection, sent by the member that has opened it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +23,9 @@ pub struct Handshake {
     /// the serialized struct.
     #[serde(skip)]
     pub address: Option<String>,
+    /// `None` if the sender runs release e7062f87. On the wire, this follows the address.
+    #[serde(skip)]
+    pub lineage: Option<Lineage>,
 }
 
 /// A member's current term and last log index.
@@ -43,10 +47,13 @@ pub struct Status {
 }
 
 /// The receiver's response to a `Handshake`: it accepts or refuses the member that has opened the connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandshakeResponse {
     /// The reason why the connecting member is refused; `None` if it is accepted.
     pub refusal: Option<Refusal>,
+    /// `None` if the receiver runs release e7062f87. On the wire, this follows the serialized struct.
+    #[serde(skip)]
+    pub lineage: Option<Lineage>,
 }
 
 /// A reason to refuse a member of the cluster.
@@ -58,6 +65,8 @@ pub enum Refusal {
     Emptied,
     /// The member was removed from the cluster.
     Removed,
+    /// The member belongs to another cluster with the same member IDs. Release e7062f87 cannot decode this.
+    Stranger,
 }
 
 /// A status update that a member sends to its peers after the handshake.
@@ -67,4 +76,7 @@ pub struct StatusUpdate {
     /// sender is later restored from an old backup. `None` while the sender does not take part in Raft.
     pub moment: Option<VersionStamp>,
     pub state: Status,
+    /// Asks the leader of this term to hand over. On the wire, this follows the serialized struct.
+    #[serde(skip)]
+    pub failover_term: Option<u64>,
 }

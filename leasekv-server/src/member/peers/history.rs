@@ -64,6 +64,12 @@ impl History {
         }
     }
 
+    /// The random ID of the directory's first startup; `None` if that is no longer listed.
+    pub fn origin(&self) -> Option<u32> {
+        let first = self.starts.first().filter(|_| self.forgotten == 0);
+        first.map(|start| start.mark)
+    }
+
     /// The data directory's current version stamp; `None` if no startup has been recorded.
     pub fn stamp(&self) -> Option<VersionStamp> {
         let last = self.starts.last()?;

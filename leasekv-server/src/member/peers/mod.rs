@@ -35,6 +35,10 @@
 //! A rejected member reports no stamp in its status updates, so its peers keep the stamp that they had. An operator who
 //! has restored an old copy by mistake can therefore put the right directory back.
 //!
+//! # Strangers
+//!
+//! A member of another cluster is rejected (see [`lineage`]), and its own answers count for nothing.
+//!
 //! # I/O
 //!
 //! This module must not use a socket, a clock or a disk. The caller transmits the messages, and stores the values that
@@ -42,6 +46,7 @@
 
 pub mod handshake;
 pub mod history;
+pub mod lineage;
 mod problem;
 mod save_schedule;
 #[cfg(test)]
@@ -60,7 +65,8 @@ use history::{History, VersionStamp};
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::consensus::{Consensus, Index, Members, Time};
 use leasekv::id::Id;
-pub use problem::Problem;
+use lineage::{Lineage, Relation};
+pub use problem::{Problem, REJOIN};
 use save_schedule::SaveSchedule;
 
 /// How long a member waits at startup for answers to its handshakes. The wait needs a limit because a peer's machine
@@ -102,6 +108,14 @@ pub struct Peers {
     save_schedule: SaveSchedule,
     /// The last status update sent to the peers. Reset to `None` when a connection opens, to force a resend.
     last_sent_status: Option<StatusUpdate>,
+    /// The cluster's logged ID, once it is committed. Survives restarts, after which the log is applied only later.
+    committed_id: Option<u64>,
+    /// The cluster ID in this member's log, which may not be committed.
+    logged_id: Option<u64>,
+    /// The term whose leader the next status update asks to hand over.
+    failover_to_send: Option<u64>,
+    /// The latest term whose leader a peer has asked to hand over.
+    failover_received: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -121,6 +135,10 @@ struct Peer {
     /// The last known version stamp of the peer's data directory. If the peer reconnects with an older stamp, it has
     /// lost data.
     stamp: Option<VersionStamp>,
+    /// The [origin](lineage) of the peer's data directory.
+    origin: Option<u32>,
+    /// Whether the peer's last accepted handshake came from a release after e7062f87.
+    has_lineage: bool,
     /// The last log index that the peer acknowledged while this member was the leader, and the term at that time.
     acknowledged: LogEnd,
     /// Whether a connection from the peer is open, and its handshake was accepted.
@@ -129,6 +147,10 @@ struct Peer {
     rejected: Option<Refusal>,
     /// The reason why the peer has rejected this member's handshake; `None` if it has not.
     refusal: Option<Refusal>,
+    /// Whether the last answer came from an earlier release, and so may have been a stranger's.
+    is_answer_unproven: bool,
+    /// Whether the last answer was a stranger's.
+    has_stranger_answered: bool,
 }
 
 impl Peer {
@@ -168,6 +190,10 @@ const HISTORY: u8 = 3;
 const COUNT: u8 = 4;
 /// The storage key for the last known version of each peer's data directory, used to detect that a peer has lost data.
 const STAMPS: u8 = 5;
+/// The storage key for the cluster's committed ID and the origins of the peers' directories. It is saved with the stamps.
+const LINEAGE: u8 = 6;
+/// The storage key for the IDs of the cluster's initial members, which the caller writes.
+pub const INITIAL_MEMBERS: u8 = 7;
 
 impl Peers {
     /// Restores the information about the peers at startup. `metadata` is the saved state from the data directory.
@@ -193,6 +219,12 @@ impl Peers {
         for (id, stamp) in stamps {
             peers.entry(id).or_default().stamp = Some(stamp);
         }
+        let (committed_id, origins): (Option<u64>, Vec<(Id, u32)>) = read(metadata, LINEAGE)?;
+        for (id, origin) in origins {
+            if let Some(peer) = peers.get_mut(&id) {
+                peer.origin = Some(origin);
+            }
+        }
         Ok(Peers {
             version,
             history,
@@ -207,6 +239,10 @@ impl Peers {
             started_at: None,
             save_schedule: SaveSchedule::new(now),
             last_sent_status: None,
+            committed_id,
+            logged_id: None,
+            failover_to_send: None,
+            failover_received: None,
         })
     }
 
@@ -229,6 +265,31 @@ impl Peers {
             state: self.state,
             log: self.log,
             address: self.is_configured.then(|| self.address.clone()),
+            lineage: Some(self.lineage()),
+        }
+    }
+
+    fn lineage(&self) -> Lineage {
+        let known = self.peers.iter().filter(|(_, peer)| peer.stamp.is_some());
+        let origins = known.filter_map(|(id, peer)| Some((*id, peer.origin?)));
+        Lineage {
+            committed_id: self.committed_id,
+            logged_id: self.logged_id,
+            origin: self.history.origin().filter(|_| self.state.has_log),
+            peer_origins: origins.collect(),
+        }
+    }
+
+    fn relation(&self, peer: Id, theirs: &Lineage) -> Relation {
+        self.lineage().relation(self.members.own_id(), peer, theirs)
+    }
+
+    /// Records the cluster's ID according to the applied entries, and according to all entries of the log.
+    pub(super) fn set_cluster_id(&mut self, applied: Option<u64>, logged: Option<u64>) {
+        self.logged_id = logged;
+        if applied.is_some() && applied != self.committed_id {
+            self.committed_id = applied;
+            self.save_schedule.schedule_stamps(Time::ZERO);
         }
     }
 
@@ -331,30 +392,49 @@ impl Peers {
 
     /// Accepts or rejects a peer's handshake, and returns the answer to send.
     ///
-    /// A peer that runs an old release sends no handshake. Unless it has been removed, it is accepted without an
-    /// answer.
+    /// A peer that runs an old release sends no handshake. If it is accepted, it gets no answer.
     pub fn receive_handshake(
         &mut self,
         from: Id,
         handshake: Option<&Handshake>,
     ) -> Option<HandshakeResponse> {
-        if self.removed.contains(&from) {
-            return Some(HandshakeResponse {
-                refusal: Some(Refusal::Removed),
-            });
+        let refusal = self.refusal_reason(from, handshake);
+        match (refusal, self.peers.get_mut(&from)) {
+            (None, _) => self.accept(from, handshake),
+            (Some(_), None) => {}
+            (Some(_), Some(peer)) => {
+                peer.rejected = refusal;
+                if peer.is_answer_unproven && peer.shut_out() == Some(Refusal::Stranger) {
+                    peer.refusal = None;
+                }
+            }
         }
-        let refusal = handshake.and_then(|it| self.refusal_reason(from, it));
+        if refusal != Some(Refusal::Removed) {
+            self.note_log(handshake.is_some_and(|it| it.state.has_log));
+        }
+        (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse {
+            refusal,
+            lineage: Some(self.lineage()),
+        })
+    }
+
+    fn accept(&mut self, from: Id, handshake: Option<&Handshake>) {
         let peer = self.peers.entry(from).or_default();
-        peer.rejected = refusal;
-        if refusal.is_none() {
-            peer.is_connected = true;
-            peer.address = handshake.and_then(|it| it.address.clone());
-            peer.version = handshake.map(|it| it.version);
-            peer.state = handshake.map(|it| it.state);
+        peer.rejected = None;
+        peer.is_connected = true;
+        peer.address = handshake.and_then(|it| it.address.clone());
+        peer.version = handshake.map(|it| it.version);
+        peer.state = handshake.map(|it| it.state);
+        peer.has_lineage = handshake.is_some_and(|it| it.lineage.is_some());
+        let origin = handshake.and_then(|it| it.history.origin());
+        if origin.is_some() && origin != peer.origin {
+            // An accepted peer has another directory only if it was emptied before there was a log.
+            if peer.origin.is_some() {
+                peer.stamp = None;
+            }
+            peer.origin = origin;
+            self.save_schedule.schedule_stamps(Time::ZERO);
         }
-        let handshake = handshake?;
-        self.note_log(handshake.state.has_log);
-        Some(HandshakeResponse { refusal })
     }
 
     /// Records that the accepted connection from a peer has ended. Do not call this for a connection that was rejected,
@@ -366,7 +446,47 @@ impl Peers {
     }
 
     /// Returns the reason to refuse a member; `None` if it is accepted.
-    fn refusal_reason(&self, from: Id, handshake: &Handshake) -> Option<Refusal> {
+    fn refusal_reason(&self, from: Id, handshake: Option<&Handshake>) -> Option<Refusal> {
+        let relation = handshake.map_or(Relation::Unknown, |it| match &it.lineage {
+            Some(theirs) => self.relation(from, theirs),
+            None => {
+                let theirs = Lineage {
+                    origin: it.history.origin().filter(|_| it.state.has_log),
+                    ..Lineage::default()
+                };
+                self.relation(from, &theirs)
+            }
+        });
+        let is_foreign = match relation {
+            Relation::Strangers => return Some(Refusal::Stranger),
+            Relation::Forked => !self.is_single(),
+            _ if self.removed.contains(&from) => return Some(Refusal::Removed),
+            Relation::Unknown => self.committed_id.is_some() && !self.may_lag(from, handshake),
+            Relation::SameCluster => false,
+        };
+        let lost = handshake.and_then(|it| self.lost_data(from, it));
+        lost.or(is_foreign.then_some(Refusal::Stranger))
+    }
+
+    /// Whether this server's log names no other member. It may be an older copy from before its cluster grew, with an ID
+    /// of its own by now. So it must listen to those who know its directory.
+    fn is_single(&self) -> bool {
+        self.members.is_sole_voter() && self.members.peers().is_empty()
+    }
+
+    /// Whether a sender without this cluster's committed ID may be a member that has not received it yet.
+    fn may_lag(&self, from: Id, handshake: Option<&Handshake>) -> bool {
+        // An earlier release cannot read a log with an ID.
+        let Some(handshake) = handshake.filter(|it| it.lineage.is_some()) else {
+            return false;
+        };
+        let has_stamp = self.peers.get(&from).is_some_and(|it| it.stamp.is_some());
+        let is_behind = self.members.is_peer(from) && handshake.log.term <= self.log.term;
+        !handshake.state.has_log || has_stamp || is_behind
+    }
+
+    /// Returns how a member has lost data; `None` if there is no sign of that.
+    fn lost_data(&self, from: Id, handshake: &Handshake) -> Option<Refusal> {
         let peer = self.peers.get(&from)?;
         // Both logs are empty, so there is no sign that the cluster ever had data that the peer could have lost.
         if !self.state.has_log && !handshake.state.has_log {
@@ -390,14 +510,34 @@ impl Peers {
     ///
     /// # Errors
     ///
-    /// The reason, if the peer has rejected this member.
+    /// The reason, if the peer has rejected this member or is a stranger.
     pub fn receive_response(
         &mut self,
         from: Id,
         answer: Option<&HandshakeResponse>,
     ) -> Result<(), String> {
         let refusal = answer.and_then(|answer| answer.refusal);
-        self.peer(from).refusal = refusal;
+        let theirs = answer.and_then(|answer| answer.lineage.as_ref());
+        let is_stranger = match theirs {
+            Some(theirs) => match self.relation(from, theirs) {
+                Relation::Strangers => true,
+                Relation::Forked => !self.is_single(),
+                Relation::SameCluster | Relation::Unknown => false,
+            },
+            None => {
+                self.committed_id.is_some() || self.peer(from).shut_out() == Some(Refusal::Stranger)
+            }
+        };
+        let peer = self.peer(from);
+        peer.has_stranger_answered = is_stranger || refusal == Some(Refusal::Stranger);
+        if peer.has_stranger_answered {
+            return Err(match theirs {
+                Some(_) => Problem::Stranger(from).to_string(),
+                None => refusal_message(from, Refusal::Stranger),
+            });
+        }
+        peer.refusal = refusal;
+        peer.is_answer_unproven = theirs.is_none();
         if let Some(refusal) = refusal {
             return Err(Problem::Refused(from, refusal).to_string());
         }
@@ -410,7 +550,10 @@ impl Peers {
     pub fn receive_status(&mut self, now: Time, from: Id, update: StatusUpdate) {
         self.peer(from).state = Some(update.state);
         self.note_log(update.state.has_log);
-        let Some(stamp) = update.moment else {
+        self.failover_received = self.failover_received.max(update.failover_term);
+        // Before the first election, a peer has nothing to forget.
+        let has_stake = self.log.term > 0 || self.state.has_log || update.state.has_log;
+        let Some(stamp) = update.moment.filter(|_| has_stake) else {
             return;
         };
         let before = self.peer(from).stamp.replace(stamp);
@@ -419,6 +562,21 @@ impl Peers {
         } else if before != Some(stamp) {
             self.save_schedule.schedule_stamps(now + STORING_INTERVAL);
         }
+    }
+
+    /// Whether a peer's release understands [`request_failover`](Self::request_failover).
+    pub fn takes_failover_requests(&self, peer: Id) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.has_lineage)
+    }
+
+    /// Asks the leader of the present term to hand over. Returns `false` if such a request is about to be sent already.
+    pub fn request_failover(&mut self) -> bool {
+        self.failover_to_send.replace(self.log.term).is_none()
+    }
+
+    /// Takes the term whose leader a peer has asked to hand over.
+    pub(super) fn take_failover_request(&mut self) -> Option<u64> {
+        self.failover_received.take()
     }
 
     /// Records whether a peer's Raft message shows that the peer has log entries. Has an effect only if the peer runs
@@ -499,7 +657,8 @@ impl Peers {
     /// If no majority is reachable, returns a peer that this member has rejected, as a possible cause.
     pub fn refused_peer_without_majority(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
-        let refused = peers.find(|(_, peer)| peer.shut_out().is_some());
+        let refused =
+            peers.find(|(_, peer)| peer.shut_out().is_some_and(|it| it != Refusal::Stranger));
         refused
             .map(|(id, _)| *id)
             .filter(|_| !self.reaches_majority())
@@ -575,7 +734,11 @@ impl Peers {
             return Some(refused);
         }
         if self.state.has_log {
-            return None;
+            let stranger = self.peers.iter().find_map(|(id, peer)| {
+                let has_called = peer.shut_out() == Some(Refusal::Stranger);
+                (has_called || peer.has_stranger_answered).then_some(Problem::Stranger(*id))
+            });
+            return stranger.filter(|_| !self.reaches_majority());
         }
         let (awaited, _) = self.peer_with_possible_data(now)?;
         let mut peers = self.peers.iter();
@@ -631,6 +794,8 @@ impl Peers {
             let stamps = self.peers.iter();
             let stamps = stamps.filter_map(|(id, peer)| Some((*id, peer.stamp?)));
             metadata.insert(STAMPS, write(&stamps.collect::<Vec<_>>()));
+            let origins = self.lineage().peer_origins;
+            metadata.insert(LINEAGE, write(&(self.committed_id, origins)));
         }
         metadata
     }
@@ -648,6 +813,7 @@ impl Peers {
         let update = StatusUpdate {
             moment: self.history.stamp().filter(|_| self.takes_part(now)),
             state: self.state,
+            failover_term: self.failover_to_send.take(),
         };
         let is_news = self.last_sent_status != Some(update);
         self.last_sent_status = Some(update);
@@ -686,6 +852,9 @@ pub fn refusal_message(from: Id, refusal: Refusal) -> String {
             "member {from} runs with an older copy of its directory; see its log for the remedy"
         ),
         Refusal::Removed => format!("member {from} was removed from the cluster"),
+        Refusal::Stranger => format!(
+            "member {from} belongs to another cluster with the same member IDs, or runs a release that cannot read this cluster's log"
+        ),
         Refusal::Emptied => format!(
             "member {from} runs with an empty directory, and had another one before; see its log for the remedy"
         ),

@@ -5,7 +5,8 @@ use std::fmt;
 use super::handshake::Refusal;
 use leasekv::id::Id;
 
-const REPLACE: &str = "start it with an empty directory, with --join and without --id, and run `leasekv-server member replace`";
+/// How to make a server a new member, without putting the only good data at risk.
+pub const REJOIN: &str = "first check with `leasekv-server member list` that the other members work, and that they have your data. Only then move this directory aside, start with --join and without --id, and run `leasekv-server member replace` or `member add`";
 
 /// A reason why a member is not allowed to take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub enum Problem {
     Empty(Id),
     /// This member's data directory is empty, and it is not known yet whether the given peer's is empty too.
     Unknown(Id),
+    /// This member reaches no majority, and the server that runs as the given peer belongs to another cluster.
+    Stranger(Id),
 }
 
 impl fmt::Display for Problem {
@@ -24,16 +27,21 @@ impl fmt::Display for Problem {
             Problem::Refused(id, Refusal::OldCopy) => write!(
                 f,
                 "this directory is an older copy: member {id} has a record of later writes to it. Stop this member, put its latest directory \
-                 back, and start it again. If that is lost, {REPLACE}"
+                 back, and start it again. If that is lost, {REJOIN}"
             ),
             Problem::Refused(id, Refusal::Emptied) => write!(
                 f,
                 "this directory is empty, but member {id} has a record of an earlier one. Stop this member, put its old \
-                 directory back, and start it again. If that is lost, {REPLACE}"
+                 directory back, and start it again. If that is lost, {REJOIN}"
             ),
             Problem::Refused(id, Refusal::Removed) => write!(
                 f,
                 "member {id} reports that this member was removed from the cluster"
+            ),
+            Problem::Refused(id, Refusal::Stranger) | Problem::Stranger(id) => write!(
+                f,
+                "the server that runs as member {id} belongs to another cluster with the same member IDs. Check the addresses, \
+                 and keep the directories of both until you know which one has your data"
             ),
             Problem::Empty(id) => write!(
                 f,

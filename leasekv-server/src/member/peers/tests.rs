@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::handshake::{LogEnd, Refusal, Status};
+use super::handshake::{HandshakeResponse, LogEnd, Refusal, Status};
 use super::{LinkState, Metadata, Peers, Problem};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use leasekv::consensus::Members;
@@ -379,4 +379,96 @@ fn a_voter_that_is_connected_in_one_direction_is_named() {
     assert_eq!(two.peers.half_linked_voter(), Some(one.id));
     assert!(two.link(&mut one));
     assert_eq!(one.peers.half_linked_voter(), None);
+}
+
+/// Three members that have all met. Their random IDs for startups begin after `marks`.
+fn acquainted(marks: u32, cluster_id: Option<u64>) -> [Member; 3] {
+    let mut members =
+        [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), marks + u32::from(id)).with_log());
+    for pair in [[0, 1], [0, 2], [1, 0], [1, 2], [2, 0], [2, 1]] {
+        let [from, to] = members.get_disjoint_mut(pair).expect("two members");
+        assert!(from.join(to));
+    }
+    for member in &mut members {
+        member.peers.set_cluster_id(cluster_id, cluster_id);
+        member.save(after(5));
+    }
+    members
+}
+
+#[test]
+fn strangers_refuse_each_other_and_stay_in_their_clusters() {
+    for (own_id, other_id) in [(Some(1), Some(2)), (Some(1), None), (None, None)] {
+        let [one, ..] = acquainted(10, own_id);
+        let [_, _, mut stranger] = acquainted(20, other_id);
+        stranger.peers.set_log(LogEnd { term: 9, index: 99 });
+        // What a member knows must be there right after a restart.
+        let mut one = Member::start(1, &one.metadata, 7).with_log();
+        assert_eq!(one.peers.lineage().committed_id, own_id);
+        assert!(!one.link(&mut stranger) && !stranger.link(&mut one));
+        assert!(one.peers.takes_part(after(5)) && stranger.peers.takes_part(after(5)));
+        assert_eq!(refused_by(&one), Some(Problem::Stranger(stranger.id)));
+        one.peers.note_link(Id(2), LinkState::Open);
+        assert_eq!(refused_by(&one), None);
+    }
+}
+
+#[test]
+fn a_stranger_is_recognized_in_the_place_of_a_member_that_has_never_started() {
+    let mut one = Member::start(1, &Metadata::new(), 1).with_log();
+    let [_, _, mut stranger] = acquainted(20, Some(2));
+    assert!(!stranger.link(&mut one) && !one.link(&mut stranger));
+    assert_eq!(one.peers.refused(), None);
+}
+
+#[test]
+fn a_stranger_of_an_earlier_release_takes_no_member_out() {
+    for (cluster_id, refusal) in [(Some(1), Refusal::Removed), (None, Refusal::OldCopy)] {
+        let [mut one, ..] = acquainted(10, cluster_id);
+        let [_, _, stranger] = acquainted(20, None);
+        one.peers.note_disconnected(stranger.id);
+        let answer = HandshakeResponse {
+            refusal: Some(refusal),
+            lineage: None,
+        };
+        assert!(
+            one.peers
+                .receive_response(stranger.id, Some(&answer))
+                .is_err()
+        );
+        // Without a logged ID, only the stranger's own handshake shows what it is.
+        assert_eq!(one.peers.refused().is_none(), cluster_id.is_some());
+        let mut handshake = stranger.peers.handshake();
+        handshake.lineage = None;
+        let verdict = one.peers.receive_handshake(stranger.id, Some(&handshake));
+        assert_eq!(verdict.and_then(|it| it.refusal), Some(Refusal::Stranger));
+        assert!(
+            one.peers
+                .receive_response(stranger.id, Some(&answer))
+                .is_err()
+        );
+        assert!(one.peers.takes_part(after(5)) && !one.peers.is_removed());
+    }
+}
+
+#[test]
+fn a_member_that_has_missed_the_cluster_id_is_accepted_but_no_unknown_one() {
+    let [mut one, _, mut three] = acquainted(10, None);
+    one.peers.set_cluster_id(Some(1), Some(1));
+    three.peers.set_log(LogEnd { term: 9, index: 2 });
+    assert!(meet(&mut one, &mut three));
+    let unknown = Member::start(4, &Metadata::new(), 4).with_log();
+    let verdict = one
+        .peers
+        .receive_handshake(unknown.id, Some(&unknown.peers.handshake()));
+    assert_eq!(verdict.and_then(|it| it.refusal), Some(Refusal::Stranger));
+    assert!(!one.peers.knows(unknown.id));
+}
+
+#[test]
+fn a_member_that_is_emptied_before_the_first_election_is_welcome_later() {
+    let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), id.into()));
+    assert!(two.join(&mut one));
+    let mut two = Member::start(2, &Metadata::new(), 3).with_log();
+    assert!(meet(&mut one, &mut two));
 }

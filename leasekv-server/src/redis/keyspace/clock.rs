@@ -18,8 +18,8 @@ pub const SCRIPT_FIXES_VERSION: u32 = 4;
 pub const OUTCOME_VERSION: u32 = 5;
 pub const LATEST_VERSION: u32 = 5;
 
-/// The clock that decides when keys expire, together with the version of the log format. Only log entries change it, so
-/// it is the same on all members after the same entry.
+/// The clock that decides when keys expire, together with the version of the log format and the cluster's logged ID.
+/// Only log entries change it, so it is the same on all members after the same entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
     /// The clock's reading in milliseconds. It never decreases.
@@ -28,6 +28,7 @@ pub struct Clock {
     /// format.
     unix_offset_ms: i64,
     version: u32,
+    cluster_id: Option<u64>,
 }
 
 impl Default for Clock {
@@ -36,6 +37,7 @@ impl Default for Clock {
             ms: 0,
             unix_offset_ms: 0,
             version: FIRST_VERSION,
+            cluster_id: None,
         }
     }
 }
@@ -54,6 +56,16 @@ impl Clock {
     /// earlier entries may have stored the old numbers.
     pub(super) fn has_exact_lags(&self) -> bool {
         self.version >= OUTCOME_VERSION
+    }
+
+    /// The random ID that the cluster has logged with its switch to version 5.
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.cluster_id
+    }
+
+    /// Sets the cluster's logged ID, unless it has one.
+    pub fn set_cluster_id(&mut self, id: u64) {
+        self.cluster_id.get_or_insert(id);
     }
 
     /// The current reading of this clock, as Unix time in milliseconds.

@@ -22,7 +22,7 @@
 //!
 //! - From version 2 on, the header also holds the version and the leader's Unix time.
 //! - From version 3 on, a large collection is split into consecutive records with the same key.
-//! - From version 5 on, there are scripts and parts.
+//! - From version 5 on, there are scripts and parts, and the header ends with the cluster's logged ID.
 //!
 //! Keys outside database 0 carry a database [prefix](crate::redis::database). Database 0 is written last, so that its
 //! keys win any name collision when a backup is restored into a store with only one database.
@@ -31,7 +31,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::Keyspace;
-use super::clock::{Clock, FIRST_VERSION, LATEST_VERSION, TYPES_VERSION, unknown_version};
+use super::clock::{
+    Clock, FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION, TYPES_VERSION, unknown_version,
+};
 use super::databases::Databases;
 use super::item::{Item, Value};
 use super::items::Items;
@@ -127,9 +129,10 @@ impl Frozen {
             let clock = self.clock;
             let numbers = [clock.ms, self.seed, clock.version().into(), clock.unix_ms()];
             let [ms, seed, version, unix_ms] = numbers.map(u64::to_le_bytes);
-            match clock.version() {
-                FIRST_VERSION => add(&[b"t", &ms, &seed], None),
-                _ => add(&[b"t", &ms, &seed, &version, &unix_ms], None),
+            match (clock.version(), clock.cluster_id().map(u64::to_le_bytes)) {
+                (FIRST_VERSION, _) => add(&[b"t", &ms, &seed], None),
+                (_, None) => add(&[b"t", &ms, &seed, &version, &unix_ms], None),
+                (_, Some(id)) => add(&[b"t", &ms, &seed, &version, &unix_ms, &id], None),
             };
         }
         let first = start.saturating_sub(1) as usize;
@@ -293,14 +296,19 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
     Ok(())
 }
 
-/// Reads the log format version and the leader's Unix time from a snapshot's header into `clock`.
+/// Reads the log format version, the leader's Unix time and the cluster's ID from a snapshot's header into `clock`.
 fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     let version = number(words[0]).ok_or("a version without eight bytes")?;
     let known = u32::try_from(version).ok();
     let known = known.filter(|known| (FIRST_VERSION + 1..=LATEST_VERSION).contains(known));
     clock.upgrade_to(known.ok_or_else(|| unknown_version(version))?);
-    let [_, unix_ms] = *words else {
-        return Err(format!("a time of {} words", words.len()));
+    let unix_ms = match *words {
+        [_, unix_ms] => unix_ms,
+        [_, unix_ms, id] if clock.version() >= OUTCOME_VERSION => {
+            clock.set_cluster_id(number(id).ok_or("a cluster ID without eight bytes")?);
+            unix_ms
+        }
+        _ => return Err(format!("a time of {} words", words.len())),
     };
     clock.set_unix_time(number(unix_ms).ok_or("a time of day without eight bytes")?);
     Ok(())

@@ -53,7 +53,13 @@ pub fn run(
     shared: &mut Shared,
     now: Time,
 ) -> bool {
-    match answer(&mut caller, spec, args, shared, now) {
+    let answered = match spec.command {
+        Command::SentinelFailover => {
+            sentinel::failover(args[2], &mut shared.node).map(|()| caller.reply(|reply| reply.ok()))
+        }
+        _ => answer(&mut caller, spec, args, shared, now),
+    };
+    match answered {
         Ok(()) => {
             shared.is_shutdown_requested |= spec.command == Command::Shutdown;
             if matches!(

@@ -8,9 +8,11 @@
 //! would answer with a redirect, which only Redis Cluster clients understand.
 
 use super::cluster::{self, NodeInfo};
+use crate::member::goal::Health;
 use crate::redis::{Error, Reply, Spec};
 use crate::server::Shared;
 use crate::server::client::Client;
+use crate::server::node::Node;
 use leasekv::id::Id;
 
 /// The name by which Sentinel clients ask for the master. Redis and most clients use this name in their documentation.
@@ -61,6 +63,42 @@ pub(super) fn address(name: &[u8], shared: &Shared, reply: &mut Reply<'_>) {
     reply.array(2);
     reply.bulk(leader.host.as_bytes());
     reply.bulk(leader.port.to_string().as_bytes());
+}
+
+/// Runs `SENTINEL FAILOVER`: begins a hand-over, or asks the leader to. As in Redis, it does not wait for the end.
+///
+/// # Errors
+///
+/// Redis Sentinel's error: the name is unknown, the leader is changing already, or no other member can lead.
+pub(super) fn failover(name: &[u8], node: &mut Node) -> Result<(), Error> {
+    const IN_PROGRESS: Error = Error::constant("INPROG Failover already in progress");
+    const NO_SUCCESSOR: Error = Error::constant("NOGOODSLAVE No suitable replica to promote");
+    check_name(name)?;
+    let (member, consensus) = (&node.member, node.member.consensus());
+    let mut candidates =
+        (consensus.members().voters().iter()).filter(|id| Some(**id) != consensus.leader());
+    if !node.peers.reaches_majority()
+        || !candidates.any(|id| member.health(*id, &node.peers) != Health::Lost)
+    {
+        return Err(NO_SUCCESSOR);
+    }
+    let is_settled = node.has_working_leader() && !member.is_handing_over();
+    match consensus.leader().filter(|_| is_settled) {
+        None => Err(IN_PROGRESS),
+        Some(leader) if leader == member.id() => {
+            node.member.begin_transfer(None);
+            Ok(())
+        }
+        Some(leader) if !node.peers.is_linked(leader) => Err(IN_PROGRESS),
+        Some(leader) if !node.peers.takes_failover_requests(leader) => Err(Error::constant(
+            "ERR The leader runs an older release, which hands over only when it is stopped",
+        )),
+        Some(_) => node
+            .peers
+            .request_failover()
+            .then_some(())
+            .ok_or(IN_PROGRESS),
+    }
 }
 
 /// Replies to `SENTINEL MASTER`.

@@ -319,6 +319,7 @@ fn check(
             // These change how replies are encoded, or have no single reply.
             Command::Hello
             | Command::Shutdown
+            | Command::SentinelFailover
             | Command::Subscribe
             | Command::Unsubscribe
             | Command::Psubscribe

@@ -5,6 +5,9 @@
 //! | `LIST` | a table of the members |
 //! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and key hash seed, in hex |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
+//! | `MOVE id address cluster`, from a learner that has received nothing | empty |
+//! | `SUCCESSOR` | the ID of a voter that could take over |
+//! | `TRANSFER id` | a sentence for the operator, once that member leads |
 //! | `CHECKPOINT id` | a line with the ID and the address of each member |
 //! | `DIGEST member id question` | `ready INDEX answer`, `busy INDEX`, or `applied INDEX` without that checkpoint |
 //!
@@ -67,7 +70,30 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         Some(address) => find(&address, old, &shared.node),
         None => id(text),
     };
+    let own = format!("{:032x}", shared.node.identity.cluster);
     let goal = match *words {
+        ["MOVE", _, _, cluster] if cluster != own => {
+            return Err(GoalError::Refused(format!(
+                "these members belong to another cluster, {own}"
+            )));
+        }
+        ["MOVE", learner, address, _] => {
+            let address = read_address(address).ok_or_else(invalid)?;
+            check_growth(&address, shared).map_err(GoalError::Refused)?;
+            let node = &mut shared.node;
+            node.member
+                .move_learner(id(learner)?, &address, &node.peers)?;
+            return Ok(String::new());
+        }
+        ["SUCCESSOR"] => {
+            let node = &mut shared.node;
+            return Ok(node.member.choose_successor(&node.peers)?.to_string());
+        }
+        ["TRANSFER", to] => {
+            let (to, node) = (id(to)?, &mut shared.node);
+            node.member.transfer_to(to, &node.peers)?;
+            return Ok(format!("member {to} leads\n"));
+        }
         ["LIST"] => return Ok(list(&shared.node)),
         ["CHECKPOINT", id] => {
             return checkpoint(id.parse().map_err(|_| invalid())?, &mut shared.node);
@@ -77,7 +103,6 @@ fn run(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
             return digest(id(member)?, checkpoint, question, &mut shared.node);
         }
         ["JOIN", address, ticket, wanted, cluster] => {
-            let own = format!("{:032x}", shared.node.identity.cluster);
             if !cluster.is_empty() && cluster != own {
                 return Err(GoalError::Refused(format!(
                     "these members belong to the cluster {own}, but --cluster names another one"
@@ -225,6 +250,8 @@ fn list(node: &Node) -> String {
     let address = |id| node.address(id).unwrap_or("-");
     let width = ids.iter().map(|id| address(*id).len()).fold(7, usize::max);
     let mut text = format!("ID    {:width$}  ROLE      STATE\n", "ADDRESS");
+    let is_cut_off =
+        !node.peers.reaches_majority() || consensus.is_leader() && !node.has_working_leader();
     for id in ids {
         let role = match members.is_voter(id) {
             true if consensus.leader() == Some(id) => "leader",
@@ -234,11 +261,19 @@ fn list(node: &Node) -> String {
         let has_all = |(other, index)| other == id && index >= consensus.log().commit_index();
         let state = match member.health(id, &node.peers) {
             Health::Lost => "unreachable",
-            _ if !consensus.is_leader() => "no leader",
+            _ if id == member.id() && is_cut_off => "cut off",
+            _ if !consensus.is_leader() || is_cut_off => "no leader",
+            _ if id != member.id() && !node.peers.is_linked(id) => "unreachable",
             Health::Behind if !consensus.match_indices().any(has_all) => "catching up",
             Health::Behind | Health::Current => "up to date",
         };
         text += &format!("{id}  {:width$}  {role:8}  {state}\n", address(id));
+    }
+    if let Some(problem) = node.problem().filter(|_| !node.has_working_leader()) {
+        text += &format!(
+            "This is the view of member {}, and may be outdated: {problem}\n",
+            member.id()
+        );
     }
     text
 }

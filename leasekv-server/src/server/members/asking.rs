@@ -4,9 +4,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use log::info;
+use log::{info, warn};
 
 use super::{COMMAND, TRY_AGAIN};
+use crate::server::node::Node;
 use crate::server::remote::{RequestError, Server};
 use crate::server::settings::{Settings, read_address, read_id};
 use leasekv::disk::header::SEEDED_FORMAT;
@@ -19,6 +20,8 @@ const PAUSE: Duration = Duration::from_millis(40);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new member keeps trying to join the cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a learner without a log keeps trying to announce its address.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The minimum interval between two progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of member addresses that are remembered for retries.
@@ -46,7 +49,39 @@ pub fn submit(
     cluster
         .addresses
         .extend(list.split_whitespace().filter_map(read_address));
+    if request == ["TRANSFER"] {
+        // Choose the successor once, so that a retry does not move the leader again.
+        let successor = cluster.submit_with_retries(&["SUCCESSOR"], &report)?;
+        return cluster.submit_with_retries(&["TRANSFER", &successor], &report);
+    }
     cluster.submit_with_retries(request, &report)
+}
+
+/// Tells the cluster in `--join` the address of a learner that has received nothing yet. The address with which it has
+/// joined may have been wrong. This runs on a thread of its own, and logs a failure.
+///
+/// # Errors
+///
+/// If the thread cannot be started.
+pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
+    let (settings, address) = (settings.clone(), node.peers.own_address().to_owned());
+    let id = node.identity.id.to_string();
+    let expected = format!("{:032x}", node.identity.cluster);
+    let announce = move || {
+        let mut cluster = Cluster {
+            addresses: settings.join.iter().cloned().collect(),
+            settings: &settings,
+            until: Instant::now() + ANNOUNCE_TIMEOUT,
+            retries_unreachable: true,
+        };
+        let request = ["MOVE", &id, &address, &expected];
+        let report = |reason: &str| info!("waiting to join: {reason}");
+        if let Err(problem) = cluster.submit_with_retries(&request, report) {
+            warn!("--join: the cluster has not taken the address {address}: {problem}");
+        }
+    };
+    let thread = std::thread::Builder::new().name("join".to_owned());
+    thread.spawn(announce).map(drop)
 }
 
 /// Joins the cluster given by `--join` as a learner, and creates the data directory.
@@ -198,6 +233,9 @@ pub(super) fn explained(error: &str, address: &str) -> String {
     match error.split_once(' ') {
         Some(("ERR", reason)) if reason.starts_with("unknown command") => {
             format!("the server at {address} is of an older release, or is no leasekv-server")
+        }
+        Some(("ERR", "syntax error")) => {
+            format!("the server at {address} is of an older release, which lacks this command")
         }
         Some(("ERR", reason)) => reason.to_owned(),
         Some(("NOAUTH" | "WRONGPASS", _)) => format!(

@@ -10,7 +10,8 @@
 //!    them.
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::original;
 use crate::member::{Batch, Options, Recovered};
@@ -27,13 +28,16 @@ use leasekv::disk::{self, Failure, Job, real::RealFiles};
 use leasekv::stored::jobs::{jobs, pieces, snapshot_meta};
 use leasekv::stored::opening;
 
+/// How long a former member has to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Rewrites a member's data directory, so that the member starts as a new one-member cluster. Returns a report for the
 /// operator.
 ///
 /// # Errors
 ///
 /// If the directory has no data, is in use by a server, or cannot be read or written. Also if an entry cannot be
-/// skipped.
+/// skipped, or if a former member answers and `--force` is not given.
 pub fn recover(settings: &Settings) -> Result<String, String> {
     let no_data = || {
         format!(
@@ -61,6 +65,9 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
         attachment,
     } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
     let snapshot = log.snapshot.as_ref().ok_or_else(no_data)?;
+    if !settings.is_forced {
+        check_others_stopped(&log, &identity, settings)?;
+    }
     if !skipped.is_empty() {
         let copy = original::keep(&settings.data, log.last_index(), &skipped).map_err(|error| {
             format!(
@@ -93,7 +100,8 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
          It has {} keys. Its log ends with entry {}, and the last write in it is {} s old.\n\
          Later writes may be missing, even acknowledged ones: the lost members may have stored them without this one.\n\
          The last writes in this log take effect even if they were never acknowledged.\n\
-         Stop all other former members. Then start this one, and add members with --join and empty directories.\n",
+         Stop all other former members. Then start this one, and add members with --join and new directories.\n\
+         Keep the former members' directories until you have checked the data.\n",
         identity.id,
         store.len(),
         log.last_index(),
@@ -103,6 +111,60 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
         report += "Remove the option `cluster` before the start: it names the old cluster.\n";
     }
     Ok(report)
+}
+
+/// Checks that no other member runs, at its stored address or at the one in `--peers`.
+///
+/// An accepted connection counts as an answer. So the check needs no password or certificate, and also finds a member
+/// that hangs, and may go on later.
+fn check_others_stopped(
+    log: &Restored<Batch>,
+    identity: &Identity,
+    settings: &Settings,
+) -> Result<(), String> {
+    let configuration = log
+        .snapshot
+        .as_ref()
+        .and_then(|it| it.configuration.as_ref());
+    let seats = configuration.into_iter().flat_map(|it| &it.seats);
+    let stored = seats.map(|(id, seat)| (id, &seat.address));
+    let is_member = |id| configuration.is_none_or(|it| it.seats.contains_key(id));
+    let given = settings.peers.iter().filter(|(id, _)| is_member(*id));
+    let others: BTreeSet<_> = stored
+        .chain(given)
+        .filter(|(id, _)| **id != identity.id)
+        .collect();
+    if others.is_empty() && configuration.is_none() && !log.hard_state.peer_incarnations.is_empty()
+    {
+        return Err("the log does not name the other members, so they cannot be asked whether they run: give --peers, or --force".to_owned());
+    }
+    let answering: Vec<String> = std::thread::scope(|scope| {
+        let probe = |(id, address)| {
+            scope.spawn(move || answers(address).then(|| format!("member {id} at {address}")))
+        };
+        let probes: Vec<_> = others
+            .iter()
+            .map(|(id, address)| probe((**id, address.as_str())))
+            .collect();
+        probes
+            .into_iter()
+            .filter_map(|it| it.join().expect("a probe does not panic"))
+            .collect()
+    });
+    match answering.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "nothing is changed, because former members still answer: {}. Two clusters could grant the same lock. If the others work, \
+             start this member or replace it instead. Otherwise stop them first. Use --force only for a copy that is to be a separate \
+             cluster, or if other servers have these addresses now",
+            answering.join(", ")
+        )),
+    }
+}
+
+fn answers(address: &str) -> bool {
+    let mut found = address.to_socket_addrs().into_iter().flatten();
+    found.any(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
 }
 
 /// Checks `--skip-entry` against the log. Returns the entries that are still to be skipped, and a description.
