@@ -258,7 +258,7 @@ impl Member {
         let stored_version = versions.fold(FIRST_VERSION, u32::max);
         let stored_cluster_id = (consensus.log().entries())
             .filter_map(|(_, entry)| entry.command()?.cluster_id())
-            .last();
+            .next_back();
         Ok(Member {
             store: Store::new(keyspace, consensus.log().base().index),
             log_time: LogTime::new(&consensus, seed),

@@ -827,7 +827,11 @@ impl Server {
             Remote::Member(id) => {
                 info!("the connection from member {id} is closed: {reason}");
                 let now = node.now();
-                node.peers.note_disconnected(*id);
+                let is_other =
+                    |it: &Connection| matches!(it.remote, Remote::Member(other) if other == *id);
+                if !connections.iter().any(is_other) {
+                    node.peers.note_disconnected(*id);
+                }
                 if connection.liveness.is_in_use() {
                     node.member.note_peer_disconnected(now, *id);
                 }

@@ -16,9 +16,8 @@
 //! [answer](HandshakeResponse), which accepts or rejects the handshake.
 //!
 //! The answer concerns that connection alone. The caller closes a rejected one, which changes nothing that is known
-//! about the peer. An accepted one replaces the peer's earlier connection, which the caller closes. If the accepted
-//! handshake was a late one, the peer notices that and connects again. The caller reports the end of the accepted
-//! connection with [`Peers::note_disconnected`].
+//! about the peer. An accepted handshake may be a late one, too, so the peer's earlier connection stays until the new
+//! one is used. The caller reports the end of the last accepted connection with [`Peers::note_disconnected`].
 //!
 //! # Lost data
 //!
@@ -126,10 +125,10 @@ struct Peer {
     link_problem: String,
     /// The address at which this member last reached the peer.
     reached_address: String,
-    /// The address that the peer announced in its last accepted handshake.
-    address: Option<String>,
-    /// The highest log format version that the peer supports; `None` if the peer has sent no handshake.
-    version: Option<u32>,
+    process: Process,
+    /// The process that was still connected when another one's handshake was accepted. It takes its place again if it
+    /// goes on sending.
+    displaced: Option<Process>,
     /// The peer's last known status. Inferred from Raft messages if the peer's release is too old to report a status.
     state: Option<Status>,
     /// The last known version stamp of the peer's data directory. If the peer reconnects with an older stamp, it has
@@ -137,8 +136,6 @@ struct Peer {
     stamp: Option<VersionStamp>,
     /// The [origin](lineage) of the peer's data directory.
     origin: Option<u32>,
-    /// Whether the peer's last accepted handshake came from a release after e7062f87.
-    has_lineage: bool,
     /// The last log index that the peer acknowledged while this member was the leader, and the term at that time.
     acknowledged: LogEnd,
     /// Whether a connection from the peer is open, and its handshake was accepted.
@@ -151,6 +148,24 @@ struct Peer {
     is_answer_unproven: bool,
     /// Whether the last answer was a stranger's.
     has_stranger_answered: bool,
+}
+
+/// What one run of a peer has announced in its handshake. Empty if it has sent none.
+#[derive(Clone, Debug, Default)]
+struct Process {
+    /// Identifies the run.
+    start: Option<VersionStamp>,
+    address: Option<String>,
+    /// The highest log format version that it supports.
+    version: Option<u32>,
+    /// Whether its release is later than e7062f87.
+    has_lineage: bool,
+}
+
+impl Process {
+    fn has_sent(&self, stamp: &VersionStamp) -> bool {
+        self.start.is_some_and(|it| it.is_of_same_start(stamp))
+    }
 }
 
 impl Peer {
@@ -305,7 +320,7 @@ impl Peers {
             self.members = members.clone();
             self.removed.extend(removed.into_iter().flatten());
             self.peers.retain(|id, peer| {
-                let was_met = peer.version.is_some() || peer.stamp.is_some();
+                let was_met = peer.process.version.is_some() || peer.stamp.is_some();
                 members.is_peer(*id) || was_met && !self.removed.contains(id)
             });
             for id in members.peers() {
@@ -356,7 +371,7 @@ impl Peers {
     /// member is known to be reachable at that address.
     pub fn announced(&self) -> impl Iterator<Item = (Id, &str, bool)> {
         let others = self.peers.iter().filter_map(|(id, peer)| {
-            let address = peer.address.as_deref()?;
+            let address = peer.process.address.as_deref()?;
             Some((
                 *id,
                 address,
@@ -421,11 +436,21 @@ impl Peers {
     fn accept(&mut self, from: Id, handshake: Option<&Handshake>) {
         let peer = self.peers.entry(from).or_default();
         peer.rejected = None;
-        peer.is_connected = true;
-        peer.address = handshake.and_then(|it| it.address.clone());
-        peer.version = handshake.map(|it| it.version);
+        let was_connected = std::mem::replace(&mut peer.is_connected, true);
+        let process = handshake.map_or_else(Process::default, |it| Process {
+            start: it.history.stamp(),
+            address: it.address.clone(),
+            version: Some(it.version),
+            has_lineage: it.lineage.is_some(),
+        });
+        if was_connected && process.start.is_some_and(|it| peer.process.has_sent(&it)) {
+            // The handshake may be a late one. If it is not, a status update follows.
+            peer.process.address = process.address.or(peer.process.address.take());
+            return;
+        }
+        let before = std::mem::replace(&mut peer.process, process);
+        peer.displaced = was_connected.then_some(before);
         peer.state = handshake.map(|it| it.state);
-        peer.has_lineage = handshake.is_some_and(|it| it.lineage.is_some());
         let origin = handshake.and_then(|it| it.history.origin());
         if origin.is_some() && origin != peer.origin {
             // An accepted peer has another directory only if it was emptied before there was a log.
@@ -437,8 +462,7 @@ impl Peers {
         }
     }
 
-    /// Records that the accepted connection from a peer has ended. Do not call this for a connection that was rejected,
-    /// or that a later one has replaced.
+    /// Records that no accepted connection from a peer is left.
     pub fn note_disconnected(&mut self, from: Id) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.is_connected = false;
@@ -556,7 +580,11 @@ impl Peers {
         let Some(stamp) = update.moment.filter(|_| has_stake) else {
             return;
         };
-        let before = self.peer(from).stamp.replace(stamp);
+        let peer = self.peer(from);
+        if let Some(process) = peer.displaced.take_if(|it| it.has_sent(&stamp)) {
+            peer.displaced = Some(std::mem::replace(&mut peer.process, process));
+        }
+        let before = peer.stamp.replace(stamp);
         if before.is_none_or(|before| !before.is_of_same_start(&stamp)) {
             self.save_schedule.schedule_stamps(now);
         } else if before != Some(stamp) {
@@ -566,7 +594,9 @@ impl Peers {
 
     /// Whether a peer's release understands [`request_failover`](Self::request_failover).
     pub fn takes_failover_requests(&self, peer: Id) -> bool {
-        self.peers.get(&peer).is_some_and(|peer| peer.has_lineage)
+        self.peers
+            .get(&peer)
+            .is_some_and(|peer| peer.process.has_lineage)
     }
 
     /// Asks the leader of the present term to hand over. Returns `false` if such a request is about to be sent already.
@@ -583,7 +613,7 @@ impl Peers {
     /// an old release, which sends no status updates.
     pub fn note_message(&mut self, from: Id, has_log: bool) {
         let peer = self.peer(from);
-        if peer.version.is_none() {
+        if peer.process.version.is_none() {
             peer.state = Some(Status {
                 has_log,
                 lacks_room: false,
@@ -673,14 +703,15 @@ impl Peers {
     /// The latest version of the log format that all members are known to support.
     pub fn version(&self) -> u32 {
         let others = self.peers.values();
-        let others = others.map(|peer| peer.version.unwrap_or(FIRST_VERSION));
+        let others = others.map(|peer| peer.process.version.unwrap_or(FIRST_VERSION));
         others.fold(self.version, u32::min)
     }
 
     /// Returns a member that is known not to support `version` of the log format.
     pub(super) fn below_version(&self, version: u32) -> Option<Id> {
         let is_below = |peer: &Peer| {
-            peer.version
+            peer.process
+                .version
                 .map_or(peer.is_reachable(), |supported| supported < version)
         };
         let other = self

@@ -472,3 +472,17 @@ fn a_member_that_is_emptied_before_the_first_election_is_welcome_later() {
     let mut two = Member::start(2, &Metadata::new(), 3).with_log();
     assert!(meet(&mut one, &mut two));
 }
+
+#[test]
+fn an_accepted_late_handshake_does_not_describe_the_member_for_good() {
+    let [mut one, earlier, mut three] =
+        [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+    let mut late = earlier.peers.handshake();
+    late.version = FIRST_VERSION;
+    let mut two = Member::start(2, &earlier.metadata, 2).with_log();
+    assert!(two.link(&mut one) && three.link(&mut one));
+    let answer = one.peers.receive_handshake(two.id, Some(&late));
+    assert_eq!(answer.and_then(|it| it.refusal), None);
+    two.send_status(after(1), &mut one);
+    assert_eq!(one.peers.version(), 2);
+}
