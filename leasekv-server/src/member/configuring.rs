@@ -40,7 +40,14 @@ impl Member {
             self.required_version = MEMBERSHIP_VERSION;
             return waiting("the cluster switches to the present data format");
         };
-        match goal.step(present, |id| self.health(id, peers)) {
+        // A lost member makes a removal fail for good. A missing link alone is no proof: a new leader may not have
+        // opened it yet.
+        let is_silent = |id| self.consensus.is_silent(id, self.health_timeout());
+        let health = |id| match self.health(id, peers) {
+            Health::Lost if matches!(goal, Goal::Remove(_)) && !is_silent(id) => Health::Behind,
+            health => health,
+        };
+        match goal.step(present, health) {
             Ok(Step::Reached(id)) => Ok(id),
             Ok(Step::Configure(next)) if next.removed.contains(&self.id()) => {
                 let now = self.consensus.now();
