@@ -60,7 +60,7 @@ impl Member {
                 // `serve` queues a read again if it needs a log entry first, for example because its key has expired.
                 return self.requests.needs_entry;
             }
-        } else if !changes_something && !(is_idle && self.needs_empty_entry()) {
+        } else if !(changes_something || is_idle && self.needs_empty_entry()) {
             return false;
         }
         let now = self.consensus.now();
