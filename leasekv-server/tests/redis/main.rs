@@ -22,11 +22,19 @@
 #[path = "../server/addresses.rs"]
 mod addresses;
 mod answers;
+#[path = "../server/certificates.rs"]
+#[allow(dead_code, reason = "the server's tests use the rest")]
+mod certificates;
 #[path = "../server/client.rs"]
 #[allow(dead_code, reason = "the server's tests use the rest")]
 mod client;
 #[path = "../server/cluster.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
+#[allow(
+    dead_code,
+    unused_imports,
+    unused_macros,
+    reason = "the server's tests use the rest"
+)]
 mod cluster;
 mod connections;
 mod parsing;
