@@ -84,8 +84,7 @@ fn consensus_options() -> consensus::Options {
             suspicion_patience: Duration::from_millis(20),
             // Retry soon, because a voter ignores vote requests while it is writing its vote to disk.
             campaign_retry_max: Duration::from_millis(250),
-            // A follower that does not respond within this time gets no further entries until it does. Most disks
-            // sync faster than that.
+            // A follower that does not respond within this time counts as silent. Most disks sync faster than that.
             retry_min: Duration::from_millis(200),
             quorum_doubt: Duration::from_millis(500),
             ..Timing::default()

@@ -92,12 +92,10 @@ impl Progress {
         }
     }
 
-    /// Whether the next append on a reliable link may carry entries: the logs match, the follower responds, and the
-    /// window has room.
-    pub(crate) fn takes_entries(&self, now: Time, timeout: Duration, limits: &Limits) -> bool {
-        self.is_replicating()
-            && !self.contact.is_silent(now, timeout)
-            && self.window.has_room(limits)
+    /// Whether the next append on a reliable link may carry entries: the logs match, and the window has room. A late
+    /// response is no reason to wait, because a follower with a slow disk stores later entries with its next sync.
+    pub(crate) fn takes_entries(&self, limits: &Limits) -> bool {
+        self.is_replicating() && self.window.has_room(limits)
     }
 
     /// Makes the next message, which is due at once, ask the follower what it has.

@@ -227,9 +227,7 @@ impl Replicator {
 
     /// Whether a follower on a reliable link is to be sent entries now.
     fn has_entries_for<C: Command>(&self, core: &Core<C>, progress: &Progress) -> bool {
-        let timeout = self.response_timeout(&core.options.timing);
-        progress.next <= core.log.last_index()
-            && progress.takes_entries(core.listened_until(), timeout, &core.options.limits)
+        progress.next <= core.log.last_index() && progress.takes_entries(&core.options.limits)
     }
 
     /// Sends the heartbeats that are due. A follower that is receiving a snapshot gets the next part instead.
@@ -355,10 +353,7 @@ impl Replicator {
         id: Id,
         in_doubt: bool,
     ) -> (Index, Vec<Entry<C>>) {
-        let (limits, timeout) = (
-            &core.options.limits,
-            self.response_timeout(&core.options.timing),
-        );
+        let limits = &core.options.limits;
         let progress = self.follower(id);
         let start = progress.next.max(core.log.base().index.next());
         if start > progress.next {
@@ -368,7 +363,7 @@ impl Replicator {
         // The end of a doubt must not wait for a long append, because the follower's election timer is running.
         let ends_doubt =
             std::mem::replace(&mut progress.contact.was_told_doubt, in_doubt) && !in_doubt;
-        if ends_doubt || !progress.takes_entries(core.listened_until(), timeout, limits) {
+        if ends_doubt || !progress.takes_entries(limits) {
             return (start, Vec::new());
         }
         let entries = core.log.batch(start, limits);
