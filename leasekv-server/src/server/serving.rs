@@ -28,6 +28,9 @@ const REFUSED_AFTER: Duration = Duration::from_secs(1);
 /// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
 const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 
+/// A read of this many bytes suggests that more of a pipeline follows.
+const LONG_READ_BYTES: usize = 4 << 10;
+
 /// The server's decision on a client's next request: run, delay or refuse it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
@@ -151,7 +154,13 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     // Disconnect a client that keeps ignoring `MOVED`. Do so after the loop, so that every request in its pipeline
     // still gets a reply.
     let since = client.redirected_since;
-    is_closing |= since.is_some_and(|since| now.since(since) >= REDIRECTED_FOR);
+    let is_amid_pipeline = at < bytes.len() || bytes.len() >= LONG_READ_BYTES;
+    let patience = if is_amid_pipeline {
+        10 * REDIRECTED_FOR
+    } else {
+        REDIRECTED_FOR
+    };
+    is_closing |= since.is_some_and(|since| now.since(since) >= patience);
     connection.is_closing |= is_closing;
     at
 }
