@@ -247,6 +247,8 @@ impl Measurement {
         let (snapshots, log): (Vec<_>, Vec<_>) = files
             .filter(|(name, _)| name.starts_with("snapshot-") || name.starts_with("log-"))
             .partition(|(name, _)| name.starts_with("snapshot-"));
+        // Files grow and go while they are listed. Their space must not count both as free and as theirs.
+        let free = free_and_total_bytes(directory).map_or(free, |(after, _)| after.min(free));
         let (unfinished, mut whole): (Vec<_>, Vec<_>) = snapshots
             .into_iter()
             .partition(|(name, _)| name.ends_with(".tmp"));
