@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn expired_keys_do_not_count() {
-        let expiring: String = (0..3_000).map(|it| format!("set {it} 1 px 5; ")).collect();
+        let expiring: String = (0..6_000).map(|it| format!("set {it} 1 px 5; ")).collect();
         let mut with_expired = keyspace(&format!("{expiring}set a 1"));
         with_expired.set_time(5);
         assert!(with_expired.len() > 1);
