@@ -8,6 +8,8 @@ use crate::consensus::types::Index;
 
 /// The size of the window, in full appends. One can travel while the follower stores another.
 const FULL_APPENDS: usize = 2;
+/// The least size of the window, however small appends are. A follower stores at most one window with each sync.
+const MIN_BYTES: usize = 64 << 10;
 /// The maximum number of unacknowledged appends, however small.
 const MAX_APPENDS: usize = 1_024;
 
@@ -20,9 +22,9 @@ pub(crate) struct Window {
 
 impl Window {
     pub(crate) fn has_room(&self, limits: &Limits) -> bool {
+        let size = limits.max_append_bytes.saturating_mul(FULL_APPENDS);
         self.appends.is_empty()
-            || self.appends.len() < MAX_APPENDS
-                && self.bytes < limits.max_append_bytes.saturating_mul(FULL_APPENDS)
+            || self.appends.len() < MAX_APPENDS && self.bytes < size.max(MIN_BYTES)
     }
 
     pub(crate) fn note_sent(&mut self, end: Index, bytes: usize) {
