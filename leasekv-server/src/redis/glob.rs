@@ -8,7 +8,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     is_match
 }
 
-/// Like [`matches`], but tells `spend` how many bytes of the pattern each step reads, and stops if that fails.
+/// Like [`matches()`], but tells `spend` how many bytes of the pattern each step reads, and stops if that fails.
 pub(super) fn try_match<E>(
     pattern: &[u8],
     text: &[u8],

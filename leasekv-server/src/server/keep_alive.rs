@@ -105,7 +105,7 @@ impl KeepAlive {
         }
     }
 
-    /// Runs `store`, which may block on the disk. A member whose disk hangs is given up after [`DISK_TIMEOUT`].
+    /// Runs `store`, which may block on the disk. A member whose disk hangs is given up after `DISK_TIMEOUT`.
     pub fn while_storing(&self, store: impl FnOnce()) {
         if let Some(turn) = &mut lock(&self.state).turn {
             turn.timeout = turn.timeout.min(turn.began.elapsed() + DISK_TIMEOUT);

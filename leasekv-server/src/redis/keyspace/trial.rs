@@ -4,7 +4,7 @@
 //! transactions, only commands that give the same result on all members and that one member has already survived. A
 //! request that reaches a [limit](crate::redis::request_limits) leaves nothing in the outcome.
 //!
-//! Applying the outcome must give the state that the trial had. So every write passes through [`Trial::log`], failed
+//! Applying the outcome must give the state that the trial had. So every write passes through `Trial::log`, failed
 //! ones too: random choices depend on the number of earlier writes in the entry.
 
 use super::clock::Clock;

@@ -1,7 +1,7 @@
 //! `member verify`: compares the keys of all members at one index of the log.
 //!
 //! The leader logs a checkpoint. Each member that applies it keeps its keys of that moment, and this command asks each
-//! for their [digest](super::digest). If a member has missed the checkpoint, for example because it got a snapshot
+//! for their digest. If a member has missed the checkpoint, for example because it got a snapshot
 //! instead, the command begins again.
 
 use std::collections::{BTreeMap, BTreeSet};
