@@ -72,6 +72,8 @@ pub(super) struct Core<C> {
     pub has_reliable_links: bool,
     /// The latest commit index received from a leader, with the time at which it was sent (on the leader's clock).
     leader_commit: (Time, Index),
+    /// The first commit index received from the leader of this term.
+    first_leader_commit: Option<Index>,
     incarnation: Incarnation,
     /// The state for each peer. A peer can be here before it is in `members`, because a new member may send messages
     /// before this replica learns that it has joined.
@@ -135,6 +137,7 @@ impl<C: Command> Core<C> {
             suspicions: 0,
             has_reliable_links: false,
             leader_commit: (Time::ZERO, Index::ZERO),
+            first_leader_commit: None,
             incarnation,
             peers,
             known_incarnations: 0,
@@ -263,6 +266,7 @@ impl<C: Command> Core<C> {
         self.leader = None;
         // This timestamp is from the old leader's clock. Reset it, because the next leader's clock is unrelated.
         self.leader_commit.0 = Time::ZERO;
+        self.first_leader_commit = None;
         self.suspicions = 0;
     }
 
@@ -292,6 +296,20 @@ impl<C: Command> Core<C> {
     pub(super) fn note_leader_commit(&mut self, sent_at: Time, commit: Index) {
         if sent_at >= self.leader_commit.0 {
             self.leader_commit = (sent_at, commit);
+        }
+        self.first_leader_commit.get_or_insert(commit);
+    }
+
+    /// Lets a newcomer vote once it has all that was committed before it started, even if it never reaches a busy
+    /// leader's latest commit index.
+    ///
+    /// A committed entry of this term follows all that earlier terms have committed. The leader's first commit index
+    /// covers the rest, because a connection, unlike a datagram, cannot be older than the process that receives on it.
+    pub(super) fn admit_if_caught_up(&mut self) {
+        if self.is_newcomer && self.has_reliable_links {
+            let commit = self.log.commit_index();
+            let has_reached = self.first_leader_commit.is_some_and(|it| it <= commit);
+            self.is_newcomer = !(has_reached && self.is_of_this_term(commit));
         }
     }
 
@@ -521,6 +539,8 @@ impl<C: Command> Core<C> {
             // A setting, like the options.
             has_reliable_links: _,
             leader_commit,
+            // The model checker's replicas have no reliable links.
+            first_leader_commit: _,
             incarnation,
             peers,
             known_incarnations,

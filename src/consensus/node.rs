@@ -616,10 +616,11 @@ impl<C: Command> Consensus<C> {
                 self.role = Role::Follower(Follower::begin(core));
                 None
             }
-            // Skip the pre-vote in term 0: there is no leader yet that an election could disrupt.
+            // Skip the pre-vote in term 0: there is no leader yet that an election could disrupt. A server asks all
+            // the same: while one member syncs its vote, the others would become candidates too, and split the votes.
             Transition::PreCandidate {
                 leader_suspected, ..
-            } if core.term == Term(0) => Some(Transition::Candidate {
+            } if core.term == Term(0) && !core.has_reliable_links => Some(Transition::Candidate {
                 leader_suspected,
                 voters: core.members.other_voters(),
                 last_log_ids: Default::default(),

@@ -89,6 +89,7 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn SnapshotSta
         }
         core.snapshot = Some(snapshot);
         core.apply_configuration();
+        core.admit_if_caught_up();
         // Replacing the log has already scheduled this snapshot to be written to disk. Do not write it twice.
         core.is_snapshot_new = false;
     }

@@ -45,6 +45,7 @@ pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append:
         }
     };
     core.note_leader_commit(append.sent_at, append.commit);
+    core.admit_if_caught_up();
     match append.route.is_empty() {
         true => receipts::respond(core, leader, outcome, append),
         false => forwarding::forward(core, leader, outcome, append),
