@@ -38,22 +38,22 @@ const MAX_WAITING_BYTES: usize = 64 << 20;
 /// The capacity that a link's buffer keeps when it is empty.
 const KEPT_BYTES: usize = 1 << 20;
 /// The pause before a broken link is opened again. It doubles with each failure.
-const MIN_BACKOFF: Duration = Duration::from_millis(20);
+pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The upper limit for the reconnect backoff.
-const MAX_BACKOFF: Duration = Duration::from_millis(500);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// The delay before reconnecting to a peer that has refused this member. The delay ends early if that peer successfully
 /// connects to this member.
-const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
+pub(crate) const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
 /// A link that breaks after it has been open for this long is opened again at once.
-const STABLE_AFTER: Duration = Duration::from_millis(100);
+pub(crate) const STABLE_AFTER: Duration = Duration::from_millis(100);
 /// The time for TCP to connect. A new attempt finds a healed network sooner than TCP's retransmissions do.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// The time for a whole attempt, up to the peer's response, unless the peer says that it is busy.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// The time for a whole attempt if the peer has connected to this member within as long. Then it is merely slow.
-const PATIENT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const PATIENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// When the peer connects to this member, an unanswered attempt of this age is begun again.
-const STALE_AFTER: Duration = Duration::from_millis(300);
+pub(crate) const STALE_AFTER: Duration = Duration::from_millis(300);
 /// If looking up a name takes longer, the previous result is used.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// The maximum number of IP addresses that are tried for one name.

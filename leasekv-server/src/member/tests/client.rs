@@ -12,6 +12,7 @@ use super::event::{Event, Request};
 use super::locks::{self, Locker};
 use super::once_keys::{KeyRead, OnceKey};
 use super::scripts::{Expected, Scripts};
+use super::short_runs::BUSY_PAUSE;
 use super::world::Plan;
 use crate::member::ConnectionId;
 use crate::redis::keyspace::clock::FIRST_VERSION;
@@ -202,6 +203,10 @@ pub(super) struct Clients {
     pub(super) scripts: Option<Scripts>,
     /// Whether the clients have stopped sending requests.
     pub(super) is_idle: bool,
+    /// The longest pause between two turns of a client.
+    pub(super) longest_pause: Duration,
+    /// The time at which a write was last acknowledged.
+    pub(super) written_at: Duration,
     /// Whether the workload includes values of several megabytes.
     has_large: bool,
     checks_follower_reads: bool,
@@ -216,6 +221,15 @@ impl Clients {
             once_keys: Vec::new(),
             scripts: plan.has_scripts.then(Scripts::default),
             is_idle: false,
+            longest_pause: match plan {
+                Plan { is_short: true, .. } => BUSY_PAUSE,
+                // Some locks are to expire while they are held.
+                Plan {
+                    has_locks: true, ..
+                } => Duration::from_millis(200),
+                _ => Duration::from_millis(40),
+            },
+            written_at: Duration::ZERO,
             has_large,
             checks_follower_reads: plan.checks_follower_reads,
             has_locks: plan.has_locks,
@@ -241,8 +255,7 @@ impl Clients {
 
     /// Sends a pipeline of random requests, unless the client is still waiting for replies.
     pub(super) fn send_requests(&mut self, cluster: &mut Cluster, client: usize) {
-        // In runs that test locks, clients pause longer between requests, so that some locks expire while held.
-        let longest = if self.has_locks { 200_000 } else { 40_000 };
+        let longest = self.longest_pause.as_micros() as u64;
         let next = Duration::from_micros(cluster.rng.random_range(1_000..longest));
         cluster.schedule(next, Event::ClientTurn { client });
         if !self.all[client].waiting.is_empty() {
@@ -309,7 +322,7 @@ impl Clients {
     /// Returns no requests if this run or this client does not test `WATCH`.
     fn watch_requests(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
         let is_readonly = self.all[client].is_readonly;
-        if !cluster.has_faults || is_readonly || !supports_transactions(cluster, client) {
+        if !cluster.plan.has_faults || is_readonly || !supports_transactions(cluster, client) {
             return Vec::new();
         }
         let number = cluster.next_number().to_le_bytes().to_vec();
@@ -453,6 +466,13 @@ impl Clients {
             return;
         }
         it.served_at = now;
+        match &pending {
+            PendingRequest::Register(operation) if operation.kind == Kind::Get => {}
+            PendingRequest::Register(_)
+            | PendingRequest::Push { .. }
+            | PendingRequest::WriteOnce(_) => self.written_at = now,
+            _ => {}
+        }
         match &mut pending {
             PendingRequest::Register(operation) => {
                 operation.returned_ns = Some(now.as_nanos() as u64);

@@ -9,31 +9,21 @@ use rand::rngs::Xoshiro256PlusPlus;
 use super::client::CLIENTS;
 use super::coverage::{Case, Coverage, LogReader};
 use super::event::{Event, Request};
+use super::links::Traffic;
+use super::network::Network;
 use super::node::{KEYSPACE_SEED, Node, start_peers};
 use super::scripts;
 use super::world::Plan;
-use crate::member::peers::LinkState as Contact;
-use crate::member::peers::handshake::{self, Handshake};
 use crate::member::{self, Answer, Batch, ConnectionId, Member, Options};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, SCRIPT_FIXES_VERSION};
 use crate::redis::{Protocol, find, find_write};
-use leasekv::consensus::{Body, Configuration, Index, Members, RoleName};
+use leasekv::consensus::{Configuration, Index, Members, RoleName};
 use leasekv::id::Id;
 use leasekv::machine::disk::{DiskOp, StartOutcome};
 use leasekv::promises::raft::{CheckResult, RaftChecker, Step};
 
 /// The maximum number of machines in a run, including those of removed members.
 pub(super) const MAX_MACHINES: usize = 16;
-
-/// A connection from one member to another.
-#[derive(Clone, Copy)]
-struct Link {
-    link_id: u64,
-    /// Whether the other member has accepted the connection.
-    is_open: bool,
-    /// The arrival time of the last message on the connection.
-    last_arrival: Duration,
-}
 
 /// A client's connection to a member.
 #[derive(Clone, Copy)]
@@ -72,28 +62,27 @@ pub(super) struct Cluster {
     /// The time at which members are allowed to use the latest version of the log format.
     upgrades_at: Duration,
     pub(super) options: Options,
-    /// The bytes of snapshot data that a connection between members carries in a second; `None` if there is no limit.
-    pub(super) bandwidth: Option<u32>,
     /// The total bytes of snapshot data that members have sent.
     pub(super) snapshot_bytes: usize,
-    /// The connections between members, by sender and receiver.
-    links: BTreeMap<(usize, usize), Link>,
+    /// The entries that were sent to each member.
+    pub(super) traffic: BTreeMap<usize, Traffic>,
+    pub(super) network: Network,
+    /// How long the next handshake takes, by sender and receiver.
+    pub(super) handshake_delays: BTreeMap<(usize, usize), Duration>,
     pub(super) client_links: [ClientLink; CLIENTS],
     /// For each member, its side of the network partition. All are `true` if there is no partition.
     pub(super) sides: Vec<bool>,
     /// The ID of the latest network partition. Events that would heal an earlier partition are ignored.
     pub(super) partition_id: u64,
-    pub(super) has_faults: bool,
+    pub(super) plan: Plan,
     pub(super) is_calm: bool,
     /// The number of events handled since simulated time last advanced. Used to detect a livelock.
     events_this_instant: u32,
     promises: RaftChecker<Batch>,
     /// A description of the first failed check, including when it failed.
     pub(super) violation: Option<String>,
-    has_scripts: bool,
     log_reader: LogReader,
     pub(super) coverage: Coverage,
-    is_verbose: bool,
 }
 
 impl Cluster {
@@ -134,23 +123,23 @@ impl Cluster {
             // Most clusters use the latest version of the log format from the beginning.
             upgrades_at: match rng.random_bool(0.8) || plan.has_changes {
                 true => Duration::ZERO,
+                false if plan.is_short => Duration::from_millis(rng.random_range(0..3_000)),
                 false => Duration::from_millis(rng.random_range(0..8_000)),
             },
             options,
-            bandwidth: None,
             snapshot_bytes: 0,
-            links: BTreeMap::new(),
+            traffic: BTreeMap::new(),
+            network: Network::new(plan.has_connection_faults),
+            handshake_delays: BTreeMap::new(),
             sides: vec![true; MAX_MACHINES],
             partition_id: 0,
-            has_faults: plan.has_faults,
+            plan: *plan,
             is_calm: false,
             events_this_instant: 0,
             promises: RaftChecker::with_disks(MAX_MACHINES),
             violation: None,
-            has_scripts: plan.has_scripts,
             log_reader: LogReader::default(),
             coverage: Coverage::default(),
-            is_verbose: plan.is_verbose,
             rng,
         }
     }
@@ -167,6 +156,15 @@ impl Cluster {
             .configuration()
             .unwrap_or(&first)
             .members(Id::UNKNOWN)
+    }
+
+    /// The present members that have never lost data.
+    pub(super) fn sound_members(&self) -> Vec<usize> {
+        let members = self.members();
+        let indices = members.peers().iter().map(|id| usize::from(id.0));
+        indices
+            .filter(|it| !self.nodes[*it].has_lost_data)
+            .collect()
     }
 
     /// Whether the removal of a member is committed.
@@ -230,49 +228,14 @@ impl Cluster {
 
     pub(super) fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Message {
-                from,
-                to,
-                link_id,
-                message,
-            } if self.reaches(from, to, link_id) && self.nodes[to].takes_part(self.now) => {
-                self.with_member(to, |member, now| member.receive(now, id(from), message));
+            // A step takes time. The checks rely on that to tell which step has read a message.
+            Event::Arrival { socket, .. } if self.nodes[socket.machine].stepped_at == self.now => {
+                self.schedule(Duration::from_micros(1), event)
             }
-            Event::Message { .. } => {}
-            Event::Connect { from, to, link_id } => self.send_handshake(from, to, link_id),
-            Event::Handshake {
-                from,
-                to,
-                link_id,
-                handshake,
-            } => self.receive_handshake(from, to, link_id, &handshake),
-            Event::HandshakeAnswer {
-                from,
-                to,
-                link_id,
-                answer,
-            } => self.receive_handshake_answer(from, to, link_id, &answer),
-            Event::Notice {
-                from,
-                to,
-                link_id,
-                notice,
-            } if self.reaches(from, to, link_id) => {
-                let node = &mut self.nodes[to];
-                match node.peers.knows(id(from)) {
-                    true => node
-                        .peers
-                        .receive_status(node.clock.read(self.now), id(from), notice),
-                    // The sender has been removed from the cluster. Drop its connection, as the real server does. The
-                    // sender then tries to reconnect.
-                    false => self.connect_members(from, to),
+            Event::Arrival { socket, number } => {
+                if let Some(input) = self.take_arrival(socket, number) {
+                    self.receive(socket, input);
                 }
-                self.with_member(to, |_, _| {});
-            }
-            Event::ConnectionLost { index, life, peer } if self.nodes[index].life == life => {
-                self.with_member(index, |member, now| {
-                    member.note_peer_disconnected(now, id(peer))
-                });
             }
             Event::Disk { index } if self.nodes[index].disk.next_event_at() == self.now => {
                 self.on_disk(index)
@@ -306,7 +269,7 @@ impl Cluster {
         if self.nodes[index].member.is_some() || self.nodes[index].is_off {
             return;
         }
-        let (size, now) = (self.nodes.len(), self.now);
+        let now = self.now;
         let initial_members = if index < self.initial_members {
             self.initial_members
         } else {
@@ -337,7 +300,7 @@ impl Cluster {
             clock,
         );
         let mut member = member.expect("it has left that itself");
-        if self.has_scripts {
+        if self.plan.has_scripts {
             member.set_limits(scripts::limits());
         }
         if member.keyspace().has_parts() {
@@ -357,18 +320,13 @@ impl Cluster {
         };
         let version = match self.upgrades_at <= now {
             true => LATEST_VERSION,
-            false if self.has_scripts => SCRIPT_FIXES_VERSION,
+            false if self.plan.has_scripts => SCRIPT_FIXES_VERSION,
             false => FIRST_VERSION,
         };
         let mut peers = start_peers(member.consensus().members(), version, &kept, clock);
         peers.record_start(self.rng.random());
         self.nodes[index].start_process(member, peers, kept);
-        self.nodes[index].linked = self.nodes[index].wanted_links();
         self.note_check(checked);
-        for peer in (0..size).filter(|peer| *peer != index) {
-            self.connect_members(index, peer);
-            self.connect_members(peer, index);
-        }
         self.log(|| format!("{index} starts"));
         self.step(index);
     }
@@ -392,15 +350,13 @@ impl Cluster {
         if member.is_some_and(|it| it.keyspace().has_parts()) {
             self.coverage.count(Case::CrashBetweenParts);
         }
+        self.drop_connections(index);
         self.nodes[index].end_process();
         if self.nodes.iter().all(|node| !node.knows_time) {
             // Suspend the checks of expiry times. No running member has learned the clock for key expiry from a new log
             // entry, so the next leader will use its wall clock, which may be wrong.
             self.trusted_since = None;
         }
-        self.break_connections(index);
-        self.links
-            .retain(|(from, to), _| *from != index && *to != index);
         for client in 0..self.client_links.len() {
             if self.client_links[client].member == index {
                 let connection = self.client_links[client].connection;
@@ -415,145 +371,6 @@ impl Cluster {
         }
     }
 
-    /// Breaks all connections between a member and the others. Running members open new connections immediately.
-    pub(super) fn break_connections(&mut self, index: usize) {
-        for peer in (0..self.nodes.len()).filter(|peer| *peer != index) {
-            for (index, peer) in [(index, peer), (peer, index)] {
-                self.connect_members(index, peer);
-                let life = self.nodes[index].life;
-                let delay = self.network_delay();
-                self.schedule(delay, Event::ConnectionLost { index, life, peer });
-            }
-        }
-    }
-
-    /// Opens and closes a member's connections as its peers change.
-    fn update_links(&mut self, index: usize) {
-        let wanted = self.nodes[index].wanted_links();
-        if wanted == self.nodes[index].linked {
-            return;
-        }
-        let before = std::mem::replace(&mut self.nodes[index].linked, wanted.clone());
-        for peer in 0..self.nodes.len() {
-            match (before.contains(&id(peer)), wanted.contains(&id(peer))) {
-                (false, true) => self.connect_members(index, peer),
-                (true, false) => {
-                    self.links.remove(&(index, peer));
-                    self.connect_members(peer, index);
-                    let (life, delay) = (self.nodes[peer].life, self.network_delay());
-                    self.schedule(
-                        delay,
-                        Event::ConnectionLost {
-                            index: peer,
-                            life,
-                            peer: index,
-                        },
-                    );
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// Replaces the connection from one member to another by a new one, which opens after a delay.
-    fn connect_members(&mut self, from: usize, to: usize) {
-        let link_id = self.next_number();
-        let link = Link {
-            link_id,
-            is_open: false,
-            last_arrival: self.now,
-        };
-        self.links.insert((from, to), link);
-        if self.nodes[from].linked.contains(&id(to)) {
-            self.nodes[from]
-                .peers
-                .note_link(id(to), Contact::Connecting);
-        }
-        let delay = self.network_delay();
-        let seeks = Event::Connect { from, to, link_id };
-        self.schedule(delay, seeks);
-    }
-
-    /// Whether a message on the given connection arrives: the connection still exists, and no partition separates the
-    /// members.
-    fn reaches(&self, from: usize, to: usize, link_id: u64) -> bool {
-        let link = self.links.get(&(from, to));
-        link.is_some_and(|link| link.link_id == link_id) && self.sides[from] == self.sides[to]
-    }
-
-    /// Sends a handshake on a new connection, and schedules retries until the receiver accepts it.
-    fn send_handshake(&mut self, from: usize, to: usize, link_id: u64) {
-        let link = self.links.get(&(from, to)).copied();
-        let is_wanted = link.is_some_and(|link| link.link_id == link_id && !link.is_open);
-        if !is_wanted || !self.nodes[from].linked.contains(&id(to)) {
-            return;
-        }
-        let is_there = self.nodes[to].may_send && self.sides[from] == self.sides[to];
-        let node = &mut self.nodes[from];
-        if !is_there {
-            node.peers.note_link(id(to), Contact::Unreachable);
-        } else if node.may_send {
-            node.peers.note_link(id(to), Contact::Unaccepted);
-            let handshake = node.peers.handshake();
-            let delay = self.network_delay();
-            let introduced = Event::Handshake {
-                from,
-                to,
-                link_id,
-                handshake,
-            };
-            self.schedule(delay, introduced);
-        }
-        self.with_member(from, |_, _| {});
-        let again = Duration::from_millis(self.rng.random_range(20..200));
-        let seeks = Event::Connect { from, to, link_id };
-        self.schedule(again, seeks);
-    }
-
-    fn receive_handshake(&mut self, from: usize, to: usize, link_id: u64, handshake: &Handshake) {
-        if !self.reaches(from, to, link_id) || !self.nodes[to].may_send {
-            return;
-        }
-        let node = &mut self.nodes[to];
-        if !node.peers.may_be_member(id(from), Some(handshake)) {
-            return;
-        }
-        let answer = node.peers.receive_handshake(id(from), Some(handshake));
-        let answer = answer.expect("a handshake is answered");
-        if let Some(refusal) = answer.refusal {
-            self.log(|| format!("{to} refuses {from}: {refusal:?}"));
-        }
-        self.with_member(to, |_, _| {});
-        let delay = self.network_delay();
-        let greeted = Event::HandshakeAnswer {
-            from,
-            to,
-            link_id,
-            answer,
-        };
-        self.schedule(delay, greeted);
-    }
-
-    fn receive_handshake_answer(
-        &mut self,
-        from: usize,
-        to: usize,
-        link_id: u64,
-        answer: &handshake::HandshakeResponse,
-    ) {
-        if !self.reaches(from, to, link_id) {
-            return;
-        }
-        let node = &mut self.nodes[from];
-        if node.peers.receive_response(id(to), Some(answer)).is_ok() {
-            node.peers.note_link(id(to), Contact::Open);
-            node.peers.note_reached_address(id(to), &id(to).to_string());
-            let link = self.links.get_mut(&(from, to));
-            link.expect("it reaches the other").is_open = true;
-        }
-        self.with_member(from, |_, _| {});
-    }
-
     /// Passes an input to a member through a closure, and wakes the member shortly afterwards. The delay lets it
     /// process several inputs as a batch. With an empty closure, this only wakes the member.
     pub(super) fn with_member(
@@ -566,9 +383,7 @@ impl Cluster {
         if let Some(member) = &mut node.member {
             act(member, now);
             let soon = self.now + Duration::from_micros(self.rng.random_range(0..40));
-            if soon < self.nodes[index].alarm.0 {
-                self.wake_at(index, soon);
-            }
+            self.wake_by(index, soon);
         }
     }
 
@@ -598,7 +413,10 @@ impl Cluster {
                     last = Some(write.number);
                 }
                 DiskOp::Snapshot(snapshot) => self.promises.snapshot_synced(id(index), snapshot),
-                DiskOp::Metadata(kept) => self.nodes[index].note_metadata_durable(self.now, kept),
+                DiskOp::Metadata(kept) => {
+                    self.nodes[index].note_metadata_durable(self.now, kept);
+                    self.with_member(index, |_, _| {});
+                }
                 DiskOp::RaiseFormat(_) => {}
             }
         }
@@ -616,7 +434,11 @@ impl Cluster {
         }
     }
 
-    fn wake_at(&mut self, index: usize, time: Duration) {
+    /// Makes a member take its next step at `time`, unless it does so earlier.
+    fn wake_by(&mut self, index: usize, time: Duration) {
+        if self.nodes[index].alarm.0 <= time {
+            return;
+        }
         let alarm = self.next_number();
         self.nodes[index].alarm = (time, alarm);
         self.schedule(time - self.now, Event::Timer { index, alarm });
@@ -651,11 +473,16 @@ impl Cluster {
         let Some(member) = &mut node.member else {
             return;
         };
+        node.stepped_at = self.now;
         member.sync_with_peers(now, &mut node.peers);
         member.advance(now, wall_ms);
         let read = self.log_reader.read(member, &mut self.coverage);
         // A server takes a snapshot whenever its disk needs one.
-        if member.keyspace().has_parts() && self.has_scripts && self.rng.random_bool(0.002) {
+        let density = if self.plan.is_short { 4.0 } else { 1.0 };
+        if member.keyspace().has_parts()
+            && self.plan.has_scripts
+            && self.rng.random_bool(0.002 * density)
+        {
             member.store.take_snapshot(&mut member.consensus);
             self.coverage.count(Case::SnapshotBetweenParts);
         }
@@ -690,12 +517,15 @@ impl Cluster {
         let due = member.deadline();
         node.store(self.now, &mut self.rng);
         let due = due.min(node.peers.deadline(now).unwrap_or(due));
-        let due = clock.true_time_at(due).max(self.now);
         let notice = node.peers.take_status_update(now).filter(|_| node.may_send);
         self.schedule_disk(index);
         self.note_check(checked);
         read.unwrap_or_else(|what| self.record_violation(what));
-        if is_in_outcome && self.has_scripts && self.has_faults && self.rng.random_bool(0.01) {
+        if is_in_outcome
+            && self.plan.has_scripts
+            && self.plan.has_faults
+            && self.rng.random_bool(0.01 * density)
+        {
             self.schedule(Duration::ZERO, Event::Interruption { index });
         }
         if before != present {
@@ -708,13 +538,11 @@ impl Cluster {
             // since its startup, so it uses its wall clock, which may be wrong.
             self.trusted_since = None;
         }
-        self.update_links(index);
         self.nodes[index].note_voters();
         self.nodes[index].note_time();
         if present.0 == RoleName::Leader && present.1 == LATEST_VERSION {
             self.trusted_since.get_or_insert(self.now);
         }
-        self.wake_at(index, due);
         for (connection, reply) in answers {
             let client = self
                 .client_links
@@ -730,51 +558,14 @@ impl Cluster {
                 self.schedule(arrives, answered);
             }
         }
-        for to in (0..self.nodes.len()).filter(|to| *to != index) {
-            if let Some(notice) = notice
-                && let Some((delay, link_id)) = self.send(index, to, 0)
-            {
-                let notice = Event::Notice {
-                    from: index,
-                    to,
-                    link_id,
-                    notice,
-                };
-                self.schedule(delay, notice);
-            }
-        }
-        for envelope in messages {
-            let to = usize::from(envelope.to.0);
-            let bytes = match &envelope.message.body {
-                Body::Snapshot(part) => part.items.len(),
-                _ => 0,
-            };
-            self.snapshot_bytes += bytes;
-            if let Some((delay, link_id)) = self.send(index, to, bytes) {
-                let message = Event::Message {
-                    from: index,
-                    to,
-                    link_id,
-                    message: envelope.message,
-                };
-                self.schedule(delay, message);
-            }
-        }
+        self.update_links(index);
+        self.send(index, notice, messages);
+        self.nodes[index].alarm.0 = Duration::MAX;
+        let due = due.min(self.advance_links(index));
+        self.wake_by(index, clock.true_time_at(due).max(self.now));
         if self.nodes[index].peers.is_removed() {
             self.end_removed(index);
         }
-    }
-
-    /// Computes how long a message of size `bytes` takes to arrive. Returns that delay and the connection's ID, or
-    /// `None` if no connection is open.
-    fn send(&mut self, from: usize, to: usize, bytes: usize) -> Option<(Duration, u64)> {
-        let travel = self.network_delay();
-        let bandwidth = self.bandwidth.map_or(f64::INFINITY, f64::from);
-        let link = self.links.get_mut(&(from, to))?;
-        let begins = (self.now + travel).max(link.last_arrival);
-        link.last_arrival = begins + Duration::from_secs_f64(bytes as f64 / bandwidth);
-        link.is_open
-            .then_some((link.last_arrival - self.now, link.link_id))
     }
 
     /// Records a violation if a Raft safety check has failed.
@@ -791,7 +582,7 @@ impl Cluster {
 
     /// Prints an event with its time, if verbose output is on.
     pub(super) fn log(&self, what: impl FnOnce() -> String) {
-        if self.is_verbose {
+        if self.plan.is_verbose {
             println!("{:>12.3} ms  {}", self.now.as_secs_f64() * 1e3, what());
         }
     }
@@ -845,7 +636,7 @@ impl Cluster {
         if !self.is_removed(id(index)) {
             self.record_violation(format!("{index} ends, but its removal is not committed"));
         }
-        if self.has_faults && !self.is_calm && self.rng.random_bool(0.4) {
+        if self.plan.has_faults && !self.is_calm && self.rng.random_bool(0.4) {
             let down = Duration::from_millis(self.rng.random_range(1..3_000));
             self.crash_for(index, down);
         } else {
@@ -873,10 +664,12 @@ impl Cluster {
             .count()
     }
 
-    /// Ends all faults, and starts all members that do not run. In 30 % of the runs, all members crash once more first.
+    /// Ends all faults but stalls of connections, and starts all members that do not run. In 30 % of the runs, all members crash once more first.
     pub(super) fn end_faults(&mut self) {
         self.is_calm = true;
         self.sides.fill(true);
+        self.network.speeds.clear();
+        self.handshake_delays.clear();
         let lose_power = self.rng.random_bool(0.3);
         self.log(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
         for index in 0..self.nodes.len() {

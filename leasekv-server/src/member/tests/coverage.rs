@@ -1,4 +1,4 @@
-//! Counts the rare cases in runs with scripts, so that a test can tell whether its runs have met them.
+//! Counts the rare cases in runs, so that a test can tell whether its runs have met them.
 
 use std::collections::BTreeMap;
 
@@ -26,9 +26,13 @@ pub(super) enum Case {
     RestoredBetweenParts,
     CrashBetweenParts,
     ResignationBetweenParts,
+    // The cases from here on need faults of connections.
+    Stall,
+    Reset,
+    /// A handshake has arrived after that of a later connection.
+    OvertakenHandshake,
+    SlowWrites,
 }
-
-const CASES: usize = Case::ResignationBetweenParts as usize + 1;
 
 #[derive(Debug, Default)]
 pub(super) struct Coverage(BTreeMap<Case, u64>);
@@ -44,9 +48,19 @@ impl Coverage {
         }
     }
 
-    pub(super) fn assert_complete(&self) {
+    pub(super) fn has(&self, case: Case) -> bool {
+        self.0.contains_key(&case)
+    }
+
+    /// Asserts that the runs have met all cases of scripts, and those of connections if they had such faults.
+    pub(super) fn assert_complete(&self, has_connection_faults: bool) {
         println!("{self:?}");
-        assert_eq!(self.0.len(), CASES, "a case is missing from {self:?}");
+        let last = match has_connection_faults {
+            true => Case::SlowWrites,
+            false => Case::ResignationBetweenParts,
+        };
+        let met = self.0.range(..=last).count();
+        assert_eq!(met, last as usize + 1, "a case is missing from {self:?}");
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use super::cluster::{Cluster, id};
+use super::connections;
 use super::coverage::Case;
 use super::event::Event;
 use super::operators::Operators;
@@ -22,8 +23,14 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
         true => cluster.leader(),
         false => cluster.any_machine(),
     };
-    let for_a_while = Duration::from_millis(cluster.rng.random_range(1..1_500));
-    match cluster.rng.random_range(0..11) {
+    let longest_ms = if cluster.plan.is_short { 600 } else { 1_500 };
+    let for_a_while = Duration::from_millis(cluster.rng.random_range(1..longest_ms));
+    let kinds = if cluster.plan.has_connection_faults {
+        20
+    } else {
+        11
+    };
+    match cluster.rng.random_range(0..kinds) {
         0 | 1 => cluster.crash_for(index, for_a_while),
         2 => {
             cluster.log(|| "all lose power".to_owned());
@@ -92,12 +99,13 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
             cluster.log(|| format!("somebody copies {index}'s directory"));
         }
         9 => replace_directory(cluster, operators, index, for_a_while),
-        _ => {
+        10 => {
             cluster.log(|| format!("{index} resigns"));
             cluster.with_member(index, |member, now| member.resign(now));
         }
+        _ => connections::inject_fault(cluster, index),
     }
-    let next = Duration::from_millis(cluster.rng.random_range(50..1_500));
+    let next = Duration::from_millis(cluster.rng.random_range(50..longest_ms));
     cluster.schedule(next, Event::Fault);
     // A real server exits once its orderly shutdown is complete. Simulate that with a crash.
     for index in 0..cluster.nodes.len() {

@@ -7,17 +7,21 @@
 mod changes;
 mod client;
 mod cluster;
+mod connections;
 mod coverage;
 mod event;
 mod failover;
 mod faults;
 mod judge;
+mod links;
 mod locks;
+mod network;
 mod node;
 mod once_keys;
 mod operators;
 mod scenarios;
 mod scripts;
+mod short_runs;
 mod slow_disks;
 mod snapshots;
 mod world;
@@ -42,12 +46,9 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
 fn play_and_count(seed: u64, plan: &Plan) -> Result<Coverage, String> {
     let played = catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(seed, plan);
-        world.run_until(Duration::from_secs(6));
-        world.cluster.end_faults();
-        world.run_until(Duration::from_secs(14));
-        if plan.has_changes {
-            world.operators.finish_changes(&mut world.cluster);
-            world.run_until(Duration::from_secs(15));
+        match plan.is_short {
+            true => short_runs::play(&mut world)?,
+            false => play_long(&mut world, plan)?,
         }
         if plan.has_scripts {
             world.settle();
@@ -62,6 +63,17 @@ fn play_and_count(seed: u64, plan: &Plan) -> Result<Coverage, String> {
         let text = text.or(panic.downcast_ref::<&str>().copied());
         Err(format!("a panic: {}", text.unwrap_or("?")))
     })
+}
+
+fn play_long(world: &mut World, plan: &Plan) -> Result<(), String> {
+    world.run_until(Duration::from_secs(6));
+    world.cluster.end_faults();
+    world.run_until(Duration::from_secs(14));
+    if plan.has_changes {
+        world.finish_changes()?;
+        world.run_until(world.cluster.now + Duration::from_secs(1));
+    }
+    Ok(())
 }
 
 /// Simulates the seeds in parallel, and stops early once `max_failures` of them have failed. Returns each failed seed
@@ -157,6 +169,7 @@ fn thousands_of_seeds() {
 /// - `LOCKS=1` makes the clients take locks.
 /// - `SCRIPTS=1` makes the clients send scripts.
 /// - `CHANGES=1` adds membership changes.
+/// - `DENSE=1` plays a short run with dense faults, scripts and faults of connections.
 #[test]
 #[ignore = "for a person who looks for the reason of a failure"]
 fn one_seed() {
@@ -169,6 +182,12 @@ fn one_seed() {
         has_locks: env::var("LOCKS").is_ok(),
         ..Plan::default()
     };
+    if env::var("DENSE").is_ok() {
+        plan = Plan {
+            is_verbose: true,
+            ..short_runs::plan(plan.members, plan.has_changes)
+        };
+    }
     if let Ok(ms) = env::var("LEASE_MS") {
         plan.lease = Some(Duration::from_millis(ms.parse().expect("LEASE_MS=N")));
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use super::links::Links;
 use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Peers};
 use crate::redis::Keyspace;
@@ -25,8 +26,7 @@ pub(super) const KEYSPACE_SEED: u64 = 7;
 pub(super) struct Node {
     pub(super) member: Option<Member>,
     pub(super) peers: Peers,
-    /// The members to which the process opens connections.
-    pub(super) linked: Vec<Id>,
+    pub(super) links: Links,
     /// Whether the machine is out of use: it has not joined yet, was removed, or is lost.
     pub(super) is_off: bool,
     /// The number of voters, as this member last saw it. During a membership change, this is the smaller of the old and
@@ -60,6 +60,8 @@ pub(super) struct Node {
     /// The member's next wake-up: `(time, event ID)`.
     pub(super) alarm: (Duration, u64),
     pub(super) paused_until: Duration,
+    /// The time of the member's last step.
+    pub(super) stepped_at: Duration,
 }
 
 impl Node {
@@ -67,7 +69,7 @@ impl Node {
         let rates = TRUE_RATE_PPB - DRIFT_PPB..=TRUE_RATE_PPB + DRIFT_PPB;
         Node {
             member: None,
-            linked: Vec::new(),
+            links: Links::default(),
             is_off: false,
             voter_count: 0,
             was_sole_voter: false,
@@ -96,6 +98,7 @@ impl Node {
             last_logged: (RoleName::Follower, 0, None),
             alarm: (Duration::MAX, 0),
             paused_until: Duration::ZERO,
+            stepped_at: Duration::ZERO,
         }
     }
 
@@ -145,19 +148,6 @@ impl Node {
 
     pub(super) fn takes_part(&self, now: Duration) -> bool {
         self.member.is_some() && self.peers.takes_part(self.clock.read(now))
-    }
-
-    /// The peers to which the member should have a connection: those that already have one, and those whose address it
-    /// knows.
-    pub(super) fn wanted_links(&self) -> Vec<Id> {
-        let has_address = |id: &Id| {
-            self.linked.contains(id)
-                || self
-                    .member
-                    .as_ref()
-                    .is_some_and(|it| it.address(*id).is_some())
-        };
-        self.peers.ids().filter(has_address).collect()
     }
 
     /// Installs `member` as the process that runs on this machine.
@@ -212,7 +202,7 @@ impl Node {
     /// Ends the member's process.
     pub(super) fn end_process(&mut self) {
         self.member = None;
-        self.linked.clear();
+        self.links = Links::default();
         self.may_send = false;
         self.knows_time = false;
         self.life += 1;

@@ -112,6 +112,12 @@ impl Operators {
         }
     }
 
+    /// Whether no change is pending, and all removed members that have kept their data have learned of their removal.
+    pub(super) fn is_done(&self, cluster: &Cluster) -> bool {
+        let mut kept = (0..cluster.nodes.len()).filter(|it| !cluster.nodes[*it].has_lost_data);
+        self.all.iter().all(|it| it.goal.is_none()) && !kept.any(|it| outlives_removal(cluster, it))
+    }
+
     /// Checks, some time after the last fault, that:
     /// - no membership change is pending
     /// - no completed change has been undone
@@ -138,14 +144,19 @@ impl Operators {
         }
         for index in 0..cluster.nodes.len() {
             if cluster.is_removed(id(index)) && cluster.nodes[index].member.is_some() {
-                let informs = |id: &Id| members.is_peer(*id) && !cluster.node(*id).has_lost_data;
-                if cluster.nodes[index].linked.iter().any(informs) {
+                if outlives_removal(cluster, index) {
                     cluster.record_violation(format!("{index} was removed, and still runs"));
                 }
                 cluster.switch_off(index);
             }
         }
     }
+}
+
+/// Whether a removed member still runs, although it has a link to a member that could tell it.
+pub(super) fn outlives_removal(cluster: &Cluster, index: usize) -> bool {
+    let informs = |peer| cluster.sound_members().contains(&peer);
+    cluster.is_removed(id(index)) && cluster.nodes[index].links.peers().any(informs)
 }
 
 /// Chooses a random membership change, which may be impossible or conflict with another operator's.

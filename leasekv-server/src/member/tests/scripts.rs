@@ -384,7 +384,7 @@ fn scripts_run_entirely_and_once_or_not_at_all_whatever_breaks() {
     let mut coverage = assert_no_violations(0..10, &plan(3, false));
     coverage.add(&assert_no_violations(10..12, &plan(1, false)));
     coverage.add(&assert_no_violations(12..16, &plan(3, true)));
-    coverage.assert_complete();
+    coverage.assert_complete(false);
 }
 
 /// Runs 10,000 simulations with scripts. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
@@ -399,5 +399,5 @@ fn thousands_of_seeds_with_scripts() {
     coverage.add(&assert_no_violations(5_000..6_000, &plan(1, false)));
     coverage.add(&assert_no_violations(6_000..7_000, &plan(5, false)));
     coverage.add(&assert_no_violations(7_000..10_000, &plan(3, true)));
-    coverage.assert_complete();
+    coverage.assert_complete(false);
 }

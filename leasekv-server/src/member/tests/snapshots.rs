@@ -12,7 +12,7 @@ const VALUE_BYTES: usize = 1_000_000;
 
 /// Sends a snapshot of 12 MB to a follower, and asserts that almost nothing is sent twice. `sync` is the follower's
 /// fsync latency, and `bandwidth` is in bytes per second.
-fn assert_sent_once(sync: Duration, bandwidth: Option<u32>) {
+fn assert_sent_once(sync: Duration, bandwidth: Option<usize>) {
     let plan = Plan {
         has_faults: false,
         ..Plan::default()
@@ -41,7 +41,9 @@ fn assert_sent_once(sync: Duration, bandwidth: Option<u32>) {
         world.run_until(world.cluster.now + SECOND / 10);
     }
     world.cluster.snapshot_bytes = 0;
-    world.cluster.bandwidth = bandwidth;
+    if let Some(bandwidth) = bandwidth {
+        world.cluster.network.limit_bandwidth(3, bandwidth);
+    }
     world.cluster.nodes[follower].disk.set_sync_duration(sync);
     world.cluster.start(follower);
     let began = world.cluster.now;

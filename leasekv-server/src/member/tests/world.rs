@@ -9,7 +9,8 @@ use super::client::{CLIENTS, Clients};
 use super::cluster::Cluster;
 use super::event::Event;
 use super::faults;
-use super::operators::{OPERATORS, Operators};
+use super::operators::{OPERATORS, Operators, outlives_removal};
+use crate::server::links::REFUSED_BACKOFF;
 use leasekv::consensus::mistakes::Mistake;
 
 /// The settings of a run.
@@ -30,6 +31,10 @@ pub(super) struct Plan {
     pub(super) has_locks: bool,
     /// Whether clients also send scripts, and members have low limits and small entries.
     pub(super) has_scripts: bool,
+    /// Whether connections are also slow, stall, are reset, or have late handshakes, and partitions hold them up.
+    pub(super) has_connection_faults: bool,
+    /// Whether this is one of the [`short_runs`](super::short_runs).
+    pub(super) is_short: bool,
     /// Whether events are printed.
     pub(super) is_verbose: bool,
 }
@@ -45,6 +50,8 @@ impl Default for Plan {
             checks_follower_reads: false,
             has_locks: false,
             has_scripts: false,
+            has_connection_faults: false,
+            is_short: false,
             is_verbose: false,
         }
     }
@@ -69,7 +76,8 @@ impl World {
             cluster.schedule(begins, Event::ClientTurn { client });
         }
         if plan.has_faults {
-            cluster.schedule(Duration::from_secs(1), Event::Fault);
+            let first_ms = if plan.is_short { 700 } else { 1_000 };
+            cluster.schedule(Duration::from_millis(first_ms), Event::Fault);
         }
         if plan.has_faults && plan.has_changes {
             for operator in 0..OPERATORS {
@@ -103,6 +111,19 @@ impl World {
         }
     }
 
+    /// Checks that the changes of members are complete. A member that was refused for its lost data learns of its
+    /// removal only with its next attempt to connect.
+    pub(super) fn finish_changes(&mut self) -> Result<(), String> {
+        if self.operators.is_done(&self.cluster) {
+            let limit = REFUSED_BACKOFF + Duration::from_secs(1);
+            self.wait_for("the end of a refused, removed member", limit, |it| {
+                !(0..it.cluster.nodes.len()).any(|index| outlives_removal(&it.cluster, index))
+            })?;
+        }
+        self.operators.finish_changes(&mut self.cluster);
+        Ok(())
+    }
+
     /// Stops the clients, and runs until all members have applied the same entries, so that they can be compared.
     pub(super) fn settle(&mut self) {
         self.clients.is_idle = true;
@@ -117,6 +138,24 @@ impl World {
         }
         let what = "the clients are idle, but a member stays behind".to_owned();
         self.cluster.record_violation(what);
+    }
+
+    /// Runs until `has_come` holds. Fails at a violation, or if `what` has not come within `limit`.
+    pub(super) fn wait_for(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        has_come: impl Fn(&World) -> bool,
+    ) -> Result<(), String> {
+        let began = self.cluster.now;
+        while self.cluster.violation.is_none() && !has_come(self) {
+            if self.cluster.now >= began + limit {
+                (self.cluster).record_violation(format!("{limit:?} have passed without {what}"));
+            }
+            self.run_until(self.cluster.now + Duration::from_millis(20));
+        }
+        self.cluster.log(|| format!("the wait for {what} ends"));
+        self.cluster.violation.clone().map_or(Ok(()), Err)
     }
 
     pub(super) fn run_for(&mut self, time: Duration) {
