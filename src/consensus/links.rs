@@ -4,6 +4,9 @@
 //! sends each entry once, as far as a window allows, and its heartbeats and probes are empty. A heartbeat names the
 //! last entry sent. If the follower refuses it, something was lost, and only then does the leader go back.
 //!
+//! Such a replica also asks for pre-votes before the first election, and as a newcomer it need not reach the leader's
+//! latest commit index (`Core::admit_if_caught_up`).
+//!
 //! Safety and progress do not depend on the links being reliable. Loss merely costs a round trip more.
 
 use super::entry::Command;
@@ -51,7 +54,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::consensus::{Index, Members, Options, Time};
+    use crate::consensus::message::Append;
+    use crate::consensus::{Entry, Incarnation, Index, Members, Options, Payload, Time};
 
     /// Five of these fit into an append.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -160,6 +164,47 @@ mod tests {
         pair.queue.clear();
         assert_eq!(pair.deliver(20, Duration::from_millis(500)), 3);
         assert!(pair.has_committed_all());
+    }
+
+    /// Whether a replica that started empty may vote after these appends of term 2. Each has the terms of its entries,
+    /// and the leader's commit index.
+    fn votes_after(appends: &[(&[u64], u64)]) -> bool {
+        let mut new =
+            Consensus::<Item>::new(FOLLOWER, &[LEADER], Options::default(), 1, Time::ZERO);
+        new.rely_on_links();
+        for (terms, commit) in appends {
+            let entry = |term: &u64| Entry {
+                term: Term(*term),
+                payload: Payload::Noop,
+            };
+            let body = Body::Append(Append {
+                previous: new.log().last(),
+                entries: terms.iter().map(entry).collect(),
+                commit: Index(*commit),
+                response_wanted: true,
+                deferred: false,
+                in_doubt: false,
+                route: Vec::new(),
+                receipts: Vec::new(),
+                sent_at: Time::ZERO,
+            });
+            let message = Message {
+                term: Term(2),
+                leader: LEADER,
+                incarnation: Incarnation(1),
+                body,
+            };
+            new.receive(Time::ZERO, LEADER, message);
+        }
+        !new.core.is_newcomer
+    }
+
+    #[test]
+    fn a_newcomer_votes_once_it_has_what_was_committed_before_it_started() {
+        assert!(votes_after(&[(&[1], 3), (&[2, 2], 9)]));
+        assert!(!votes_after(&[(&[1], 3), (&[2], 9)]));
+        // A new leader's commit index may be behind that of its predecessor.
+        assert!(!votes_after(&[(&[1], 2), (&[1, 1], 9)]));
     }
 
     #[test]
