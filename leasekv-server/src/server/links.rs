@@ -691,6 +691,9 @@ impl Link {
             Problem::Unreachable(_) if is_stable => (Contact::Connecting, now),
             Problem::Unreachable(_) => (Contact::Unreachable, began + self.backoff),
             Problem::Silent => (Contact::Unaccepted, began + self.backoff),
+            Problem::Refused(_) if peers.take_temporary_refusal(self.to) => {
+                (Contact::Unaccepted, now + self.backoff)
+            }
             Problem::Refused(_) => (Contact::Unaccepted, now + REFUSED_BACKOFF),
         };
         peers.note_link(self.to, contact);

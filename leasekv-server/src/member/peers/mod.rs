@@ -148,6 +148,8 @@ struct Peer {
     is_answer_unproven: bool,
     /// Whether the last answer was a stranger's.
     has_stranger_answered: bool,
+    /// Whether the peer has just rejected this member only because its handshake lacked the cluster's ID.
+    is_refusal_temporary: bool,
 }
 
 /// What one run of a peer has announced in its handshake. Empty if it has sent none.
@@ -542,12 +544,17 @@ impl Peers {
     ) -> Result<(), String> {
         let refusal = answer.and_then(|answer| answer.refusal);
         let theirs = answer.and_then(|answer| answer.lineage.as_ref());
-        let is_stranger = match theirs {
-            Some(theirs) => match self.relation(from, theirs) {
-                Relation::Strangers => true,
-                Relation::Forked => !self.is_single(),
-                Relation::SameCluster | Relation::Unknown => false,
-            },
+        let relation = theirs.map(|theirs| self.relation(from, theirs));
+        // A new member gets its first entries before the one with the cluster's ID. In between, it is a stranger to a
+        // peer that has not heard of it yet.
+        let is_joining = !self.members.is_voter(self.members.own_id());
+        self.peer(from).is_refusal_temporary = refusal == Some(Refusal::Stranger)
+            && (relation == Some(Relation::SameCluster)
+                || relation == Some(Relation::Unknown) && is_joining);
+        let is_stranger = match relation {
+            Some(Relation::Strangers) => true,
+            Some(Relation::Forked) => !self.is_single(),
+            Some(Relation::SameCluster | Relation::Unknown) => false,
             None => {
                 self.committed_id.is_some() || self.peer(from).shut_out() == Some(Refusal::Stranger)
             }
@@ -568,6 +575,12 @@ impl Peers {
         // The peer has just connected, so it has missed the last status update. Force a resend.
         self.last_sent_status = None;
         Ok(())
+    }
+
+    /// Whether the peer that has just rejected this member will soon accept it, so that the link must be tried again
+    /// after the usual backoff. True only once for each such answer.
+    pub fn take_temporary_refusal(&mut self, from: Id) -> bool {
+        std::mem::take(&mut self.peer(from).is_refusal_temporary)
     }
 
     /// Handles a status update from another member.

@@ -466,6 +466,20 @@ fn a_member_that_has_missed_the_cluster_id_is_accepted_but_no_unknown_one() {
 }
 
 #[test]
+fn a_new_member_whose_handshake_lacked_the_cluster_id_tries_again_soon() {
+    for (cluster_id, is_temporary) in [(Some(1), true), (None, true), (Some(2), false)] {
+        let [mut one, ..] = acquainted(10, Some(1));
+        let mut new = Member::start(4, &Metadata::new(), 4).with_log();
+        new.peers.members = Members::unknown(new.id);
+        let early = new.peers.handshake();
+        let answer = one.peers.receive_handshake(new.id, Some(&early));
+        new.peers.set_cluster_id(cluster_id, cluster_id);
+        assert!(new.peers.receive_response(one.id, answer.as_ref()).is_err());
+        assert_eq!(new.peers.take_temporary_refusal(one.id), is_temporary);
+    }
+}
+
+#[test]
 fn a_member_that_is_emptied_before_the_first_election_is_welcome_later() {
     let [mut one, mut two] = [1, 2].map(|id| Member::start(id, &Metadata::new(), id.into()));
     assert!(two.join(&mut one));

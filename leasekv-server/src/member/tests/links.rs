@@ -274,6 +274,7 @@ impl Cluster {
 
     fn close_and_retry(&mut self, from: usize, to: usize, problem: Problem) {
         let now = self.nodes[from].now(self.now);
+        let is_temporary = self.nodes[from].peers.take_temporary_refusal(id(to));
         let link = self.link(from, to);
         let state = link.state;
         let (began, is_stable) = match state {
@@ -285,6 +286,7 @@ impl Cluster {
             Problem::Unreachable if is_stable => (Contact::Connecting, now),
             Problem::Unreachable => (Contact::Unreachable, began + link.backoff),
             Problem::Silent => (Contact::Unaccepted, began + link.backoff),
+            Problem::Refused if is_temporary => (Contact::Unaccepted, now + link.backoff),
             Problem::Refused => (Contact::Unaccepted, now + REFUSED_BACKOFF),
         };
         link.state = State::Broken(retry_at);
