@@ -166,6 +166,9 @@ impl Client {
 
     fn record_outcome(&mut self, pending: PendingRequest, outcome: WriteOutcome) {
         match pending {
+            // A follower's reply may be stale, so it is no part of the linearizable history.
+            PendingRequest::Register(operation)
+                if self.is_readonly && operation.kind == Kind::Get => {}
             PendingRequest::Register(operation) if outcome != WriteOutcome::NotDone => {
                 self.operations.push(operation)
             }

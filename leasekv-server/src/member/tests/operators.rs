@@ -143,13 +143,11 @@ impl Operators {
             cluster.record_violation(format!("{goal:?} was reached, and is undone"));
         }
         for index in 0..cluster.nodes.len() {
-            if cluster.is_removed(id(index)) && cluster.nodes[index].member.is_some() {
-                if outlives_removal(cluster, index) {
-                    cluster.record_violation(format!("{index} was removed, and still runs"));
-                }
-                cluster.switch_off(index);
+            if cluster.nodes[index].member.is_some() && outlives_removal(cluster, index) {
+                cluster.record_violation(format!("{index} was removed, and still runs"));
             }
         }
+        stop_forgotten_members(cluster);
     }
 }
 
@@ -157,6 +155,16 @@ impl Operators {
 pub(super) fn outlives_removal(cluster: &Cluster, index: usize) -> bool {
     let informs = |peer| cluster.sound_members().contains(&peer);
     cluster.is_removed(id(index)) && cluster.nodes[index].links.peers().any(informs)
+}
+
+/// Stops the removed members that have no peer left to tell them. They can serve no client.
+pub(super) fn stop_forgotten_members(cluster: &mut Cluster) {
+    for index in 0..cluster.nodes.len() {
+        let runs = cluster.nodes[index].member.is_some();
+        if runs && cluster.is_removed(id(index)) && !outlives_removal(cluster, index) {
+            cluster.switch_off(index);
+        }
+    }
 }
 
 /// Chooses a random membership change, which may be impossible or conflict with another operator's.

@@ -11,6 +11,7 @@ use rand::RngExt;
 use super::cluster::id;
 use super::connections::{check_reset, check_slow_links, is_whole};
 use super::coverage::Coverage;
+use super::operators::stop_forgotten_members;
 use super::scenarios::SECOND;
 use super::world::{Plan, World};
 use super::{assert_no_violations, members_from_env, seeds_from_env};
@@ -28,6 +29,7 @@ const REPAIR_TIME: Duration = Duration::from_secs(8);
 pub(super) fn play(world: &mut World) -> Result<(), String> {
     world.run_until(FAULTS_END);
     world.cluster.end_faults();
+    stop_forgotten_members(&mut world.cluster);
     // Pauses and slow syncs that have begun take their time.
     let ends = world.cluster.nodes.iter().flat_map(|node| {
         let sync_ends = Some(node.disk.next_event_at()).filter(|at| *at < Duration::MAX);
