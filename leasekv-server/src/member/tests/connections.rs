@@ -81,6 +81,8 @@ pub(super) fn is_whole(cluster: &Cluster) -> bool {
         let far = socket.other_end();
         cluster.nodes[far.machine].links.has_accepted(far)
             && !cluster.network.is_held(far, cluster.now)
+            && !cluster.network.is_ending(far)
+            && !cluster.network.is_ending(socket)
     };
     let is_linked = |from: usize, to: usize| {
         let node = &cluster.nodes[from];

@@ -107,6 +107,12 @@ impl Network {
         (self.pipes.get(&socket)).is_some_and(|pipe| pipe.held_until > now)
     }
 
+    /// Whether the end of its connection is on its way to `socket`.
+    pub(super) fn is_ending(&self, socket: Socket) -> bool {
+        let pipe = self.pipes.get(&socket);
+        pipe.is_some_and(|pipe| pipe.queue.iter().any(|it| matches!(it.input, Input::End)))
+    }
+
     /// Whether a handshake is still going to arrive.
     pub(super) fn has_handshakes(&self) -> bool {
         let live = (self.pipes.values()).filter(|pipe| pipe.held_until < Duration::MAX);

@@ -35,7 +35,8 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
         let sync_ends = Some(node.disk.next_event_at()).filter(|at| *at < Duration::MAX);
         sync_ends.into_iter().chain([node.paused_until])
     });
-    let limit = ends.fold(FAULTS_END, Duration::max) - FAULTS_END + RECOVERY_TIME;
+    let calm_at = ends.fold(FAULTS_END, Duration::max);
+    let limit = calm_at - FAULTS_END + RECOVERY_TIME;
     world.wait_for("a write", limit, |it| it.clients.written_at > FAULTS_END)?;
 
     world.clients.longest_pause = CALM_PAUSE;
@@ -58,6 +59,8 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
         }
     }
 
+    // The members are compared next, which must not happen during one of those syncs.
+    world.run_until(calm_at.max(world.cluster.now));
     world.clients.longest_pause = BUSY_PAUSE;
     world.wait_for("a reply to each client", REPAIR_TIME, |it| {
         let since = FAULTS_END.max(it.cluster.now - SECOND * 3 / 2);
