@@ -6,6 +6,7 @@
 //!
 //! | module | contents | I/O |
 //! | --- | --- | --- |
+//! | [`buffer`] | appends to large byte buffers | no |
 //! | [`trie`] | an ordered map that is cheap to copy | no |
 //! | [`rope`] | a sequence that is cheap to copy | no |
 //! | [`redis`] | Redis requests, replies and the keyspace | no |
@@ -13,6 +14,7 @@
 //! | [`server`] | the server process: connections, disk, TLS, metrics | yes |
 //! | [`launcher`] | `./run cluster`: starts several servers on this machine and shows their status | yes |
 
+pub mod buffer;
 pub mod launcher;
 pub mod member;
 pub mod redis;

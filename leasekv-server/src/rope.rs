@@ -232,14 +232,15 @@ fn locate<T: Element>(children: &[Tree<T>], at: &mut usize) -> usize {
 /// Inserts `new` at position `at`. A full vector is split first: `all` keeps the left half, and the right half is
 /// returned.
 fn insert_or_split<E>(all: &mut Vec<E>, at: usize, new: E) -> Option<Vec<E>> {
-    let mut right = (all.len() >= MAX_WIDTH).then(|| all.split_off(MAX_WIDTH / 2));
-    match &mut right {
-        Some(right) if at > all.len() => {
-            right.insert(at - all.len(), new);
-            all.shrink_to_fit();
-        }
-        _ => all.insert(at, new),
+    if all.len() >= MAX_WIDTH && at > MAX_WIDTH / 2 {
+        // The growing half keeps the large allocation. Shrinking it instead would leave a hole in the heap.
+        let left = all.drain(..MAX_WIDTH / 2).collect();
+        let mut right = std::mem::replace(all, left);
+        right.insert(at - all.len(), new);
+        return Some(right);
     }
+    let right = (all.len() >= MAX_WIDTH).then(|| all.split_off(MAX_WIDTH / 2));
+    all.insert(at, new);
     right
 }
 

@@ -88,7 +88,7 @@ pub use batch::Batch;
 pub use observer::ApplyObserver;
 pub use options::Options;
 pub use peers::Peers;
-pub use replies::{Answer, ConnectionId};
+pub use replies::{Answer, ConnectionId, Outgoing, SHORT_REPLY_BYTES};
 pub use requests::Request;
 pub use store::run_without_replies;
 
@@ -527,7 +527,9 @@ impl Member {
             }
             Leadership::Following(leader) => {
                 let moved = self.moved(leader, request.spec, args);
-                self.refuse(&request, &moved);
+                self.requests
+                    .replies
+                    .redirect(request.connection, request.protocol, &moved);
             }
             Leadership::Doubting(_) | Leadership::Leaderless => {
                 self.requests.hold(request, args, &self.options);
@@ -585,26 +587,17 @@ impl Member {
     }
 
     fn read(&mut self, request: &Request, args: &[&[u8]]) {
-        if self
-            .requests
-            .replies
-            .is_flooded_by(request.connection, self.options.max_reply_bytes)
-        {
-            return self.requests.replies.close(request.connection);
-        }
         self.has_readers = true;
-        let start = self.requests.replies.bytes();
         let (keyspace, now_ms) = (&self.store.keyspace, self.log_ms());
         let stopwatch = &keyspace.limits().stopwatch;
         let started = request.spec.is_costly(args).then(|| stopwatch.read());
         self.requests
-            .replies
-            .add(request.connection, request.protocol, |reply| {
+            .run(request, self.options.max_reply_bytes, |reply| {
                 keyspace.read(request.spec, args, now_ms, reply);
             });
         self.reading_time +=
             started.map_or(Duration::ZERO, |at| stopwatch.read().saturating_sub(at));
-        self.requests.block_if_empty(request, args, keyspace, start);
+        self.requests.block_if_empty(request, args, keyspace);
     }
 
     fn refuse(&mut self, request: &Request, error: &Error) {
@@ -873,7 +866,12 @@ impl Member {
     }
 
     /// Passes the replies to `give` and removes them. Each connection's replies are in the order of its requests.
-    pub fn drain_replies(&mut self, give: impl FnMut(ConnectionId, Answer<'_>)) {
+    pub fn drain_replies(&mut self, mut give: impl FnMut(ConnectionId, Answer<'_>)) {
+        self.drain_outgoing(|to, outgoing| give(to, outgoing.as_answer()));
+    }
+
+    /// Like [`drain_replies`](Self::drain_replies), but with the details of [`Outgoing`].
+    pub fn drain_outgoing(&mut self, give: impl FnMut(ConnectionId, Outgoing<'_>)) {
         self.requests.replies.drain(give);
     }
 

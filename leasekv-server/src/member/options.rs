@@ -33,8 +33,8 @@ pub struct Options {
     /// The limit on buffered bytes: requests queued for the next log entry, plus pending replies. While it is exceeded,
     /// [`has_room`](super::Member::has_room) returns `false`, and the server does not read from clients.
     pub max_gathered_bytes: usize,
-    /// The most bytes of replies in one iteration of the event loop. Beyond it, a client that is due further replies is
-    /// disconnected. The server admits requests by an estimate of their replies, which can be far too low.
+    /// The most bytes of replies in one iteration of the event loop. Beyond it, a client that is due a long reply, or
+    /// several, is disconnected. The server admits requests by an estimate of their replies, which can be far too low.
     pub max_reply_bytes: usize,
     /// The maximum number of requests that may wait for a leader. If more arrive, the oldest request is refused.
     pub max_held_requests: usize,

@@ -73,7 +73,7 @@ impl Member {
             Requests::refuse_too_new_writes(&mut group, self.log_time.version());
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             VecDeque::from([self.log_time.stamp(now, version, checkpoint, &group.writes)])
-        } else if self.has_applied_all() {
+        } else if self.can_try() {
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             let first = self.log_time.stamp(now, version, checkpoint, &[]);
             let entries = self.try_group(&mut group, &first);
@@ -89,6 +89,11 @@ impl Member {
         self.requests.note_proposed(id, entries, group);
         self.has_readers = false;
         true
+    }
+
+    /// Whether a trial may begin: all entries are applied, and the driver has taken any long replies.
+    fn can_try(&self) -> bool {
+        self.has_applied_all() && self.requests.replies.bytes() < self.options.max_gathered_bytes
     }
 
     /// Whether an idle leader has a reason to append an entry. One reason is to free the parts of an outcome that an

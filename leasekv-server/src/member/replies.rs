@@ -1,6 +1,15 @@
 //! Replies to clients, buffered until the server's event loop takes them.
 
-use crate::redis::{Protocol, Reply};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use crate::buffer;
+use crate::redis::{Error, Protocol, Reply};
+
+/// A reply of up to this many bytes is passed on even if the memory for replies is used up.
+pub const SHORT_REPLY_BYTES: usize = 16 << 10;
+/// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
+const LONG_REPLY_BYTES: usize = 1 << 20;
 
 /// The ID of a client connection. IDs are never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,13 +25,43 @@ pub enum Answer<'a> {
     Close,
 }
 
+/// Like [`Answer`], but tells redirects from other replies, and hands over the buffer of a long reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outgoing<'a> {
+    Reply(Cow<'a, [u8]>),
+    /// The encoded error for a request that was not run, because another member leads.
+    Redirect(&'a [u8]),
+    Close,
+}
+
+impl Outgoing<'_> {
+    pub fn as_answer(&self) -> Answer<'_> {
+        match self {
+            Outgoing::Reply(bytes) => Answer::Reply(bytes),
+            Outgoing::Redirect(bytes) => Answer::Reply(bytes),
+            Outgoing::Close => Answer::Close,
+        }
+    }
+}
+
+/// One outcome in [`Replies`]. A number is the length of a reply in the shared buffer.
+#[derive(Clone, Debug)]
+enum Slot {
+    Reply(usize),
+    LongReply(Vec<u8>),
+    Redirect(usize),
+    Close,
+}
+
 /// The outcomes of requests on several connections, in the order in which they were added.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replies {
-    bytes: Vec<u8>,
-    /// One pair per request: the connection, and the offset in `bytes` where the reply ends. An offset of `None` means
-    /// "close the connection instead of replying".
-    ends: Vec<(ConnectionId, Option<usize>)>,
+    slots: Vec<(ConnectionId, Slot)>,
+    /// All replies but the long ones, one after the other.
+    shared: Vec<u8>,
+    long_bytes: usize,
+    /// The connections that are to be closed because their replies found no room.
+    flooded: BTreeSet<ConnectionId>,
 }
 
 impl Replies {
@@ -33,69 +72,171 @@ impl Replies {
         protocol: Protocol,
         write: impl FnOnce(&mut Reply<'_>),
     ) {
-        write(&mut Reply::new(protocol, &mut self.bytes));
-        self.ends.push((to, Some(self.bytes.len())));
-    }
-
-    /// Whether the replies take more than `max_bytes`, and the last one is for `connection` already.
-    pub(super) fn is_flooded_by(&self, connection: ConnectionId, max_bytes: usize) -> bool {
-        self.bytes.len() > max_bytes && self.ends.last().is_some_and(|(to, _)| *to == connection)
-    }
-
-    /// Takes back the most recent reply if `is_withheld` returns `true` for it. This lets a blocking command such as
-    /// `BLPOP` wait instead of replying nil. `start` is the reply's offset in the buffer.
-    pub(super) fn withhold(&mut self, start: usize, is_withheld: impl FnOnce(&[u8]) -> bool) {
-        if is_withheld(&self.bytes[start..]) {
-            self.bytes.truncate(start);
-            self.ends.pop();
+        let start = self.shared.len();
+        write(&mut Reply::new(protocol, &mut self.shared));
+        let length = self.shared.len() - start;
+        if length < LONG_REPLY_BYTES {
+            return self.slots.push((to, Slot::Reply(length)));
         }
+        // Copy the shorter part.
+        let long = match start > length {
+            true => self.shared.split_off(start),
+            false => {
+                let earlier = self.shared.drain(..start).collect();
+                std::mem::replace(&mut self.shared, earlier)
+            }
+        };
+        self.long_bytes += length;
+        self.slots.push((to, Slot::LongReply(long)));
+    }
+
+    /// Like [`add`](Self::add), but closes the connection instead if the replies take more than `max_bytes` already. A
+    /// single short reply is still added.
+    pub(super) fn add_within(
+        &mut self,
+        max_bytes: usize,
+        to: ConnectionId,
+        protocol: Protocol,
+        write: impl FnOnce(&mut Reply<'_>),
+    ) {
+        let is_full = self.bytes() > max_bytes;
+        let is_repeated = is_full && self.slots.last().is_some_and(|(last, _)| *last == to);
+        self.add(to, protocol, write);
+        let is_too_much = |reply: &[u8]| is_repeated || reply.len() > SHORT_REPLY_BYTES;
+        if is_full && self.withhold(is_too_much) {
+            self.flooded.insert(to);
+            self.close(to);
+        }
+    }
+
+    /// Whether [`add_within`](Self::add_within) has closed `connection`. Its further reads need not run.
+    pub(super) fn is_flooded(&self, connection: ConnectionId) -> bool {
+        self.flooded.contains(&connection)
+    }
+
+    /// Adds the error that sends a client to the leader.
+    pub(super) fn redirect(&mut self, to: ConnectionId, protocol: Protocol, moved: &Error) {
+        let start = self.shared.len();
+        Reply::new(protocol, &mut self.shared).error(moved);
+        self.slots
+            .push((to, Slot::Redirect(self.shared.len() - start)));
+    }
+
+    /// Takes back the most recent reply if `is_withheld` returns `true` for it, and returns whether it has. This lets a
+    /// blocking command such as `BLPOP` wait instead of replying nil.
+    pub(super) fn withhold(&mut self, is_withheld: impl FnOnce(&[u8]) -> bool) -> bool {
+        let (shared, long, reply) = match self.slots.last() {
+            Some(&(_, Slot::Reply(length))) => {
+                (length, 0, &self.shared[self.shared.len() - length..])
+            }
+            Some((_, Slot::LongReply(reply))) => (0, reply.len(), &reply[..]),
+            _ => return false,
+        };
+        let is_withheld = is_withheld(reply);
+        if is_withheld {
+            self.slots.pop();
+            self.shared.truncate(self.shared.len() - shared);
+            self.long_bytes -= long;
+        }
+        is_withheld
     }
 
     /// Adds all of `later`.
     pub(super) fn append(&mut self, mut later: Replies) {
-        let before = self.bytes.len();
-        match before {
-            // A reply can have hundreds of megabytes, so avoid a copy.
-            0 => self.bytes = later.bytes,
-            _ => self.bytes.append(&mut later.bytes),
-        }
-        let ends = later.ends.into_iter();
-        (self.ends).extend(ends.map(|(to, end)| (to, end.map(|end| before + end))));
+        buffer::append(&mut self.shared, later.shared);
+        self.long_bytes += later.long_bytes;
+        self.slots.append(&mut later.slots);
     }
 
     /// Frees the buffer's unused memory.
     pub(super) fn shrink(&mut self) {
-        self.bytes.shrink_to_fit();
+        self.shared.shrink_to_fit();
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes.len()
+        self.shared.len() + self.long_bytes
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.ends.is_empty()
+        self.slots.is_empty()
     }
 
     /// Queues an instruction to close `connection` without a reply.
     pub(super) fn close(&mut self, connection: ConnectionId) {
-        self.ends.push((connection, None));
+        self.slots.push((connection, Slot::Close));
     }
 
     /// Drains the buffer: calls `give` for each reply and each instruction to close a connection, oldest first.
-    pub(super) fn drain(&mut self, mut give: impl FnMut(ConnectionId, Answer<'_>)) {
-        /// The maximum capacity that the buffer keeps, so that one large reply does not occupy memory for ever.
-        const KEPT_BYTES: usize = 1 << 20;
-        let mut start = 0;
-        for (connection, end) in self.ends.drain(..) {
-            match end {
-                Some(end) => {
-                    give(connection, Answer::Reply(&self.bytes[start..end]));
-                    start = end;
-                }
-                None => give(connection, Answer::Close),
-            }
+    pub(super) fn drain(&mut self, mut give: impl FnMut(ConnectionId, Outgoing<'_>)) {
+        let mut rest = &self.shared[..];
+        let mut next = |length| rest.split_off(..length).expect("each slot has its bytes");
+        for (connection, slot) in self.slots.drain(..) {
+            let outgoing = match slot {
+                Slot::Reply(length) => Outgoing::Reply(next(length).into()),
+                Slot::LongReply(bytes) => Outgoing::Reply(bytes.into()),
+                Slot::Redirect(length) => Outgoing::Redirect(next(length)),
+                Slot::Close => Outgoing::Close,
+            };
+            give(connection, outgoing);
         }
-        self.bytes.clear();
-        self.bytes.shrink_to(KEPT_BYTES);
+        self.shared.clear();
+        self.shared.shrink_to(LONG_REPLY_BYTES);
+        self.long_bytes = 0;
+        self.flooded.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The connection and the length of each reply; `None` for a connection that is closed.
+    fn lengths(replies: &mut Replies) -> Vec<(u64, Option<usize>)> {
+        let mut lengths = Vec::new();
+        replies.drain(|to, outgoing| match outgoing.as_answer() {
+            Answer::Reply(bytes) => {
+                assert!(bytes.iter().all(|byte| u64::from(*byte) == to.0));
+                lengths.push((to.0, Some(bytes.len())));
+            }
+            Answer::Close => lengths.push((to.0, None)),
+        });
+        lengths
+    }
+
+    fn add(replies: &mut Replies, max_bytes: usize, to: u8, length: usize) {
+        let write = |reply: &mut Reply<'_>| reply.encoded(&vec![to; length]);
+        replies.add_within(max_bytes, ConnectionId(to.into()), Protocol::Resp2, write);
+    }
+
+    #[test]
+    fn long_and_short_replies_keep_their_order() {
+        let all = [5, 2 << 20, 900_000, 900_000, 1 << 20, 7];
+        let mut replies = Replies::default();
+        for (to, length) in (0..).zip(all) {
+            add(&mut replies, usize::MAX, to, length);
+        }
+        assert_eq!(replies.bytes(), all.iter().sum::<usize>());
+        let expected: Vec<_> = (0..).zip(all.map(Some)).collect();
+        assert_eq!(lengths(&mut replies), expected);
+        assert_eq!(replies.bytes(), 0);
+    }
+
+    #[test]
+    fn beyond_the_limit_only_single_short_replies_are_added() {
+        let mut replies = Replies::default();
+        for (to, length) in [(1, 2 << 20), (2, 2 << 20), (3, 5), (4, 5), (4, 5)] {
+            add(&mut replies, 1 << 20, to, length);
+        }
+        assert_eq!(replies.bytes(), (2 << 20) + 10);
+        assert_eq!(
+            lengths(&mut replies),
+            [
+                (1, Some(2 << 20)),
+                (2, None),
+                (3, Some(5)),
+                (4, Some(5)),
+                (4, None)
+            ]
+        );
     }
 }

@@ -26,7 +26,7 @@ use super::options::Options;
 use super::replies::{ConnectionId, Replies};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::keyspace::waiting::BlockingRequest;
-use crate::redis::{Command, Error, Keyspace, Kind, Protocol, Spec, find, pack};
+use crate::redis::{Command, Error, Keyspace, Kind, Protocol, Reply, Spec, find, pack};
 use leasekv::consensus::{LogId, Time};
 
 /// A client's request without its arguments.
@@ -178,33 +178,48 @@ impl Requests {
     pub(super) fn answer_tried(&mut self, tried: TriedReplies) {
         self.replies.append(tried.replies);
         for (request, wait, bytes) in tried.blocking {
-            let start = self.replies.bytes();
             (self.replies).add(request.connection, request.protocol, |reply| {
                 reply.encoded(&bytes)
             });
-            self.block_if_null(&request, wait, start);
+            self.block_if_null(&request, wait);
+        }
+    }
+
+    /// Runs a request and adds its reply, unless the replies take more than `max_bytes` already. In that case the
+    /// connection may be closed instead, and a write runs all the same.
+    pub(super) fn run(
+        &mut self,
+        request: &Request,
+        max_bytes: usize,
+        run: impl FnOnce(&mut Reply<'_>),
+    ) {
+        if !self.replies.is_flooded(request.connection) {
+            self.replies
+                .add_within(max_bytes, request.connection, request.protocol, run);
+        } else if request.is_write() {
+            run(&mut Reply::new(request.protocol, &mut Vec::new()));
         }
     }
 
     /// If a blocking request such as `BLPOP` has just run and found nothing, withdraws that reply and lets the request
-    /// wait for data. `start` is the reply's offset in the reply buffer.
+    /// wait for data.
     pub(super) fn block_if_empty(
         &mut self,
         request: &Request,
         args: &[&[u8]],
         keyspace: &Keyspace,
-        start: usize,
     ) {
         if request.spec.may_block()
+            && !self.replies.is_flooded(request.connection)
             && let Some(wait) = keyspace.blocking_request(request.spec, args)
         {
-            self.block_if_null(request, wait, start);
+            self.block_if_null(request, wait);
         }
     }
 
-    fn block_if_null(&mut self, request: &Request, wait: BlockingRequest, start: usize) {
+    fn block_if_null(&mut self, request: &Request, wait: BlockingRequest) {
         self.replies
-            .withhold(start, |reply| self.blocked.note_run(*request, wait, reply));
+            .withhold(|reply| self.blocked.note_run(*request, wait, reply));
     }
 
     /// Answers a blocking request that has timed out or was cancelled.
@@ -493,7 +508,7 @@ mod tests {
     fn replies(requests: &mut Requests) -> Vec<(u64, String)> {
         let mut replies = Vec::new();
         requests.replies.drain(|connection, answer| {
-            let text = match answer {
+            let text = match answer.as_answer() {
                 Answer::Reply(bytes) => String::from_utf8_lossy(bytes).into_owned(),
                 Answer::Close => "closed".to_owned(),
             };

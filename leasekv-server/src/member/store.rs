@@ -66,30 +66,11 @@ impl Store {
             &mut self.keyspace,
             requests,
             |keyspace, spec, args, request| {
-                if all
-                    .replies
-                    .is_flooded_by(request.connection, max_reply_bytes)
-                {
-                    if spec.kind == Kind::Write {
-                        keyspace.write(
-                            spec,
-                            args,
-                            &mut Reply::new(Protocol::Resp2, &mut Vec::new()),
-                        );
-                    }
-                    return all.replies.close(request.connection);
-                }
-                let start = all.replies.bytes();
-                all.replies
-                    .add(request.connection, request.protocol, |reply| {
-                        match spec.kind {
-                            Kind::Write => keyspace.write(spec, args, reply),
-                            Kind::Read | Kind::Connection => {
-                                keyspace.read(spec, args, now_ms, reply)
-                            }
-                        }
-                    });
-                all.block_if_empty(request, args, keyspace, start);
+                all.run(request, max_reply_bytes, |reply| match spec.kind {
+                    Kind::Write => keyspace.write(spec, args, reply),
+                    Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
+                });
+                all.block_if_empty(request, args, keyspace);
             },
         );
     }

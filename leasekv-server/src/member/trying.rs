@@ -51,12 +51,11 @@ impl Member {
             trial.disk_room = disk_room;
             for (request, args) in group.each(&group.writes) {
                 let run = |reply: &mut Reply| trial.request(request.spec, &args, reply);
-                let start = tried.replies.bytes();
                 (tried.replies).add(request.connection, request.protocol, run);
                 if request.spec.may_block()
                     && let Some(wait) = trial.keyspace().blocking_request(request.spec, &args)
                 {
-                    tried.replies.withhold(start, |reply| {
+                    tried.replies.withhold(|reply| {
                         tried.blocking.push((*request, wait, reply.to_vec()));
                         true
                     });

@@ -6,7 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::glob::matches;
+use super::glob::try_match;
+
+/// The most work for matching a pattern, for each byte of the pattern and the channel's name. Only a pattern with more
+/// bytes than this behind a `*` can need more.
+const STEPS_PER_BYTE: usize = 128;
 
 /// Maps each channel name or pattern to the IDs of the subscribed connections.
 pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
@@ -20,23 +24,20 @@ pub struct Channels {
     pub by_pattern: Subscribers,
     /// Published messages that await delivery, as (channel, payload). Messages without subscribers are dropped.
     pub messages: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The subscribers that have missed a message because their pattern took too long to match. They must be
+    /// disconnected.
+    pub too_slow: BTreeSet<u64>,
 }
 
 impl Channels {
     /// Returns the subscribers of `channel`, as (connection ID, pattern). The pattern is `Some` for a subscription made
     /// with `PSUBSCRIBE`.
     pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
-        let named = self
-            .by_name
-            .get(channel)
-            .into_iter()
-            .flatten()
-            .map(|number| (*number, None));
-        let matching = self
-            .by_pattern
-            .iter()
-            .filter(|(pattern, _)| matches(pattern, channel));
-        named.chain(
+        let named = self.by_name.get(channel).into_iter().flatten();
+        let matching = self.by_pattern.iter();
+        let matching =
+            matching.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
+        named.map(|number| (*number, None)).chain(
             matching
                 .flat_map(|(pattern, all)| all.iter().map(|number| (*number, Some(&**pattern)))),
         )
@@ -44,10 +45,52 @@ impl Channels {
 
     /// Keeps a message for delivery, and returns the number of its receivers.
     pub fn publish(&mut self, channel: &[u8], text: &[u8]) -> usize {
-        let count = self.receivers(channel).count();
+        let mut count = self.by_name.get(channel).map_or(0, BTreeSet::len);
+        self.by_pattern.retain(|pattern, subscribers| {
+            let matched = matches_quickly(pattern, channel);
+            match matched {
+                Ok(true) => count += subscribers.len(),
+                Ok(false) => {}
+                Err(TooSlow) => self.too_slow.append(subscribers),
+            }
+            matched.is_ok()
+        });
         if count > 0 {
             self.messages.push((channel.to_vec(), text.to_vec()));
         }
         count
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct TooSlow;
+
+/// Matches a pattern in linear time, or gives up.
+fn matches_quickly(pattern: &[u8], channel: &[u8]) -> Result<bool, TooSlow> {
+    let mut left = STEPS_PER_BYTE * (pattern.len() + channel.len());
+    try_match(pattern, channel, |steps| {
+        left = left.checked_sub(steps).ok_or(TooSlow)?;
+        Ok(())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_that_takes_quadratic_time_loses_its_subscribers() {
+        let mut channels = Channels::default();
+        for (subscriber, pattern) in [
+            (1, "*a".to_owned()),
+            (2, format!("*{}b", "a".repeat(4_000))),
+        ] {
+            channels
+                .by_pattern
+                .insert(pattern.as_bytes().into(), BTreeSet::from([subscriber]));
+        }
+        assert_eq!(channels.publish(&[b'a'; 100_000], b"text"), 1);
+        assert_eq!(channels.too_slow, BTreeSet::from([2]));
+        assert_eq!(channels.by_pattern.len(), 1);
     }
 }

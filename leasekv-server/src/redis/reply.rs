@@ -3,6 +3,7 @@
 use super::errors::Error;
 use super::number::integer;
 use super::request_limits::Guard;
+use crate::buffer;
 
 /// The approximate protocol overhead of a bulk string, in bytes.
 const FRAME_BYTES: usize = 8;
@@ -118,7 +119,7 @@ impl<'a> Reply<'a> {
     /// Writes a bulk string, which may have any bytes.
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.approx_bytes += bytes.len() + FRAME_BYTES;
-        self.to.reserve(bytes.len() + 16);
+        buffer::reserve(self.to, bytes.len() + 32);
         self.header(b'$', bytes.len());
         self.to.extend_from_slice(bytes);
         self.to.extend_from_slice(b"\r\n");
@@ -248,7 +249,7 @@ impl<'a> Reply<'a> {
 
     /// Writes a reply that is already encoded in this encoder's protocol version.
     pub fn encoded(&mut self, reply: &[u8]) {
-        self.to.extend_from_slice(reply);
+        buffer::append(self.to, reply);
     }
 
     /// Fails if the request has reached its time limit, or another limit before.

@@ -1,9 +1,10 @@
 //! The state of a client's connection: its settings, and the requests that have no reply yet.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use super::commands::channels::Subscriptions;
-use super::commands::transactions::Transaction;
+use super::commands::transactions::{Transaction, has_run};
 use super::dump::requests::Export;
 use super::stream::Output;
 use crate::redis::{Error, Parser, Protocol, Reply};
@@ -38,6 +39,11 @@ pub struct Client {
     pub watches: Vec<u8>,
     /// The number of the selected database.
     pub database: usize,
+    /// The database that is selected if the client's last request, a transaction, runs. Later requests wait until that
+    /// is known.
+    pub next_database: Option<usize>,
+    /// The estimated length of the reply to a request that waits for memory; 0 if there is no such request.
+    pub wanted_bytes: usize,
     /// Whether the client's last `SELECT` was refused because the store had only one database.
     pub is_in_wrong_database: bool,
     /// Whether the client treats this server as a Sentinel; `None` until a command has shown it.
@@ -127,6 +133,8 @@ impl Client {
             transaction: None,
             watches: Vec::new(),
             database: 0,
+            next_database: None,
+            wanted_bytes: 0,
             is_in_wrong_database: false,
             is_for_sentinel: None,
             subscriptions: Subscriptions::default(),
@@ -228,14 +236,27 @@ impl Client {
     /// Writes the reply to the oldest unanswered request, followed by any finished replies that this request was
     /// holding up. Returns the request, or `None` if all were already answered.
     pub fn answer(&mut self, reply: &[u8], output: &mut Output) -> Option<PendingRequest> {
+        self.answer_with(reply.into(), output)
+    }
+
+    /// Like [`answer`](Self::answer), but may take over the reply's buffer.
+    pub fn answer_with(
+        &mut self,
+        reply: Cow<'_, [u8]>,
+        output: &mut Output,
+    ) -> Option<PendingRequest> {
         let (request, following) = self.pending.pop_front()?;
+        if self.pending.is_empty()
+            && let Some(database) = self.next_database.take()
+            && has_run(&reply)
+        {
+            self.database = database;
+        }
         self.expected_bytes -= request.reply_bytes;
         self.longest_write.remove_first(self.pending.len());
-        output.buffer_mut().extend_from_slice(reply);
+        output.append(reply);
         let end = self.held_offset + following;
-        output
-            .buffer_mut()
-            .extend_from_slice(&self.held_replies[self.held_offset..end]);
+        output.append(self.held_replies[self.held_offset..end].into());
         self.held_offset = end;
         // Draining shifts the rest of the buffer, so wait until more than half of it is consumed. Then each byte is
         // moved at most once on average.

@@ -104,12 +104,12 @@ impl Connection {
     }
 
     /// The connection's current memory use. Memory limits apply only to Redis clients, so other connections report 0.
-    fn buffer_usage(&mut self) -> BufferUsage {
+    fn buffer_usage(&self) -> BufferUsage {
         match &self.remote {
             Remote::Client(client) => BufferUsage {
                 requests: self.input.len() + client.queued_bytes(),
                 // Count the whole output buffer, including bytes that were sent but not yet freed.
-                replies: self.output.buffer_mut().len() + client.held_bytes(),
+                replies: self.output.held_bytes() + client.held_bytes(),
             },
             _ => BufferUsage::default(),
         }

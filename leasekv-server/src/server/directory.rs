@@ -10,7 +10,6 @@ use super::disk_space::{DiskSpace, Reserve};
 use super::identity::Identity;
 use super::replay::Replay;
 use super::replay::marker::Marker;
-use super::settings::Settings;
 use crate::member::{Member, Recovered};
 use leasekv::consensus::Time;
 use leasekv::disk::{self, Failure, Job, Writer};
@@ -55,6 +54,8 @@ pub struct Directory {
     /// The bytes that were logged since the last snapshot began. After a start, all stored bytes count.
     logged_bytes: usize,
     pub space: DiskSpace,
+    /// Whether the disk is short of space: the next snapshot would leave less free space than the reserve.
+    pub is_low_on_space: bool,
 }
 
 /// A Raft write that was passed to the disk thread.
@@ -76,13 +77,22 @@ impl Directory {
     ///
     /// An error message: the reason why the directory cannot be used.
     pub fn open(
-        settings: &Settings,
+        path: &Path,
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Directory, Option<Recovered>), String> {
-        let path = &settings.data;
+        Directory::open_with_reserve(path, None, identity, wake)
+    }
+
+    /// Like [`open`](Self::open), with the value of `--disk-reserve`.
+    pub(super) fn open_with_reserve(
+        path: &Path,
+        reserve_bytes: Option<u64>,
+        identity: &Identity,
+        wake: impl Fn() + Send + 'static,
+    ) -> Result<(Directory, Option<Recovered>), String> {
         warn_of_redis_files(path);
-        let reserve = Reserve::of(path, settings.disk_reserve);
+        let reserve = Reserve::of(path, reserve_bytes);
         let segments = disk::Settings::with_segment_bytes(reserve.segment_bytes());
         let mut marker = Marker::for_server(path);
         let options = Replay::options(identity, &BTreeSet::new(), &mut marker);
@@ -105,7 +115,8 @@ impl Directory {
             in_flight: VecDeque::new(),
             sync_latencies: Vec::new(),
             logged_bytes: bytes,
-            space: DiskSpace::watch(path, reserve)?,
+            space: DiskSpace::watch(path, reserve_bytes)?,
+            is_low_on_space: false,
             stored_bytes: bytes,
         };
         Ok((directory, recovered))
@@ -165,7 +176,7 @@ impl Directory {
                 bytes,
             });
         }
-        let excess = match self.space.is_low() {
+        let excess = match self.is_low_on_space {
             true => SHORT_EXCESS_BYTES.max(keys / 8),
             false => MIN_EXCESS_BYTES.max(keys / 4 * 3),
         };

@@ -77,7 +77,7 @@ pub struct DiskSpace {
     watcher: Thread,
     /// The bytes of log that were passed to the disk thread since the start.
     queued_bytes: u64,
-    /// The free space that the next snapshots need, as of the last [`update`](Self::update).
+    /// The free space that the next snapshots need, as of the last call of [`is_low`](Self::is_low).
     snapshot_bytes: u64,
     is_low: bool,
 }
@@ -100,10 +100,13 @@ impl DiskSpace {
     /// Starts a thread that regularly measures the free disk space and checks that `directory` still has files. Both
     /// can block, so they must not run on the event loop.
     ///
+    /// `reserve_bytes` is how much space must remain free after writing the next snapshot. `None` selects the default.
+    ///
     /// # Errors
     ///
     /// If the thread cannot be started.
-    pub fn watch(directory: &Path, reserve: Reserve) -> Result<DiskSpace, String> {
+    pub fn watch(directory: &Path, reserve_bytes: Option<u64>) -> Result<DiskSpace, String> {
+        let reserve = Reserve::of(directory, reserve_bytes);
         let measured = Arc::new(Measurement::default());
         measured.measure(directory);
         let (watched, shared) = (directory.to_owned(), Arc::downgrade(&measured));
@@ -169,13 +172,8 @@ impl DiskSpace {
         reserve.saturating_add(self.snapshot_bytes)
     }
 
-    /// Whether the disk is short of space, as of the last [`update`](Self::update).
-    pub fn is_low(&self) -> bool {
-        self.is_low
-    }
-
     /// Decides whether the disk is short of space for a keyspace of `key_bytes`, and logs a change.
-    pub fn update(&mut self, key_bytes: usize) {
+    pub fn is_low(&mut self, key_bytes: usize) -> bool {
         let (free, keys) = (self.free_bytes(), key_bytes as u64);
         // Short commands can create much data. The next snapshot then takes more space than it frees, and must still
         // leave room for the one after it.
@@ -191,6 +189,7 @@ impl DiskSpace {
                 false => info!("the disk has room again: {free} bytes are free"),
             }
         }
+        self.is_low
     }
 
     /// The disk space that a leader's requests may use. `is_cluster_short` says whether too few members have their

@@ -33,7 +33,8 @@ use super::signals::Signals;
 use super::stream::Stream;
 use super::tls::{Tls, Usage};
 use super::{export, frames, greeting, http, identity, machine, members, serving};
-use crate::member::{self, peers::REJOIN};
+use crate::buffer;
+use crate::member::{self, Outgoing, peers::REJOIN};
 use leasekv::consensus::Time;
 use leasekv::disk::Failure;
 use leasekv::id::Id;
@@ -254,18 +255,18 @@ impl Server {
             let before = self.shared.node.known_leader();
             self.shared
                 .node
-                .step(|node| self.keep_alive.prepare(node))?;
+                .step_with(|node| self.keep_alive.prepare(node))?;
             let removed = lock(&self.links).update_members(&self.shared.node);
             for removed in removed {
                 // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
                 self.disconnect(removed, "the member was removed", |_| true);
             }
-            self.shared.node.send_messages(&self.links);
+            self.shared.node.send_messages_shared(&self.links);
             lock(&self.links).ping(&self.shared.node);
             // Start replicating and saving new log entries before replying to clients, so that the entries commit
             // sooner.
             let now = self.shared.node.now();
-            lock(&self.links).advance(now, polled_at, &mut self.shared.node.peers);
+            lock(&self.links).advance_as_of(now, polled_at, &mut self.shared.node.peers);
             self.keep_alive.while_storing(|| self.shared.node.store());
             let is_replaced = self.shared.node.take_replaced();
             self.answer(is_replaced);
@@ -369,7 +370,7 @@ impl Server {
             Token(token) if token < FIRST_CONNECTION => {
                 let now = self.shared.node.now();
                 let peers = &mut self.shared.node.peers;
-                if let Some(opened) = lock(&self.links).handle_event(event.token(), now, peers) {
+                if let Some(opened) = lock(&self.links).receive(event.token(), now, peers) {
                     self.shared.node.member.note_link_opened(opened);
                 }
             }
@@ -540,7 +541,7 @@ impl Server {
             Err(error) => return Err(error.to_string()),
         };
         if connection.is_paused {
-            connection.input.extend_from_slice(&self.buffer[..count]);
+            buffer::append(&mut connection.input, &self.buffer[..count]);
             return Ok(());
         }
         if connection.is_half_closed || connection.stream.may_have_more(count, READ_BYTES) {
@@ -561,7 +562,7 @@ impl Server {
                 connection.input = fresh[used..].to_vec();
             }),
             false => {
-                kept.extend_from_slice(fresh);
+                buffer::append(&mut kept, fresh);
                 self.process(connection, &kept).map(|used| {
                     kept.drain(..used);
                     // Free the memory that a long request has used.
@@ -704,26 +705,32 @@ impl Server {
         for duration in node.directory.sync_latencies.drain(..) {
             metrics.note_sync(duration);
         }
-        node.member.drain_replies(|to, answer| {
+        node.member.drain_outgoing(|to, outgoing| {
             let Some(connection) = connections.by_id(to.0) else {
                 return;
             };
             let Remote::Client(client) = &mut connection.remote else {
                 return;
             };
-            let is_flooded = connection.output.len() > settings.max_unread_bytes();
-            let closes_instead = |reply: &[u8]| {
-                is_flooded || is_replaced && !client.is_readonly && reply.starts_with(b"-MOVED ")
+            let unread = connection.output.len();
+            let fits =
+                |reply: &[u8]| unread == 0 || unread + reply.len() <= settings.max_unread_bytes();
+            let reply = match outgoing {
+                Outgoing::Reply(bytes) => Some(bytes),
+                Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => {
+                    Some(bytes.into())
+                }
+                Outgoing::Redirect(_) | Outgoing::Close => None,
             };
-            match answer {
-                member::Answer::Reply(bytes) if !closes_instead(bytes) => {
-                    if let Some(request) = client.answer(bytes, &mut connection.output)
+            match reply.filter(|bytes| fits(bytes)) {
+                Some(bytes) => {
+                    if let Some(request) = client.answer_with(bytes, &mut connection.output)
                         && request.blocking_bytes.is_none()
                     {
                         metrics.note_answer(request.is_write, now.since(request.at));
                     }
                 }
-                member::Answer::Reply(_) | member::Answer::Close => {
+                None => {
                     client.drop_pending();
                     connection.is_closing = true;
                 }
@@ -863,6 +870,7 @@ impl Server {
         while self.shared.connections.buffer_usage.requests > limit
             && self.cut_off_largest(|connection| connection.measured_usage.requests)
         {}
+        while self.has_too_many_replies() && self.cut_off_largest(|it| it.measured_usage.replies) {}
         // If unsent replies exceed the memory limit, disconnect a client that is not reading its replies at all. Slow
         // readers can stay, because backpressure keeps their buffers from growing.
         if self.shared.connections.buffer_usage.replies > limit && now >= self.next_tick {
@@ -872,6 +880,18 @@ impl Server {
                 _ => 0,
             });
         }
+    }
+
+    /// Whether replies that were far longer than their estimates have piled up. The client with the most is not
+    /// counted, because a single reply may exceed the limit.
+    fn has_too_many_replies(&self) -> bool {
+        let (connections, limit) = (
+            &self.shared.connections,
+            self.shared.settings.max_unread_bytes(),
+        );
+        let largest = || connections.iter().map(|it| it.measured_usage.replies).max();
+        let total = connections.buffer_usage.replies;
+        total > limit && total - largest().unwrap_or(0) > limit
     }
 
     /// Disconnects the client that uses the most memory, as measured by `bytes`. Returns `false` if no client uses any.

@@ -30,7 +30,7 @@ use super::tls::Tls;
 use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::StatusUpdate;
 use crate::member::{Batch, Peers};
-use leasekv::consensus::{Envelope, Time};
+use leasekv::consensus::{Envelope, Message, Time};
 use leasekv::id::Id;
 
 /// The limit for a link's send buffer. While it is exceeded, new messages are dropped.
@@ -245,8 +245,17 @@ impl Links {
         (self.links.iter()).any(|link| link.to == to && link.has_room())
     }
 
+    /// Sends a message to a member, unless its link has no room.
+    pub fn send(&mut self, to: Id, message: &Message<Batch>) {
+        if self.has_room(to) {
+            let mut frame = Vec::new();
+            frames::write_message(message, &mut frame);
+            self.send_frame(to, &mut frame);
+        }
+    }
+
     /// Sends an encoded frame to a member whose link [has room](Self::has_room). Leaves `frame` empty.
-    pub fn send(&mut self, to: Id, frame: &mut Vec<u8>) {
+    pub(super) fn send_frame(&mut self, to: Id, frame: &mut Vec<u8>) {
         if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
             if let State::Open(_, liveness, _) = &mut link.state {
                 liveness.note_message_sent(frame.len());
@@ -341,8 +350,12 @@ impl Links {
     }
 
     /// Handles a mio readiness event for a link's socket: reads from the socket, and closes the link if that fails.
-    /// Returns the peer if its link has just opened.
-    pub fn handle_event(&mut self, token: Token, now: Time, peers: &mut Peers) -> Option<Id> {
+    pub fn handle_event(&mut self, token: Token, now: Time, peers: &mut Peers) {
+        self.receive(token, now, peers);
+    }
+
+    /// Like [`handle_event`](Self::handle_event), and returns the peer if its link has just opened.
+    pub(super) fn receive(&mut self, token: Token, now: Time, peers: &mut Peers) -> Option<Id> {
         let link = self.links.iter_mut().find(|link| link.token == token)?;
         let was_open = link.is_open();
         if let Err(problem) = link.receive(now, peers) {
@@ -371,9 +384,13 @@ impl Links {
     }
 
     /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
-    ///
-    /// `polled_at` is when the event loop last looked for events. A peer's silence is measured only up to then.
-    pub fn advance(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
+    pub fn advance(&mut self, now: Time, peers: &mut Peers) {
+        self.advance_as_of(now, now, peers);
+    }
+
+    /// Like [`advance`](Self::advance), but measures a peer's silence only up to `polled_at`, when the event loop last
+    /// looked for events.
+    pub(super) fn advance_as_of(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
         while let Ok((to, address, found)) = self.lookups.1.try_recv() {
             if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
                 link.finish_lookup(address, found, now, peers);

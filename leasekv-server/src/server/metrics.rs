@@ -226,7 +226,7 @@ impl Metrics {
             ("resident_bytes", "The memory of the process that is in RAM", resident),
             ("disk_free_bytes", "Disk space that is free for the log and the next snapshot", space.free_bytes() as f64),
             ("disk_needed_bytes", "The free disk space below which the disk is short", space.needed_bytes() as f64),
-            ("disk_short", "1 if the disk is short of space", f64::from(u8::from(space.is_low()))),
+            ("disk_short", "1 if the disk is short of space", f64::from(u8::from(node.directory.is_low_on_space))),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),
             ("voter", "1 if this member has a vote", f64::from(u8::from(consensus.members().is_voter(member.id())))),
             ("voters", "Members that have a vote", voters as f64),

@@ -1,5 +1,6 @@
 //! Connects a Raft member to the real clocks and to its data directory.
 
+use std::borrow::BorrowMut;
 use std::sync::Mutex;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -90,11 +91,12 @@ impl Node {
         let identity = Identity::read(settings)?;
         let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
-        let (mut directory, recovered) = Directory::open(settings, &identity, move || {
-            // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
-            let _ = woken.try_send(());
-            wake();
-        })?;
+        let (mut directory, recovered) =
+            Directory::open_with_reserve(path, settings.disk_reserve, &identity, move || {
+                // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
+                let _ = woken.try_send(());
+                wake();
+            })?;
         let now = clock.now();
         let options = Options {
             max_reply_bytes: settings.max_unread_bytes(),
@@ -165,10 +167,10 @@ impl Node {
         while !node.directory.is_durable(ticket) {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();
-            node.step(|_| ()).map_err(failed)?;
+            node.step().map_err(failed)?;
             node.store();
         }
-        node.step(|_| ()).map_err(failed)?;
+        node.step().map_err(failed)?;
         Ok(node)
     }
 
@@ -218,12 +220,17 @@ impl Node {
     }
 
     /// Processes everything that has happened since the last call: progress of the disk, messages, requests and
-    /// timeouts. Calls `before_work` just before the part that may take long.
+    /// timeouts.
     ///
     /// # Errors
     ///
     /// If the disk has failed, or the files in the data directory were removed.
-    pub fn step(&mut self, before_work: impl FnOnce(&Node)) -> Result<(), Failure> {
+    pub fn step(&mut self) -> Result<(), Failure> {
+        self.step_with(|_| ())
+    }
+
+    /// Like [`step`](Self::step), and calls `before_work` just before the part that may take long.
+    pub(super) fn step_with(&mut self, before_work: impl FnOnce(&Node)) -> Result<(), Failure> {
         let now = self.now();
         if let Some(number) = self.directory.durable(now)? {
             self.member.note_durable(now, number);
@@ -238,10 +245,11 @@ impl Node {
         if !self.member.consensus().members().peers().is_empty() {
             self.directory.space.check_files_exist()?;
         }
-        self.directory.space.update(self.member.keyspace().bytes());
+        self.directory.is_low_on_space =
+            self.directory.space.is_low(self.member.keyspace().bytes());
         self.peers.set_state(Status {
             has_log: self.member.consensus().has_log(),
-            lacks_room: self.directory.space.is_low(),
+            lacks_room: self.directory.is_low_on_space,
         });
         let room = self.directory.space.room(self.peers.lacks_disk_space());
         self.member.set_disk_room(room);
@@ -297,20 +305,25 @@ impl Node {
     }
 
     /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
-    pub fn send_messages(&mut self, links: &Mutex<Links>) {
+    pub fn send_messages(&mut self, links: &mut Links) {
+        self.send_messages_shared(&Mutex::new(links));
+    }
+
+    /// Like [`send_messages`](Self::send_messages), for links that another thread also uses.
+    pub(super) fn send_messages_shared(&mut self, links: &Mutex<impl BorrowMut<Links>>) {
         let now = self.now();
         // Send the status update before any vote. It tells the peers how recent this data directory is. If an older
         // backup is restored later, they can refuse it: it lacks the vote, and would let this member vote twice.
         if let Some(notice) = self.peers.take_status_update(now) {
-            lock(links).broadcast_status(&notice);
+            (*lock(links)).borrow_mut().broadcast_status(&notice);
         }
         let takes_part = self.peers.takes_part(now);
         for envelope in self.member.take_messages() {
             let to = envelope.to;
-            if takes_part && self.peers.is_reachable(to) && lock(links).has_room(to) {
+            if takes_part && self.peers.is_reachable(to) && (*lock(links)).borrow().has_room(to) {
                 // Encode without the lock, so that a long message does not hold up the keep-alives.
                 frames::write_message(&envelope.message, &mut self.frame);
-                lock(links).send(to, &mut self.frame);
+                (*lock(links)).borrow_mut().send_frame(to, &mut self.frame);
             }
         }
     }

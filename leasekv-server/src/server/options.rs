@@ -44,7 +44,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("max-request", "BYTES", "the longest request [default: 16777216]"),
     option("max-request-time", "SECONDS", "the longest that one script, transaction or costly command may run;\nthen it fails and changes nothing [default: 20]"),
     option("max-outcome", "BYTES", "the most that one script or transaction may write to the log;\nthen it fails and changes nothing [default: 512mb]"),
-    option("max-buffers", "BYTES", "the memory for unfinished requests of all clients, and as much again\nfor replies that they have not read [default: 268435456]"),
+    option("max-buffers", "BYTES", "the memory for unfinished requests of all clients, and as much again\nfor replies that they have not read [default: 268435456, or less\nwith a smaller --max-memory]"),
     option("max-memory", "BYTES", "refuse writes that need memory while the keys take more, such as 2gb\n[default: 0, no limit]"),
     option("disk-reserve", "BYTES", "refuse writes that need room while the disk has less than this and the next\nsnapshot [default: 128mb, or an eighth of a smaller disk]"),
     option("hold-version", "", "keep the cluster's present data format, so that all members can go back to\nthe previous release; one member with this option is enough"),

@@ -50,7 +50,7 @@ pub enum Admission {
 ///
 /// The reply buffers of all clients share one memory budget. A single client may use the whole budget, because clients
 /// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
-/// uses less than `budget / number of clients`.
+/// uses less than `budget / number of clients`, including the reply to a request that [waits](Client::wanted_bytes).
 fn admit(
     client: &Client,
     own_bytes: usize,
@@ -62,11 +62,15 @@ fn admit(
     if client.is_refused() {
         return Admission::Refuse;
     }
-    if client.blocking_bytes().is_some() || client.is_readonly && shared.node.is_catching_up(now) {
+    if client.blocking_bytes().is_some()
+        || client.next_database.is_some()
+        || client.is_readonly && shared.node.is_catching_up(now)
+    {
         return Admission::Wait;
     }
     let room = shared.settings.max_buffer_bytes;
-    if own_bytes + others_bytes >= room && own_bytes >= room / shared.connections.clients.max(1) {
+    let share = || room / shared.connections.clients.max(1);
+    if own_bytes + others_bytes >= room && own_bytes + client.wanted_bytes >= share() {
         return match stuck_since {
             Some(since) if now.since(since) >= REFUSED_AFTER => Admission::Refuse,
             _ => Admission::Wait,
@@ -114,7 +118,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     let mut at = 0;
     let mut is_closing = false;
     while at < bytes.len() && !is_closing {
-        let own_bytes = output.buffer_mut().len() + client.held_bytes();
+        let own_bytes = output.held_bytes() + client.held_bytes();
         let admission = admit(client, own_bytes, others_bytes, *stuck_since, shared, now);
         if admission == Admission::Wait {
             connection.is_paused = true;
@@ -125,12 +129,22 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             is_authenticated: client.is_authenticated,
             ..Limits::default()
         };
+        let (start, has_waited) = (at, std::mem::take(&mut client.wanted_bytes) > 0);
+        let is_full = own_bytes + others_bytes >= shared.settings.max_buffer_bytes;
         match parser.next(bytes, &mut at, &limits) {
             Ok(Some(args)) if admission == Admission::Refuse => {
                 transactions::note_refusal(client, args[0]);
                 client.refuse();
             }
             Ok(Some(args)) => {
+                if is_full
+                    && !has_waited
+                    && let Some(bytes) = long_reply_bytes(client, &args, shared)
+                {
+                    // Decide again, with the reply's length.
+                    (at, client.wanted_bytes) = (start, bytes);
+                    continue;
+                }
                 let caller = commands::Caller {
                     connection_id: connection.id,
                     from: connection.from,
@@ -163,6 +177,27 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     is_closing |= since.is_some_and(|since| now.since(since) >= patience);
     connection.is_closing |= is_closing;
     at
+}
+
+/// Estimates the length of the reply to a request; `None` if it is short.
+fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<usize> {
+    let spec = redis::look_up(args)
+        .ok()
+        .filter(|_| client.is_authenticated)?;
+    let keyspace = shared.node.member.keyspace();
+    let bytes = match &client.transaction {
+        Some(transaction) if spec.command == Command::Exec => {
+            let (spec, args) = transaction.request(&[]).ok()?;
+            keyspace.reply_bytes(spec, &args)
+        }
+        None if spec.kind == Kind::Read
+            || spec.kind == Kind::Write && spec.returns_values(args) =>
+        {
+            keyspace.reply_bytes(spec, &with_prefix(client.database, args))
+        }
+        _ => 0,
+    };
+    (bytes > member::SHORT_REPLY_BYTES).then_some(bytes)
 }
 
 /// Processes a request. Returns whether the connection ends after it.
@@ -249,7 +284,10 @@ fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Re
         _ => submit(caller, spec, &args, shared, now),
     });
     match submitted {
-        Ok(()) => caller.client.database = transaction.database(),
+        Ok(()) => {
+            let selected = Some(transaction.database());
+            caller.client.next_database = selected.filter(|it| *it != caller.client.database);
+        }
         Err(_) => transactions::unwatch(&watches, &mut shared.node.member, now),
     }
     submitted

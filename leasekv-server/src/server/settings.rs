@@ -190,12 +190,14 @@ impl Settings {
         let most = format!("1024 to {MAX_REQUEST_BYTES_LIMIT}");
         let max_request =
             given.take("max-request", &most, bytes(1_024..=MAX_REQUEST_BYTES_LIMIT))?;
+        let max_request = max_request.unwrap_or(16 << 20);
         let seconds = "seconds above 0, such as 20 or 0.5, and 1000000 at most";
         let max_request_time = given.take("max-request-time", seconds, read_seconds)?;
         let max_buffers = "a number of bytes, 1048576 at least";
         let max_buffers = given.take("max-buffers", max_buffers, bytes(1 << 20..=usize::MAX))?;
         let size = "a number of bytes, such as 512mb or 2gb";
         let max_memory = given.take("max-memory", size, read_bytes)?;
+        let max_memory = max_memory.filter(|bytes| *bytes > 0);
         let max_outcome = given.take("max-outcome", size, read_bytes)?;
         let disk_reserve = given.take("disk-reserve", size, read_bytes)?;
         let ends_with_parent = given.take("end-with-parent", "yes or no", flag)?;
@@ -254,11 +256,11 @@ impl Settings {
             tls,
             http,
             max_clients: max_clients.unwrap_or(10_000),
-            max_request_bytes: max_request.unwrap_or(16 << 20),
+            max_request_bytes: max_request,
             max_request_time: max_request_time.unwrap_or(RequestLimits::default().time),
             max_outcome_bytes: max_outcome.unwrap_or(RequestLimits::default().outcome_bytes),
-            max_buffer_bytes: max_buffers.unwrap_or(256 << 20),
-            max_memory: max_memory.filter(|bytes| *bytes > 0),
+            max_buffer_bytes: max_buffers.unwrap_or(default_buffer_bytes(max_memory, max_request)),
+            max_memory,
             disk_reserve: disk_reserve.map(|bytes| bytes as u64),
             ends_with_parent: ends_with_parent.unwrap_or(false),
             holds_version: holds_version.unwrap_or(false),
@@ -291,6 +293,13 @@ impl Settings {
             _ => configured.to_owned(),
         }
     }
+}
+
+/// The default for `--max-buffers`: as much as for the keys, but enough for two requests, and 256 MiB at most.
+fn default_buffer_bytes(max_memory: Option<usize>, max_request_bytes: usize) -> usize {
+    max_memory
+        .unwrap_or(usize::MAX)
+        .clamp((2 * max_request_bytes).max(32 << 20), 256 << 20)
 }
 
 /// The form of a list of addresses, for error messages.

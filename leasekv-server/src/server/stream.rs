@@ -1,11 +1,15 @@
 //! A connection with or without TLS, and a buffer for its output.
 
+use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::Duration;
 
 use mio::net::TcpStream;
 use rustix::net::sockopt::set_socket_linger;
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
+
+use crate::buffer;
 
 /// A non-blocking connection. Reads and writes that are not possible now fail with [`ErrorKind::WouldBlock`].
 ///
@@ -133,8 +137,11 @@ fn flush_tls<S>(connection: &mut ConnectionCommon<S>, socket: &mut TcpStream) ->
 /// A buffer for bytes that are to be sent.
 #[derive(Debug)]
 pub struct Output {
+    /// Buffers that are sent before `bytes`. Long replies wait here, so that they are never copied.
+    earlier: VecDeque<Vec<u8>>,
+    earlier_bytes: usize,
     bytes: Vec<u8>,
-    /// The number of bytes at the beginning of `bytes` that are already sent.
+    /// The number of bytes at the beginning of the first buffer that are already sent.
     sent: usize,
     /// The capacity to which the buffer shrinks once everything has been sent.
     idle_capacity: usize,
@@ -145,6 +152,8 @@ impl Output {
     /// larger.
     pub fn with_idle_capacity(idle_capacity: usize) -> Output {
         Output {
+            earlier: VecDeque::new(),
+            earlier_bytes: 0,
             bytes: Vec::new(),
             sent: 0,
             idle_capacity,
@@ -156,9 +165,27 @@ impl Output {
         &mut self.bytes
     }
 
+    /// Appends bytes. Owned ones are not copied.
+    pub fn append(&mut self, bytes: Cow<'_, [u8]>) {
+        match bytes {
+            Cow::Borrowed(bytes) => buffer::append(&mut self.bytes, bytes),
+            Cow::Owned(long) => {
+                self.earlier_bytes += self.bytes.len() + long.len();
+                let buffers = [std::mem::take(&mut self.bytes), long];
+                self.earlier
+                    .extend(buffers.into_iter().filter(|it| !it.is_empty()));
+            }
+        }
+    }
+
+    /// The number of bytes in memory, including those that were sent but not yet freed.
+    pub fn held_bytes(&self) -> usize {
+        self.earlier_bytes + self.bytes.len()
+    }
+
     /// The number of unsent bytes.
     pub fn len(&self) -> usize {
-        self.bytes.len() - self.sent
+        self.held_bytes() - self.sent
     }
 
     pub fn is_empty(&self) -> bool {
@@ -173,7 +200,10 @@ impl Output {
     /// If the connection is broken.
     pub fn send(&mut self, to: &mut Stream) -> io::Result<bool> {
         while !self.is_empty() {
-            match to.write(&self.bytes[self.sent..]) {
+            if let Some(done) = self.earlier.pop_front_if(|it| it.len() == self.sent) {
+                (self.earlier_bytes, self.sent) = (self.earlier_bytes - done.len(), 0);
+            }
+            match to.write(&self.earlier.front().unwrap_or(&self.bytes)[self.sent..]) {
                 // With TLS this means that its buffer is full, because the socket has blocked.
                 Ok(0) if !matches!(to, Stream::Plain(_)) => {
                     self.drop_sent();
@@ -189,6 +219,7 @@ impl Output {
                 Err(error) => return Err(error),
             }
         }
+        (self.earlier, self.earlier_bytes) = (VecDeque::new(), 0);
         self.bytes.clear();
         self.bytes.shrink_to(self.idle_capacity);
         self.sent = 0;
@@ -201,7 +232,7 @@ impl Output {
     /// Removes the sent bytes from the front of the buffer. This moves all remaining bytes, so it is done only once
     /// more than half of the buffer has been sent.
     fn drop_sent(&mut self) {
-        if self.sent > self.bytes.len() / 2 {
+        if self.earlier.is_empty() && self.sent > self.bytes.len() / 2 {
             self.bytes.drain(..self.sent);
             self.sent = 0;
         }

@@ -8,7 +8,6 @@
 //! | case | Redis | this project |
 //! | --- | --- | --- |
 //! | queuing `HELLO` or a subscription after `MULTI` | supported | an error |
-//! | `SELECT` in a transaction after `WATCH` | supported | an error |
 //! | `SELECT` of a missing database in a transaction | an error in the reply to `EXEC` | no command is run |
 //! | `SET … IFEQ`, `ONCE` | unknown to version 7.0 | supported |
 //! | a zero byte in an option (`ex\0y`) | ends the option | is a part of the option |

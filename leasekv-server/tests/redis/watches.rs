@@ -44,7 +44,6 @@ struct Pair {
     ours: Client,
     theirs: Client,
     is_in_transaction: bool,
-    is_watching: bool,
 }
 
 impl Pair {
@@ -59,14 +58,10 @@ impl Pair {
         };
         let form = forms.choose(rng).expect("one");
         match (*form, self.is_in_transaction) {
-            ("exec" | "discard", true) | ("reset", _) | ("unwatch", false) => {
-                self.is_watching = false;
+            ("exec" | "discard", true) | ("reset", _) => {
                 self.is_in_transaction = false;
             }
             ("multi", _) => self.is_in_transaction = true,
-            // Avoid `SELECT` in a transaction after `WATCH`: our server refuses it, but Redis does not.
-            ("select 1", true) if self.is_watching => return key_command(rng),
-            (form, false) if form.starts_with("watch") => self.is_watching = true,
             _ => {}
         }
         let words = form.split(' ').map(|word| match word {
@@ -134,7 +129,6 @@ pub(crate) fn compare() {
         ours: ours.client(0),
         theirs: Client::connect(theirs.address()).expect("it listens"),
         is_in_transaction: false,
-        is_watching: false,
     });
     let (mut run, mut aborted) = (0, 0);
     for seed in 0..SEQUENCES {
@@ -142,7 +136,7 @@ pub(crate) fn compare() {
         let mut log = String::new();
         for pair in &mut pairs {
             pair.submit(&[words("reset"), words("flushall")]);
-            (pair.is_in_transaction, pair.is_watching) = (false, false);
+            pair.is_in_transaction = false;
         }
         for _ in 0..PIPELINES {
             let number = rng.random_range(0..CONNECTIONS);

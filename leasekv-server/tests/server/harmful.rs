@@ -171,3 +171,72 @@ fn replies_that_are_far_longer_than_expected_end_only_their_connection() {
     }
     await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(2));
 }
+
+#[test]
+fn many_clients_that_read_a_large_value_take_turns() {
+    let cluster = small_cluster(&[]);
+    let length = cluster.submit_with_retries(&["SETRANGE", "k", "15999999", "x"]);
+    assert_eq!(length, Value::Integer(16_000_000));
+    for command in ["GET", "GETEX"] {
+        let mut clients: Vec<Client> = (0..30).map(|_| cluster.leader_client()).collect();
+        for client in &mut clients {
+            client.send(&request(&[command, "k"])).expect("it is read");
+        }
+        std::thread::scope(|scope| {
+            for client in &mut clients {
+                scope.spawn(|| {
+                    let value = client.read().expect("a reply");
+                    assert!(matches!(value, Value::Bulk(bytes) if bytes.len() == 16_000_000));
+                });
+            }
+        });
+    }
+}
+
+#[test]
+fn a_large_entry_for_many_blocked_readers_ends_no_member() {
+    let cluster = small_cluster(&[]);
+    let mut writer = cluster.leader_client();
+    let mut readers: Vec<Client> = (0..100).map(|_| cluster.leader_client()).collect();
+    for reader in &mut readers {
+        let read = request(&["XREAD", "BLOCK", "0", "STREAMS", "s", "0"]);
+        reader.send(&read).expect("it is read");
+    }
+    wait_until("all readers are blocked", || {
+        writer
+            .submit(&["INFO", "clients"])
+            .text()
+            .contains("blocked_clients:100")
+            .then_some(())
+    });
+    writer.submit(&["XADD", "s", "*", "field", &"x".repeat(8 << 20)]);
+    assert_eq!(writer.submit(&["XLEN", "s"]), Value::Integer(1));
+}
+
+#[test]
+fn a_transaction_that_reaches_a_limit_selects_no_database() {
+    let cluster = small_cluster(&[]);
+    let mut client = cluster.leader_client();
+    assert_eq!(client.submit(&["SET", "here", "1"]), Value::ok());
+    let commands = [
+        numbered("SELECT 1", 1),
+        numbered("SETRANGE k# 16000000 x", 20),
+    ];
+    assert_error(
+        &transaction(&mut client, commands.concat()),
+        "OOM",
+        "--max-memory",
+    );
+    assert_eq!(client.submit(&["EXISTS", "here"]), Value::Integer(1));
+}
+
+#[test]
+fn many_short_elements_reach_the_limit_before_the_process_does() {
+    let cluster = small_cluster(&[]);
+    let mut client = cluster.leader_client();
+    let fill = "for i = 1, 20000 do redis.call('ZADD', 'z', i, 'm' .. i) end";
+    client.submit(&["EVAL", fill, "0"]);
+    let reply = transaction(&mut client, numbered("ZUNIONSTORE k# 1 z", 300));
+    assert_error(&reply, "OOM", "--max-memory");
+    await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(1));
+}

@@ -181,14 +181,7 @@ fn watches_have_limits() {
     for _ in 0..5_000 {
         assert_eq!(client.read().expect("a reply"), Value::ok());
     }
-    let (replies, end) = try_transact(&mut client, &[&["SELECT", "1"]]).expect("replies");
-    assert_eq!(
-        replies,
-        [error(
-            "ERR SELECT is not allowed in a transaction after WATCH"
-        )]
-    );
-    assert_eq!(end, error(ABORTED));
+    assert_eq!(client.submit(&["UNWATCH"]), Value::ok());
     assert_eq!(client.submit(&["WATCH", &format!("{key}y")]), Value::ok());
 }
 

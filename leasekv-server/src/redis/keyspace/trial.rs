@@ -96,6 +96,9 @@ struct Usage {
     has_freed: bool,
     /// The size of its messages. A member with subscribers copies them all before it delivers the first.
     published_bytes: usize,
+    /// The growth of the keys beyond the length of the commands. It counts three times, because short keys and elements take
+    /// that much more memory than their sizes say.
+    structure_bytes: usize,
 }
 
 /// A running trial. See the module's documentation.
@@ -226,9 +229,12 @@ impl Trial<'_> {
     /// Runs a write command under the request's limits.
     fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         // Check before the command as well, because its arguments may be far too large.
-        self.check_memory(args.iter().map(|arg| arg.len()).sum(), reply)?;
-        let freed = self.keyspace.databases.shrinks();
+        let length = args.iter().map(|arg| arg.len()).sum();
+        self.check_memory(length, reply)?;
+        let (freed, before) = (self.keyspace.databases.shrinks(), self.keyspace.key_bytes());
         self.log(spec, args, reply);
+        let payload = length + super::padding_bytes(spec, args);
+        self.usage.structure_bytes += self.keyspace.key_bytes().saturating_sub(before + payload);
         self.usage.has_added |= reply.guard.is_some() && spec.may_add(args);
         self.usage.has_freed |= self.keyspace.databases.shrinks() != freed;
         self.check_memory(0, reply)
@@ -347,6 +353,10 @@ impl Host for Trial<'_> {
 
     fn held_bytes(&self) -> usize {
         let added = (self.keyspace.key_bytes()).saturating_sub(self.usage.key_bytes_before);
-        added + self.usage.published_bytes + self.outcome.len() - self.usage.outcome_before
+        added
+            + 2 * added.min(self.usage.structure_bytes)
+            + self.usage.published_bytes
+            + self.outcome.len()
+            - self.usage.outcome_before
     }
 }

@@ -191,7 +191,8 @@ pub fn announce(before: Id, shared: &Shared) {
 }
 
 /// Writes newly published messages to the subscribers' connections, and adds the connections' indices to `dirty`.
-/// Returns the connections that must be closed because their unread messages take too much memory.
+/// Returns the connections that must be closed because their unread messages take too much memory, or their patterns
+/// too much time.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut all, connections) = (
         shared.node.member.keyspace().channels(),
@@ -203,6 +204,15 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     );
     let share = room / connections.clients.max(1);
     let mut slow = BTreeSet::new();
+    for number in std::mem::take(&mut all.too_slow) {
+        if let Some(connection) = connections.by_id(number) {
+            warn!(
+                "closing {}: one of its patterns takes too long to match",
+                connection.from
+            );
+            slow.insert(Connections::index_of(number));
+        }
+    }
     for (channel, text) in std::mem::take(&mut all.messages) {
         for (number, pattern) in all.receivers(&channel) {
             let Some(connection) = connections.by_id(number) else {
@@ -211,7 +221,7 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             let Remote::Client(client) = &mut connection.remote else {
                 continue;
             };
-            let bytes = channel.len() + text.len();
+            let bytes = pattern.map_or(0, <[u8]>::len) + channel.len() + text.len();
             let unread = connection.output.len() + client.held_bytes() + bytes;
             if unread > MAX_UNREAD_BYTES || used > room && unread > share {
                 if slow.insert(Connections::index_of(number)) {

@@ -87,7 +87,10 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
         ),
         ("disk_free_bytes", space.free_bytes().to_string()),
         ("disk_needed_bytes", space.needed_bytes().to_string()),
-        ("disk_short", u8::from(space.is_low()).to_string()),
+        (
+            "disk_short",
+            u8::from(node.directory.is_low_on_space).to_string(),
+        ),
         ("data_format", member.disk_format().to_string()),
         ("log_version", member.version().to_string()),
         ("latest_log_version", LATEST_VERSION.to_string()),

@@ -34,11 +34,6 @@ const ABORTED: Error =
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-/// The error for `SELECT` in a transaction that follows `WATCH`. The server switches the client's database as soon as
-/// it submits the transaction. But whether a watched key has changed, and so whether the `SELECT` runs at all, is known
-/// only later, when the log entry is applied.
-const NO_SELECT_AFTER_WATCH: Error =
-    Error::constant("ERR SELECT is not allowed in a transaction after WATCH");
 
 /// The commands that a client has sent since `MULTI`.
 #[derive(Debug, Default)]
@@ -167,6 +162,11 @@ impl Transaction {
             false => Ok(()),
         }
     }
+}
+
+/// Whether the encoded reply to `EXEC` shows that the commands have run: it is an array, and not null or an error.
+pub fn has_run(reply: &[u8]) -> bool {
+    matches!(reply, [b'*', b'0'..=b'9', ..])
 }
 
 /// Whether a command is run immediately, even between `MULTI` and `EXEC`.
@@ -314,7 +314,6 @@ fn check(
 ) -> Result<(), Error> {
     if spec.kind == Kind::Connection {
         return match spec.command {
-            Command::Select if !client.watches.is_empty() => Err(NO_SELECT_AFTER_WATCH),
             Command::Ping | Command::Echo | Command::Select | Command::Unwatch => Ok(()),
             // These change how replies are encoded, or have no single reply.
             Command::Hello

@@ -1,7 +1,8 @@
 //! The commands that change consumer groups and their pending entries.
 
 use super::{
-    bound, edit_groups, find_group, id, ids, named_group, write_all, write_entry, write_id,
+    bound, check_long_names, edit_groups, find_group, id, ids, named_group, write_all, write_entry,
+    write_id,
 };
 use crate::redis::errors::Error;
 use crate::redis::keyspace::arguments::{at_least, integer, integer_or, is, next_value, require};
@@ -232,7 +233,10 @@ pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     }
     edit_groups(items, args[1], |stream| {
         stream.set_group(claim.group.clone());
-        ids.into_iter().for_each(|id| claim.try_entry(stream, id));
+        for id in ids {
+            check_long_names(args[2], args[3], reply)?;
+            claim.try_entry(stream, id);
+        }
         claim.write(reply)
     })
 }
@@ -267,6 +271,7 @@ pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
             && examined < count * EXAMINED_PER_CLAIM
             && claim.claimed.len() + claim.deleted.len() < count
         {
+            check_long_names(args[2], args[3], reply)?;
             examined += 1;
             claim.try_entry(stream, id);
             next = id.plus(1).and_then(|id| first_from(stream, id));

@@ -124,3 +124,11 @@ fn write_all<T>(
     reply.array(all.len());
     write_each(all, reply, write)
 }
+
+/// Checks the time limit before a pending entry is changed, if the names are long enough to make that slow.
+fn check_long_names(group: &[u8], consumer: &[u8], reply: &Reply) -> Outcome {
+    match group.len() + consumer.len() > 256 {
+        true => reply.check_time(),
+        false => Ok(()),
+    }
+}

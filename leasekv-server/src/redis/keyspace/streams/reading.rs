@@ -6,7 +6,7 @@ use crate::redis::keyspace::items::Items;
 use crate::redis::reply::Reply;
 use std::time::Duration;
 
-use super::{edit_groups, find_group, id, write_all, write_entry, write_id};
+use super::{check_long_names, edit_groups, find_group, id, write_all, write_entry, write_id};
 use crate::redis::keyspace::arguments::{
     integer, integer_or, is, next_value, require, zero_as_unlimited,
 };
@@ -212,6 +212,7 @@ fn deliver_new(
     let entries = stream.after(group.last_id).take(reading.count);
     write_all(entries.clone(), reply, write_entry)?;
     for id in entries.map(|entry| entry.id).collect::<Vec<_>>() {
+        check_long_names(&delivery.group, &delivery.consumer, reply)?;
         let counted = group.read.filter(|_| match is_exact {
             true => stream.is_whole_from(group.last_id),
             false => !stream.has_gaps_from(id),
