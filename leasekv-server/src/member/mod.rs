@@ -154,6 +154,8 @@ pub struct Member {
     stored_cluster_id: Option<u64>,
     /// Whether a read was answered since the last entry was proposed. If so, the leader renews its lease early.
     has_readers: bool,
+    /// Whether a link has opened since the last [`advance`](Self::advance).
+    has_new_link: bool,
     /// The time of the next attempt to transfer the leadership; `None` unless this member is shutting down, being
     /// removed or asked to hand over. While it is set, new writes wait for the next leader.
     resigns_at: Option<Time>,
@@ -281,6 +283,7 @@ impl Member {
             steps_down_at: None,
             transfer: None,
             has_readers: false,
+            has_new_link: false,
             resigns_at: None,
             reading_time: Duration::ZERO,
             checkpoint_wanted: None,
@@ -356,6 +359,7 @@ impl Member {
     /// Records that a new link to `peer` has opened. Messages on the previous one may have been lost.
     pub fn note_link_opened(&mut self, peer: Id) {
         self.consensus.note_link_opened(peer);
+        self.has_new_link = true;
     }
 
     /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. Call

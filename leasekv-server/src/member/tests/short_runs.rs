@@ -99,6 +99,12 @@ fn scripts_and_links_keep_their_guarantees_under_dense_faults() {
     play_mix(100).assert_complete(true);
 }
 
+/// In this run, a restarted member receives an entry that has waited 2.5 s for its link, and is then elected.
+#[test]
+fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
+    assert_no_violations(2_135..2_136, &plan(3, false));
+}
+
 /// Plays 10,000 short runs, or `COUNT=N`. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
