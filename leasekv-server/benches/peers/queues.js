@@ -4,7 +4,7 @@
 
 const { once } = require("node:events");
 const { setTimeout: sleep } = require("node:timers/promises");
-const { Queue, Worker } = require("bullmq");
+const { FlowProducer, Queue, Worker } = require("bullmq");
 const Redis = require("ioredis");
 
 const AT_A_TIME = 64;
@@ -91,6 +91,20 @@ const tasks = {
     };
     const seconds = await timed(() => Promise.all([done, ...Array.from({ length: AT_A_TIME }, add)]));
     return [completed, seconds];
+  },
+
+  // The parent runs after all of its children, and counts their results.
+  async flow() {
+    const work = async (job) => (job.name === "child" ? 1 : Object.keys(await job.getChildrenValues()).length);
+    const worker = new Worker(queue.name, work, { connection, concurrency: AT_A_TIME });
+    let results = 0;
+    const done = new Promise((resolve, reject) => {
+      worker.on("completed", (job, count) => job.name === "parent" && resolve((results = count))).on("error", reject);
+    });
+    const children = Array.from({ length: jobs }, () => ({ name: "child", queueName: queue.name }));
+    const add = () => new FlowProducer({ connection }).add({ name: "parent", queueName: queue.name, children });
+    const seconds = await timed(() => Promise.all([done, add()]));
+    return [results, seconds];
   },
 
   async due() {

@@ -151,19 +151,26 @@ fn mixed(peer: Kind, duration: Duration, table: &mut Table) {
 
 fn long_queues(peer: Kind, _: Duration, table: &mut Table) {
     const JOBS: u32 = 100_000;
-    for (task, what) in [
-        ("due", "due jobs of 700 bytes that a script moves"),
-        ("drain", "BullMQ jobs that drain() removes"),
-        ("getJobs", "BullMQ jobs that getJobs() returns"),
+    for (task, count, what) in [
+        ("due", JOBS, "due jobs of 700 bytes that a script moves"),
+        ("drain", JOBS, "BullMQ jobs that drain() removes"),
+        ("getJobs", JOBS, "BullMQ jobs that getJobs() returns"),
         (
             "removeOnComplete",
+            JOBS,
             "BullMQ jobs that removeOnComplete removes",
         ),
+        ("flow", 700, "children of a BullMQ flow that complete"),
     ] {
         let mut systems = start(&[Kind::Leasekv, peer]);
-        let [jobs, seconds] = medians(&mut systems, 1, |system| run_jobs(system, task, JOBS));
-        table.value_at_least(what, &jobs, JOBS.into());
+        let [jobs, seconds, elections] = medians(&mut systems, 1, |system| {
+            let term = system.term();
+            let [jobs, seconds] = run_jobs(system, task, count);
+            [jobs, seconds, (system.term() - term) as f64]
+        });
+        table.value_at_least(what, &jobs, count.into());
         table.plain("  seconds", &seconds);
+        table.value_at_most("  elections", &elections, 0.0);
     }
 }
 

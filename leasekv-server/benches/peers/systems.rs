@@ -205,15 +205,26 @@ impl System {
                 ("INFO replication\r\nQUIT\r\n", "role:master")
             }
         };
-        let ask = || {
-            let mut socket = TcpStream::connect(self.addresses[position])?;
-            socket.set_read_timeout(Some(Duration::from_secs(1)))?;
-            socket.write_all(request.as_bytes())?;
-            let mut answer = Vec::new();
-            socket.read_to_end(&mut answer)?;
-            std::io::Result::Ok(String::from_utf8_lossy(&answer).contains(leader_marker))
-        };
-        ask().unwrap_or(false)
+        self.ask(position, request)
+            .is_ok_and(|answer| answer.contains(leader_marker))
+    }
+
+    /// The term of leasekv's leader, which grows with each election. It is 0 for Redis and Valkey.
+    pub(crate) fn term(&self) -> u64 {
+        let info = self.ask(self.leader(), "INFO replication\r\nQUIT\r\n");
+        let info = info.expect("the leader answers");
+        let term = info.lines().find_map(|line| line.strip_prefix("term:"));
+        term.map_or(0, |term| term.parse().expect("a number"))
+    }
+
+    /// Sends `request`, and returns all that the server sends until it closes the connection.
+    fn ask(&self, position: usize, request: &str) -> std::io::Result<String> {
+        let mut socket = TcpStream::connect(self.addresses[position])?;
+        socket.set_read_timeout(Some(Duration::from_secs(1)))?;
+        socket.write_all(request.as_bytes())?;
+        let mut answer = Vec::new();
+        socket.read_to_end(&mut answer)?;
+        Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
     pub(crate) fn listens(&self, position: usize) -> bool {

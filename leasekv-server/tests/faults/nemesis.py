@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 
 from network import CLIENTS, between, one_way
 from servers import Cluster, Server
@@ -155,10 +156,23 @@ class Round:
         self.cut([leader], others, replace=True)
 
     def transfer(self) -> None:
-        if self.cluster.offers("transfer"):
+        if not self.cluster.offers("transfer"):
+            self.say("skipped: this program has no `member transfer`")
+        elif self.rng.random() < 0.5:
             self.change("transfer", self.lineup()[1].id)
         else:
-            self.say("skipped: this program has no `member transfer`")
+            self.sentinel_failover()
+
+    def sentinel_failover(self) -> None:
+        leader, asked = self.cluster.wait_for_write(), self.victim()
+        self.say(f"SENTINEL FAILOVER at {asked.id}")
+
+        def ask() -> bool:
+            with closing(self.cluster.connect(asked.host, 3)) as connection:
+                return bool(connection.call("SENTINEL", "FAILOVER", "mymaster") == "OK")
+
+        self.cluster.wait_for("SENTINEL FAILOVER to be accepted", ask)
+        self.cluster.wait_for(f"a successor of {leader}", lambda: self.cluster.leader() not in (None, leader))
 
     def add(self) -> None:
         if len(self.cluster.servers) >= MOST_VOTERS:
