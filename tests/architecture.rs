@@ -121,6 +121,40 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
+#[test]
+fn the_modules_of_the_server_form_no_circle() {
+    let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("leasekv-server/src/server");
+    let table = fs::read_to_string(server.join("mod.rs")).expect("a text");
+    let modules: Vec<&str> = table
+        .lines()
+        .filter_map(|line| line.strip_prefix("//! | [`"))
+        .map(first_word)
+        .collect();
+    assert!(modules.len() > 5, "most of the table is missing");
+    for (position, module) in modules.iter().enumerate() {
+        let mut files = Vec::new();
+        collect_files(&server.join(module), &mut files);
+        for path in files {
+            let code = non_test_code(&path);
+            let is_root = path == server.join(module).join("mod.rs");
+            let leaves_by_super =
+                code.contains("super::super::") || is_root && code.contains("super::");
+            assert!(
+                !leaves_by_super,
+                "{}: name other modules by crate::server",
+                path.display()
+            );
+            for used in code.split("crate::server::").skip(1).map(first_word) {
+                assert!(
+                    modules[..=position].contains(&used),
+                    "{}: uses {used}",
+                    path.display()
+                );
+            }
+        }
+    }
+}
+
 /// The tables "The way of …" in `docs/architecture.md` name source files, each followed by some of its functions.
 /// Checks that those files really define these functions.
 #[test]

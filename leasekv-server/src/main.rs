@@ -8,13 +8,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use leasekv_server::launcher;
-use leasekv_server::server::dump::reading::{self, Flaw};
-use leasekv_server::server::options::{self, GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY};
-use leasekv_server::server::replay::marker;
-use leasekv_server::server::settings::{
+use leasekv_server::server::backup::reading::{self, Flaw};
+use leasekv_server::server::config::options::{
+    self, GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY,
+};
+use leasekv_server::server::config::settings::{
     ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices,
 };
-use leasekv_server::server::{dump, event_loop, members, remote};
+use leasekv_server::server::event_loop;
+use leasekv_server::server::storage::replay::marker;
+use leasekv_server::server::tools::{dump, members, remote};
 
 const HELP: &str = "\
 A replicated store for Redis clients: a member of a cluster, or a durable store of its own.

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use crate::server::options::{self, GivenOptions, OptionSpec};
+use crate::server::config::options::{self, GivenOptions, OptionSpec};
 
 /// The options of `./run cluster`, with their descriptions for `--help`.
 #[rustfmt::skip]

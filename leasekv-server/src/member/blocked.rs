@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::replies::{ConnectionId, Replies};
 use super::requests::{Packed, Request};
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
+use crate::redis::reply::Shape;
 use crate::redis::{Keyspace, unpack};
 use leasekv::consensus::{Index, Time};
 
@@ -76,15 +77,15 @@ impl Blocked {
         &mut self,
         request: Request,
         wait: BlockingRequest,
-        reply: &[u8],
+        reply: Shape,
     ) -> bool {
         // A key of another type is an error only when the request arrives. Later it is just a key without data.
         let woken = self.woken.remove(&request.connection);
-        let is_empty = matches!(reply, b"_\r\n" | b"*-1\r\n" | b"$-1\r\n")
+        let is_empty = reply == Shape::Null
             || woken.is_some()
                 && !has_destination(request.spec)
                 && wait.group.is_empty()
-                && reply.starts_with(b"-WRONGTYPE");
+                && reply == Shape::WrongType;
         let wait = woken.unwrap_or(wait);
         // This command may have left data in its keys, so recheck the other requests that are blocked on them.
         self.note_changes(wait.keys.iter().copied().map(Some));

@@ -26,6 +26,7 @@ use super::options::Options;
 use super::replies::{ConnectionId, Replies};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::keyspace::waiting::BlockingRequest;
+use crate::redis::reply::Shape;
 use crate::redis::{Command, Error, Keyspace, Kind, Protocol, Reply, Spec, find, pack};
 use leasekv::consensus::{LogId, Time};
 
@@ -219,7 +220,7 @@ impl Requests {
 
     fn block_if_null(&mut self, request: &Request, wait: BlockingRequest) {
         self.replies
-            .withhold(|reply| self.blocked.note_run(*request, wait, reply));
+            .withhold(|reply| self.blocked.note_run(*request, wait, Shape::of(reply)));
     }
 
     /// Answers a blocking request that has timed out or was cancelled.

@@ -18,6 +18,27 @@ pub enum Protocol {
     Resp3,
 }
 
+/// What an encoded reply is, as far as the server's next steps depend on it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Shape {
+    Null,
+    Array,
+    /// The error for a key of another type.
+    WrongType,
+    Other,
+}
+
+impl Shape {
+    pub fn of(encoded: &[u8]) -> Shape {
+        match encoded {
+            b"_\r\n" | b"*-1\r\n" | b"$-1\r\n" => Shape::Null,
+            [b'*', ..] => Shape::Array,
+            _ if encoded.starts_with(b"-WRONGTYPE") => Shape::WrongType,
+            _ => Shape::Other,
+        }
+    }
+}
+
 /// Appends encoded replies to a buffer.
 #[derive(Debug)]
 pub struct Reply<'a> {

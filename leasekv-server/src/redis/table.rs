@@ -121,6 +121,8 @@ pub enum Command {
     ForgetScripts,
     KeepScript,
     KeepToken,
+    LeasekvDump,
+    LeasekvMember,
 }
 
 /// A command's class, which decides where in the server the command is handled.

@@ -2,7 +2,7 @@
 
 use leasekv_server::redis::keyspace::clock::{LATEST_VERSION, SCRIPT_FIXES_VERSION};
 use leasekv_server::redis::{Keyspace, Kind, Protocol, look_up, table};
-use leasekv_server::server::dump::requests::Export;
+use leasekv_server::server::backup::requests::Export;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::{env, fs};
 
 use leasekv_server::redis::table;
-use leasekv_server::server::options::{GivenOptions, SERVER_OPTIONS};
-use leasekv_server::server::settings::{Purpose, Settings};
+use leasekv_server::server::config::options::{GivenOptions, SERVER_OPTIONS};
+use leasekv_server::server::config::settings::{Purpose, Settings};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
 const TABLE_HEADER: &str = "| group | commands |\n| --- | --- |\n";
@@ -136,9 +136,9 @@ fn constant(module: &str, name: &str) -> usize {
 #[rustfmt::skip]
 const LIMITS: &[[&str; 4]] = &[
     ["commands", "at most # members", "redis/keyspace/tables", "MAX_REPEATED"],
-    ["commands", "subscribe to # names", "server/commands/channels", "MAX_NAMES"],
-    ["commands", "names of up to #", "server/commands/channels", "MAX_NAME_BYTES"],
-    ["commands", "has # of unread messages", "server/commands/channels", "MAX_UNREAD_BYTES"],
+    ["commands", "subscribe to # names", "server/session/commands/channels", "MAX_NAMES"],
+    ["commands", "names of up to #", "server/session/commands/channels", "MAX_NAME_BYTES"],
+    ["commands", "has # of unread messages", "server/session/commands/channels", "MAX_UNREAD_BYTES"],
     ["server", "stopped after # steps", "redis/script/frozen/budget", "MAX_STEPS"],
     ["server", "for instructions, up to #", "redis/script/frozen/budget", "MAX_CREDIT"],
     ["commands", "can have # levels of tables", "redis/script/replies", "MAX_DEPTH"],
@@ -149,12 +149,12 @@ const LIMITS: &[[&str; 4]] = &[
     ["guarantees", "token has up to #", "redis/keyspace/limits", "MAX_TOKEN_BYTES"],
     ["guarantees", "stream has up to #", "redis/keyspace/limits", "MAX_VALUE_BYTES"],
     ["guarantees", "a reply up to #", "redis/keyspace/limits", "MAX_REPLY_BYTES"],
-    ["commands", "up to # commands", "server/commands/transactions", "MAX_COMMANDS"],
-    ["guarantees", "up to # together", "server/commands/transactions", "MAX_WATCHED_BYTES"],
+    ["commands", "up to # commands", "server/session/commands/transactions", "MAX_COMMANDS"],
+    ["guarantees", "up to # together", "server/session/commands/transactions", "MAX_WATCHED_BYTES"],
     ["guarantees", "more than # keys of a database", "redis/keyspace/watched", "MAX_WATCHED"],
     ["guarantees", "database with more than # keys", "redis/keyspace/scans", "MAX_KEYS"],
     ["locks", "at most # tokens", "redis/keyspace/tokens", "MAX_TOKENS"],
-    ["server", "(#, or an eighth", "server/disk_space", "RESERVE_BYTES"],
+    ["server", "(#, or an eighth", "server/storage/disk_space", "RESERVE_BYTES"],
     ["server", "pauses while # of writes", "../../src/disk/writer", "MAX_WAITING_BYTES"],
     ["disk", "While # of batches", "../../src/disk/writer", "MAX_WAITING_BYTES"],
     ["disk", "one frame, up to #", "../../src/disk/writer", "MAX_GROUP_COMMIT_BYTES"],

@@ -10,11 +10,11 @@ use super::network::{Input, Socket};
 use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::{Handshake, StatusUpdate};
 use crate::member::{Batch, Member};
-use crate::server::links::{
+use crate::server::process::links::{
     CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, PATIENT_TIMEOUT, REFUSED_BACKOFF,
     STABLE_AFTER, STALE_AFTER,
 };
-use crate::server::liveness::{Incoming, Outgoing};
+use crate::server::process::liveness::{Incoming, Outgoing};
 use leasekv::consensus::{Body, Envelope, Index, Time};
 
 /// The size of a frame, apart from entries and snapshot data.

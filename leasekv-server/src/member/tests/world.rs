@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 use super::event::Event;
 use super::faults;
 use super::operators::{OPERATORS, Operators, outlives_removal};
-use crate::server::links::REFUSED_BACKOFF;
+use crate::server::process::links::REFUSED_BACKOFF;
 use leasekv::consensus::mistakes::Mistake;
 
 /// The settings of a run.

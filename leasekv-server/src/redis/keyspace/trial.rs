@@ -15,7 +15,7 @@ use super::scripts::{Host, run_script};
 use super::{Keyspace, run_or_reply_error, tokens, transactions};
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::errors::Error;
-use crate::redis::reply::{Protocol, Reply};
+use crate::redis::reply::{Protocol, Reply, Shape};
 use crate::redis::request_limits::{DiskRoom, Guard, Limit};
 use crate::redis::script;
 use crate::redis::specs::{FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN};
@@ -275,7 +275,7 @@ impl Trial<'_> {
     fn exec(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         // A transaction without commands ends the watches. Its reply is null if a watched key has changed.
         if let [_, _, watches] = args
-            && self.log_quietly(spec, &[b"exec", b"", watches]) != b"*0\r\n"
+            && Shape::of(&self.log_quietly(spec, &[b"exec", b"", watches])) != Shape::Array
         {
             reply.null_array();
             return Ok(());

@@ -21,9 +21,11 @@ const MAX_LOGGED_BYTES: usize = 1024;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     // There is one user, who may run all commands.
-    ("acl_check_cmd", |args, _| match find(&args.text(1)?) {
-        Some(_) => true.into_lua_multi(args.lua),
-        None => raise("ERR Invalid command passed to redis.acl_check_cmd()"),
+    ("acl_check_cmd", |args, host| {
+        match find_for(host, &args.text(1)?) {
+            Some(_) => true.into_lua_multi(args.lua),
+            None => raise("ERR Invalid command passed to redis.acl_check_cmd()"),
+        }
     }),
     ("breakpoint", |args, _| false.into_lua_multi(args.lua)),
     ("debug", |_, _| Ok(MultiValue::new())),
@@ -162,15 +164,23 @@ fn set_protocol(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
+/// Finds a command by its name. For the scripts in old log entries, the operator's commands do not exist.
+fn find_for(host: &Host, name: &[u8]) -> Option<&'static Spec> {
+    find(name).filter(|spec| {
+        !(matches!(spec.command, Command::LeasekvDump | Command::LeasekvMember) && host.is_frozen())
+    })
+}
+
 /// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
 fn allowed_command(
     args: &[&[u8]],
     is_readonly: bool,
     host: &Host,
 ) -> std::result::Result<&'static Spec, &'static str> {
-    let spec = look_up(args).map_err(|_| {
-        let has_subcommand = args.len() > 1 && find(args[0]).is_some_and(|it| it.arity == -2);
-        match find(args[0]) {
+    let found = find_for(host, args[0]);
+    let spec = found.and_then(|_| look_up(args).ok()).ok_or_else(|| {
+        let has_subcommand = args.len() > 1 && found.is_some_and(|it| it.arity == -2);
+        match found {
             Some(spec) if !(has_subcommand && spec.kind == Kind::Connection) => {
                 "ERR Wrong number of args calling Redis command from script"
             }

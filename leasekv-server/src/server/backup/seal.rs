@@ -1,0 +1,138 @@
+//! The first and the last request of a backup, by which a reader can tell that it is whole.
+//!
+//! Both are `ECHO` requests, so a restore ignores them. The last one has the number of keys, and the SHA-256 of all bytes
+//! before it. They are added by the program that prints the backup, because the server may be of an earlier release.
+
+use std::io::{self, Write};
+
+use ring::digest::{Context, SHA256};
+
+use super::requests::request;
+
+/// The command of the first and the last request. No other request has it.
+pub(super) const COMMAND: &[u8] = b"ECHO";
+/// The text of the first request.
+pub(super) const BEGINNING: &[u8] = b"leasekv backup, format 1";
+
+/// The number of keys and the checksum of a backup so far.
+#[derive(Clone)]
+pub(super) struct Tally {
+    pub keys: u64,
+    digest: Context,
+}
+
+impl Tally {
+    pub(super) fn new() -> Tally {
+        Tally {
+            keys: 0,
+            digest: Context::new(&SHA256),
+        }
+    }
+
+    pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
+        self.digest.update(bytes);
+    }
+
+    /// Counts a request. The first one for each key is `SET` or `DEL`, and no other is.
+    pub(super) fn add_request(&mut self, command: &[u8]) {
+        self.keys += u64::from(matches!(command, b"SET" | b"DEL"));
+    }
+
+    /// The text of the last request.
+    pub(super) fn end(&self) -> String {
+        let digest = self.digest.clone().finish();
+        let digits = digest.as_ref().iter().map(|byte| format!("{byte:02x}"));
+        let (keys, digits) = (self.keys, digits.collect::<String>());
+        format!("leasekv backup ends: keys={keys} sha256={digits}")
+    }
+}
+
+/// Passes requests on, and adds the first and the last one. Writes nothing until the first byte or [`end`](Self::end).
+pub(crate) struct Sealer<W> {
+    to: W,
+    tally: Tally,
+    has_begun: bool,
+    /// The unfinished line. A command's name counts as a line; other words are skipped.
+    line: Vec<u8>,
+    /// The number of lines since the beginning of the present request.
+    lines: usize,
+    /// The bytes that are left of the present word.
+    skipped: usize,
+}
+
+impl<W: Write> Sealer<W> {
+    pub(crate) fn new(to: W) -> Sealer<W> {
+        Sealer {
+            to,
+            tally: Tally::new(),
+            has_begun: false,
+            line: Vec::new(),
+            lines: 0,
+            skipped: 0,
+        }
+    }
+
+    /// Writes the last request. Call this only if all keys were written.
+    pub(crate) fn end(mut self) -> io::Result<()> {
+        self.begin()?;
+        request(&[COMMAND, self.tally.end().as_bytes()], &mut self.to)?;
+        self.to.flush()
+    }
+
+    fn begin(&mut self) -> io::Result<()> {
+        match std::mem::replace(&mut self.has_begun, true) {
+            true => Ok(()),
+            false => request(&[COMMAND, BEGINNING], self),
+        }
+    }
+
+    fn count_requests(&mut self, mut bytes: &[u8]) {
+        loop {
+            let skipped = self.skipped.min(bytes.len());
+            self.skipped -= skipped;
+            let Some((&byte, rest)) = bytes[skipped..].split_first() else {
+                return;
+            };
+            bytes = rest;
+            if byte != b'\n' {
+                self.line.push(byte);
+                continue;
+            }
+            self.lines += 1;
+            match (self.line.trim_ascii_end(), self.lines) {
+                ([b'*', ..], _) => self.lines = 1,
+                (_, 2) => {}
+                (command, 3) => self.tally.add_request(command),
+                (line, _) => {
+                    let length = line.strip_prefix(b"$").and_then(number);
+                    self.skipped = length.unwrap_or(0).saturating_add(2);
+                }
+            }
+            self.line.clear();
+        }
+    }
+}
+
+impl<W: Write> Write for Sealer<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.begin()?;
+        self.to.write_all(bytes)?;
+        self.tally.add_bytes(bytes);
+        self.count_requests(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
+
+/// Parses a length as a backup has it: without a sign or leading zeros.
+pub(super) fn number(digits: &[u8]) -> Option<usize> {
+    let is_plain = matches!(digits, [b'0'] | [b'1'..=b'9', ..]);
+    str::from_utf8(digits)
+        .ok()
+        .filter(|_| is_plain)?
+        .parse()
+        .ok()
+}

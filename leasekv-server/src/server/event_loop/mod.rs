@@ -1,0 +1,417 @@
+//! The event loop. Each iteration waits for events, reads from all connections that have data, and processes the input
+//! as one batch. Then it sends Raft messages and client replies.
+//!
+//! All write commands of one iteration share one log entry, and thus one disk sync.
+//!
+//! A slow socket never stalls the loop, because output is buffered. Disk writes are queued for a separate thread, so a
+//! slow disk stalls the loop only when that queue is full.
+//!
+//! An iteration is called a *turn*. A costly command makes its turn long. [`keep_alive`] then keeps in touch with the
+//! other members, and the time does not count against those who were not heard meanwhile.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | this one | the start, the turns, and the shutdown |
+//! | `listening` | accepts connections |
+//! | `input` | reads from connections |
+//! | `members` | serves the connections of other members |
+//! | `output` | sends replies, and closes connections |
+//! | `clients` | resumes paused clients, and disconnects clients |
+
+mod clients;
+mod input;
+mod listening;
+mod members;
+mod output;
+
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use log::{error, info, warn};
+use mio::event::Event;
+use mio::net::TcpListener;
+use mio::{Events, Poll, Token, Waker};
+
+use crate::member::peers::REJOIN;
+use crate::server::config::settings::Settings;
+use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
+use crate::server::process::links::Links;
+use crate::server::process::machine;
+use crate::server::process::node::Node;
+use crate::server::process::signals::Signals;
+use crate::server::process::tls::{Tls, Usage};
+use crate::server::session::Shared;
+use crate::server::session::commands::channels;
+use crate::server::session::connections::{Connections, Remote, mark_dirty};
+use crate::server::session::metrics::Metrics;
+use crate::server::storage::identity;
+use crate::server::tools::members::asking;
+use input::unblock_if_closed;
+use leasekv::consensus::Time;
+use leasekv::disk::Failure;
+use listening::{bind, listen};
+
+const LISTENER: Token = Token(0);
+const WAKER: Token = Token(1);
+const SIGNALS: Token = Token(2);
+const HTTP: Token = Token(3);
+const FIRST_LINK: usize = 4;
+const FIRST_CONNECTION: usize = 1_024;
+
+/// The maximum number of bytes to read from one connection per iteration of the event loop.
+const READ_BYTES: usize = 256 << 10;
+/// A connection with unsent output is closed if no bytes move in either direction for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// When the client limit is reached, a new connection has this long to identify itself as a cluster member. Otherwise
+/// it is closed.
+const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time between two checks for connections that must be closed.
+const TICK: Duration = Duration::from_secs(1);
+/// The longest wait for pending replies at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why the server could not start or has stopped, as an error message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Problem {
+    /// The server cannot start: an address, a file or a directory cannot be used.
+    Unusable(String),
+    /// The disk has failed while the server was running.
+    Failed(String),
+}
+
+/// Runs a server until it is stopped by a signal or by `SHUTDOWN`, or is removed from its cluster.
+///
+/// # Errors
+///
+/// If the server cannot start, or its disk fails.
+pub fn serve(settings: Settings) -> Result<(), Problem> {
+    let mut server = Server::open(settings).map_err(Problem::Unusable)?;
+    let served = server.run();
+    server.shared.node.close();
+    served.map_err(|failure| Problem::Failed(failure.to_string()))
+}
+
+#[derive(Debug)]
+struct Server {
+    poll: Poll,
+    listener: TcpListener,
+    http: Option<TcpListener>,
+    signals: Signals,
+    tls: Option<Tls>,
+    links: Arc<Mutex<Links>>,
+    keep_alive: KeepAlive,
+    shared: Shared,
+    /// The read buffer, shared by all connections.
+    buffer: Vec<u8>,
+    /// The indices of connections that may have data to read.
+    ready: Vec<usize>,
+    /// The indices of connections that may have to be written to or closed.
+    dirty: Vec<usize>,
+    /// The indices of connections from which reading is suspended.
+    paused: Vec<usize>,
+    next_tick: Time,
+    /// The shutdown deadline. `None` until a shutdown is requested.
+    shutdown_deadline: Option<Time>,
+}
+
+impl Server {
+    fn open(mut settings: Settings) -> Result<Server, String> {
+        let system = |error: io::Error| error.to_string();
+        if settings.ends_with_parent {
+            machine::end_with_parent()?;
+        }
+        settings.max_clients = machine::raise_file_limit(settings.max_clients);
+        let poll = Poll::new().map_err(system)?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(system)?);
+        let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
+        let address = settings.listen;
+        let unusable = |error: io::Error| format!("--listen {address}: {error}");
+        let listener = bind(address).map_err(unusable)?;
+        let http = settings
+            .http
+            .map(|address| {
+                let http = bind(address).and_then(|http| listen(http, &poll, HTTP));
+                http.map_err(|error| format!("--http {address}: {error}"))
+            })
+            .transpose()?;
+        if settings.listen.port() == 0 {
+            settings.listen = listener.local_addr().map_err(system)?;
+        }
+        let has_joined = identity::exists(&settings);
+        if !settings.join.is_empty() && !has_joined {
+            if let Some(tls) = &tls {
+                let address = settings.advertise.clone();
+                tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string()))?;
+            }
+            asking::join(&settings)?;
+        }
+        let signals = Signals::listen(poll.registry(), SIGNALS).map_err(system)?;
+        let disk_waker = Arc::clone(&waker);
+        let node = Node::start(&settings, move || {
+            if let Err(error) = disk_waker.wake() {
+                warn!("the loop cannot be woken: {error}");
+            }
+        })?;
+        if let Some(tls) = &tls {
+            tls.check_member(&Usage::of(&node))?;
+        }
+        if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
+            asking::announce(&settings, &node).map_err(system)?;
+        }
+        let registry = poll.registry().try_clone().map_err(system)?;
+        let mut links = Links::new(
+            &settings,
+            &node.identity,
+            tls.clone(),
+            registry,
+            FIRST_LINK,
+            waker,
+        );
+        links.update_members(&node);
+        let links = Arc::new(Mutex::new(links));
+        let hang_timeout = keep_alive::hang_timeout(settings.max_request_time);
+        let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(system)?;
+        // Do not listen any earlier. The steps above can take seconds, and a client that is refused meanwhile can try
+        // another member instead of waiting.
+        let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
+        info!("listening on {}", settings.listen);
+        Ok(Server {
+            next_tick: node.now(),
+            poll,
+            listener,
+            http,
+            signals,
+            tls,
+            links,
+            keep_alive,
+            shared: Shared {
+                settings,
+                node,
+                metrics: Metrics::default(),
+                connections: Connections::default(),
+                is_shutdown_requested: false,
+            },
+            buffer: vec![0; READ_BYTES],
+            ready: Vec::new(),
+            dirty: Vec::new(),
+            paused: Vec::new(),
+            shutdown_deadline: None,
+        })
+    }
+
+    fn run(&mut self) -> Result<(), Failure> {
+        let mut events = Events::with_capacity(1_024);
+        let mut was_long = false;
+        loop {
+            self.keep_alive.end_turn();
+            self.wait(&mut events, was_long);
+            self.keep_alive.begin_turn();
+            let polled_at = self.shared.node.now();
+            for event in &events {
+                self.handle_event(event);
+            }
+            if was_long {
+                self.read_members();
+            }
+            self.shared.node.begin_turn(polled_at);
+            for index in std::mem::take(&mut self.ready) {
+                self.read(index);
+            }
+            let before = self.shared.node.known_leader();
+            self.shared
+                .node
+                .step_with(|node| self.keep_alive.prepare(node))?;
+            let removed = lock(&self.links).update_members(&self.shared.node);
+            for removed in removed {
+                // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
+                self.disconnect(removed, "the member was removed", |_| true);
+            }
+            self.shared.node.send_messages_shared(&self.links);
+            lock(&self.links).ping(&self.shared.node);
+            // Start replicating and saving new log entries before replying to clients, so that the entries commit
+            // sooner.
+            let now = self.shared.node.now();
+            lock(&self.links).advance_as_of(now, polled_at, &mut self.shared.node.peers);
+            self.keep_alive.while_storing(|| self.shared.node.store());
+            let is_replaced = self.shared.node.take_replaced();
+            self.answer(is_replaced);
+            if is_replaced {
+                self.disconnect_leader_clients();
+            }
+            if let Some(before) = before
+                && before != self.shared.node.leader()
+            {
+                channels::announce(before, &self.shared);
+            }
+            for index in channels::deliver(&mut self.shared, &mut self.dirty) {
+                self.cut_off(index);
+            }
+            for index in std::mem::take(&mut self.dirty) {
+                self.send(index);
+            }
+            let length = self.shared.node.now().since(polled_at);
+            was_long = length >= LONG_TURN;
+            if was_long {
+                self.note_long_turn(length);
+            }
+            self.resume();
+            if self.shared.node.now() >= self.next_tick {
+                self.disconnect_silent_members(polled_at);
+            }
+            self.do_housekeeping();
+            if self.shared.node.peers.is_removed() {
+                let id = self.shared.node.identity.id;
+                error!(
+                    "member {id} was removed from its cluster, so this process ends. To join again, {REJOIN}"
+                );
+                return Ok(());
+            }
+            if self.drive_shutdown() {
+                info!("ending");
+                return Ok(());
+            }
+        }
+    }
+
+    /// Makes allowance for a long turn, in which nobody was served.
+    fn note_long_turn(&mut self, length: Duration) {
+        self.shared.node.note_long_turn(length);
+        let now = self.shared.node.now();
+        for connection in self.shared.connections.iter_mut() {
+            if let Some(since) = &mut connection.stuck_since {
+                *since = now.min(*since + length);
+            }
+        }
+    }
+
+    /// Waits for an event or the next deadline. `is_behind` means that there is no time to wait.
+    fn wait(&mut self, events: &mut Events, is_behind: bool) {
+        let now = self.shared.node.now();
+        let wait = match self.ready.is_empty() && !is_behind {
+            false => Duration::ZERO,
+            true => {
+                let deadlines = [
+                    Some(self.shared.node.member.deadline()),
+                    self.shared.node.peers.deadline(now),
+                    lock(&self.links).deadline(),
+                ];
+                let next = deadlines
+                    .into_iter()
+                    .flatten()
+                    .fold(self.next_tick, Time::min);
+                next.since(now)
+            }
+        };
+        if let Err(error) = self.poll.poll(events, Some(wait))
+            && error.kind() != ErrorKind::Interrupted
+        {
+            warn!("waiting for events: {error}");
+        }
+    }
+
+    fn handle_event(&mut self, event: &Event) {
+        match event.token() {
+            LISTENER | HTTP => self.accept(event.token()),
+            WAKER => {}
+            SIGNALS => self.handle_signals(),
+            Token(token) if token < FIRST_CONNECTION => {
+                let now = self.shared.node.now();
+                let peers = &mut self.shared.node.peers;
+                if let Some(opened) = lock(&self.links).receive(event.token(), now, peers) {
+                    self.shared.node.member.note_link_opened(opened);
+                }
+            }
+            Token(token) => {
+                let index = token - FIRST_CONNECTION;
+                let Some(connection) = self.shared.connections.get_mut(index) else {
+                    return;
+                };
+                connection.is_half_closed |= event.is_read_closed();
+                connection.is_drained = false;
+                unblock_if_closed(connection, &mut self.shared.node);
+                if !connection.is_ready && !connection.is_paused {
+                    connection.is_ready = true;
+                    self.ready.push(index);
+                }
+                if connection.stuck_since.is_some() {
+                    mark_dirty(connection, &mut self.dirty);
+                }
+            }
+        }
+    }
+
+    /// Handles the signals that have arrived: stops the server or reloads files.
+    fn handle_signals(&mut self) {
+        let requested = self.signals.take();
+        self.shared.is_shutdown_requested |= requested.shutdown;
+        if requested.reload {
+            self.reload();
+        }
+    }
+
+    /// Reads the TLS certificates and keys again.
+    fn reload(&self) {
+        let (Some(tls), Some(files)) = (&self.tls, &self.shared.settings.tls) else {
+            return info!("SIGHUP: there are no TLS files to read again");
+        };
+        match tls.reload_for(files, &Usage::of(&self.shared.node)) {
+            Ok(()) => info!("SIGHUP: new connections use the TLS files as they are now"),
+            Err(problem) => {
+                warn!("SIGHUP: the TLS files that were read before stay in use: {problem}")
+            }
+        }
+    }
+
+    /// Does the housekeeping, once per [`TICK`]: closes stalled connections, and retries `accept` in case it has
+    /// failed.
+    fn do_housekeeping(&mut self) {
+        let now = self.shared.node.now();
+        if now < self.next_tick {
+            return;
+        }
+        self.next_tick = now + TICK;
+        if self.shared.node.is_cut_off(now) {
+            self.disconnect_stranded_clients(now);
+        }
+        let late = self.shared.connections.iter().filter(|connection| {
+            let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
+            let is_spare = matches!(
+                connection.remote,
+                Remote::Unknown {
+                    is_over_limit: true
+                }
+            );
+            connection.stuck_since.is_some_and(is_stuck)
+                || is_spare && now.since(connection.since) > SPARE_CONNECTION_TIMEOUT
+        });
+        let late: Vec<u64> = late.map(|connection| connection.id).collect();
+        for number in late {
+            self.cut_off(Connections::index_of(number));
+        }
+        self.accept(LISTENER);
+        if self.http.is_some() {
+            self.accept(HTTP);
+        }
+    }
+
+    /// Drives a graceful shutdown, if one was requested, and returns whether the server can exit now. The server gets
+    /// up to [`SHUTDOWN_TIMEOUT`] to hand over leadership and send its pending replies.
+    fn drive_shutdown(&mut self) -> bool {
+        let node = &mut self.shared.node;
+        let now = node.now();
+        let Some(ends_at) = self.shutdown_deadline else {
+            if self.shared.is_shutdown_requested {
+                info!("a stop was requested");
+                node.member.resign(now);
+                self.shutdown_deadline = Some(now + SHUTDOWN_TIMEOUT);
+                self.next_tick = now;
+            }
+            return false;
+        };
+        let mut connections = self.shared.connections.iter();
+        let is_done = node.member.has_resigned()
+            && connections.all(|it| it.is_done() || it.is_blocking() && it.output.is_empty());
+        is_done || now >= ends_at
+    }
+}

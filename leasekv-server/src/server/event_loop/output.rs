@@ -1,0 +1,132 @@
+//! Sends replies, and closes connections.
+
+use log::{debug, info};
+
+use super::Server;
+use crate::member::{self, Outgoing};
+use crate::server::session::Shared;
+use crate::server::session::commands::{export, transactions};
+use crate::server::session::connections::{Connection, Remote, mark_dirty};
+
+impl Server {
+    /// Copies finished replies to the clients' output buffers.
+    ///
+    /// `is_replaced` means that this member has just learned who replaced it as the leader. A client that would get
+    /// `MOVED` is then disconnected instead, unless it is `READONLY`. See
+    /// [`disconnect_leader_clients`](Self::disconnect_leader_clients) for the reason.
+    pub(super) fn answer(&mut self, is_replaced: bool) {
+        let Shared {
+            node,
+            metrics,
+            connections,
+            settings,
+            ..
+        } = &mut self.shared;
+        let now = node.now();
+        for duration in node.directory.sync_latencies.drain(..) {
+            metrics.note_sync(duration);
+        }
+        node.member.drain_outgoing(|to, outgoing| {
+            let Some(connection) = connections.by_id(to.0) else {
+                return;
+            };
+            let Remote::Client(client) = &mut connection.remote else {
+                return;
+            };
+            let unread = connection.output.len();
+            let fits =
+                |reply: &[u8]| unread == 0 || unread + reply.len() <= settings.max_unread_bytes();
+            let reply = match outgoing {
+                Outgoing::Reply(bytes) => Some(bytes),
+                Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => {
+                    Some(bytes.into())
+                }
+                Outgoing::Redirect(_) | Outgoing::Close => None,
+            };
+            match reply.filter(|bytes| fits(bytes)) {
+                Some(bytes) => {
+                    if let Some(request) = client.answer_with(bytes, &mut connection.output)
+                        && request.blocking_bytes.is_none()
+                    {
+                        metrics.note_answer(request.is_write, now.since(request.at));
+                    }
+                }
+                None => {
+                    client.drop_pending();
+                    connection.is_closing = true;
+                }
+            }
+            mark_dirty(connection, &mut self.dirty);
+        });
+    }
+
+    /// Sends the output of a connection. Closes the connection if it is ending and all replies are sent.
+    pub(super) fn send(&mut self, index: usize) {
+        let Some(mut connection) = self.shared.connections.take(index) else {
+            return;
+        };
+        connection.is_dirty = false;
+        let before = connection.output.len();
+        let sent = loop {
+            match connection.output.send(&mut connection.stream) {
+                Ok(true) if connection.write_refusals() => {}
+                sent => break sent,
+            }
+        };
+        match sent {
+            Err(error) => return self.close(&connection, &error.to_string()),
+            Ok(true) => connection.stuck_since = None,
+            Ok(false) => {
+                // Free memory if most of the buffer is unused.
+                let bytes = connection.output.buffer_mut();
+                if bytes.capacity() > 4 * bytes.len() {
+                    bytes.shrink_to(2 * bytes.len());
+                }
+                let now = self.shared.node.now();
+                let has_moved = connection.output.len() < before;
+                let since = connection.stuck_since.filter(|_| !has_moved);
+                connection.stuck_since = since.or(Some(now));
+            }
+        }
+        if connection.is_closing && connection.is_done() {
+            self.close(&connection, "it has ended");
+            return export::send(*connection, self.poll.registry());
+        }
+        self.shared.connections.put_back(connection);
+    }
+
+    /// Releases the state of a closed connection. If the connection came from a peer, reports the loss to Raft. The
+    /// caller must already have [taken](Connections::take) the connection out of the table.
+    pub(super) fn close(&mut self, connection: &Connection, reason: &str) {
+        let Shared {
+            node, connections, ..
+        } = &mut self.shared;
+        match &connection.remote {
+            Remote::Client(client) => {
+                debug!("client {}: {reason}", connection.from);
+                connections.clients -= 1;
+                client
+                    .subscriptions
+                    .unsubscribe_all(connection.id, &node.member);
+                node.member
+                    .note_client_disconnected(member::ConnectionId(connection.id));
+                let now = node.now();
+                transactions::unwatch(&client.watches, &mut node.member, now);
+            }
+            Remote::Member(id) => {
+                info!("the connection from member {id} is closed: {reason}");
+                let now = node.now();
+                let is_other =
+                    |it: &Connection| matches!(it.remote, Remote::Member(other) if other == *id);
+                if !connections.iter().any(is_other) {
+                    node.peers.note_disconnected(*id);
+                }
+                if connection.liveness.is_in_use() {
+                    node.member.note_peer_disconnected(now, *id);
+                }
+            }
+            Remote::Unknown { .. } | Remote::Http => debug!("{}: {reason}", connection.from),
+        }
+        connections.remove(connection);
+    }
+}

@@ -1,0 +1,112 @@
+//! The server's side of `member verify`: keeps the keys of recent checkpoints, and digests them on request.
+//!
+//! Each checkpoint belongs to a thread, so that neither digesting nor freeing its keys delays clients.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use log::warn;
+
+use super::{digest, machine};
+use crate::member::Checkpoint;
+use crate::redis::Frozen;
+use leasekv::consensus::Index;
+
+/// The most checkpoints that are kept. Each keeps the old values of the keys that have changed since.
+const MAX_CHECKPOINTS: usize = 4;
+/// A checkpoint is dropped if no question about it arrives for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most answers that are kept for a checkpoint.
+const MAX_ANSWERS: usize = 2;
+
+/// A question about a checkpoint's keys.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Question {
+    Summary,
+    /// The keys in these buckets.
+    List(Vec<usize>),
+}
+
+type Answers = Mutex<BTreeMap<Question, String>>;
+
+/// The latest checkpoints, oldest first.
+#[derive(Debug, Default)]
+pub struct Checkpoints(VecDeque<Kept>);
+
+#[derive(Debug)]
+struct Kept {
+    id: u64,
+    index: Index,
+    questions: SyncSender<Question>,
+    answers: Arc<Answers>,
+    thread: JoinHandle<()>,
+}
+
+impl Checkpoints {
+    /// Keeps a checkpoint that the member has taken.
+    pub fn add(&mut self, checkpoint: Checkpoint) {
+        let Checkpoint { id, index, keys } = checkpoint;
+        self.0.retain(|it| !it.thread.is_finished());
+        if self.0.len() == MAX_CHECKPOINTS {
+            self.0.pop_front();
+        }
+        let (answers, (questions, asked)) = (Arc::default(), sync_channel(1));
+        let shared = Arc::downgrade(&answers);
+        let thread = std::thread::Builder::new().name("checkpoint".to_owned());
+        match thread.spawn(move || answer(&keys, &asked, &shared)) {
+            Ok(thread) => self.0.push_back(Kept {
+                id,
+                index,
+                questions,
+                answers,
+                thread,
+            }),
+            Err(error) => warn!("a checkpoint cannot be kept: {error}"),
+        }
+    }
+
+    /// Returns the index of the checkpoint `id`, and the answer if it is ready. If it is not, ask again. Returns `None`
+    /// if there is no such checkpoint.
+    pub(crate) fn ask(&self, id: u64, question: Question) -> Option<(Index, Option<String>)> {
+        let kept = self
+            .0
+            .iter()
+            .find(|it| it.id == id && !it.thread.is_finished())?;
+        let answers = kept.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let answer = answers.get(&question).cloned();
+        // Even a question that is answered already keeps the thread alive.
+        let _ = kept.questions.try_send(question);
+        Some((kept.index, answer))
+    }
+
+    pub(crate) fn remove(&mut self, id: u64) {
+        self.0.retain(|it| it.id != id);
+    }
+}
+
+fn answer(keys: &Frozen, questions: &Receiver<Question>, answers: &Weak<Answers>) {
+    machine::lower_thread_priority();
+    let is_wanted = || answers.strong_count() > 0;
+    let mut known = BTreeMap::new();
+    while let Ok(question) = questions.recv_timeout(IDLE_TIMEOUT) {
+        if known.contains_key(&question) {
+            continue;
+        }
+        let text = match &question {
+            Question::Summary => digest::summary(keys, is_wanted),
+            Question::List(buckets) => digest::list(keys, buckets, is_wanted),
+        };
+        let Some(answers) = answers.upgrade() else {
+            return;
+        };
+        if known.len() == MAX_ANSWERS {
+            known.pop_last();
+        }
+        known.insert(question, text);
+        let copy = known.clone();
+        *answers.lock().unwrap_or_else(PoisonError::into_inner) = copy;
+    }
+}

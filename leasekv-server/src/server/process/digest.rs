@@ -1,0 +1,180 @@
+//! Digests of keys, by which `member verify` compares members.
+//!
+//! Keys are spread over [`BUCKETS`] by their names. Members first compare one digest for each bucket, and then the keys
+//! of a few buckets that differ.
+
+use std::hash::Hasher;
+
+use siphasher::sip::SipHasher13;
+
+use crate::redis::database::split_prefix;
+use crate::redis::types::Collection;
+use crate::redis::{Frozen, unpack};
+use crate::server::storage::replay::skipping::quoted;
+
+pub(crate) const BUCKETS: usize = 4_096;
+/// The most keys that [`list`] returns.
+pub(crate) const MAX_LISTED: usize = 50_000;
+/// The approximate number of bytes of the keys that are encoded at a time.
+const CHUNK_BYTES: usize = 1 << 18;
+
+/// A key whose value is being hashed.
+struct Key {
+    database: usize,
+    name: Vec<u8>,
+    /// The hash of the database and the name.
+    id: u64,
+    /// Hashes the ID, the type, the expiry time and the value.
+    hasher: SipHasher13,
+}
+
+impl Key {
+    fn new(database: usize, name: &[u8], tag: &[u8], expiry: &[u8]) -> Key {
+        let id = SipHasher13::new_with_keys(database as u64, 0).hash(name);
+        let mut key = Key {
+            database,
+            name: name.to_vec(),
+            id,
+            hasher: SipHasher13::new_with_keys(id, 0),
+        };
+        key.add(&[tag, expiry]);
+        key
+    }
+
+    fn add(&mut self, rows: &[&[u8]]) {
+        for row in rows {
+            self.hasher.write(&(row.len() as u64).to_le_bytes());
+            self.hasher.write(row);
+        }
+    }
+
+    fn bucket(&self) -> usize {
+        (self.id % BUCKETS as u64) as usize
+    }
+}
+
+/// Returns the number of keys and each bucket's digest, separated by spaces. Stops early unless `is_wanted`.
+pub(crate) fn summary(keys: &Frozen, is_wanted: impl Fn() -> bool) -> String {
+    let (mut count, mut buckets) = (0_u64, vec![0_u64; BUCKETS]);
+    each_key(keys, is_wanted, |key| {
+        count += 1;
+        buckets[key.bucket()] ^= key.hasher.finish();
+    });
+    let digests: String = buckets.iter().map(|it| format!(" {it:x}")).collect();
+    format!("{count}{digests}")
+}
+
+/// Returns a line for each key in `buckets`: its digest, its ID, and its name for people. Stops early unless
+/// `is_wanted`.
+pub(crate) fn list(keys: &Frozen, buckets: &[usize], is_wanted: impl Fn() -> bool) -> String {
+    let mut lines = Vec::new();
+    each_key(keys, is_wanted, |key| {
+        if buckets.contains(&key.bucket()) && lines.len() < MAX_LISTED {
+            let (digest, name) = (key.hasher.finish(), quoted(&key.name));
+            lines.push(format!(
+                "{digest:x} {:x} {name} in database {}\n",
+                key.id, key.database
+            ));
+        }
+    });
+    lines.concat()
+}
+
+/// Calls `visit` for each key that has not expired.
+fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&Key)) {
+    let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
+    let (mut next, mut now_ms, mut open) = (0, None, None::<Key>);
+    while next < keys.end_number() && is_wanted() {
+        let (chunk, after) = keys.encode_chunk(next, CHUNK_BYTES);
+        next = after;
+        let mut rest = &chunk[..];
+        while let Ok((record, after)) = unpack(rest) {
+            rest = after;
+            match split_prefix(&record) {
+                (_, [b"t", ms, ..]) => now_ms = number(ms),
+                (database, &[tag, expiry, name, ref rows @ ..])
+                    if (tag == b"s" || Collection::from_type_tag(tag).is_some())
+                        && (expiry.is_empty() || number(expiry) > now_ms) =>
+                {
+                    // A large collection has several records.
+                    if let Some(done) =
+                        open.take_if(|it| it.database != database || it.name != name)
+                    {
+                        visit(&done);
+                    }
+                    open.get_or_insert_with(|| Key::new(database, name, tag, expiry))
+                        .add(rows);
+                }
+                _ => {}
+            }
+        }
+    }
+    open.iter().for_each(visit);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::{Keyspace, Protocol, Reply, look_up};
+
+    fn keyspace(requests: &str) -> Keyspace {
+        let mut keyspace = Keyspace::latest(7);
+        for request in requests.split_terminator("; ") {
+            let args: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
+            let spec = look_up(split_prefix(&args).1).expect("a command");
+            keyspace.write(
+                spec,
+                &args,
+                &mut Reply::new(Protocol::Resp2, &mut Vec::new()),
+            );
+        }
+        keyspace
+    }
+
+    fn digest(keyspace: &Keyspace) -> String {
+        summary(&keyspace.freeze(), || true)
+    }
+
+    #[test]
+    fn every_difference_changes_the_digest() {
+        let long = "element ".repeat(20_000);
+        let all = [
+            "",
+            "set a 1",
+            "set a 2",
+            "set b 1",
+            "#1 set a 1",
+            "set a 1; #1 set a 1",
+            "set a 1 px 5",
+            "set a 1 px 6",
+            "set a 1; set b 2",
+            "set a 2; set b 1",
+            "rpush a 1",
+            "sadd a 1",
+            "rpush a 1 2",
+            "rpush a 2 1",
+            "rpush a 12",
+            "hset a f 1",
+            "hset a f 2",
+            "zadd a 1 m",
+            "zadd a 2 m",
+            "xadd a 1-1 f 1",
+            "xadd a 1-1 f 1; xgroup create a g 0",
+            &format!("rpush a {long}x"),
+            &format!("rpush a {long}y"),
+        ];
+        let digests: std::collections::BTreeSet<String> =
+            all.iter().map(|it| digest(&keyspace(it))).collect();
+        assert_eq!(digests.len(), all.len());
+        assert!(digest(&keyspace(all[all.len() - 1])).starts_with("1 "));
+    }
+
+    #[test]
+    fn expired_keys_do_not_count() {
+        let expiring: String = (0..6_000).map(|it| format!("set {it} 1 px 5; ")).collect();
+        let mut with_expired = keyspace(&format!("{expiring}set a 1"));
+        with_expired.set_time(5);
+        assert!(with_expired.len() > 1);
+        assert_eq!(digest(&with_expired), digest(&keyspace("set a 1")));
+    }
+}

@@ -1,0 +1,456 @@
+//! The wire protocol between cluster members.
+//!
+//! A connection begins with [`MAGIC`], which no Redis client sends, and the protocol version. The rest consists of
+//! frames, each prefixed with the length of its data (four bytes, little-endian). Structs are encoded with postcard.
+//!
+//! 1. The connecting member sends a frame with a [`Hello`] and an [`Handshake`].
+//! 2. The peer replies with one frame: a zero byte and an [`HandshakeResponse`], or a plain-text reason for refusing.
+//! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`].
+//!
+//! A response that ends with `PING_OFFER` allows two empty frames, [`Frame::Ping`] and [`Frame::Busy`]. After the first
+//! ping, the peer sends single bytes back as acknowledgements (see [`liveness`](super::liveness)).
+//!
+//! Members that run the previous release (commit 3f83848) ignore the `Handshake` and do not support `StatusUpdate`. In
+//! step 2, they use only plain text, and an empty frame means "accepted".
+
+use serde::{Deserialize, Serialize};
+
+use crate::member::Batch;
+use crate::member::peers::handshake::{Handshake, HandshakeResponse, StatusUpdate};
+use crate::server::config::settings::read_address;
+use leasekv::consensus::{Body, Message};
+use leasekv::id::Id;
+
+/// The first bytes of a connection from another member.
+pub const MAGIC: [u8; 8] = *b"\0leasekv";
+/// The protocol version. It is sent right after [`MAGIC`].
+pub const VERSION: u32 = 1;
+/// The number of bytes before a connection's first frame: [`MAGIC`] plus the protocol version.
+pub const OPENING_BYTES: usize = MAGIC.len() + 4;
+/// The maximum length of a frame in bytes.
+pub const MAX_BYTES: usize = 64 << 20;
+/// The maximum length of a handshake frame. The limit is low because the peer is not authenticated yet.
+pub const MAX_HELLO_BYTES: usize = 4 << 10;
+
+/// The first frame on a connection between members. It identifies the sender and the intended receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello<'a> {
+    /// The ID of the sender's cluster.
+    pub cluster: u128,
+    /// The ID of the sender.
+    pub from: Id,
+    /// The ID of the member for which the connection is meant.
+    pub to: Id,
+    /// The cluster's password; empty if there is none.
+    pub password: &'a str,
+}
+
+/// A flag in a frame's length field. If it is set, the frame holds a `StatusUpdate` instead of a consensus message.
+const STATUS_FLAG: u32 = 1 << 31;
+
+/// The end of a handshake response from a member that knows pings. Older releases ignore it.
+const PING_OFFER: &[u8] = b"\0pings";
+/// The encoding of [`Frame::Ping`].
+pub const PING: [u8; 4] = STATUS_FLAG.to_le_bytes();
+/// The encoding of [`Frame::Busy`].
+pub const BUSY: [u8; 4] = [0; 4];
+/// The byte that acknowledges the arrival of a ping or other bytes.
+pub const ACK: u8 = 6;
+
+/// A frame that another member sends after the handshake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Frame {
+    /// A Raft message.
+    Message(Message<Batch>),
+    /// An update on the sender's status.
+    StatusUpdate(StatusUpdate),
+    /// Asks for an [`ACK`].
+    Ping,
+    /// The sender is alive, but too busy to read.
+    Busy,
+}
+
+impl Frame {
+    /// Whether the frame suggests that its sender gets this member's messages: it is a response, or comes from a leader
+    /// that has no doubt about its quorum.
+    pub fn is_answer(&self) -> bool {
+        let Frame::Message(message) = self else {
+            return false;
+        };
+        match &message.body {
+            Body::Append(append) => !append.in_doubt,
+            Body::Snapshot(part) => !part.in_doubt,
+            Body::PreVote(_) | Body::Vote(_) | Body::TimeoutNow => false,
+            Body::AppendResponse(_)
+            | Body::SnapshotResponse(_)
+            | Body::PreVoteResponse(_)
+            | Body::VoteResponse(_) => true,
+        }
+    }
+}
+
+/// Writes the beginning of a connection: [`MAGIC`], the version, and the first frame.
+pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>) {
+    to.extend_from_slice(&MAGIC);
+    to.extend_from_slice(&VERSION.to_le_bytes());
+    write(to, |to| {
+        encode(hello, to);
+        encode(handshake, to);
+        encode(&handshake.address.as_deref().unwrap_or_default(), to);
+        if let Some(lineage) = &handshake.lineage {
+            encode(lineage, to);
+        }
+    });
+}
+
+/// Decodes the first frame of a connection. The previous release sends only the `Hello`, so the `Handshake` is
+/// optional.
+///
+/// # Errors
+///
+/// If the frame is invalid.
+pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String> {
+    let (hello, rest) = take(frame)?;
+    let handshake = match rest.is_empty() {
+        true => None,
+        false => {
+            let (handshake, rest) = take(rest)?;
+            let (address, rest) = match rest.is_empty() {
+                true => ("", rest),
+                false => take(rest)?,
+            };
+            Some(Handshake {
+                address: read_address(address),
+                lineage: take_if_any(rest)?,
+                ..handshake
+            })
+        }
+    };
+    Ok((hello, handshake))
+}
+
+/// Writes a frame with a consensus message.
+pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
+    write(to, |to| {
+        encode(message, to);
+        if let Body::Snapshot(part) = &message.body
+            && let Some(configuration) = &part.configuration
+        {
+            encode(configuration, to);
+        }
+    });
+}
+
+/// Writes a frame with a status update.
+pub fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
+    let start = to.len();
+    write(to, |to| {
+        encode(update, to);
+        if let Some(term) = &update.failover_term {
+            encode(term, to);
+        }
+    });
+    to[start + 3] |= (STATUS_FLAG >> 24) as u8;
+}
+
+/// Writes a frame that refuses a peer's handshake, with `reason` as plain text.
+///
+/// An empty `reason` is a special case: it tells a peer running the previous release that the handshake succeeded.
+pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
+    write(to, |to| to.extend_from_slice(reason.as_bytes()));
+}
+
+/// Writes the frame that answers a peer's handshake.
+pub fn write_response(answer: &HandshakeResponse, to: &mut Vec<u8>) {
+    write(to, |to| {
+        to.push(0);
+        encode(answer, to);
+        if let Some(lineage) = &answer.lineage {
+            encode(lineage, to);
+        }
+        to.extend_from_slice(PING_OFFER);
+    });
+}
+
+/// Whether the peer's answer to the handshake allows pings.
+pub fn offers_pings(frame: &[u8]) -> bool {
+    frame.ends_with(PING_OFFER)
+}
+
+/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
+/// accepts a connection.
+///
+/// # Errors
+///
+/// If the peer refused the connection, or the frame is invalid.
+pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> {
+    let frame = frame.strip_suffix(PING_OFFER).unwrap_or(frame);
+    match frame.split_first() {
+        None => Ok(None),
+        Some((0, answer)) => {
+            let (answer, rest) = take(answer)?;
+            let lineage = take_if_any(rest)?;
+            Ok(Some(HandshakeResponse { lineage, ..answer }))
+        }
+        Some(_) => Err(format!("refused: {}", String::from_utf8_lossy(frame))),
+    }
+}
+
+/// Decodes the frame that begins at `at`, a Raft message or a status update, and moves `at` to its end. Returns `None`
+/// if the frame is not complete yet.
+///
+/// # Errors
+///
+/// If the frame is longer than [`MAX_BYTES`] or invalid.
+pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
+    let is_status = bytes.get(*at + 3).is_some_and(|byte| byte & 0x80 != 0);
+    let Some(frame) = next(bytes, at, MAX_BYTES)? else {
+        return Ok(None);
+    };
+    Ok(Some(match is_status {
+        true if frame.is_empty() => Frame::Ping,
+        false if frame.is_empty() => Frame::Busy,
+        true => {
+            let (update, rest) = take(frame)?;
+            let failover_term = take_if_any(rest)?;
+            Frame::StatusUpdate(StatusUpdate {
+                failover_term,
+                ..update
+            })
+        }
+        false => {
+            let (mut message, rest): (Message<Batch>, _) = take(frame)?;
+            if let Body::Snapshot(part) = &mut message.body {
+                part.configuration = take_if_any(rest)?;
+            }
+            Frame::Message(message)
+        }
+    }))
+}
+
+fn write(to: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
+    let start = to.len();
+    to.extend_from_slice(&[0; 4]);
+    body(to);
+    let length = to.len() - start - 4;
+    let length = u32::try_from(length).expect("no frame has 4 GiB");
+    to[start..start + 4].copy_from_slice(&length.to_le_bytes());
+}
+
+fn encode(what: &impl Serialize, to: &mut Vec<u8>) {
+    let bytes = std::mem::take(to);
+    *to = postcard::to_extend(what, bytes).expect("memory takes anything");
+}
+
+/// Reads the version at the beginning of a connection. Returns `None` if it has not arrived yet.
+///
+/// # Errors
+///
+/// If the connection does not begin with [`MAGIC`].
+pub fn version(bytes: &[u8]) -> Result<Option<u32>, String> {
+    let length = bytes.len().min(MAGIC.len());
+    if bytes[..length] != MAGIC[..length] {
+        return Err("it does not begin as a member's connection does".to_owned());
+    }
+    let version = bytes.get(MAGIC.len()..OPENING_BYTES);
+    Ok(version.map(|bytes| u32::from_le_bytes(bytes.try_into().expect("four bytes"))))
+}
+
+/// Returns the data of the frame that begins at `at`, and moves `at` to its end. Returns `None` if the frame is not
+/// complete yet.
+///
+/// # Errors
+///
+/// If the frame is longer than `max`.
+pub fn next<'a>(bytes: &'a [u8], at: &mut usize, max: usize) -> Result<Option<&'a [u8]>, String> {
+    let Some((length, rest)) = bytes[*at..].split_first_chunk() else {
+        return Ok(None);
+    };
+    let length = (u32::from_le_bytes(*length) & !STATUS_FLAG) as usize;
+    if length > max {
+        return Err(format!("a frame of {length} bytes, {max} are allowed"));
+    }
+    let frame = rest.get(..length);
+    if frame.is_some() {
+        *at += 4 + length;
+    }
+    Ok(frame)
+}
+
+/// Decodes an optional value at the end of a frame.
+fn take_if_any<'a, T: Deserialize<'a>>(rest: &'a [u8]) -> Result<Option<T>, String> {
+    (!rest.is_empty()).then(|| Ok(take(rest)?.0)).transpose()
+}
+
+/// Decodes a value from the beginning of `bytes`. Returns the value and the remaining bytes.
+fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String> {
+    let read = postcard::take_from_bytes(bytes);
+    read.map_err(|error| format!("{} bytes that cannot be read: {error}", bytes.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::peers::handshake::{LogEnd, Refusal, Status};
+    use crate::member::peers::history::History;
+    use crate::member::peers::lineage::Lineage;
+    use leasekv::consensus::message::Append;
+    use leasekv::consensus::{Entry, Incarnation, Index, LogId, Payload, Term, Time};
+
+    const HELLO: Hello<'static> = Hello {
+        cluster: u128::MAX - 5,
+        from: Id(1),
+        to: Id(0xABC),
+        password: "secret",
+    };
+
+    fn message() -> Message<Batch> {
+        let batch = Batch {
+            at_ms: 1_700_000_000_000,
+            requests: (0..=255).collect(),
+        };
+        let entry = |payload| Entry {
+            term: Term(3),
+            payload,
+        };
+        let last = LogId {
+            term: Term(2),
+            index: Index(900),
+        };
+        Message {
+            term: Term(3),
+            leader: Id(1),
+            incarnation: Incarnation(77),
+            body: Body::Append(Append {
+                previous: last,
+                entries: vec![entry(Payload::Noop), entry(Payload::Command(batch))],
+                commit: Index(899),
+                response_wanted: true,
+                deferred: false,
+                in_doubt: false,
+                route: vec![Id(2)],
+                receipts: Vec::new(),
+                sent_at: Time::ZERO,
+            }),
+        }
+    }
+
+    fn introduction() -> Handshake {
+        let mut history = History::default();
+        history.record_start(77);
+        Handshake {
+            version: 2,
+            history,
+            state: Status::default(),
+            log: LogEnd::default(),
+            address: Some("a.example:7001".to_owned()),
+            lineage: Some(Lineage {
+                committed_id: Some(u64::MAX),
+                logged_id: Some(u64::MAX),
+                origin: Some(77),
+                peer_origins: vec![(Id(0xFFF0), u32::MAX); 42],
+            }),
+        }
+    }
+
+    #[test]
+    fn a_connection_is_read_as_it_was_written() {
+        let notice = StatusUpdate {
+            moment: introduction().history.stamp(),
+            state: Status::default(),
+            failover_term: Some(3),
+        };
+        let mut bytes = Vec::new();
+        write_opening(&HELLO, &introduction(), &mut bytes);
+        write_message(&message(), &mut bytes);
+        write_status(&notice, &mut bytes);
+        assert_eq!(version(&bytes), Ok(Some(VERSION)));
+        let mut at = OPENING_BYTES;
+        let hello = next(&bytes, &mut at, MAX_HELLO_BYTES).expect("short");
+        let hello = read_hello(hello.expect("whole"));
+        assert_eq!(hello, Ok((HELLO, Some(introduction()))));
+        let frame = next_frame(&bytes, &mut at);
+        assert_eq!(frame, Ok(Some(Frame::Message(message()))));
+        let frame = next_frame(&bytes, &mut at);
+        assert_eq!(frame, Ok(Some(Frame::StatusUpdate(notice))));
+        assert_eq!(at, bytes.len());
+    }
+
+    #[test]
+    fn members_of_the_first_version_are_understood_and_understand() {
+        let mut bytes = Vec::new();
+        encode(&HELLO, &mut bytes);
+        assert_eq!(read_hello(&bytes), Ok((HELLO, None)));
+        encode(&introduction(), &mut bytes);
+        let (_, bare) = read_hello(&bytes).expect("as e7062f87 writes it");
+        assert!(bare.is_some_and(|it| it.address.is_none() && it.lineage.is_none()));
+        // The previous release decodes only the `Hello`, and ignores the bytes after it.
+        assert_eq!(postcard::from_bytes(&bytes), Ok(HELLO));
+        assert_eq!(read_response(b""), Ok(None));
+        assert_eq!(read_response(b"no"), Err("refused: no".to_owned()));
+    }
+
+    #[test]
+    fn the_longest_hello_fits_into_its_frame() {
+        let mut introduction = introduction();
+        for mark in 0..1_000 {
+            introduction.history.record_start(u32::MAX - mark);
+            introduction.history.set_count(1 << 40);
+        }
+        let password = "x".repeat(512);
+        let hello = Hello {
+            password: &password,
+            ..HELLO
+        };
+        let mut bytes = Vec::new();
+        write_opening(&hello, &introduction, &mut bytes);
+        let frame = next(&bytes, &mut { OPENING_BYTES }, MAX_HELLO_BYTES).expect("short enough");
+        let read = read_hello(frame.expect("whole"));
+        assert_eq!(read, Ok((hello, Some(introduction))));
+    }
+
+    #[test]
+    fn an_answer_is_read_as_it_was_written() {
+        let answer = HandshakeResponse {
+            refusal: Some(Refusal::OldCopy),
+            lineage: introduction().lineage,
+        };
+        let mut bytes = Vec::new();
+        write_response(&answer, &mut bytes);
+        let frame = next(&bytes, &mut 0, MAX_HELLO_BYTES).expect("short enough");
+        assert_eq!(read_response(frame.expect("whole")), Ok(Some(answer)));
+    }
+
+    #[test]
+    fn what_is_not_whole_is_waited_for_and_what_is_too_long_refused_at_once() {
+        let mut bytes = Vec::new();
+        write_message(&message(), &mut bytes);
+        for end in 0..bytes.len() {
+            let mut at = 0;
+            assert_eq!(next_frame(&bytes[..end], &mut at), Ok(None));
+            assert_eq!(at, 0);
+        }
+        let problem = next_frame(&[0, 0, 0, 5], &mut 0).expect_err("80 MiB");
+        assert!(problem.contains("83886080 bytes"), "{problem}");
+    }
+
+    #[test]
+    fn garbage_is_an_error() {
+        assert!(version(b"GET / HTTP/1.1").is_err());
+        assert_eq!(version(&MAGIC[..5]), Ok(None));
+        let mut bytes = Vec::new();
+        write_message(&message(), &mut bytes);
+        for end in 4..bytes.len() {
+            assert!(take::<Message<Batch>>(&bytes[4..end]).is_err());
+        }
+        for seed in 0..=255_u8 {
+            // These bytes may be valid by chance, but decoding them must not panic.
+            let garbage: Vec<u8> = (0..64)
+                .map(|at| seed.wrapping_mul(at).rotate_left(3))
+                .collect();
+            let _ = take::<Message<Batch>>(&garbage);
+            let _ = read_hello(&garbage);
+            let _ = read_response(&garbage);
+        }
+    }
+}

@@ -1,0 +1,748 @@
+//! Links: this member's outgoing connections to its peers. A link carries messages in one direction only, so each peer
+//! opens its own link back.
+//!
+//! A broken link reconnects with exponential backoff. While a link is down or its buffer is full, messages are dropped.
+//! Raft tolerates that. An open link that passes no bytes counts as broken (see [`liveness`](super::liveness)).
+//!
+//! A peer's address may have changed, so a link tries up to three addresses in turn: the one that the peer has
+//! announced, the one in the Raft configuration, and the one in `--peers`. A name may in turn have several IP addresses.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, ErrorKind, Read};
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use log::{info, warn};
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token, Waker};
+
+use super::frames::{self, Hello};
+use super::liveness::{ANSWER_TIMEOUT, Outgoing};
+use super::machine;
+use super::node::Node;
+use super::stream::{Output, Stream};
+use super::tls::Tls;
+use crate::member::peers::LinkState as Contact;
+use crate::member::peers::handshake::StatusUpdate;
+use crate::member::{Batch, Peers};
+use crate::server::config::settings::Settings;
+use crate::server::storage::identity::Identity;
+use leasekv::consensus::{Envelope, Message, Time};
+use leasekv::id::Id;
+
+/// The limit for a link's send buffer. While it is exceeded, new messages are dropped.
+const MAX_WAITING_BYTES: usize = 64 << 20;
+/// The capacity that a link's buffer keeps when it is empty.
+const KEPT_BYTES: usize = 1 << 20;
+/// The pause before a broken link is opened again. It doubles with each failure.
+pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(20);
+/// The upper limit for the reconnect backoff.
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// The delay before reconnecting to a peer that has refused this member. The delay ends early if that peer successfully
+/// connects to this member.
+pub(crate) const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
+/// A link that breaks after it has been open for this long is opened again at once.
+pub(crate) const STABLE_AFTER: Duration = Duration::from_millis(100);
+/// The time for TCP to connect. A new attempt finds a healed network sooner than TCP's retransmissions do.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
+/// The time for a whole attempt, up to the peer's response, unless the peer says that it is busy.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
+/// The time for a whole attempt if the peer has connected to this member within as long. Then it is merely slow.
+pub(crate) const PATIENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// When the peer connects to this member, an unanswered attempt of this age is begun again.
+pub(crate) const STALE_AFTER: Duration = Duration::from_millis(300);
+/// If looking up a name takes longer, the previous result is used.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
+/// The maximum number of IP addresses that are tried for one name.
+const MAX_IP_ADDRESSES: usize = 16;
+
+/// The links to all other members.
+#[derive(Debug)]
+pub struct Links {
+    links: Vec<Link>,
+    /// The lowest mio token that a link may use.
+    first_token: usize,
+    /// Fallback addresses of the other members, from the command-line option `--peers`.
+    hints: BTreeMap<Id, String>,
+    registry: Registry,
+    tls: Option<Tls>,
+    cluster: u128,
+    own: Id,
+    password: String,
+    /// A channel for the results of address lookups, which run on separate threads.
+    lookups: (Sender<Lookup>, Receiver<Lookup>),
+    wake: Arc<Waker>,
+}
+
+/// A finished address lookup, as `(member, host and port, result)`.
+type Lookup = (Id, String, io::Result<Vec<SocketAddr>>);
+
+#[derive(Debug)]
+struct Link {
+    to: Id,
+    /// The addresses to try, the most likely one first. Never empty.
+    addresses: Vec<String>,
+    /// The peer address that the link is using, or will try next.
+    address: String,
+    /// The IP addresses of `address` that are left to try, the next one last.
+    untried: Vec<SocketAddr>,
+    /// The name that was last looked up, and its IP addresses.
+    found: Option<(String, Vec<SocketAddr>)>,
+    /// The IP address at which the link was last open. It is tried first.
+    reached: Option<SocketAddr>,
+    is_looking_up: bool,
+    /// Attempts that begin before this time get the [`PATIENT_TIMEOUT`].
+    patient_until: Time,
+    token: Token,
+    state: State,
+    output: Output,
+    /// Whether the peer's release understands status updates (`StatusUpdate`).
+    takes_status_updates: bool,
+    backoff: Duration,
+    /// The last logged reason why the link cannot be opened.
+    problem: String,
+}
+
+#[derive(Debug)]
+enum State {
+    /// The link is closed, and will be opened again at this time.
+    Broken(Time),
+    /// The address of the other member has been looked up since this time.
+    Resolving(Time),
+    /// The link is connecting, or waiting for the peer's handshake response.
+    Opening(Stream, Attempt),
+    /// The link has been ready for messages since the given time.
+    Open(Stream, Outgoing, Time),
+}
+
+/// An attempt to open a link.
+#[derive(Debug)]
+struct Attempt {
+    /// When the attempt began, or the peer last said that it is busy.
+    since: Time,
+    is_connected: bool,
+    is_patient: bool,
+    /// The bytes of the response that have arrived.
+    response: Vec<u8>,
+}
+
+impl Attempt {
+    fn fails_at(&self) -> Time {
+        self.since
+            + match (self.is_patient, self.is_connected) {
+                (true, _) => PATIENT_TIMEOUT,
+                (false, true) => HANDSHAKE_TIMEOUT,
+                (false, false) => CONNECT_TIMEOUT,
+            }
+    }
+}
+
+/// The reason why a link was closed or cannot be opened.
+#[derive(Debug)]
+enum Problem {
+    /// The other member cannot be reached, or the connection is broken.
+    Unreachable(String),
+    /// A connection was established, but the other member does not answer.
+    Silent,
+    /// The other member refuses the connection, for this reason.
+    Refused(String),
+}
+
+impl From<String> for Problem {
+    fn from(text: String) -> Problem {
+        Problem::Unreachable(text)
+    }
+}
+
+impl From<io::Error> for Problem {
+    fn from(error: io::Error) -> Problem {
+        error.to_string().into()
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Problem::Unreachable(text) | Problem::Refused(text) => f.write_str(text),
+            Problem::Silent => f.write_str("it does not answer on the connection"),
+        }
+    }
+}
+
+impl Links {
+    /// Creates an empty set of links. Each new link will get the lowest free mio token, starting at `first`.
+    pub fn new(
+        settings: &Settings,
+        identity: &Identity,
+        tls: Option<Tls>,
+        registry: Registry,
+        first: usize,
+        wake: Arc<Waker>,
+    ) -> Links {
+        let password = settings.password.as_ref();
+        Links {
+            links: Vec::new(),
+            first_token: first,
+            hints: settings.peers.clone(),
+            registry,
+            tls,
+            cluster: identity.cluster,
+            own: identity.id,
+            password: password.map_or(String::new(), |it| it.text().to_owned()),
+            lookups: channel(),
+            wake,
+        }
+    }
+
+    /// Adds and removes links, and updates their addresses, as the members change. Returns the members whose links
+    /// were removed.
+    pub fn update_members(&mut self, node: &Node) -> Vec<Id> {
+        let gone = self.links.extract_if(.., |link| !node.peers.knows(link.to));
+        let gone = gone.map(|link| link.to).collect();
+        for to in node.peers.ids() {
+            let announced = node
+                .peers
+                .announced()
+                .find_map(|(id, address, _)| (id == to).then_some(address));
+            let all = [
+                announced,
+                node.address(to),
+                self.hints.get(&to).map(String::as_str),
+            ];
+            let addresses =
+                (0..all.len()).filter_map(|at| all[at].filter(|_| !all[..at].contains(&all[at])));
+            let Some(first) = addresses.clone().next() else {
+                continue;
+            };
+            let Some(link) = self.links.iter_mut().find(|link| link.to == to) else {
+                let token = (self.first_token..)
+                    .map(Token)
+                    .find(|token| self.links.iter().all(|link| link.token != *token));
+                self.links.push(Link::new(
+                    to,
+                    addresses.map(str::to_owned).collect(),
+                    token.expect("there are few links"),
+                ));
+                continue;
+            };
+            if link.addresses[0] != first && link.address != first {
+                first.clone_into(&mut link.address);
+                link.untried.clear();
+                link.state = State::Broken(Time::ZERO);
+            }
+            if addresses.clone().ne(&link.addresses) {
+                link.addresses = addresses.map(str::to_owned).collect();
+            }
+        }
+        gone
+    }
+
+    /// Whether the link to a member is open and its buffer is not full. If not, messages to it are to be dropped.
+    pub fn has_room(&self, to: Id) -> bool {
+        (self.links.iter()).any(|link| link.to == to && link.has_room())
+    }
+
+    /// Sends a message to a member, unless its link has no room.
+    pub fn send(&mut self, to: Id, message: &Message<Batch>) {
+        if self.has_room(to) {
+            let mut frame = Vec::new();
+            frames::write_message(message, &mut frame);
+            self.send_frame(to, &mut frame);
+        }
+    }
+
+    /// Sends an encoded frame to a member whose link [has room](Self::has_room). Leaves `frame` empty.
+    pub(crate) fn send_frame(&mut self, to: Id, frame: &mut Vec<u8>) {
+        if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
+            if let State::Open(_, liveness, _) = &mut link.state {
+                liveness.note_message_sent(frame.len());
+            }
+            match link.output.buffer_mut() {
+                buffer if buffer.is_empty() => std::mem::swap(buffer, frame),
+                buffer => buffer.extend_from_slice(frame),
+            }
+        }
+        frame.clear();
+        frame.shrink_to(KEPT_BYTES);
+    }
+
+    /// Sends the open links' buffers. With `messages`, also tells the peers that this member is busy, and sends the
+    /// messages on those links that have nothing else to send. Returns whether a link has made progress and has more to
+    /// send.
+    ///
+    /// This stands in for the event loop during a long turn, so it leaves the state of the links alone. The event loop
+    /// notices a broken connection later.
+    pub fn keep_alive(&mut self, messages: Option<&[Envelope<Batch>]>) -> bool {
+        let mut is_sending = false;
+        for link in &mut self.links {
+            let State::Open(stream, liveness, _) = &mut link.state else {
+                continue;
+            };
+            if let Some(messages) = messages {
+                let envelope = messages.iter().find(|envelope| envelope.to == link.to);
+                if let Some(envelope) = envelope.filter(|_| link.output.is_empty()) {
+                    frames::write_message(&envelope.message, link.output.buffer_mut());
+                }
+                if liveness.takes_pings {
+                    link.output.buffer_mut().extend(frames::BUSY);
+                }
+            }
+            let before = link.output.len();
+            let is_out = link.output.send(stream).unwrap_or(true);
+            is_sending |= !is_out && link.output.len() < before;
+        }
+        is_sending
+    }
+
+    /// Records that member `to` is too busy to read, so that its link does not count as dead.
+    pub fn note_busy(&mut self, to: Id, now: Time) {
+        for link in self.links.iter_mut().filter(|link| link.to == to) {
+            match &mut link.state {
+                State::Opening(_, attempt) if attempt.is_connected => attempt.since = now,
+                State::Open(_, liveness, _) => liveness.note_answer(now),
+                _ => {}
+            }
+        }
+    }
+
+    /// Records that member `to` has [answered](frames::Frame::is_answer) on its own link. That counts only if its
+    /// release knows no pings.
+    pub fn note_echo(&mut self, to: Id, now: Time) {
+        for link in self.links.iter_mut().filter(|link| link.to == to) {
+            if let State::Open(_, liveness, _) = &mut link.state
+                && !liveness.takes_pings
+            {
+                liveness.note_answer(now);
+            }
+        }
+    }
+
+    /// Adds the pings that are due to the links' buffers.
+    pub fn ping(&mut self, node: &Node) {
+        let now = node.now();
+        for link in &mut self.links {
+            let State::Open(_, liveness, _) = &mut link.state else {
+                continue;
+            };
+            if !liveness.take_due_ping(now) {
+                continue;
+            }
+            if liveness.takes_pings {
+                link.output.buffer_mut().extend(frames::PING);
+            } else if let Some(request) = node.echo_request(link.to, now) {
+                frames::write_message(&request, link.output.buffer_mut());
+            } else {
+                continue;
+            }
+            liveness.note_ping_sent(now);
+        }
+    }
+
+    /// Sends a status update to the other members. Skips members whose release is too old to understand it.
+    pub fn broadcast_status(&mut self, update: &StatusUpdate) {
+        let links = self.links.iter_mut();
+        for link in links.filter(|link| link.takes_status_updates && link.has_room()) {
+            frames::write_status(update, link.output.buffer_mut());
+        }
+    }
+
+    /// Handles a mio readiness event for a link's socket: reads from the socket, and closes the link if that fails.
+    pub fn handle_event(&mut self, token: Token, now: Time, peers: &mut Peers) {
+        self.receive(token, now, peers);
+    }
+
+    /// Like [`handle_event`](Self::handle_event), and returns the peer if its link has just opened.
+    pub(crate) fn receive(&mut self, token: Token, now: Time, peers: &mut Peers) -> Option<Id> {
+        let link = self.links.iter_mut().find(|link| link.token == token)?;
+        let was_open = link.is_open();
+        if let Err(problem) = link.receive(now, peers) {
+            link.close_and_retry(now, &problem, peers);
+        }
+        (link.is_open() && !was_open).then_some(link.to)
+    }
+
+    /// Resets the reconnect backoff for member `to`. Call this when `to` has connected to this member, which shows that
+    /// `to` is up.
+    pub fn reset_backoff(&mut self, to: Id, now: Time) {
+        for link in self.links.iter_mut().filter(|link| link.to == to) {
+            link.backoff = MIN_BACKOFF;
+            link.patient_until = now + PATIENT_TIMEOUT;
+            match &mut link.state {
+                State::Broken(until) => *until = now.min(*until),
+                State::Opening(_, attempt)
+                    if !attempt.is_patient && now.since(attempt.since) >= STALE_AFTER =>
+                {
+                    link.untried.clear();
+                    link.state = State::Broken(now);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
+    pub fn advance(&mut self, now: Time, peers: &mut Peers) {
+        self.advance_as_of(now, now, peers);
+    }
+
+    /// Like [`advance`](Self::advance), but measures a peer's silence only up to `polled_at`, when the event loop last
+    /// looked for events.
+    pub(crate) fn advance_as_of(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
+        while let Ok((to, address, found)) = self.lookups.1.try_recv() {
+            if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
+                link.finish_lookup(address, found, now, peers);
+            }
+        }
+        for index in 0..self.links.len() {
+            let link = &mut self.links[index];
+            let advanced = match link.state {
+                State::Opening(..) | State::Open(..) => link.flush(now, polled_at, peers),
+                _ if link.deadline() > now => Ok(()),
+                State::Broken(_) if link.untried.is_empty() => self.resolve(index, now, peers),
+                State::Broken(_) => self.open(index, now, peers),
+                State::Resolving(_) => {
+                    link.use_found(now);
+                    Ok(())
+                }
+            };
+            if let Err(problem) = advanced {
+                self.links[index].close_and_retry(now, &problem, peers);
+            }
+        }
+    }
+
+    /// The time by which [`ping`](Self::ping) and [`advance`](Self::advance) must be called again.
+    pub fn deadline(&self) -> Option<Time> {
+        self.links.iter().map(Link::deadline).min()
+    }
+
+    /// Returns the number of open links, and the number of unsent bytes on all links.
+    pub fn stats(&self) -> (usize, usize) {
+        let open = self.links.iter();
+        let open = open.filter(|link| link.is_open());
+        (
+            open.count(),
+            self.links.iter().map(|link| link.output.len()).sum(),
+        )
+    }
+
+    /// Looks up the address of a link, or opens the link if it is an IP address. Host names are looked up on a separate
+    /// thread, because this may take seconds.
+    fn resolve(&mut self, index: usize, now: Time, peers: &Peers) -> Result<(), Problem> {
+        let link = &mut self.links[index];
+        let (to, address) = (link.to, link.address.clone());
+        if address == peers.own_address() {
+            // This member may have taken over the address of a failed peer. Do not connect to ourselves: treat the peer
+            // as unreachable.
+            return Err("that is this member's own address".to_owned().into());
+        }
+        if let Ok(address) = address.parse() {
+            link.untried.push(address);
+            return self.open(index, now, peers);
+        }
+        link.state = State::Resolving(now);
+        if link.is_looking_up {
+            return Ok(());
+        }
+        let (found, wake) = (self.lookups.0.clone(), self.wake.clone());
+        let look_up = move || {
+            let all = address.to_socket_addrs();
+            let all = all.map(|all| all.take(MAX_IP_ADDRESSES).collect());
+            // Ignore errors: if the server has shut down during the lookup, the result is no longer needed.
+            let _ = found.send((to, address, all));
+            let _ = wake.wake();
+        };
+        let thread = std::thread::Builder::new().name("names".to_owned());
+        thread.spawn(look_up)?;
+        link.is_looking_up = true;
+        Ok(())
+    }
+
+    /// Begins to connect to the link's next IP address.
+    fn open(&mut self, index: usize, now: Time, peers: &Peers) -> Result<(), Problem> {
+        let link = &mut self.links[index];
+        let address = link.untried.pop();
+        let socket = TcpStream::connect(address.expect("an address is left"))?;
+        // Disable Nagle's algorithm. It would hold each message back until the previous one is ACKed, and on a one-way
+        // connection the peer delays its ACKs by about 40 ms.
+        let at_once = socket.set_nodelay(true);
+        at_once?;
+        let mut stream = match &self.tls {
+            Some(tls) => tls.open(socket, &link.address)?,
+            None => Stream::Plain(socket),
+        };
+        let both = Interest::READABLE | Interest::WRITABLE;
+        let registered = self.registry.register(stream.socket(), link.token, both);
+        registered?;
+        let hello = Hello {
+            cluster: self.cluster,
+            from: self.own,
+            to: link.to,
+            password: &self.password,
+        };
+        link.output = Output::with_idle_capacity(KEPT_BYTES);
+        frames::write_opening(&hello, &peers.handshake(), link.output.buffer_mut());
+        let attempt = Attempt {
+            since: now,
+            is_connected: false,
+            is_patient: now < link.patient_until,
+            response: Vec::new(),
+        };
+        link.state = State::Opening(stream, attempt);
+        Ok(())
+    }
+}
+
+impl Link {
+    fn new(to: Id, addresses: Vec<String>, token: Token) -> Link {
+        Link {
+            to,
+            address: addresses[0].clone(),
+            addresses,
+            untried: Vec::new(),
+            found: None,
+            reached: None,
+            is_looking_up: false,
+            patient_until: Time::ZERO,
+            token,
+            state: State::Broken(Time::ZERO),
+            output: Output::with_idle_capacity(KEPT_BYTES),
+            takes_status_updates: false,
+            backoff: MIN_BACKOFF,
+            problem: String::new(),
+        }
+    }
+
+    fn is_open(&self) -> bool {
+        matches!(self.state, State::Open(..))
+    }
+
+    /// Whether the link is open and its buffer is not full.
+    fn has_room(&self) -> bool {
+        self.is_open() && self.output.len() <= MAX_WAITING_BYTES
+    }
+
+    fn deadline(&self) -> Time {
+        match &self.state {
+            State::Broken(until) => *until,
+            State::Resolving(since) if self.has_found() => *since + LOOKUP_TIMEOUT,
+            State::Resolving(_) => Time::NEVER,
+            State::Opening(_, attempt) => attempt.fails_at(),
+            State::Open(_, liveness, _) => liveness.deadline(),
+        }
+    }
+
+    /// Whether an earlier lookup has found IP addresses for the present address.
+    fn has_found(&self) -> bool {
+        (self.found.as_ref()).is_some_and(|(name, _)| *name == self.address)
+    }
+
+    /// Makes the link try the IP addresses that were found, or look the name up if there are none.
+    fn use_found(&mut self, now: Time) {
+        if let Some((_, all)) = self.found.as_ref().filter(|_| self.has_found()) {
+            self.untried = all.iter().rev().copied().collect();
+            self.untried.sort_by_key(|it| Some(*it) == self.reached);
+        }
+        self.state = State::Broken(now);
+    }
+
+    fn finish_lookup(
+        &mut self,
+        name: String,
+        found: io::Result<Vec<SocketAddr>>,
+        now: Time,
+        peers: &mut Peers,
+    ) {
+        self.is_looking_up = false;
+        let is_waiting = matches!(self.state, State::Resolving(_));
+        let problem = match found {
+            Ok(all) if all.is_empty() => "the name has no address".to_owned(),
+            Err(error) => error.to_string(),
+            Ok(all) => {
+                self.found = Some((name, all));
+                if is_waiting {
+                    self.use_found(now);
+                }
+                return;
+            }
+        };
+        if is_waiting {
+            self.close_and_retry(now, &problem.into(), peers);
+        }
+    }
+
+    /// Sends the buffered bytes, as far as the connection accepts them.
+    ///
+    /// # Errors
+    ///
+    /// If the connection is broken, or the peer has not answered in time.
+    fn flush(&mut self, now: Time, polled_at: Time, peers: &mut Peers) -> Result<(), Problem> {
+        let is_dead = |state: &State| matches!(state, State::Open(_, liveness, _) if polled_at >= liveness.dead_at());
+        match &mut self.state {
+            State::Opening(stream, attempt) => {
+                // Ignore `NotConnected`: the socket is still connecting, and mio will report when it is ready.
+                if let Err(error) = self.output.send(stream)
+                    && error.kind() != ErrorKind::NotConnected
+                {
+                    return Err(error.into());
+                }
+                if !attempt.is_connected && stream.socket().peer_addr().is_ok() {
+                    attempt.is_connected = true;
+                    peers.note_link(self.to, Contact::Unaccepted);
+                }
+                if polled_at >= attempt.fails_at() {
+                    return Err(match attempt.is_connected {
+                        true => Problem::Silent,
+                        false => "it does not answer".to_owned().into(),
+                    });
+                }
+            }
+            State::Open(stream, ..) => {
+                self.output.send(stream)?;
+            }
+            State::Broken(_) | State::Resolving(_) => {}
+        }
+        if is_dead(&self.state) {
+            // An answer may be waiting whose event has not been handled yet.
+            self.receive(now, peers)?;
+        }
+        match is_dead(&self.state) {
+            true => Err(Problem::Silent),
+            false => Ok(()),
+        }
+    }
+
+    /// Reads the peer's handshake response, and later its acknowledgements.
+    fn receive(&mut self, now: Time, peers: &mut Peers) -> Result<(), Problem> {
+        let mut buffer = [0; 1_024];
+        loop {
+            let stream = match &mut self.state {
+                State::Opening(stream, _) | State::Open(stream, ..) => stream,
+                State::Broken(_) | State::Resolving(_) => return Ok(()),
+            };
+            let count = match stream.read(&mut buffer) {
+                Ok(0) => {
+                    return Err("the other member has closed the connection"
+                        .to_owned()
+                        .into());
+                }
+                Ok(count) => count,
+                Err(error) => match error.kind() {
+                    ErrorKind::WouldBlock | ErrorKind::NotConnected => return Ok(()),
+                    ErrorKind::Interrupted => continue,
+                    _ => return Err(error.into()),
+                },
+            };
+            let answer = match &mut self.state {
+                State::Opening(_, attempt) => &mut attempt.response,
+                State::Open(_, liveness, _) if liveness.takes_pings => {
+                    liveness.note_answer(now);
+                    continue;
+                }
+                _ => {
+                    return Err("the other member has sent more than one answer"
+                        .to_owned()
+                        .into());
+                }
+            };
+            answer.extend_from_slice(&buffer[..count]);
+            if let Some(frame) = frames::next(answer, &mut 0, frames::MAX_HELLO_BYTES)? {
+                let liveness = Outgoing::new(frames::offers_pings(frame), now);
+                let answer = frames::read_response(frame).map_err(Problem::Refused)?;
+                let heard = peers.receive_response(self.to, answer.as_ref());
+                heard.map_err(Problem::Refused)?;
+                self.takes_status_updates = answer.is_some();
+                self.note_open(liveness, now, peers);
+            }
+        }
+    }
+
+    fn note_open(&mut self, liveness: Outgoing, now: Time, peers: &mut Peers) {
+        info!("linked to member {} at {}", self.to, self.address);
+        peers.note_link(self.to, Contact::Open);
+        peers.note_reached_address(self.to, &self.address);
+        self.backoff = MIN_BACKOFF;
+        self.problem.clear();
+        self.untried.clear();
+        let opening = std::mem::replace(&mut self.state, State::Broken(now));
+        if let State::Opening(mut stream, _) = opening {
+            self.reached = stream.socket().peer_addr().ok();
+            if !liveness.takes_pings {
+                // An older leader's heartbeats pass for answers, so let TCP watch the link, too.
+                machine::limit_retransmission(&*stream.socket(), ANSWER_TIMEOUT);
+            }
+            self.state = State::Open(stream, liveness, now);
+        }
+    }
+
+    /// Closes the link, and schedules the next attempt to open it. A link tries the peer's `addresses` and their IP
+    /// addresses in turn: if opening has failed, the next one is tried at once. After the last one, it waits for the
+    /// backoff and starts over. Only problems with `addresses[0]` are logged, and not twice in a row.
+    fn close_and_retry(&mut self, now: Time, problem: &Problem, peers: &mut Peers) {
+        let was_open = self.is_open();
+        let mut state = std::mem::replace(&mut self.state, State::Broken(now));
+        self.output = Output::with_idle_capacity(KEPT_BYTES);
+        if let (Problem::Silent, State::Open(stream, ..)) = (problem, &mut state) {
+            stream.abort();
+        }
+        if !self.untried.is_empty() && !matches!(problem, Problem::Refused(_)) {
+            return;
+        }
+        self.untried.clear();
+        let text = problem.to_string();
+        if self.problem != text && self.address == self.addresses[0] {
+            warn!("no link to member {} at {}: {text}", self.to, self.address);
+            peers.note_link_problem(self.to, &text);
+            self.problem = text;
+        }
+        let (began, is_stable) = match state {
+            State::Opening(_, attempt) => (attempt.since, false),
+            State::Open(_, _, since) => (now, now.since(since) >= STABLE_AFTER),
+            State::Broken(_) | State::Resolving(_) => (now, false),
+        };
+        let (contact, retry_at) = match problem {
+            // One reset does not show that the peer is down. The next attempt will.
+            Problem::Unreachable(_) if is_stable => (Contact::Connecting, now),
+            Problem::Unreachable(_) => (Contact::Unreachable, began + self.backoff),
+            Problem::Silent => (Contact::Unaccepted, began + self.backoff),
+            Problem::Refused(_) if peers.take_temporary_refusal(self.to) => {
+                (Contact::Unaccepted, now + self.backoff)
+            }
+            Problem::Refused(_) => (Contact::Unaccepted, now + REFUSED_BACKOFF),
+        };
+        peers.note_link(self.to, contact);
+        let mut later = self.addresses.iter().skip_while(|it| **it != self.address);
+        let next = later.nth(1).filter(|_| !was_open);
+        self.state = State::Broken(next.map_or(retry_at, |_| now));
+        self.address = next.unwrap_or(&self.addresses[0]).clone();
+        self.backoff = MAX_BACKOFF.min(self.backoff * 2);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use leasekv::consensus::Members;
+
+    #[test]
+    fn all_ip_addresses_of_a_name_are_tried_and_the_last_good_one_first() {
+        let (now, name) = (Time::ZERO, "b.example:7001");
+        let members = Members::new(Id(1), &[Id(2)]);
+        let peers = Peers::start(&members, "a.example:7001".into(), 1, &BTreeMap::new(), now);
+        let mut peers = peers.expect("nothing is stored");
+        let all = [1, 2, 3].map(|last| SocketAddr::from(([192, 0, 2, last], 7001)));
+        let mut link = Link::new(Id(2), vec![name.to_owned()], Token(0));
+        (link.state, link.reached) = (State::Resolving(now), Some(all[1]));
+        link.finish_lookup(name.to_owned(), Ok(all.to_vec()), now, &mut peers);
+        let mut tried = Vec::new();
+        while link.deadline() == now {
+            tried.push(link.untried.pop().expect("an address is left"));
+            link.close_and_retry(now, &"refused".to_owned().into(), &mut peers);
+        }
+        assert_eq!(tried, [all[1], all[0], all[2]]);
+        assert_eq!(peers.link(Id(2)), Contact::Unreachable);
+    }
+}

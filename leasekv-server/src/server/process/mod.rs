@@ -1,0 +1,34 @@
+//! The process and its network: one member with real clocks, a directory, and links to the other members.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | [`node`] | the member with its data directory and clocks |
+//! | [`problem`] | the reasons why a member is not ready |
+//! | [`clock`] | the member's clock, which counts suspended time |
+//! | [`machine`] | services of the operating system |
+//! | [`signals`] | receives signals as events |
+//! | [`stream`] | a socket with or without TLS, and the buffer for its output |
+//! | [`tls`] | certificates and keys |
+//! | [`frames`] | the protocol between members |
+//! | [`links`] | the connections that this member opens to the others |
+//! | [`liveness`] | decides when a connection between members is dead |
+//! | [`keep_alive`] | signs of life for the other members during a long command |
+//! | [`checkpoints`] | keeps the keys of one moment for `member verify` |
+//! | `digest` | digests those keys |
+//! | `mistakes` | deliberate bugs for the fault test; not in ordinary builds |
+
+pub mod checkpoints;
+pub mod clock;
+pub(super) mod digest;
+pub mod frames;
+pub mod keep_alive;
+pub mod links;
+pub mod liveness;
+pub mod machine;
+#[cfg(feature = "mistakes")]
+mod mistakes;
+pub mod node;
+pub mod problem;
+pub mod signals;
+pub mod stream;
+pub mod tls;

@@ -1,0 +1,553 @@
+//! Connects a Raft member to the real clocks and to its data directory.
+
+use std::borrow::BorrowMut;
+use std::sync::Mutex;
+use std::sync::mpsc::sync_channel;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use log::{info, warn};
+
+use super::checkpoints::Checkpoints;
+use super::clock::Clock;
+use super::frames::{self, Frame};
+use super::keep_alive::lock;
+use super::links::Links;
+use super::problem::Problem;
+use crate::member::peers::INITIAL_MEMBERS;
+use crate::member::peers::handshake::Status;
+use crate::member::{Batch, Member, Options, Peers};
+use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
+use crate::redis::{RequestLimits, Stopwatch};
+use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
+use crate::server::storage::directory::{Directory, Ticket};
+use crate::server::storage::identity::Identity;
+use leasekv::consensus::message::Body;
+use leasekv::consensus::{Envelope, LogId, Message, Term, Time};
+use leasekv::disk::Failure;
+use leasekv::id::Id;
+use leasekv::stored::jobs;
+
+/// After this long without a leader, new requests fail immediately instead of waiting.
+const FAIL_FAST_AFTER: Duration = Duration::from_secs(5);
+/// A member that reaches no majority counts as cut off after this long without a leader.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
+/// `CLUSTER INFO` reports a failure only after this long without a leader. A normal election should not show as a
+/// failure, because some clients would refuse to connect.
+const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(1);
+/// The longest time that a follower gets to catch up after a long turn, before it counts as behind.
+const MAX_CATCH_UP: Duration = Duration::from_secs(5);
+
+/// This server's Raft member, together with its data directory and clocks.
+#[derive(Debug)]
+pub struct Node {
+    /// This server's Raft state and its copy of the keyspace.
+    pub member: Member,
+    /// Facts about the other members that Raft does not track, such as their versions and whether they have lost data.
+    pub peers: Peers,
+    pub identity: Identity,
+    pub directory: Directory,
+    /// The keys that are kept for `member verify`.
+    pub checkpoints: Checkpoints,
+    clock: Clock,
+    /// The last known leader, or this member if none has been known yet. Reported to clients as the Redis master.
+    last_leader: Id,
+    /// Whether clients may believe that this member is the leader. Set while it leads, and at startup if its last vote
+    /// was for itself. Cleared once another leader is known.
+    has_led: bool,
+    /// The last time that this member knew of a working leader, one that could reach a majority.
+    working_leader_at: Option<Time>,
+    /// The reason why this member is not ready to serve clients, as last logged. `None` if it is ready.
+    problem: Option<Problem>,
+    /// Whether this member has been ready since it started.
+    was_ready: bool,
+    /// Whether this member may be ready without a vote.
+    may_be_learner: bool,
+    /// The Raft state last submitted to the disk thread, as (term, vote, last log entry).
+    written: (Term, Option<Id>, LogId),
+    /// The pending disk write, if any, that saves the persistent part of `self.peers`.
+    storing_peers: Option<Ticket>,
+    /// Until this time, stale keys are put down to the member's own long turns.
+    catches_up_until: Time,
+    /// Whether the keys were fresh, or the member was catching up, when the present turn began.
+    was_current: bool,
+    /// The buffer in which a message is encoded.
+    frame: Vec<u8>,
+}
+
+impl Node {
+    /// Opens the data directory, and starts the member from the recovered state.
+    ///
+    /// Each startup adds a record to the directory, and the peers remember that record. They can thus recognize an
+    /// older copy of the directory, which lacks it. This function waits until the record is durable, because no peer
+    /// may be contacted before that.
+    ///
+    /// The disk thread calls `wake` when data has become durable or the disk has failed.
+    ///
+    /// # Errors
+    ///
+    /// An error message: the reason why the directory cannot be used.
+    pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
+        let (clock, started) = (Clock::start(), Instant::now());
+        let identity = Identity::read(settings)?;
+        let (id, path) = (identity.id, &settings.data);
+        let (woken, wakes) = sync_channel(1);
+        let (mut directory, recovered) =
+            Directory::open_with_reserve(path, settings.disk_reserve, &identity, move || {
+                // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
+                let _ = woken.try_send(());
+                wake();
+            })?;
+        let now = clock.now();
+        let options = Options {
+            max_reply_bytes: settings.max_unread_bytes(),
+            ..Options::default()
+        };
+        #[cfg(feature = "mistakes")]
+        let options = super::mistakes::add_to(options)?;
+        let member = Member::start(
+            id,
+            identity.initial_members.clone(),
+            identity.seed,
+            options,
+            recovered,
+            rand::random(),
+            now,
+        );
+        let mut member = member.map_err(|problem| format!("{}: {problem}", path.display()))?;
+        member.set_limits(RequestLimits {
+            time: settings.max_request_time,
+            max_memory: settings.max_memory,
+            stopwatch: Stopwatch::new(move || started.elapsed()),
+            outcome_bytes: settings.max_outcome_bytes,
+        });
+        member.observer = directory.marker.take().map(|it| Box::new(it) as _);
+        let version = match settings.holds_version {
+            true => FIRST_VERSION,
+            false => LATEST_VERSION,
+        };
+        let metadata = std::mem::take(&mut directory.metadata);
+        check_options(settings, &member)?;
+        if let Some(ids) = identity.check_initial_members(settings, &member, &metadata)? {
+            directory.submit(vec![jobs::set_metadata(INITIAL_MEMBERS, &ids)]);
+        }
+        let (members, log) = (member.consensus().members(), member.consensus().log());
+        let own_entry = log
+            .configuration()
+            .and_then(|it| it.seats.get(&id))
+            .filter(|_| !members.peers().is_empty());
+        let address = settings.own_address(id, own_entry.map(|seat| &*seat.address));
+        let peers = Peers::start(members, address, version, &metadata, now);
+        let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
+        let (cluster, keys) = (identity.cluster, member.keyspace().len());
+        info!("member {id} of cluster {cluster:032x} with {keys} keys");
+        let has_led = member.consensus().voted_for() == Some(id);
+        let mut node = Node {
+            member,
+            peers,
+            identity,
+            directory,
+            checkpoints: Checkpoints::default(),
+            clock,
+            last_leader: id,
+            has_led,
+            working_leader_at: None,
+            problem: None,
+            was_ready: false,
+            may_be_learner: settings.is_learner,
+            written: Default::default(),
+            storing_peers: None,
+            catches_up_until: Time::ZERO,
+            was_current: false,
+            frame: Vec::new(),
+        };
+        node.peers.record_start(rand::random());
+        let failed = |failure: Failure| failure.to_string();
+        node.store();
+        let ticket = node.storing_peers.expect("a start is to be kept");
+        while !node.directory.is_durable(ticket) {
+            // This cannot block forever: the disk thread also sends a wake-up if the write fails.
+            let _ = wakes.recv();
+            node.step().map_err(failed)?;
+            node.store();
+        }
+        node.step().map_err(failed)?;
+        Ok(node)
+    }
+
+    /// Returns the time of the monotonic clock.
+    pub fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    /// Returns the present leader, or else the last known leader. If no leader was ever known, returns this member.
+    pub fn leader(&self) -> Id {
+        self.last_leader
+    }
+
+    /// The last known leader. `None` if this member has not yet seen any leader that could reach a majority.
+    pub fn known_leader(&self) -> Option<Id> {
+        self.working_leader_at.map(|_| self.last_leader)
+    }
+
+    /// Whether another member has replaced this one as the leader. Returns `true` only once for each replacement.
+    pub fn take_replaced(&mut self) -> bool {
+        let consensus = self.member.consensus();
+        self.has_led |= consensus.is_leader();
+        let is_other = consensus.leader().is_some() && !consensus.is_leader();
+        is_other && std::mem::take(&mut self.has_led)
+    }
+
+    /// Records that a turn of the event loop has begun at `now`, and will read the input that has arrived by then.
+    pub fn begin_turn(&mut self, now: Time) {
+        self.member.note_input_read(now);
+        self.was_current = self.member.is_fresh(now) || now < self.catches_up_until;
+    }
+
+    /// Records that the present turn has been a long one. The member gets as long again to catch up.
+    pub fn note_long_turn(&mut self, length: Duration) {
+        let now = self.now();
+        self.member.note_sent_late(now);
+        if self.was_current {
+            let until = now + length.min(MAX_CATCH_UP);
+            self.catches_up_until = self.catches_up_until.max(until);
+        }
+    }
+
+    /// Whether this follower's keys are stale only because it has been busy. `READONLY` clients then wait instead of
+    /// getting an error, and the member stays ready.
+    pub fn is_catching_up(&self, now: Time) -> bool {
+        self.was_current && !self.member.consensus().is_leader() && !self.member.is_fresh(now)
+    }
+
+    /// Processes everything that has happened since the last call: progress of the disk, messages, requests and
+    /// timeouts.
+    ///
+    /// # Errors
+    ///
+    /// If the disk has failed, or the files in the data directory were removed.
+    pub fn step(&mut self) -> Result<(), Failure> {
+        self.step_with(|_| ())
+    }
+
+    /// Like [`step`](Self::step), and calls `before_work` just before the part that may take long.
+    pub(crate) fn step_with(&mut self, before_work: impl FnOnce(&Node)) -> Result<(), Failure> {
+        let now = self.now();
+        if let Some(number) = self.directory.durable(now)? {
+            self.member.note_durable(now, number);
+        }
+        let ticket = self.storing_peers;
+        if ticket.is_some_and(|ticket| self.directory.is_durable(ticket)) {
+            self.storing_peers = None;
+            self.peers.note_durable(now);
+        }
+        // Exit if the data files were deleted. But a standalone server keeps running, because its memory holds the only
+        // remaining copy of the keys.
+        if !self.member.consensus().members().peers().is_empty() {
+            self.directory.space.check_files_exist()?;
+        }
+        self.directory.is_low_on_space =
+            self.directory.space.is_low(self.member.keyspace().bytes());
+        self.peers.set_state(Status {
+            has_log: self.member.consensus().has_log(),
+            lacks_room: self.directory.is_low_on_space,
+        });
+        let room = self.directory.space.room(self.peers.lacks_disk_space());
+        self.member.set_disk_room(room);
+        self.member.sync_with_peers(now, &mut self.peers);
+        before_work(self);
+        let wall = SystemTime::now().duration_since(UNIX_EPOCH);
+        let wall = wall.unwrap_or_default().as_millis();
+        let clock = self.clock;
+        let clock = || clock.now();
+        self.member
+            .advance_timed(clock, u64::try_from(wall).unwrap_or(u64::MAX));
+        if let Some(checkpoint) = self.member.take_checkpoint() {
+            self.checkpoints.add(checkpoint);
+        }
+        if let Some(leader) = self.member.consensus().leader() {
+            self.last_leader = leader;
+        }
+        self.note_problem();
+        if self.has_working_leader() {
+            self.working_leader_at = Some(self.now());
+        }
+        Ok(())
+    }
+
+    /// Whether this member has joined its cluster, but has received nothing yet, and so knows no other member.
+    pub fn awaits_first_entry(&self) -> bool {
+        let consensus = self.member.consensus();
+        !consensus.has_log() && !consensus.members().is_voter(self.identity.id)
+    }
+
+    /// The address of a member, as "host:port"; `None` if it is unknown.
+    pub fn address(&self, id: Id) -> Option<&str> {
+        match id == self.identity.id {
+            true => Some(self.peers.own_address()),
+            false => self.member.address(id),
+        }
+    }
+
+    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
+    pub fn receive(&mut self, now: Time, from: Id, frame: Frame) {
+        match frame {
+            Frame::StatusUpdate(notice) => self.peers.receive_status(now, from, notice),
+            Frame::Ping | Frame::Busy => {}
+            Frame::Message(message) => {
+                if let Some(has_log) = has_log(&message) {
+                    self.peers.note_message(from, has_log);
+                }
+                if self.peers.takes_part(now) {
+                    self.member.receive(now, from, message);
+                }
+            }
+        }
+    }
+
+    /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
+    pub fn send_messages(&mut self, links: &mut Links) {
+        self.send_messages_shared(&Mutex::new(links));
+    }
+
+    /// Like [`send_messages`](Self::send_messages), for links that another thread also uses.
+    pub(crate) fn send_messages_shared(&mut self, links: &Mutex<impl BorrowMut<Links>>) {
+        let now = self.now();
+        // Send the status update before any vote. It tells the peers how recent this data directory is. If an older
+        // backup is restored later, they can refuse it: it lacks the vote, and would let this member vote twice.
+        if let Some(notice) = self.peers.take_status_update(now) {
+            (*lock(links)).borrow_mut().broadcast_status(&notice);
+        }
+        let takes_part = self.peers.takes_part(now);
+        for envelope in self.member.take_messages() {
+            let to = envelope.to;
+            if takes_part && self.peers.is_reachable(to) && (*lock(links)).borrow().has_room(to) {
+                // Encode without the lock, so that a long message does not hold up the keep-alives.
+                frames::write_message(&envelope.message, &mut self.frame);
+                (*lock(links)).borrow_mut().send_frame(to, &mut self.frame);
+            }
+        }
+    }
+
+    /// The message that tests the links to and from a peer of an older release; `None` if none may be sent now.
+    pub fn echo_request(&self, to: Id, now: Time) -> Option<Message<Batch>> {
+        let is_allowed = self.peers.takes_part(now) && self.peers.is_reachable(to);
+        let request = is_allowed.then(|| self.member.consensus().echo_request(to));
+        request.flatten()
+    }
+
+    /// Adds the messages that show the other members that this one is alive while it is busy.
+    pub fn keep_alives(&self, messages: &mut Vec<Envelope<Batch>>) {
+        let consensus = self.member.consensus();
+        if self.peers.takes_part(consensus.now()) {
+            consensus.keep_alives(|envelope| {
+                if self.peers.is_reachable(envelope.to) {
+                    messages.push(envelope);
+                }
+            });
+        }
+    }
+
+    /// Whether this server can send messages to `member`. A server can always reach itself.
+    pub fn is_reachable(&self, member: Id) -> bool {
+        self.member.consensus().members().own_id() == member || self.peers.is_reachable(member)
+    }
+
+    /// An upper bound on how stale this member's data is. `None` after a start, until the member has caught up with a
+    /// leader.
+    pub fn staleness(&self) -> Option<Duration> {
+        self.member.staleness(self.now())
+    }
+
+    /// Queues unsaved state, such as log entries and the vote, for writing to disk. Must be called after each
+    /// [`step`](Self::step).
+    pub fn store(&mut self) {
+        let now = self.now();
+        let consensus = self.member.consensus();
+        let written = (
+            consensus.term(),
+            consensus.voted_for(),
+            consensus.log().last(),
+        );
+        if std::mem::replace(&mut self.written, written) != written {
+            self.peers.note_write();
+        }
+        for (number, bytes) in self.peers.take_metadata_to_save(now) {
+            self.storing_peers = Some(
+                self.directory
+                    .submit(vec![jobs::set_metadata(number, &bytes)]),
+            );
+        }
+        self.directory.store(&mut self.member, now);
+    }
+
+    /// Whether there is a leader that can reach a majority, as far as this member can tell.
+    pub fn has_working_leader(&self) -> bool {
+        matches!(
+            self.problem,
+            None | Some(Problem::Behind | Problem::Learner | Problem::Unlinked(_))
+        )
+    }
+
+    /// Whether client requests should fail immediately instead of waiting for a leader.
+    ///
+    /// This is normally true only after a long time without a working leader. It is true at once if a peer has rejected
+    /// this member for having lost its data or having been removed, because the member then takes no part in Raft.
+    pub fn is_down(&self, now: Time) -> bool {
+        !self.has_working_leader()
+            && (now.since(self.working_leader_at.unwrap_or(Time::ZERO)) >= FAIL_FAST_AFTER
+                || self.peers.refused().is_some())
+    }
+
+    /// Whether this member has been without a working leader for so long that its clients should try another member.
+    pub fn is_cut_off(&self, now: Time) -> bool {
+        let is_long_ago = |at: Time| now.since(at) >= CUT_OFF_AFTER;
+        let is_overdue = match self.problem {
+            Some(Problem::Behind) => self.staleness().is_some(),
+            _ => !self.has_working_leader() && self.working_leader_at.is_some_and(is_long_ago),
+        };
+        self.is_down(now) || is_overdue && !self.peers.reaches_majority()
+    }
+
+    /// The leader that this member reports to clients and monitors. A leader that is cut off does not step down in
+    /// Raft, but no longer claims to lead.
+    pub fn claimed_leader(&self) -> Option<Id> {
+        let leader = self.member.consensus().leader();
+        leader.filter(|_| !self.is_cut_off(self.now()))
+    }
+
+    /// Whether clients may still believe that this member is the leader.
+    pub fn has_led(&self) -> bool {
+        self.has_led
+    }
+
+    pub fn leads(&self) -> bool {
+        self.claimed_leader() == Some(self.identity.id)
+    }
+
+    /// Whether the cluster has a working leader, or had one a moment ago. `CLUSTER INFO` reports this as the cluster's
+    /// state.
+    pub fn is_working(&self, now: Time) -> bool {
+        let is_recent = |at: Time| now.since(at) < REPORT_FAILURE_AFTER;
+        self.has_working_leader() || self.working_leader_at.is_some_and(is_recent)
+    }
+
+    /// The reason why this member cannot serve up-to-date keys, as a message for the operator. `None` if it can.
+    pub fn problem(&self) -> Option<String> {
+        self.present_problem().map(|problem| problem.to_string())
+    }
+
+    fn present_problem(&self) -> Option<Problem> {
+        self.serving_problem().or_else(|| self.quorum_problem())
+    }
+
+    /// The reason why a member that serves clients could not stand in for another one, as in a rolling update.
+    fn quorum_problem(&self) -> Option<Problem> {
+        let (consensus, own) = (self.member.consensus(), self.identity.id);
+        if !consensus.members().is_voter(own) {
+            return (!self.may_be_learner).then_some(Problem::Learner);
+        }
+        let leader = consensus.leader();
+        let leader = leader.filter(|id| *id != own && !self.peers.is_linked(*id));
+        // Other voters matter only after a start. Later, the failure of one must not make the rest unready.
+        let voter = self.peers.half_linked_voter().filter(|_| !self.was_ready);
+        leader.or(voter).map(Problem::Unlinked)
+    }
+
+    fn serving_problem(&self) -> Option<Problem> {
+        let (consensus, now) = (self.member.consensus(), self.now());
+        let admission = self.peers.problem(now);
+        let is_new = (admission.is_some() || !consensus.has_log())
+            && !consensus.members().is_voter(self.identity.id);
+        if is_new && self.peers.refused().is_none() {
+            return Some(Problem::Joining);
+        }
+        if let Some(problem) = admission {
+            return Some(Problem::NotAdmitted(problem));
+        }
+        if consensus.leader().is_none() {
+            return Some(Problem::NoLeader(
+                self.peers.refused_peer_without_majority(),
+            ));
+        }
+        if !consensus.is_leader() {
+            let is_current = self.member.is_fresh(now) || self.is_catching_up(now);
+            return (!is_current).then_some(Problem::Behind);
+        }
+        // A leader that counts as cut off stays so until a majority responds, even if its connections are back.
+        // `doubts_quorum_at` is `Some` during the whole wait for responses; `doubts_quorum` is true only after a
+        // timeout.
+        let was_cut_off = matches!(self.problem, Some(Problem::NoMajority(_)));
+        let is_cut_off = consensus.doubts_quorum()
+            || !self.peers.reaches_majority()
+            || was_cut_off && consensus.doubts_quorum_at().is_some();
+        is_cut_off.then(|| Problem::NoMajority(self.peers.refused_peer_without_majority()))
+    }
+
+    /// Logs a line if this member's readiness to serve clients has changed.
+    fn note_problem(&mut self) {
+        let problem = self.present_problem();
+        self.was_ready |= problem.is_none();
+        if problem == self.problem {
+            return;
+        }
+        match problem {
+            Some(problem @ (Problem::Joining | Problem::Learner)) => info!("not ready: {problem}"),
+            Some(problem) => warn!("not ready: {problem}"),
+            None => info!("ready: member {} leads", self.last_leader),
+        }
+        self.problem = problem;
+    }
+
+    /// Waits for pending disk writes before the process exits. Leaks the keyspace on purpose, because freeing it could
+    /// take seconds.
+    pub fn close(self) {
+        let Node {
+            member, directory, ..
+        } = self;
+        drop(directory);
+        std::mem::forget(member);
+    }
+}
+
+/// Checks `--peers`, `--join` and `--tls-ca` against the cluster membership stored in the data directory.
+fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
+    let (members, configuration) = (
+        member.consensus().members(),
+        member.consensus().log().configuration(),
+    );
+    let is_alone = members.is_sole_voter() && members.peers().is_empty();
+    let was_always_alone = is_alone && configuration.is_none_or(|it| it.removed.is_empty());
+    let names_strangers = settings.peers.keys().any(|id| !members.contains(*id));
+    if was_always_alone && (names_strangers || !settings.join.is_empty()) {
+        return Err(format!(
+            "{} has the data of a single server, which cannot become a member of another cluster. To join one, keep this directory, and name a new one with --data. To let this server grow, start it without --peers and --join, and start the others with --join",
+            settings.data.display()
+        ));
+    }
+    if let Some(configuration) = configuration.filter(|_| names_strangers) {
+        info!(
+            "--peers names the members only at the first start; the directory has: {configuration}"
+        );
+    }
+    match settings
+        .tls
+        .as_ref()
+        .is_some_and(|files| files.authorities.is_none())
+        && !is_alone
+    {
+        true => Err(NEEDS_AUTHORITIES.to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// Whether the sender of a message has entries in its log. `None` if the message does not show it.
+fn has_log(message: &Message<Batch>) -> Option<bool> {
+    let last = match &message.body {
+        // The log of a leader is never empty, because each leader first appends an entry of its own.
+        Body::Append(_) | Body::Snapshot(_) => return Some(true),
+        Body::PreVote(request) | Body::Vote(request) => request.last,
+        Body::PreVoteResponse(response) | Body::VoteResponse(response) => response.last,
+        Body::AppendResponse(_) | Body::SnapshotResponse(_) | Body::TimeoutNow => return None,
+    };
+    Some(last != LogId::default())
+}

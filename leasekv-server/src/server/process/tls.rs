@@ -1,0 +1,443 @@
+//! Creates TLS connections from the certificates and keys in the settings.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use log::warn;
+use mio::net::TcpStream;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme, StreamOwned, version};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
+
+use super::node::Node;
+use super::stream::Stream;
+use crate::server::config::settings::TlsFiles;
+use leasekv::text;
+
+/// A shared handle to the TLS configuration. Reloading the certificates affects all clones.
+#[derive(Clone, Debug)]
+pub struct Tls(Arc<Mutex<Configs>>);
+
+/// The rustls configurations for incoming and outgoing connections.
+#[derive(Debug)]
+struct Configs {
+    accepting: Arc<ServerConfig>,
+    /// The configuration for connections to other members. `None` if no CA file is configured.
+    opening: Option<Arc<ClientConfig>>,
+    /// `None` if no CA file is configured.
+    own: Option<OwnCertificate>,
+}
+
+/// What a server needs its certificate for.
+#[derive(Clone, Copy, Debug)]
+pub struct Usage<'a> {
+    /// The "host:port" at which other members connect to it.
+    address: &'a str,
+    has_peers: bool,
+    /// Whether it cannot work without its peers.
+    needs_peers: bool,
+}
+
+impl Usage<'_> {
+    pub fn of(node: &Node) -> Usage<'_> {
+        let members = node.member.consensus().members();
+        Usage {
+            address: node.peers.own_address(),
+            has_peers: !members.peers().is_empty(),
+            needs_peers: !members.is_sole_voter(),
+        }
+    }
+}
+
+/// This server's certificate, with the checks that other members apply to it.
+#[derive(Debug)]
+struct OwnCertificate {
+    path: PathBuf,
+    chain: Vec<CertificateDer<'static>>,
+    as_client: Arc<dyn ClientCertVerifier>,
+    as_server: Arc<WebPkiServerVerifier>,
+}
+
+/// A reason why other members would refuse a certificate.
+#[derive(Debug, PartialEq, Eq)]
+enum Flaw {
+    /// It lacks this extended key usage.
+    Purpose(&'static str),
+    Expired,
+    /// It is not valid for this host. Peers may know the member under another name.
+    Name(String),
+    /// Peers may still accept it, because their clocks or their authorities may differ.
+    Other(String),
+}
+
+impl OwnCertificate {
+    fn flaws(&self, address: &str) -> Vec<Flaw> {
+        let (own, between, now) = (&self.chain[0], &self.chain[1..], UnixTime::now());
+        let mut flaws = Vec::new();
+        let client = self.as_client.verify_client_cert(own, between, now);
+        flaws.extend(client.err().and_then(|it| Flaw::of(it, "clientAuth")));
+        if let (Ok(name), Ok(parsed)) = (server_name(address), ParsedCertificate::try_from(own)) {
+            let server = (self.as_server).verify_server_cert(own, between, &name, &[], now);
+            flaws.extend(server.err().and_then(|it| Flaw::of(it, "serverAuth")));
+            if verify_server_name(&parsed, &name).is_err() {
+                flaws.push(Flaw::Name(name.to_str().into_owned()));
+            }
+        }
+        flaws.dedup();
+        flaws
+    }
+
+    /// Returns the first flaw that `is_fatal` selects as an error. Logs the others.
+    fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
+        for flaw in self.flaws(address) {
+            let text = format!("other members would refuse this certificate: {flaw}");
+            match is_fatal(&flaw) {
+                true => return Err(problem(&self.path, text)),
+                false => warn!("{}", problem(&self.path, text)),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Flaw {
+    /// The flaw that a check for `purpose` has found. `None` for a wrong name, which is checked separately.
+    fn of(error: rustls::Error, purpose: &'static str) -> Option<Flaw> {
+        use CertificateError as E;
+        let rustls::Error::InvalidCertificate(error) = error else {
+            return Some(Flaw::Other(error.to_string()));
+        };
+        Some(match error {
+            E::NotValidForName | E::NotValidForNameContext { .. } => return None,
+            E::InvalidPurpose | E::InvalidPurposeContext { .. } => Flaw::Purpose(purpose),
+            E::Expired | E::ExpiredContext { .. } => Flaw::Expired,
+            E::UnknownIssuer | E::BadSignature => {
+                Flaw::Other("it is not signed by an authority in --tls-ca".to_owned())
+            }
+            other => Flaw::Other(other.to_string()),
+        })
+    }
+
+    /// Whether no member can accept the certificate, however it is set up.
+    fn is_certain(&self) -> bool {
+        matches!(self, Flaw::Purpose(_) | Flaw::Expired)
+    }
+}
+
+impl std::fmt::Display for Flaw {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Flaw::Purpose(purpose) => write!(
+                f,
+                "its extended key usage lacks {purpose}; members both open and accept connections"
+            ),
+            Flaw::Expired => f.write_str("it has expired"),
+            Flaw::Name(host) => write!(
+                f,
+                "it is not valid for the name {host} in this member's address (see --advertise)"
+            ),
+            Flaw::Other(text) => f.write_str(text),
+        }
+    }
+}
+
+impl Tls {
+    /// Reads the certificates and keys.
+    ///
+    /// # Errors
+    ///
+    /// An error message with the file that cannot be used.
+    pub fn read(files: &TlsFiles) -> Result<Tls, String> {
+        let configs = Configs::read(files)?;
+        Ok(Tls(Arc::new(Mutex::new(configs))))
+    }
+
+    /// Reads the certificates and keys again. Only new connections use them.
+    ///
+    /// # Errors
+    ///
+    /// As for [`read`](Self::read). The previous certificates and keys then stay in use.
+    pub fn reload(&self, files: &TlsFiles) -> Result<(), String> {
+        *self.configs() = Configs::read(files)?;
+        Ok(())
+    }
+
+    /// Like [`reload`](Self::reload), but first checks the certificate as [`check_member`](Self::check_member) does.
+    ///
+    /// # Errors
+    ///
+    /// Also if the server has peers, and these would certainly refuse the certificate.
+    pub fn reload_for(&self, files: &TlsFiles, usage: &Usage<'_>) -> Result<(), String> {
+        let configs = Configs::read(files)?;
+        configs.check(usage.address, |flaw| usage.has_peers && flaw.is_certain())?;
+        *self.configs() = configs;
+        Ok(())
+    }
+
+    /// Checks the server's certificate as other members would, and logs what they might refuse.
+    ///
+    /// # Errors
+    ///
+    /// If the server needs other members, and these would certainly refuse the certificate.
+    pub fn check_member(&self, usage: &Usage<'_>) -> Result<(), String> {
+        let is_fatal = |flaw: &Flaw| usage.needs_peers && flaw.is_certain();
+        self.configs().check(usage.address, is_fatal)
+    }
+
+    /// Checks the certificate of a server that is about to join a cluster, and to be reached at `address`.
+    ///
+    /// # Errors
+    ///
+    /// If the members would refuse the certificate.
+    pub fn check_joiner(&self, address: &str) -> Result<(), String> {
+        let is_fatal = |flaw: &Flaw| !matches!(flaw, Flaw::Other(_));
+        self.configs().check(address, is_fatal)
+    }
+
+    fn configs(&self) -> MutexGuard<'_, Configs> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Creates the server side of a TLS connection.
+    ///
+    /// # Errors
+    ///
+    /// If rustls rejects the configuration.
+    pub fn accept(&self, socket: TcpStream) -> Result<Stream, rustls::Error> {
+        let accepting = Arc::clone(&self.configs().accepting);
+        let connection = ServerConnection::new(accepting)?;
+        let stream = StreamOwned::new(connection, socket);
+        Ok(Stream::Accepted(Box::new(stream)))
+    }
+
+    /// Creates the client side of a TLS connection to another member. `address` has the form "host:port". The other
+    /// member's certificate must be valid for this host.
+    ///
+    /// # Errors
+    ///
+    /// If the host is neither a valid name nor an IP address, or no CA file is configured.
+    pub fn open(&self, socket: TcpStream, address: &str) -> Result<Stream, String> {
+        let name = server_name(address)?;
+        let opening = self.configs().opening.clone();
+        let opening = opening.ok_or("there are no authorities for members' certificates")?;
+        let connection = ClientConnection::new(opening, name).map_err(|error| error.to_string())?;
+        let stream = StreamOwned::new(connection, socket);
+        Ok(Stream::Opened(Box::new(stream)))
+    }
+}
+
+impl Configs {
+    fn check(&self, address: &str, is_fatal: impl Fn(&Flaw) -> bool) -> Result<(), String> {
+        let own = self.own.as_ref();
+        own.map_or(Ok(()), |own| own.check(address, is_fatal))
+    }
+
+    fn read(files: &TlsFiles) -> Result<Configs, String> {
+        let provider = provider();
+        let own = certificates(&files.certificates)?;
+        let key = PrivateKeyDer::from_pem_slice(&read(&files.key)?);
+        let key = key.map_err(|error| problem(&files.key, error))?;
+        let unusable = |error| problem(&files.certificates, error);
+        let versions = [&version::TLS13, &version::TLS12];
+        let accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&versions)
+            .map_err(unusable)?;
+        let Some(path) = &files.authorities else {
+            let accepting = accepting.with_no_client_auth();
+            let accepting = accepting.with_single_cert(own, key).map_err(unusable)?;
+            return Ok(Configs {
+                accepting: Arc::new(accepting),
+                opening: None,
+                own: None,
+            });
+        };
+        let authorities = Arc::new(authorities(path)?);
+        // Redis clients need no certificate, so the TLS handshake must succeed without one. Other members do need one,
+        // which is checked later, when they identify themselves.
+        let clients = WebPkiClientVerifier::builder_with_provider(
+            Arc::clone(&authorities),
+            Arc::clone(&provider),
+        );
+        let clients = clients.allow_unauthenticated().build();
+        let clients = clients.map_err(|error| problem(path, error))?;
+        let accepting = accepting.with_client_cert_verifier(Arc::clone(&clients));
+        let accepting = accepting
+            .with_single_cert(own.clone(), key.clone_key())
+            .map_err(unusable)?;
+        let servers =
+            WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build();
+        let servers = servers.map_err(|error| problem(path, error))?;
+        let opening = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&version::TLS13])
+            .map(|config| config.with_webpki_verifier(Arc::clone(&servers)))
+            .and_then(|config| config.with_client_auth_cert(own.clone(), key))
+            .map_err(|error| problem(path, error))?;
+        Ok(Configs {
+            accepting: Arc::new(accepting),
+            opening: Some(Arc::new(opening)),
+            own: Some(OwnCertificate {
+                path: files.certificates.clone(),
+                chain: own,
+                as_client: clients,
+                as_server: servers,
+            }),
+        })
+    }
+}
+
+/// Opens a TLS connection to the member at `address` ("host:port"). `files` may be the TLS files of any member of the
+/// cluster. Used for command-line actions such as `--dump` and `--join`.
+///
+/// # Errors
+///
+/// An error message: a file cannot be used, or the host is neither a valid name nor an IP address.
+pub fn connect_blocking(
+    files: &TlsFiles,
+    socket: std::net::TcpStream,
+    address: &str,
+) -> Result<StreamOwned<ClientConnection, std::net::TcpStream>, String> {
+    let provider = provider();
+    let own = certificates(&files.certificates)?.swap_remove(0);
+    let signed = files.authorities.as_ref().map(|path| {
+        let authorities = Arc::new(authorities(path)?);
+        let signed = WebPkiServerVerifier::builder_with_provider(authorities, provider.clone());
+        signed.build().map_err(|error| problem(path, error))
+    });
+    let known = OwnOrSignedVerifier {
+        own,
+        signed: signed.transpose()?,
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&version::TLS13])
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(known))
+        .with_no_client_auth();
+    let connection = ClientConnection::new(Arc::new(config), server_name(address)?);
+    let connection = connection.map_err(|error| error.to_string())?;
+    Ok(StreamOwned::new(connection, socket))
+}
+
+/// A certificate verifier that accepts:
+///
+/// - the server's own certificate, for any host name;
+/// - a certificate signed by one of the cluster's CAs, if it matches the host name.
+#[derive(Debug)]
+struct OwnOrSignedVerifier {
+    own: CertificateDer<'static>,
+    signed: Option<Arc<WebPkiServerVerifier>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for OwnOrSignedVerifier {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        match &self.signed {
+            _ if *shown == self.own => Ok(ServerCertVerified::assertion()),
+            Some(signed) => signed.verify_server_cert(shown, between, name, ocsp_response, now),
+            None => Err(rustls::Error::General(
+                "it has another certificate than --tls-cert has now (after SIGHUP, a server reads its files again)".to_owned(),
+            )),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    #[expect(
+        deprecated,
+        reason = "the other provider has a key exchange for the days of quantum computers, and takes minutes to build"
+    )]
+    Arc::new(ring::default_provider())
+}
+
+/// Extracts the host from "host:port". The peer's certificate is checked against this name.
+fn server_name(address: &str) -> Result<ServerName<'static>, String> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let name = ServerName::try_from(host.to_owned());
+    name.map_err(|error| format!("{host}: {error}"))
+}
+
+/// Reads a PEM file.
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    let bytes = std::fs::read(path).map_err(|error| problem(path, error))?;
+    let text = text::strip_bom(&bytes).map_err(|what| problem(path, what))?;
+    Ok(text.to_vec())
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let bytes = read(path)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
+    let found = found.map_err(|error| problem(path, error))?;
+    match found.is_empty() {
+        true => Err(problem(path, "there is no certificate in it")),
+        false => Ok(found),
+    }
+}
+
+fn authorities(path: &Path) -> Result<RootCertStore, String> {
+    let mut store = RootCertStore::empty();
+    for certificate in certificates(path)? {
+        store
+            .add(certificate)
+            .map_err(|error| problem(path, error))?;
+    }
+    Ok(store)
+}
+
+fn problem(path: &Path, error: impl std::fmt::Display) -> String {
+    format!("{}: {error}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_are_read_as_editors_save_them() {
+        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a key");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("cert.pem");
+        let text = made.cert.pem().replace("\r\n", "\n").replace('\n', "\r\n");
+        std::fs::write(&path, format!("\u{feff}{text}")).expect("a file");
+        let found = certificates(&path).expect("a certificate");
+        assert_eq!(found, [made.cert.der().clone()]);
+    }
+}

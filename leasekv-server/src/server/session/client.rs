@@ -1,0 +1,391 @@
+//! The state of a client's connection: its settings, and the requests that have no reply yet.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+
+use super::commands::channels::Subscriptions;
+use super::commands::transactions::Transaction;
+use crate::redis::reply::Shape;
+use crate::redis::{Error, Parser, Protocol, Reply};
+use crate::server::backup::requests::Export;
+use crate::server::process::stream::Output;
+use leasekv::consensus::Time;
+
+/// The reply to a request that was refused because the clients' unread replies take too much memory.
+const NO_ROOM: Error =
+    Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
+/// The maximum number of `NO_ROOM` errors that are added to a connection's output buffer at once. Further errors follow
+/// when the buffer is empty again.
+const REFUSED_AT_ONCE: usize = 10_000;
+
+#[derive(Debug)]
+pub struct Client {
+    /// The parser for the requests. It keeps the state of an incomplete request.
+    pub parser: Parser,
+    /// The protocol version of the replies.
+    pub protocol: Protocol,
+    /// Whether the client has sent the password, or needs none.
+    pub is_authenticated: bool,
+    /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
+    pub is_readonly: bool,
+    /// Whether the client has sent a request that only the leader answers.
+    pub needs_leader: bool,
+    /// Since when all of the client's reads and writes have been redirected to the leader; `None` if the last one was
+    /// not.
+    pub redirected_since: Option<Time>,
+    /// The commands since `MULTI`; `None` outside a transaction.
+    pub transaction: Option<Box<Transaction>>,
+    /// The client's active `WATCH` requests, serialized for inclusion in its next
+    /// [transaction](crate::redis::transaction).
+    pub watches: Vec<u8>,
+    /// The number of the selected database.
+    pub database: usize,
+    /// The database that is selected if the client's last request, a transaction, runs. Later requests wait until that
+    /// is known.
+    pub next_database: Option<usize>,
+    /// The estimated length of the reply to a request that waits for memory; 0 if there is no such request.
+    pub wanted_bytes: usize,
+    /// Whether the client's last `SELECT` was refused because the store had only one database.
+    pub is_in_wrong_database: bool,
+    /// Whether the client treats this server as a Sentinel; `None` until a command has shown it.
+    pub is_for_sentinel: Option<bool>,
+    pub subscriptions: Subscriptions,
+    /// The name that the client has given to the connection.
+    pub name: String,
+    /// The name and the version of the client's library.
+    pub library: (String, String),
+    /// The name and the time of the last command.
+    pub last_command: (&'static str, Time),
+    /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
+    pub export: Option<Export>,
+    /// The unanswered requests, oldest first, each with the number of bytes in `held_replies` to send right after its
+    /// reply.
+    ///
+    /// Replies must be sent in order. In the pipeline `SET`, `PING`, the reply `+PONG\r\n` is ready first but must
+    /// wait, so the queue holds `(SET, 7)`.
+    pending: VecDeque<(PendingRequest, usize)>,
+    /// The estimated total size of the replies to all unanswered requests.
+    expected_bytes: usize,
+    /// An upper bound on the size of any unanswered write. Used to estimate reply sizes, because a pipelined read may
+    /// return the value that is being written.
+    longest_write: QueueMax,
+    /// Finished replies that are held back until an earlier request has been answered.
+    held_replies: Vec<u8>,
+    /// The read position in the buffer of held-back replies (`held_replies`).
+    held_offset: usize,
+    /// The number of requests that were refused for lack of memory and still need an error reply. These are always the
+    /// client's most recent requests.
+    refused: usize,
+}
+
+/// A client request that was passed to the Raft layer and has not been answered yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PendingRequest {
+    /// The time at which the request arrived.
+    pub at: Time,
+    pub is_write: bool,
+    /// The request's size in bytes if it is a blocking one, such as `BLPOP`. Otherwise `None`.
+    pub blocking_bytes: Option<usize>,
+    /// The estimated length of the reply.
+    pub reply_bytes: usize,
+}
+
+/// Tracks an upper bound on the values in a FIFO queue, in constant time and space.
+///
+/// Think of the queue as an older part, from which values are popped, and a newer part, to which they are pushed. Only
+/// the maximum of each part is stored. When the older part runs out, the newer part takes its place.
+#[derive(Clone, Copy, Debug, Default)]
+struct QueueMax {
+    /// The number of values that must still be popped before the maximum `of_older` can be forgotten.
+    older: usize,
+    of_older: usize,
+    of_newer: usize,
+}
+
+impl QueueMax {
+    fn bound(self) -> usize {
+        self.of_older.max(self.of_newer)
+    }
+
+    fn add(&mut self, length: usize) {
+        self.of_newer = self.of_newer.max(length);
+    }
+
+    /// Updates the bound after the queue's oldest element was popped. `left` is the queue's new size.
+    fn remove_first(&mut self, left: usize) {
+        self.older = self.older.saturating_sub(1);
+        if left == 0 {
+            *self = QueueMax::default();
+        } else if self.older == 0 {
+            (self.older, self.of_older, self.of_newer) = (left, self.of_newer, 0);
+        }
+    }
+}
+
+impl Client {
+    pub fn new(is_authenticated: bool, now: Time) -> Client {
+        Client {
+            parser: Parser::new(),
+            protocol: Protocol::Resp2,
+            is_authenticated,
+            is_readonly: false,
+            needs_leader: false,
+            redirected_since: None,
+            transaction: None,
+            watches: Vec::new(),
+            database: 0,
+            next_database: None,
+            wanted_bytes: 0,
+            is_in_wrong_database: false,
+            is_for_sentinel: None,
+            subscriptions: Subscriptions::default(),
+            name: String::new(),
+            library: Default::default(),
+            last_command: ("", now),
+            export: None,
+            pending: VecDeque::new(),
+            expected_bytes: 0,
+            longest_write: QueueMax::default(),
+            held_replies: Vec::new(),
+            held_offset: 0,
+            refused: 0,
+        }
+    }
+
+    /// The number of this client's requests that the Raft layer has not answered yet.
+    pub fn waiting(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// The arrival of the oldest request that the Raft layer has not answered yet.
+    pub fn waiting_since(&self) -> Option<Time> {
+        Some(self.pending.front()?.0.at)
+    }
+
+    /// If the client is waiting in a blocking request such as `BLPOP`, returns that request's size in bytes.
+    pub fn blocking_bytes(&self) -> Option<usize> {
+        self.pending.back()?.0.blocking_bytes
+    }
+
+    /// The estimated total size of the replies to all unanswered requests, in bytes.
+    pub fn expected_bytes(&self) -> usize {
+        self.expected_bytes
+    }
+
+    /// An upper bound on the size of any unanswered write, in bytes; 0 if all requests are answered.
+    pub fn longest_write(&self) -> usize {
+        self.longest_write.bound()
+    }
+
+    /// Whether every request has been answered. The replies may still be in the connection's output buffer.
+    pub fn is_answered(&self) -> bool {
+        self.pending.is_empty() && self.refused == 0
+    }
+
+    /// The memory for this client's pending replies, in bytes. It includes the queue of unanswered requests, an
+    /// estimate for their replies, and any replies that are ready but must wait their turn.
+    pub fn held_bytes(&self) -> usize {
+        let queue = self.pending.len() * size_of::<(PendingRequest, usize)>();
+        queue + self.expected_bytes + self.held_replies.len() - self.held_offset
+    }
+
+    /// The memory used by watched keys, a transaction's queued commands, a blocking request and subscriptions, in
+    /// bytes.
+    pub fn queued_bytes(&self) -> usize {
+        self.blocking_bytes().unwrap_or(0)
+            + self.subscriptions.bytes
+            + self.watches.len()
+            + self.transaction.as_ref().map_or(0, |it| it.bytes())
+    }
+
+    /// Adds a request to the queue of unanswered requests. For a write, `request_bytes` is an upper bound on the size
+    /// of the value that it stores. The bound helps to estimate the replies to later reads, which may return that
+    /// value.
+    pub fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
+        self.longest_write
+            .add(if request.is_write { request_bytes } else { 0 });
+        self.expected_bytes += request.reply_bytes;
+        self.pending.push_back((request, 0));
+    }
+
+    /// Replies to the client's newest request. The reply is held back until all earlier requests have been answered.
+    pub fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
+        let Some((_, following)) = self.pending.back_mut() else {
+            return write(&mut Reply::new(self.protocol, output.buffer_mut()));
+        };
+        let before = self.held_replies.len();
+        write(&mut Reply::new(self.protocol, &mut self.held_replies));
+        *following += self.held_replies.len() - before;
+    }
+
+    /// Calls `run`, whose replies are not held back behind unanswered requests. They must go to a separate buffer.
+    pub fn out_of_turn(&mut self, run: impl FnOnce(&mut Client)) {
+        let pending = std::mem::take(&mut self.pending);
+        run(self);
+        self.pending = pending;
+    }
+
+    /// Sends a Pub/Sub message to the client. If finished replies are being held back, the message is queued behind
+    /// them. Otherwise it is written at once, even if some requests are still unanswered.
+    pub fn push_message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
+        match self.held_replies.len() == self.held_offset {
+            true => write(&mut Reply::new(self.protocol, output.buffer_mut())),
+            false => self.reply(output, write),
+        }
+    }
+
+    /// Writes the reply to the oldest unanswered request, followed by any finished replies that this request was
+    /// holding up. Returns the request, or `None` if all were already answered.
+    pub fn answer(&mut self, reply: &[u8], output: &mut Output) -> Option<PendingRequest> {
+        self.answer_with(reply.into(), output)
+    }
+
+    /// Like [`answer`](Self::answer), but may take over the reply's buffer.
+    pub fn answer_with(
+        &mut self,
+        reply: Cow<'_, [u8]>,
+        output: &mut Output,
+    ) -> Option<PendingRequest> {
+        let (request, following) = self.pending.pop_front()?;
+        if self.pending.is_empty()
+            && let Some(database) = self.next_database.take()
+            && Shape::of(&reply) == Shape::Array
+        {
+            self.database = database;
+        }
+        self.expected_bytes -= request.reply_bytes;
+        self.longest_write.remove_first(self.pending.len());
+        output.append(reply);
+        let end = self.held_offset + following;
+        output.append(self.held_replies[self.held_offset..end].into());
+        self.held_offset = end;
+        // Draining shifts the rest of the buffer, so wait until more than half of it is consumed. Then each byte is
+        // moved at most once on average.
+        if self.held_offset > self.held_replies.len() / 2 {
+            self.held_replies.drain(..self.held_offset);
+            self.held_replies.shrink_to(2 * self.held_replies.len());
+            self.held_offset = 0;
+        }
+        Some(request)
+    }
+
+    /// Refuses a request because unread replies take too much memory. Later requests are refused, too, until the client
+    /// has read its replies.
+    pub fn refuse(&mut self) {
+        self.refused += 1;
+    }
+
+    /// Whether a refused request is still waiting for its error reply. If so, new requests must be refused too, to keep
+    /// the replies in order.
+    pub fn is_refused(&self) -> bool {
+        self.refused > 0
+    }
+
+    /// Writes the error replies for refused requests, once all other replies are sent. Until then, the refused requests
+    /// are only counted, so a client that never reads cannot fill the memory with errors.
+    pub fn write_refusals(&mut self, output: &mut Output) {
+        if self.pending.is_empty() && output.is_empty() {
+            let count = self.refused.min(REFUSED_AT_ONCE);
+            let mut reply = Reply::new(self.protocol, output.buffer_mut());
+            (0..count).for_each(|_| reply.error(&NO_ROOM));
+            self.refused -= count;
+        }
+    }
+
+    /// Drops all unanswered requests, because the connection is about to be closed.
+    pub fn drop_pending(&mut self) {
+        self.pending.clear();
+        self.expected_bytes = 0;
+        self.longest_write = QueueMax::default();
+        self.held_replies.clear();
+        self.held_offset = 0;
+        self.refused = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pending(is_write: bool) -> PendingRequest {
+        PendingRequest {
+            at: Time::ZERO,
+            is_write,
+            blocking_bytes: None,
+            reply_bytes: 0,
+        }
+    }
+
+    #[test]
+    fn replies_leave_in_the_order_of_the_requests() {
+        let mut client = Client::new(true, Time::ZERO);
+        let mut output = Output::with_idle_capacity(0);
+        client.reply(&mut output, |reply| reply.integer(1));
+        client.add_pending(pending(true), 0);
+        client.reply(&mut output, |reply| reply.integer(3));
+        client.reply(&mut output, |reply| reply.integer(4));
+        client.add_pending(pending(false), 0);
+        client.reply(&mut output, |reply| reply.integer(6));
+        assert_eq!(
+            (output.buffer_mut().as_slice(), client.waiting()),
+            (&b":1\r\n"[..], 2)
+        );
+        assert_eq!(client.answer(b":2\r\n", &mut output), Some(pending(true)));
+        assert_eq!(output.buffer_mut(), b":1\r\n:2\r\n:3\r\n:4\r\n");
+        assert_eq!(client.answer(b":5\r\n", &mut output), Some(pending(false)));
+        assert!(output.buffer_mut().ends_with(b":5\r\n:6\r\n"));
+        assert_eq!(client.answer(b"", &mut output), None);
+        assert_eq!(client.held_bytes(), 0);
+    }
+
+    #[test]
+    fn the_longest_write_that_waits_is_known() {
+        let mut client = Client::new(true, Time::ZERO);
+        let mut output = Output::with_idle_capacity(0);
+        let lengths = [5, 3, 900, 1, 1, 1, 1, 1, 1, 1];
+        for (position, length) in lengths.into_iter().enumerate() {
+            client.add_pending(pending(true), length);
+            if position % 2 == 1 {
+                client.answer(b"", &mut output);
+            }
+            let waiting = &lengths[position.div_ceil(2)..=position];
+            assert!(client.longest_write() >= waiting.iter().copied().max().unwrap_or(0));
+        }
+        for _ in 0..5 {
+            client.answer(b"", &mut output);
+        }
+        assert_eq!(client.longest_write(), 0);
+        client.add_pending(pending(true), 900);
+        client.answer(b"", &mut output);
+        assert_eq!(client.longest_write(), 0, "after a single write");
+    }
+
+    #[test]
+    fn refusals_take_no_memory_and_come_last() {
+        let mut client = Client::new(true, Time::ZERO);
+        let mut output = Output::with_idle_capacity(0);
+        client.add_pending(pending(true), 0);
+        let held = client.held_bytes();
+        (0..1_000_000).for_each(|_| client.refuse());
+        client.write_refusals(&mut output);
+        assert_eq!((client.held_bytes(), output.len()), (held, 0));
+        client.answer(b":1\r\n", &mut output);
+        client.write_refusals(&mut output);
+        assert_eq!(
+            output.buffer_mut(),
+            b":1\r\n",
+            "the others are not taken yet"
+        );
+        let mut errors = 0;
+        while !client.is_answered() {
+            output = Output::with_idle_capacity(0);
+            client.write_refusals(&mut output);
+            errors += output
+                .buffer_mut()
+                .iter()
+                .filter(|&&byte| byte == b'\n')
+                .count();
+        }
+        assert_eq!(errors, 1_000_000);
+    }
+}

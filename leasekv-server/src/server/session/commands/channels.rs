@@ -1,0 +1,248 @@
+//! `SUBSCRIBE` and similar commands, and the messages to subscribed clients.
+//!
+//! When the leader changes, the server publishes the same messages as a Redis Sentinel. Sentinel clients then connect
+//! to the new leader, even if the old leader is frozen or cut off and has not closed their connections.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use log::warn;
+
+use super::{Caller, sentinel};
+use crate::member::Member;
+use crate::redis::channels::Subscribers;
+use crate::redis::glob::matches;
+use crate::redis::{Command, Error, Protocol, Reply, Spec};
+use crate::server::session::Shared;
+use crate::server::session::client::Client;
+use crate::server::session::connections::{Connections, Remote, mark_dirty};
+use leasekv::id::Id;
+
+/// The maximum number of channels and patterns to which a client can subscribe.
+const MAX_NAMES: usize = 100_000;
+/// The maximum length of the name of a channel or a pattern, in bytes.
+const MAX_NAME_BYTES: usize = 4_096;
+/// The approximate memory that a subscription uses, in bytes, not counting the channel name or pattern.
+const OVERHEAD_BYTES: usize = 200;
+/// A subscriber is disconnected if its unread messages exceed this many bytes. Redis has the same limit.
+const MAX_UNREAD_BYTES: usize = 32 << 20;
+
+/// The channels and patterns to which a client has subscribed.
+#[derive(Debug, Default)]
+pub struct Subscriptions {
+    /// The channel names given to `SUBSCRIBE`.
+    pub channels: BTreeSet<Arc<[u8]>>,
+    /// The glob patterns given to `PSUBSCRIBE`.
+    pub patterns: BTreeSet<Arc<[u8]>>,
+    /// The approximate memory for `channels` and `patterns`, in bytes.
+    pub bytes: usize,
+}
+
+impl Subscriptions {
+    pub fn count(&self) -> usize {
+        self.channels.len() + self.patterns.len()
+    }
+
+    /// Unsubscribes a client from all its channels and patterns. `connection_id` identifies the client's connection.
+    pub fn unsubscribe_all(&self, connection_id: u64, member: &Member) {
+        let mut all = member.keyspace().channels();
+        self.channels
+            .iter()
+            .for_each(|name| leave(&mut all.by_name, name, connection_id));
+        self.patterns
+            .iter()
+            .for_each(|name| leave(&mut all.by_pattern, name, connection_id));
+    }
+}
+
+fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
+    if let Some(numbers) = subscribers.get_mut(name)
+        && numbers.remove(&number)
+        && numbers.is_empty()
+    {
+        subscribers.remove(name);
+    }
+}
+
+/// Returns an error if the client may not run this command while it is subscribed. Only RESP2 clients are restricted,
+/// because they cannot tell replies from published messages.
+pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
+    if client.subscriptions.count() == 0 || client.protocol == Protocol::Resp3 {
+        return None;
+    }
+    let is_allowed = matches!(
+        spec.command,
+        Command::Subscribe
+            | Command::Unsubscribe
+            | Command::Psubscribe
+            | Command::Punsubscribe
+            | Command::Ping
+            | Command::Quit
+            | Command::Reset
+    );
+    (!is_allowed).then(|| {
+        Error::new(format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
+             context",
+            spec.name
+        ))
+    })
+}
+
+/// Runs `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` or `PUNSUBSCRIBE`. Each channel or pattern gets its own reply.
+pub(super) fn run(
+    caller: &mut Caller<'_>,
+    spec: &Spec,
+    names: &[&[u8]],
+    shared: &Shared,
+) -> Result<(), Error> {
+    let Subscriptions {
+        channels,
+        patterns,
+        bytes,
+    } = &mut caller.client.subscriptions;
+    let mut all = shared.node.member.keyspace().channels();
+    let (changed, other, subscribers) = match spec.command {
+        Command::Subscribe | Command::Unsubscribe => (channels, patterns, &mut all.by_name),
+        _ => (patterns, channels, &mut all.by_pattern),
+    };
+    let mut replies = Vec::new();
+    if matches!(spec.command, Command::Subscribe | Command::Psubscribe) {
+        let new = names.iter().filter(|name| !changed.contains(**name));
+        let is_too_much = names.iter().any(|name| name.len() > MAX_NAME_BYTES)
+            || changed.len() + other.len() + new.count() > MAX_NAMES;
+        if is_too_much {
+            return Err(Error::new(format!(
+                "ERR a client can subscribe to up to {MAX_NAMES} channels with names of up to {MAX_NAME_BYTES} bytes"
+            )));
+        }
+        for name in names {
+            let name = Arc::<[u8]>::from(*name);
+            if changed.insert(name.clone()) {
+                *bytes += name.len() + OVERHEAD_BYTES;
+                subscribers
+                    .entry(name.clone())
+                    .or_default()
+                    .insert(caller.connection_id);
+            }
+            replies.push((Some(name), changed.len() + other.len()));
+        }
+    } else {
+        let removed: Vec<Arc<[u8]>> = match names {
+            [] => changed.iter().cloned().collect(),
+            _ => names.iter().map(|name| Arc::from(*name)).collect(),
+        };
+        for name in removed {
+            if changed.remove(&name) {
+                *bytes -= name.len() + OVERHEAD_BYTES;
+                leave(subscribers, &name, caller.connection_id);
+            }
+            replies.push((Some(name), changed.len() + other.len()));
+        }
+        if replies.is_empty() {
+            replies.push((None, other.len()));
+        }
+    }
+    caller.reply(|reply| {
+        for (name, count) in replies {
+            reply.push(3);
+            reply.bulk(spec.name.as_bytes());
+            reply.bulk_or_null(name.as_deref());
+            reply.count(count);
+        }
+    });
+    Ok(())
+}
+
+/// Runs the subcommands of `PUBSUB`.
+pub(super) fn describe(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut Reply<'_>) {
+    let all = shared.node.member.keyspace().channels();
+    match (spec.command, &args[2..]) {
+        (Command::PubsubNumpat, _) => reply.count(all.by_pattern.len()),
+        (Command::PubsubNumsub, names) => {
+            reply.array(2 * names.len());
+            for name in names {
+                reply.bulk(name);
+                reply.count(all.by_name.get(*name).map_or(0, BTreeSet::len));
+            }
+        }
+        (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
+        (_, pattern) => {
+            let names = all
+                .by_name
+                .keys()
+                .filter(|name| pattern.iter().all(|it| matches(it, name)));
+            reply.array(names.clone().count());
+            names.for_each(|name| reply.bulk(name));
+        }
+    }
+}
+
+/// Informs the subscribed clients that a new leader has replaced `before`.
+pub fn announce(before: Id, shared: &Shared) {
+    for (channel, text) in sentinel::messages(before, shared) {
+        shared
+            .node
+            .member
+            .keyspace()
+            .channels()
+            .publish(channel.as_bytes(), text.as_bytes());
+    }
+}
+
+/// Writes newly published messages to the subscribers' connections, and adds the connections' indices to `dirty`.
+/// Returns the connections that must be closed because their unread messages take too much memory, or their patterns
+/// too much time.
+pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
+    let (mut all, connections) = (
+        shared.node.member.keyspace().channels(),
+        &mut shared.connections,
+    );
+    let (room, mut used) = (
+        shared.settings.max_buffer_bytes,
+        connections.buffer_usage.replies,
+    );
+    let share = room / connections.clients.max(1);
+    let mut slow = BTreeSet::new();
+    for number in std::mem::take(&mut all.too_slow) {
+        if let Some(connection) = connections.by_id(number) {
+            warn!(
+                "closing {}: one of its patterns takes too long to match",
+                connection.from
+            );
+            slow.insert(Connections::index_of(number));
+        }
+    }
+    for (channel, text) in std::mem::take(&mut all.messages) {
+        for (number, pattern) in all.receivers(&channel) {
+            let Some(connection) = connections.by_id(number) else {
+                continue;
+            };
+            let Remote::Client(client) = &mut connection.remote else {
+                continue;
+            };
+            let bytes = pattern.map_or(0, <[u8]>::len) + channel.len() + text.len();
+            let unread = connection.output.len() + client.held_bytes() + bytes;
+            if unread > MAX_UNREAD_BYTES || used > room && unread > share {
+                if slow.insert(Connections::index_of(number)) {
+                    warn!(
+                        "closing {}: it has {unread} bytes of unread messages",
+                        connection.from
+                    );
+                }
+                continue;
+            }
+            used += bytes;
+            client.push_message(&mut connection.output, |reply| {
+                reply.push(3 + usize::from(pattern.is_some()));
+                reply.bulk(pattern.map_or(b"message", |_| b"pmessage"));
+                pattern
+                    .into_iter()
+                    .chain([&*channel, &*text])
+                    .for_each(|word| reply.bulk(word));
+            });
+            mark_dirty(connection, dirty);
+        }
+    }
+    slow
+}

@@ -1,0 +1,105 @@
+//! Implements `SELECT`, and determines how many databases clients can use.
+
+use super::Caller;
+use crate::redis::database::{DATABASES, parse_number};
+use crate::redis::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION};
+use crate::redis::{Command, Error, Spec};
+use crate::server::session::Shared;
+use crate::server::session::client::Client;
+
+/// Returns the number of databases that clients can select. It is 1 in two cases:
+/// - The store was created as a cluster, and has not switched to log version 5 yet.
+/// - The Raft log is held at format version 1 (`--hold-version`), for compatibility with the first release.
+pub(super) fn count(shared: &Shared) -> usize {
+    match !has_databases(shared) || is_held_back(shared) {
+        true => 1,
+        false => DATABASES,
+    }
+}
+
+/// Returns the server mode for `INFO` and `HELLO`. A single server reports `standalone`, because some clients refuse to
+/// send `SELECT` to a cluster.
+pub(super) fn mode(shared: &Shared) -> &'static str {
+    match is_cluster(shared) {
+        true => "cluster",
+        false => "standalone",
+    }
+}
+
+fn is_cluster(shared: &Shared) -> bool {
+    let members = shared.node.member.consensus().members();
+    !members.is_sole_voter() || !members.peers().is_empty()
+}
+
+/// Whether the store supports several databases. Before log version 5, only one that was created as a single server
+/// does.
+fn has_databases(shared: &Shared) -> bool {
+    let node = &shared.node;
+    // If all members support version 5, the leader switches before it runs any request.
+    if node.member.stored_version().max(node.peers.version()) >= OUTCOME_VERSION {
+        return true;
+    }
+    match node.member.consensus().log().configuration() {
+        Some(configuration) => configuration
+            .ids()
+            .any(|id| node.identity.is_only_initial_member(id)),
+        None => !is_cluster(shared),
+    }
+}
+
+fn is_held_back(shared: &Shared) -> bool {
+    let node = &shared.node;
+    node.peers.version() == FIRST_VERSION && !node.member.has_upgraded_format()
+}
+
+pub(super) fn select(
+    caller: &mut Caller<'_>,
+    args: &[&[u8]],
+    shared: &Shared,
+) -> Result<(), Error> {
+    let selected = selected(args, shared);
+    caller.client.is_in_wrong_database = selected.is_err() && count(shared) == 1;
+    caller.client.database = selected?;
+    caller.reply(|reply| reply.ok());
+    Ok(())
+}
+
+/// Refuses to delete all keys for a client whose `SELECT` was refused. Some libraries go on after that error, and would
+/// empty database 0 instead of their own.
+pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+    if !client.is_in_wrong_database {
+        return None;
+    }
+    let is_flush = |word: &[u8]| {
+        word.eq_ignore_ascii_case(b"flushdb") || word.eq_ignore_ascii_case(b"flushall")
+    };
+    let (spec, args) = spec.inner(args);
+    let may_flush = match spec.command {
+        Command::Flushdb | Command::Flushall => true,
+        Command::Eval => args
+            .iter()
+            .any(|arg| arg.split(|byte| !byte.is_ascii_alphabetic()).any(is_flush)),
+        _ => false,
+    };
+    may_flush.then_some(Error::constant(
+        "ERR this connection's SELECT was refused, so a flush would empty database 0. Send SELECT 0 first if that is meant",
+    ))
+}
+
+/// Returns the number of the database that a `SELECT` selects.
+///
+/// # Errors
+///
+/// If clients cannot use this database.
+pub(super) fn selected(args: &[&[u8]], shared: &Shared) -> Result<usize, Error> {
+    let database = parse_number(args[1])?;
+    if database != 0 && !has_databases(shared) {
+        return Err(Error::constant("ERR SELECT is not allowed in cluster mode"));
+    }
+    if database > 0 && is_held_back(shared) {
+        return Err(Error::constant(
+            "ERR there is only database 0 as long as the server runs with --hold-version",
+        ));
+    }
+    Ok(database)
+}

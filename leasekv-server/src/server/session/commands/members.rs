@@ -1,0 +1,283 @@
+//! Answers the requests of `leasekv-server member` and of new members. A follower redirects them to the leader.
+//!
+//! | request | reply |
+//! | --- | --- |
+//! | `LIST` | a table of the members |
+//! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and key hash seed, in hex |
+//! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
+//! | `MOVE id address cluster`, from a learner that has received nothing | empty |
+//! | `SUCCESSOR` | the ID of a voter that could take over |
+//! | `TRANSFER id` | a sentence for the operator, once that member leads |
+//! | `CHECKPOINT id` | a line with the ID and the address of each member |
+//! | `DIGEST member id question` | `ready INDEX answer`, `busy INDEX`, or `applied INDEX` without that checkpoint |
+//!
+//! In `JOIN`, `ticket` is a random number that lets the leader recognize a retry.
+//!
+//! `DIGEST` is not redirected. Its question is `SUMMARY`, the numbers of buckets with commas between them, or `FORGET`.
+
+use std::net::SocketAddr;
+
+use super::Caller;
+use crate::member::goal::{Goal, GoalError, Health};
+use crate::redis::Error;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::server::config::settings::{is_local, read_address, read_id};
+use crate::server::process::checkpoints::Question;
+use crate::server::process::node::Node;
+use crate::server::session::Shared;
+use leasekv::id::Id;
+
+/// The command that asks a server to list or change the cluster's members.
+pub(crate) const COMMAND: &str = "LEASEKV.MEMBER";
+/// An error reply with this prefix tells the client to retry its request.
+pub(crate) const TRY_AGAIN: &str = "TRYAGAIN ";
+/// The most differing keys that `member verify` names. At most as many buckets are listed to find them.
+pub(crate) const MAX_NAMED: usize = 10;
+
+/// Runs `LEASEKV.MEMBER`.
+pub(crate) fn run(
+    caller: &mut Caller<'_>,
+    args: &[&[u8]],
+    shared: &mut Shared,
+) -> Result<(), Error> {
+    let words = args[1..]
+        .iter()
+        .map(|arg| str::from_utf8(arg).unwrap_or_default());
+    let member = &shared.node.member;
+    let is_own = args.get(1).is_some_and(|it| it == b"DIGEST");
+    let leader = member
+        .consensus()
+        .leader()
+        .filter(|id| *id != member.id() && !is_own);
+    let answer = match leader.and_then(|id| member.address(id)) {
+        Some(address) => Err(Error::moved(0, address)),
+        None => {
+            carry_out(&words.collect::<Vec<_>>(), shared).map_err(|unreached| match unreached {
+                GoalError::Waiting(mut reason) => {
+                    for (id, problem) in shared.node.peers.unlinked_learners() {
+                        let problem = problem.replace(char::is_control, " ");
+                        reason += &format!("; no link to member {id}: {problem}");
+                    }
+                    Error::new(format!("{TRY_AGAIN}{reason}"))
+                }
+                GoalError::Refused(reason) => Error::new(format!("ERR {reason}")),
+            })
+        }
+    };
+    answer.map(|text| caller.reply(|reply| reply.bulk(text.as_bytes())))
+}
+
+fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
+    let invalid = || GoalError::Refused("syntax error".to_owned());
+    let id = |text: &str| read_id(text).ok_or_else(invalid);
+    let new = |text: &str, old| match read_address(text) {
+        Some(address) => find(&address, old, &shared.node),
+        None => id(text),
+    };
+    let own = format!("{:032x}", shared.node.identity.cluster);
+    let goal = match *words {
+        ["MOVE", _, _, cluster] if cluster != own => {
+            return Err(GoalError::Refused(format!(
+                "these members belong to another cluster, {own}"
+            )));
+        }
+        ["MOVE", learner, address, _] => {
+            let address = read_address(address).ok_or_else(invalid)?;
+            check_growth(&address, shared).map_err(GoalError::Refused)?;
+            let node = &mut shared.node;
+            node.member
+                .move_learner(id(learner)?, &address, &node.peers)?;
+            return Ok(String::new());
+        }
+        ["SUCCESSOR"] => {
+            let node = &mut shared.node;
+            return Ok(node.member.choose_successor(&node.peers)?.to_string());
+        }
+        ["TRANSFER", to] => {
+            let (to, node) = (id(to)?, &mut shared.node);
+            node.member.transfer_to(to, &node.peers)?;
+            return Ok(format!("member {to} leads\n"));
+        }
+        ["LIST"] => return Ok(list(&shared.node)),
+        ["CHECKPOINT", id] => {
+            return checkpoint(id.parse().map_err(|_| invalid())?, &mut shared.node);
+        }
+        ["DIGEST", member, checkpoint, question] => {
+            let checkpoint = checkpoint.parse().map_err(|_| invalid())?;
+            return digest(id(member)?, checkpoint, question, &mut shared.node);
+        }
+        ["JOIN", address, ticket, wanted, cluster] => {
+            if !cluster.is_empty() && cluster != own {
+                return Err(GoalError::Refused(format!(
+                    "these members belong to the cluster {own}, but --cluster names another one"
+                )));
+            }
+            let address = read_address(address).ok_or_else(invalid)?;
+            check_growth(&address, shared).map_err(GoalError::Refused)?;
+            Goal::Join {
+                id: (!wanted.is_empty()).then(|| id(wanted)).transpose()?,
+                address,
+                ticket: ticket.parse().map_err(|_| invalid())?,
+            }
+        }
+        ["ADD", learner] => Goal::Add(new(learner, None)?),
+        ["REMOVE", old] => Goal::Remove(id(old)?),
+        ["REPLACE", old, learner] => Goal::Replace {
+            old: id(old)?,
+            new: new(learner, read_id(old))?,
+        },
+        _ => return Err(invalid()),
+    };
+    let node = &mut shared.node;
+    let id = node.member.pursue(&goal, &node.peers)?;
+    Ok(match goal {
+        Goal::Join { .. } => format!("{id} {:x} {:x}", node.identity.cluster, node.identity.seed),
+        Goal::Add(_) => format!("member {id} has a vote\n"),
+        Goal::Remove(_) => format!("member {id} is removed\n"),
+        Goal::Replace { old, .. } => format!("member {id} has replaced member {old}\n"),
+    })
+}
+
+/// Logs a checkpoint, and lists the members.
+fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
+    let is_held = node.member.version().max(node.peers.version()) < OUTCOME_VERSION;
+    // Only a leader that has applied its log knows the version.
+    if is_held && node.member.consensus().is_leader() && node.staleness().is_some() {
+        return Err(GoalError::Refused(
+            "the cluster's data format has no checkpoints yet, at which members could be compared. It switches once all members \
+             have started on this release, and none has --hold-version"
+                .to_owned(),
+        ));
+    }
+    if !node.member.request_checkpoint(id) {
+        return Err(GoalError::Waiting(
+            "a leader with a majority is needed".to_owned(),
+        ));
+    }
+    let line = |id| format!("{id} {}\n", node.address(id).unwrap_or("-"));
+    Ok(ids(node).into_iter().map(line).collect())
+}
+
+/// Answers a question about this member's keys at a checkpoint.
+fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String, GoalError> {
+    let own = node.identity.id;
+    if member != own {
+        return Err(GoalError::Refused(format!(
+            "the server at its address is member {own}"
+        )));
+    }
+    let question = match question {
+        "FORGET" => {
+            node.checkpoints.remove(id);
+            return Ok("ready 0".to_owned());
+        }
+        "SUMMARY" => Question::Summary,
+        buckets => {
+            let buckets = buckets.splitn(MAX_NAMED, ',').map(|it| it.parse().ok());
+            let buckets = buckets.collect::<Option<_>>();
+            Question::List(buckets.ok_or_else(|| GoalError::Refused("syntax error".to_owned()))?)
+        }
+    };
+    match node.checkpoints.ask(id, question) {
+        Some((index, Some(answer))) => Ok(format!("ready {} {answer}", index.0)),
+        Some((index, None)) => Ok(format!("busy {}", index.0)),
+        // A member that is receiving its first snapshot is not ready, but has a leader.
+        None if node.member.consensus().leader().is_some() => {
+            Ok(format!("applied {}", node.member.stats().applied.0))
+        }
+        None => Err(GoalError::Waiting(node.problem().unwrap_or_default())),
+    }
+}
+
+/// The IDs of all members, in ascending order.
+fn ids(node: &Node) -> Vec<Id> {
+    let members = node.member.consensus().members();
+    let mut ids = [members.peers(), &[members.own_id()]].concat();
+    ids.sort_unstable();
+    ids
+}
+
+/// Finds the ID of the member that has just joined from `address`.
+///
+/// A previous member with the same address may still be in the configuration. So the search skips the member being
+/// replaced (`old`) and all unreachable voters.
+fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, GoalError> {
+    let members = node
+        .member
+        .consensus()
+        .log()
+        .configuration()
+        .into_iter()
+        .flat_map(|it| &it.seats);
+    let there = members.filter(|(id, member)| member.address == address && Some(**id) != old);
+    let found = there
+        .filter(|(id, member)| !member.is_voter || node.is_reachable(**id))
+        .min_by_key(|(_, member)| member.is_voter);
+    found.map(|(id, _)| *id).ok_or_else(|| {
+        GoalError::Waiting(format!(
+            "no new member at {address} has joined yet; start it with --join"
+        ))
+    })
+}
+
+/// Checks that this server and a new member at `address` can connect to each other.
+fn check_growth(address: &str, shared: &Shared) -> Result<(), String> {
+    let own = shared.node.peers.own_address();
+    if shared
+        .settings
+        .tls
+        .as_ref()
+        .is_some_and(|files| files.authorities.is_none())
+    {
+        Err(format!(
+            "the server at {own} cannot check the certificates of other members: restart it with --tls-ca FILE"
+        ))
+    } else if own
+        .parse()
+        .is_ok_and(|own: SocketAddr| own.ip().is_unspecified())
+    {
+        Err(format!(
+            "the server listens on {own}, which other members cannot connect to: restart it with --advertise HOST:PORT"
+        ))
+    } else if is_local(address) && !is_local(own) {
+        Err(format!(
+            "other machines cannot reach {address}: use --listen or --advertise with another address"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn list(node: &Node) -> String {
+    let (member, consensus) = (&node.member, node.member.consensus());
+    let (members, ids) = (consensus.members(), ids(node));
+    let address = |id| node.address(id).unwrap_or("-");
+    let width = ids.iter().map(|id| address(*id).len()).fold(7, usize::max);
+    let mut text = format!("ID    {:width$}  ROLE      STATE\n", "ADDRESS");
+    let is_cut_off =
+        !node.peers.reaches_majority() || consensus.is_leader() && !node.has_working_leader();
+    for id in ids {
+        let role = match members.is_voter(id) {
+            true if consensus.leader() == Some(id) => "leader",
+            true => "follower",
+            false => "learner",
+        };
+        let has_all = |(other, index)| other == id && index >= consensus.log().commit_index();
+        let state = match member.health(id, &node.peers) {
+            Health::Lost => "unreachable",
+            _ if id == member.id() && is_cut_off => "cut off",
+            _ if !consensus.is_leader() || is_cut_off => "no leader",
+            _ if id != member.id() && !node.peers.is_linked(id) => "unreachable",
+            Health::Behind if !consensus.match_indices().any(has_all) => "catching up",
+            Health::Behind | Health::Current => "up to date",
+        };
+        text += &format!("{id}  {:width$}  {role:8}  {state}\n", address(id));
+    }
+    if let Some(problem) = node.problem().filter(|_| !node.has_working_leader()) {
+        text += &format!(
+            "This is the view of member {}, and may be outdated: {problem}\n",
+            member.id()
+        );
+    }
+    text
+}

@@ -1,0 +1,215 @@
+//! Commands about connections, the server and the cluster.
+//!
+//! The replies match those of Redis wherever clients depend on them. This module must never change keys directly.
+
+pub mod channels;
+mod cluster;
+mod config;
+pub mod databases;
+pub mod export;
+mod info;
+pub(crate) mod members;
+mod own;
+pub mod scripts;
+mod sentinel;
+pub mod transactions;
+
+use std::net::SocketAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::Shared;
+use super::client::Client;
+use crate::redis::{self, Command, Error, Protocol, REDIS_VERSION, Reply, Spec};
+use crate::server::process::stream::Output;
+use leasekv::consensus::Time;
+
+/// The client that has sent a command.
+#[derive(Debug)]
+pub struct Caller<'a> {
+    pub connection_id: u64,
+    pub from: SocketAddr,
+    /// The time at which the client connected.
+    pub since: Time,
+    pub client: &'a mut Client,
+    /// The buffer for replies to the client.
+    pub output: &'a mut Output,
+}
+
+impl Caller<'_> {
+    pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Reply<'_>)) {
+        self.client.reply(self.output, write);
+    }
+}
+
+/// Converts an argument to a string. Invalid UTF-8 is replaced by replacement characters.
+fn text(arg: &[u8]) -> String {
+    String::from_utf8_lossy(arg).into_owned()
+}
+
+/// Runs a command that does not use keys, and writes its reply. Returns whether the connection must be closed after the
+/// reply.
+pub fn run(
+    mut caller: Caller<'_>,
+    spec: &Spec,
+    args: &[&[u8]],
+    shared: &mut Shared,
+    now: Time,
+) -> bool {
+    let answered = match spec.command {
+        Command::SentinelFailover => {
+            sentinel::failover(args[2], &mut shared.node).map(|()| caller.reply(|reply| reply.ok()))
+        }
+        Command::LeasekvMember => members::run(&mut caller, args, shared),
+        Command::LeasekvDump => export::run(&mut caller, args, shared),
+        _ => answer(&mut caller, spec, args, shared, now),
+    };
+    match answered {
+        Ok(()) => {
+            shared.is_shutdown_requested |= spec.command == Command::Shutdown;
+            if matches!(
+                spec.command,
+                Command::Discard | Command::Reset | Command::Unwatch
+            ) {
+                let watches = std::mem::take(&mut caller.client.watches);
+                transactions::unwatch(&watches, &mut shared.node.member, now);
+            }
+            matches!(spec.command, Command::Quit | Command::Shutdown)
+                || caller.client.export.is_some()
+        }
+        Err(error) => {
+            caller.reply(|reply| reply.error(&error));
+            false
+        }
+    }
+}
+
+/// Runs the command and writes its reply, unless there is an error.
+///
+/// # Errors
+///
+/// The error to reply with.
+#[rustfmt::skip]
+fn answer(
+    caller: &mut Caller<'_>,
+    spec: &Spec,
+    args: &[&[u8]],
+    shared: &Shared,
+    now: Time,
+) -> Result<(), Error> {
+    sentinel::note_command(caller.client, spec);
+    match spec.command {
+        Command::Auth => return own::auth(caller, args, shared),
+        Command::Hello => return own::hello(caller, args, shared),
+        Command::Select => return databases::select(caller, args, shared),
+        Command::ClientSetinfo => return own::set_info(caller, args),
+        Command::ClientSetname => return own::set_name(caller, args),
+        Command::Readonly => caller.client.is_readonly = true,
+        Command::Readwrite => caller.client.is_readonly = false,
+        Command::ClientList => return own::list(caller, args, shared, now),
+        Command::ClientId | Command::ClientGetname | Command::ClientInfo => {
+            own::describe_client(caller, spec.command, now);
+            return Ok(());
+        }
+        Command::Reset => {
+            caller.client.subscriptions.unsubscribe_all(caller.connection_id, &shared.node.member);
+            own::reset(caller.client, shared);
+        }
+        Command::Subscribe | Command::Unsubscribe | Command::Psubscribe | Command::Punsubscribe => {
+            return channels::run(caller, spec, &args[1..], shared);
+        }
+        Command::Multi => transactions::begin(caller.client)?,
+        Command::Discard => transactions::discard(caller.client)?,
+        Command::ClientNoevict | Command::ClientNotouch if !is_on_or_off(args[2]) => return Err(Error::SYNTAX),
+        Command::Ping if args.len() > 2 => return Err(Error::wrong_arity(spec.name)),
+        Command::ScriptExists | Command::ScriptFlush | Command::ScriptKill | Command::ScriptLoad => {
+            scripts::answer(caller, args, shared);
+            return Ok(());
+        }
+        Command::ConfigResetstat => shared.metrics.reset_statistics(&shared.connections),
+        Command::ConfigSet => config::check_set(&args[2..], shared)?,
+        Command::Shutdown => check_shutdown(&args[1..], shared)?,
+        Command::SentinelMaster | Command::SentinelReplicas | Command::SentinelSlaves
+        | Command::SentinelSentinels => sentinel::check_name(args[2])?,
+        _ => {}
+    }
+    let mode = sentinel::mode(caller.client, shared);
+    let is_subscribed = caller.client.subscriptions.count() > 0;
+    caller.reply(|reply| match spec.command {
+        // In RESP2, subscribed clients expect only arrays.
+        Command::Ping if is_subscribed && reply.protocol() == Protocol::Resp2 => {
+            reply.array(2);
+            reply.bulk(b"pong");
+            reply.bulk(args.get(1).copied().unwrap_or_default());
+        }
+        Command::Ping => match args.get(1) {
+            Some(text) => reply.bulk(text),
+            None => reply.simple("PONG"),
+        },
+        Command::Echo => reply.bulk(args[1]),
+        Command::Time => reply_time(reply),
+        Command::Reset => reply.simple("RESET"),
+        Command::Readonly | Command::Readwrite | Command::Asking | Command::Quit | Command::Multi | Command::Discard
+        | Command::Unwatch | Command::ClientNoevict | Command::ClientNotouch | Command::ConfigResetstat
+        | Command::ConfigSet | Command::FunctionFlush => reply.ok(),
+        // As in Redis, the connection is closed without a reply.
+        Command::Shutdown => {}
+        Command::Info => reply.verbatim(&info::text(args, mode, shared)),
+        Command::ConfigGet => config::get(&args[2..], shared, reply),
+        Command::ClusterSlots => cluster::slots(shared, reply),
+        Command::ClusterShards => cluster::shards(shared, reply),
+        Command::ClusterNodes => reply.verbatim(&cluster::nodes(shared)),
+        Command::ClusterInfo => reply.verbatim(&cluster::info(shared, now)),
+        Command::ClusterMyid => reply.bulk(cluster::own_id(shared).as_bytes()),
+        Command::ClusterKeyslot => reply.integer(redis::slot(args[2]).into()),
+        Command::PubsubChannels | Command::PubsubNumpat | Command::PubsubNumsub => channels::describe(spec, args, shared, reply),
+        Command::Role => sentinel::role(shared, reply),
+        Command::SentinelGetmasteraddrbyname => sentinel::address(args[2], shared, reply),
+        Command::SentinelMaster => sentinel::master(shared, reply),
+        Command::SentinelMasters => {
+            reply.array(1);
+            sentinel::master(shared, reply);
+        }
+        Command::SentinelReplicas | Command::SentinelSlaves => reply.array(0),
+        Command::SentinelSentinels => sentinel::sentinels(shared, reply),
+        _ => redis::answer_command(spec, args, reply),
+    });
+    Ok(())
+}
+
+/// Replies with this machine's time of day: the seconds since 1970, and the microseconds of the present second.
+fn reply_time(reply: &mut Reply<'_>) {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now = now.unwrap_or_default();
+    reply.array(2);
+    reply.bulk(now.as_secs().to_string().as_bytes());
+    reply.bulk(now.subsec_micros().to_string().as_bytes());
+}
+
+fn is_on_or_off(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(b"on") || word.eq_ignore_ascii_case(b"off")
+}
+
+/// Validates the options of `SHUTDOWN`. `SAVE`, `NOSAVE`, `NOW` and `FORCE` are accepted but ignored, because the data
+/// is already on disk. `ABORT` always fails.
+///
+/// # Errors
+///
+/// The error to reply with, if the server must not shut down.
+fn check_shutdown(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    let has = |wanted: &[u8]| words.iter().any(|word| word.eq_ignore_ascii_case(wanted));
+    let allowed: [&[u8]; 5] = [b"NOSAVE", b"SAVE", b"NOW", b"FORCE", b"ABORT"];
+    let is_known = |word: &&[u8]| allowed.iter().any(|known| word.eq_ignore_ascii_case(known));
+    let aborts = has(b"ABORT");
+    let has_others = words
+        .iter()
+        .any(|word| !word.eq_ignore_ascii_case(b"ABORT"));
+    match words.iter().all(is_known) {
+        true if (has(b"NOSAVE") && has(b"SAVE")) || (aborts && has_others) => Err(Error::SYNTAX),
+        true if aborts && shared.is_shutdown_requested => Err(Error::constant(
+            "ERR The shutdown cannot be aborted any more.",
+        )),
+        true if aborts => Err(Error::constant("ERR No shutdown in progress.")),
+        true => Ok(()),
+        false => Err(Error::SYNTAX),
+    }
+}

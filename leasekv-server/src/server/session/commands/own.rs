@@ -1,0 +1,278 @@
+//! Commands about client connections: `AUTH`, `HELLO`, `RESET` and `CLIENT`.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use super::channels::Subscriptions;
+use super::{Caller, REDIS_VERSION, databases, text};
+use crate::redis::{Command, Error, Protocol};
+use crate::server::session::Shared;
+use crate::server::session::client::Client;
+use crate::server::session::connections::BufferUsage;
+use leasekv::consensus::Time;
+
+/// The name of the only user.
+const USER: &[u8] = b"default";
+
+pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    let (user, password) = match args {
+        [_, _] if shared.settings.password.is_none() => {
+            return Err(Error::constant(
+                "ERR AUTH <password> called without any password configured for the default user. \
+                 Are you sure your configuration is correct?",
+            ));
+        }
+        [_, password] => (USER, *password),
+        [_, user, password] => (*user, *password),
+        _ => return Err(Error::SYNTAX),
+    };
+    authenticate(caller.client, user, password, shared)?;
+    caller.reply(|reply| reply.ok());
+    Ok(())
+}
+
+fn authenticate(
+    client: &mut Client,
+    user: &[u8],
+    password: &[u8],
+    shared: &Shared,
+) -> Result<(), Error> {
+    let expected = shared.settings.password.as_ref();
+    let is_right = expected.is_none_or(|expected| expected.matches(password));
+    if !is_right || user != USER {
+        return Err(Error::new(
+            "WRONGPASS invalid username-password pair or user is disabled.",
+        ));
+    }
+    client.is_authenticated = true;
+    Ok(())
+}
+
+/// Replies to `HELLO [version [AUTH user password] [SETNAME name]]`. On an error, the protocol and the name stay
+/// unchanged. But if `AUTH` had already succeeded, the client stays logged in.
+pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    let protocol = match args.get(1) {
+        None => caller.client.protocol,
+        Some(&b"2") => Protocol::Resp2,
+        Some(&b"3") => Protocol::Resp3,
+        Some(version) => {
+            let is_number = str::from_utf8(version).is_ok_and(|it| it.parse::<i64>().is_ok());
+            return Err(Error::constant(match is_number {
+                true => "NOPROTO unsupported protocol version",
+                false => "ERR Protocol version is not an integer or out of range",
+            }));
+        }
+    };
+    let mut name = None;
+    let mut rest = args.get(2..).unwrap_or_default();
+    while let Some((word, after)) = rest.split_first() {
+        rest = match (word.to_ascii_uppercase().as_slice(), after) {
+            (b"AUTH", [user, password, after @ ..]) => {
+                authenticate(caller.client, user, password, shared)?;
+                after
+            }
+            (b"SETNAME", [given, after @ ..]) => {
+                name = Some(client_name(given)?);
+                after
+            }
+            _ => {
+                let option = text(word);
+                return Err(Error::new(format!(
+                    "ERR Syntax error in HELLO option '{option}'"
+                )));
+            }
+        };
+    }
+    if !caller.client.is_authenticated {
+        return Err(Error::new(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> \
+             <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
+        ));
+    }
+    caller.client.protocol = protocol;
+    if let Some(name) = name {
+        caller.client.name = name;
+    }
+    let leads = shared.node.leader() == shared.node.identity.id
+        && !shared.node.is_cut_off(shared.node.now());
+    let mode = databases::mode(shared);
+    let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
+    caller.reply(|reply| {
+        reply.map(7);
+        for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+            reply.bulk(name.as_bytes());
+            reply.bulk(value.as_bytes());
+        }
+        reply.bulk(b"proto");
+        reply.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
+        reply.bulk(b"id");
+        reply.integer(number);
+        reply.bulk(b"mode");
+        reply.bulk(mode.as_bytes());
+        reply.bulk(b"role");
+        reply.bulk(if leads { b"master" } else { b"replica" });
+        reply.bulk(b"modules");
+        reply.array(0);
+    });
+    Ok(())
+}
+
+pub(super) fn reset(client: &mut Client, shared: &Shared) {
+    client.protocol = Protocol::Resp2;
+    client.is_readonly = false;
+    client.transaction = None;
+    client.subscriptions = Subscriptions::default();
+    client.database = 0;
+    client.is_in_wrong_database = false;
+    client.is_authenticated = shared.settings.password.is_none();
+    client.name.clear();
+}
+
+pub(super) fn set_info(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), Error> {
+    let value = client_name(args[3])?;
+    match args[2].to_ascii_lowercase().as_slice() {
+        b"lib-name" => caller.client.library.0 = value,
+        b"lib-ver" => caller.client.library.1 = value,
+        _ => {
+            let option = text(args[2]);
+            return Err(Error::new(format!("ERR Unrecognized option '{option}'")));
+        }
+    }
+    caller.reply(|reply| reply.ok());
+    Ok(())
+}
+
+pub(super) fn set_name(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), Error> {
+    caller.client.name = client_name(args[2])?;
+    caller.reply(|reply| reply.ok());
+    Ok(())
+}
+
+/// Validates a client name. Spaces and special characters are refused, because they would garble `CLIENT LIST`.
+fn client_name(arg: &[u8]) -> Result<String, Error> {
+    let is_plain = arg.len() <= 256 && arg.iter().all(u8::is_ascii_graphic);
+    match is_plain {
+        true => Ok(text(arg)),
+        false => Err(Error::new(
+            "ERR Client names cannot contain spaces, newlines or special characters.",
+        )),
+    }
+}
+
+/// Replies to `CLIENT ID`, `CLIENT GETNAME` or `CLIENT INFO`.
+pub(super) fn describe_client(caller: &mut Caller<'_>, command: Command, now: Time) {
+    let (number, name) = (caller.connection_id, caller.client.name.clone());
+    let own = own_line(caller, now);
+    caller.reply(|reply| match command {
+        Command::ClientId => reply.integer(i64::try_from(number).unwrap_or(i64::MAX)),
+        Command::ClientGetname => {
+            reply.bulk_or_null(Some(name.as_bytes()).filter(|name| !name.is_empty()));
+        }
+        _ => reply.verbatim(&own),
+    });
+}
+
+/// Replies to `CLIENT LIST [TYPE type] [ID id ...]`.
+pub(super) fn list(
+    caller: &mut Caller<'_>,
+    args: &[&[u8]],
+    shared: &Shared,
+    now: Time,
+) -> Result<(), Error> {
+    let is_wanted = filter(&args[2..])?;
+    let mut lines = Vec::new();
+    if is_wanted(caller.connection_id, caller.client) {
+        lines.push((caller.connection_id, own_line(caller, now)));
+    }
+    for it in shared.connections.iter() {
+        if let Some(client) = it.client()
+            && is_wanted(it.id, client)
+        {
+            let line = line(it.id, it.from, it.since, it.measured_usage, client, now);
+            lines.push((it.id, line));
+        }
+    }
+    lines.sort_unstable();
+    let text: String = lines.into_iter().map(|(_, line)| line).collect();
+    caller.reply(|reply| reply.verbatim(&text));
+    Ok(())
+}
+
+/// Parses the options of `CLIENT LIST` into a predicate. The predicate takes a connection ID and its client.
+fn filter(words: &[&[u8]]) -> Result<impl Fn(u64, &Client) -> bool, Error> {
+    let first = words.first().map(|word| word.to_ascii_lowercase());
+    let (is_of_type, numbers): (fn(&Client) -> bool, _) = match (first.as_deref(), words) {
+        (None, _) => (|_| true, None),
+        (Some(b"type"), [_, kind]) => match kind.to_ascii_lowercase().as_slice() {
+            b"normal" => (|client| client.subscriptions.count() == 0, None),
+            b"pubsub" => (|client| client.subscriptions.count() > 0, None),
+            // No client has one of these three types. Unlike Redis, this server does not count replication links as
+            // clients.
+            b"master" | b"replica" | b"slave" => (|_| false, None),
+            _ => {
+                let kind = text(kind);
+                return Err(Error::new(format!("ERR Unknown client type '{kind}'")));
+            }
+        },
+        (Some(b"id"), [_, ids @ ..]) if !ids.is_empty() => {
+            let number = |id: &&[u8]| text(id).parse::<i64>().ok();
+            let numbers: Option<BTreeSet<i64>> = ids.iter().map(number).collect();
+            let invalid = Error::constant("ERR Invalid client ID");
+            (|_| true, Some(numbers.ok_or(invalid)?))
+        }
+        _ => return Err(Error::SYNTAX),
+    };
+    Ok(move |number: u64, client: &Client| {
+        let is_named = |numbers: &BTreeSet<i64>| numbers.contains(&number.cast_signed());
+        is_of_type(client) && numbers.as_ref().is_none_or(is_named)
+    })
+}
+
+fn own_line(caller: &mut Caller<'_>, now: Time) -> String {
+    let held = BufferUsage {
+        requests: 0,
+        replies: caller.output.len() + caller.client.held_bytes(),
+    };
+    let (number, from, since) = (caller.connection_id, caller.from, caller.since);
+    line(number, from, since, held, caller.client, now)
+}
+
+fn line(
+    connection_id: u64,
+    from: SocketAddr,
+    since: Time,
+    held: BufferUsage,
+    client: &Client,
+    now: Time,
+) -> String {
+    let (command, last_at) = client.last_command;
+    let (age, idle) = (now.since(since).as_secs(), now.since(last_at).as_secs());
+    let (channels, patterns) = (
+        &client.subscriptions.channels,
+        &client.subscriptions.patterns,
+    );
+    let flags = match client.subscriptions.count() {
+        0 if client.blocking_bytes().is_some() => "b",
+        0 if client.is_readonly => "r",
+        0 => "N",
+        _ => "P",
+    };
+    let protocol = if client.protocol == Protocol::Resp3 {
+        3
+    } else {
+        2
+    };
+    let (name, (library, version)) = (&client.name, &client.library);
+    let BufferUsage { requests, replies } = held;
+    let queued = client.transaction.as_ref();
+    let queued = queued.map_or(-1, |transaction| transaction.count().cast_signed());
+    format!(
+        "id={connection_id} addr={from} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub=0 multi={queued} \
+         qbuf={requests} omem={replies} tot-mem={} events=r cmd={command} user=default redir=-1 resp={protocol} \
+         lib-name={library} lib-ver={version}\n",
+        client.database,
+        channels.len(),
+        patterns.len(),
+        held.bytes()
+    )
+}

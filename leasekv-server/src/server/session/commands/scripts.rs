@@ -1,0 +1,81 @@
+//! The `SCRIPT` command, and the lookup of scripts for `EVALSHA`.
+//!
+//! Up to log version 4, every member runs the scripts in the log, so the log must contain a script's source. `EVALSHA`
+//! is then rewritten to `EVAL` before it enters the log or a transaction. An `EVALSHA` with an unknown SHA-1 is left
+//! unchanged, and fails when it is run.
+
+use std::sync::Arc;
+
+use super::{Caller, text};
+use crate::redis::transaction::SCRIPT_READ;
+use crate::redis::{Args, Command, Spec, find};
+use crate::server::session::Shared;
+
+/// The index of the command name in a request: 0, or 2 if the command is wrapped as `ONCE token command …`.
+fn name_position(args: &[&[u8]]) -> usize {
+    match args[0].eq_ignore_ascii_case(b"once") {
+        true => 2,
+        false => 0,
+    }
+}
+
+/// Returns the source of the script that an `EVALSHA` request names, if the request must be rewritten. Returns `None`
+/// if the script is not cached, or for any other command.
+///
+/// As a side effect, the script of an `EVAL` request is added to the cache, if requests are rewritten.
+pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Option<Arc<[u8]>> {
+    // Rule out most requests by their first letter. A script call starts with `EVAL`, or with `ONCE`, our prefix for
+    // running a command at most once.
+    if !matches!(args[0].first(), Some(b'e' | b'E' | b'o' | b'O')) || args.len() < 3 {
+        return None;
+    }
+    let [name, script, ..] = args.get(name_position(args)..)? else {
+        return None;
+    };
+    if !caller.client.is_authenticated || shared.node.member.has_trials() {
+        return None;
+    }
+    let keyspace = shared.node.member.keyspace();
+    match find(name)?.command {
+        Command::Evalsha | Command::EvalshaRo => keyspace.script_cache().get(&sha1(script)),
+        Command::Eval | Command::EvalRo => {
+            keyspace.script_cache().add(script);
+            None
+        }
+        _ => None,
+    }
+}
+
+/// Replaces the SHA-1 in a request by the text of the script.
+pub fn with_source<'a>(args: &[&'a [u8]], text: &'a [u8]) -> Args<'a> {
+    let position = name_position(args);
+    let mut args = Args::from(args);
+    args[position] = match args[position].len() == "evalsha".len() {
+        true => b"eval",
+        false => b"eval_ro",
+    };
+    args[position + 1] = text;
+    args
+}
+
+fn sha1(arg: &[u8]) -> String {
+    text(arg).to_ascii_lowercase()
+}
+
+/// Whether the member must handle this command in the order of the connection's reads and writes. A leader logs `SCRIPT
+/// LOAD` and `SCRIPT FLUSH`, so that all members learn of them.
+pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool {
+    let member = &shared.node.member;
+    let is_ordered = match spec.command {
+        Command::ScriptLoad | Command::ScriptFlush => true,
+        Command::ScriptExists => caller.client.waiting() > 0,
+        _ => false,
+    };
+    is_ordered && member.consensus().is_leader() && member.has_trials()
+}
+
+/// Runs `SCRIPT EXISTS`, `FLUSH`, `KILL` or `LOAD` on this member's own cache.
+pub(super) fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) {
+    let keyspace = shared.node.member.keyspace();
+    caller.reply(|reply| keyspace.read(&SCRIPT_READ, args, keyspace.time_ms(), reply));
+}

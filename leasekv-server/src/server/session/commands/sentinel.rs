@@ -1,0 +1,205 @@
+//! `SENTINEL` and `ROLE`: tell the leader's address to clients that do not support Redis Cluster.
+//!
+//! Each member answers like a Redis Sentinel that monitors one master, which is the leader. While a member knows no
+//! leader that can reach a majority, it gives no address and reports the master as down. Clients then ask the other
+//! members, and try again later.
+//!
+//! `SENTINEL` does not list followers as replicas, because many client libraries would send reads to them. A follower
+//! would answer with a redirect, which only Redis Cluster clients understand.
+
+use super::cluster::{self, NodeInfo};
+use crate::member::goal::Health;
+use crate::redis::{Error, Reply, Spec};
+use crate::server::process::node::Node;
+use crate::server::session::Shared;
+use crate::server::session::client::Client;
+use leasekv::id::Id;
+
+/// The name by which Sentinel clients ask for the master. Redis and most clients use this name in their documentation.
+const NAME: &str = "mymaster";
+
+/// Records whether a client uses its connection for a Sentinel, judging by a command about the server.
+pub(super) fn note_command(client: &mut Client, spec: &Spec) {
+    match spec.name.split('|').next() {
+        Some("sentinel") => client.is_for_sentinel = client.is_for_sentinel.or(Some(true)),
+        Some("cluster" | "config" | "readonly" | "select") => client.is_for_sentinel = Some(false),
+        _ => {}
+    }
+}
+
+/// The server's mode in `INFO`. StackExchange.Redis asks for it after its first `SENTINEL`, and refuses a sentinel that
+/// reports another mode.
+pub(super) fn mode(client: &Client, shared: &Shared) -> &'static str {
+    match client.is_for_sentinel == Some(true) && !client.needs_leader {
+        true => "sentinel",
+        false => super::databases::mode(shared),
+    }
+}
+
+/// Checks that a Sentinel request asks for the master `mymaster`.
+///
+/// # Errors
+///
+/// If the request names any other master.
+pub(super) fn check_name(name: &[u8]) -> Result<(), Error> {
+    match name == NAME.as_bytes() {
+        true => Ok(()),
+        false => Err(Error::constant("ERR No such master with that name")),
+    }
+}
+
+/// Replies to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
+pub(super) fn address(name: &[u8], shared: &Shared, reply: &mut Reply<'_>) {
+    if check_name(name).is_err() {
+        return reply.null();
+    }
+    // Null would mean that the name is unknown. After an error, clients ask the next sentinel.
+    if !shared.node.has_working_leader() {
+        return reply.error(&Error::constant(
+            "IDONTKNOW this member knows no leader now",
+        ));
+    }
+    let leader = &cluster::members(shared)[0];
+    reply.array(2);
+    reply.bulk(leader.host.as_bytes());
+    reply.bulk(leader.port.to_string().as_bytes());
+}
+
+/// Runs `SENTINEL FAILOVER`: begins a hand-over, or asks the leader to. As in Redis, it does not wait for the end.
+///
+/// # Errors
+///
+/// Redis Sentinel's error: the name is unknown, the leader is changing already, or no other member can lead.
+pub(super) fn failover(name: &[u8], node: &mut Node) -> Result<(), Error> {
+    const IN_PROGRESS: Error = Error::constant("INPROG Failover already in progress");
+    const NO_SUCCESSOR: Error = Error::constant("NOGOODSLAVE No suitable replica to promote");
+    check_name(name)?;
+    let (member, consensus) = (&node.member, node.member.consensus());
+    let mut candidates =
+        (consensus.members().voters().iter()).filter(|id| Some(**id) != consensus.leader());
+    if !node.peers.reaches_majority()
+        || !candidates.any(|id| member.health(*id, &node.peers) != Health::Lost)
+    {
+        return Err(NO_SUCCESSOR);
+    }
+    let is_settled = node.has_working_leader() && !member.is_handing_over();
+    match consensus.leader().filter(|_| is_settled) {
+        None => Err(IN_PROGRESS),
+        Some(leader) if leader == member.id() => {
+            node.member.begin_transfer(None);
+            Ok(())
+        }
+        Some(leader) if !node.peers.is_linked(leader) => Err(IN_PROGRESS),
+        Some(leader) if !node.peers.takes_failover_requests(leader) => Err(Error::constant(
+            "ERR The leader runs an older release, which hands over only when it is stopped",
+        )),
+        Some(_) => node
+            .peers
+            .request_failover()
+            .then_some(())
+            .ok_or(IN_PROGRESS),
+    }
+}
+
+/// Replies to `SENTINEL MASTER`.
+pub(super) fn master(shared: &Shared, reply: &mut Reply<'_>) {
+    let members = cluster::members(shared);
+    let flags = match shared.node.has_working_leader() {
+        true => "master",
+        false => "s_down,o_down,master",
+    };
+    let others = (members.len() - 1).to_string();
+    let majority = (members.len() / 2 + 1).to_string();
+    let term = shared.node.member.consensus().term().to_string();
+    let more = [
+        ("role-reported", "master"),
+        ("config-epoch", &term),
+        ("num-slaves", "0"),
+        ("num-other-sentinels", &others),
+        ("quorum", &majority),
+    ];
+    state(NAME, &members[0], flags, &more, reply);
+}
+
+/// Replies to `SENTINEL SENTINELS`: lists the other members, without learners.
+pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
+    let own = cluster::own_id(shared);
+    let mut others = cluster::members(shared);
+    others.retain(|member| member.name != own);
+    reply.array(others.len());
+    for other in &others {
+        let flags = match other.is_reachable {
+            true => "sentinel",
+            false => "s_down,sentinel,disconnected",
+        };
+        state(&other.name, other, flags, &[], reply);
+    }
+}
+
+/// Returns the two Pub/Sub messages that announce a failover, as (channel, payload). `before` is the old master. Both
+/// messages are needed, because some clients subscribe to only one of the channels.
+pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 2] {
+    let [old, new] = [before, shared.node.leader()].map(|id| cluster::node_info(&shared.node, id));
+    let (old_host, old_port) = (&old.host, old.port);
+    let new = format!("{} {}", new.host, new.port);
+    [
+        (
+            "+switch-master",
+            format!("{NAME} {old_host} {old_port} {new}"),
+        ),
+        (
+            "+slave",
+            format!("slave {old_host}:{old_port} {old_host} {old_port} @ {NAME} {new}"),
+        ),
+    ]
+}
+
+/// Describes a member in a `SENTINEL` reply. `more` holds extra fields as (name, value).
+fn state(name: &str, member: &NodeInfo, flags: &str, more: &[(&str, &str)], reply: &mut Reply<'_>) {
+    let port = member.port.to_string();
+    let common = [
+        ("name", name),
+        ("ip", &member.host),
+        ("port", &port),
+        ("runid", &member.name),
+        ("flags", flags),
+    ];
+    reply.map(common.len() + more.len());
+    for (name, value) in common.iter().chain(more) {
+        reply.bulk(name.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+}
+
+/// Replies to `ROLE`.
+pub(super) fn role(shared: &Shared, reply: &mut Reply<'_>) {
+    let members = cluster::members(shared);
+    let consensus = shared.node.member.consensus();
+    let commit = consensus.log().commit_index().0;
+    let offset = i64::try_from(commit).unwrap_or(i64::MAX);
+    if shared.node.leads() {
+        let followers = members[1..].iter().filter(|member| member.is_reachable);
+        let followers: Vec<&NodeInfo> = followers.collect();
+        reply.array(3);
+        reply.bulk(b"master");
+        reply.integer(offset);
+        reply.array(followers.len());
+        for follower in followers {
+            reply.array(3);
+            reply.bulk(follower.host.as_bytes());
+            reply.bulk(follower.port.to_string().as_bytes());
+            reply.bulk(offset.to_string().as_bytes());
+        }
+    } else {
+        let link = match shared.node.claimed_leader() {
+            Some(_) => "connected",
+            None => "connect",
+        };
+        reply.array(5);
+        reply.bulk(b"slave");
+        reply.bulk(members[0].host.as_bytes());
+        reply.integer(members[0].port.into());
+        reply.bulk(link.as_bytes());
+        reply.integer(offset);
+    }
+}

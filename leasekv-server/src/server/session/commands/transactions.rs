@@ -1,0 +1,432 @@
+//! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`. The commands between `MULTI` and `EXEC` are queued here. `EXEC`
+//! submits them as a single [request](crate::redis::transaction), together with the watched keys.
+//!
+//! As in Redis, the reply to a command that cannot be queued is an error, and then `EXEC` runs nothing.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+
+use super::{Caller, databases};
+use crate::member::{self, Member};
+use crate::redis::database::{split_prefix, with_prefix};
+use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, watches};
+use crate::redis::{Args, Command, Error, Kind, Protocol, Spec, look_up, pack, unpack};
+use crate::server::process::stream::Output;
+use crate::server::session::client::Client;
+use crate::server::session::{Shared, serving};
+use leasekv::consensus::Time;
+
+/// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
+/// has the same limit as a single value.
+const MAX_BYTES: usize = MAX_VALUE_BYTES;
+/// The maximum number of commands in a transaction. All other clients wait while a transaction runs.
+const MAX_COMMANDS: usize = 100_000;
+/// The maximum total length of one client's watched keys, in bytes. A database has limited room for watched keys, and
+/// one client must not use it all.
+const MAX_WATCHED_BYTES: usize = 65_536;
+
+/// The reply to `EXEC` after a command could not be queued. The text must match Redis exactly, because some clients
+/// check it.
+const ABORTED: Error =
+    Error::constant("EXECABORT Transaction discarded because of previous errors.");
+const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
+const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
+const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
+
+/// The commands that a client has sent since `MULTI`.
+#[derive(Debug, Default)]
+pub struct Transaction {
+    /// The queued commands, encoded one after another. Commands for a database other than 0 have a prefix that names
+    /// it.
+    packed: Vec<u8>,
+    count: usize,
+    /// The database that will be selected once the queued commands have run.
+    database: usize,
+    /// Whether the transaction must go through the Raft log. True if it contains a write or a `SELECT`, or changes the
+    /// known scripts.
+    ///
+    /// After a `SELECT`, a transaction may read from several databases. A read that bypasses the log is checked for
+    /// expired keys in only one database, so it could return an expired key from another.
+    needs_entry: bool,
+    /// Whether any command could not be queued. `EXEC` then runs nothing.
+    is_aborted: bool,
+    /// Whether it has a command that the server answers itself: see [`is_own`].
+    has_own: bool,
+}
+
+/// Whether this is a command about the server or the connection that the keyspace cannot answer in a transaction.
+fn is_own(spec: &Spec) -> bool {
+    use Command::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
+    spec.kind == Kind::Connection
+        && !matches!(
+            spec.command,
+            Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad
+        )
+}
+
+impl Transaction {
+    /// The length of the queued commands, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.packed.len()
+    }
+
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The number of the database that is selected after `EXEC`.
+    pub fn database(&self) -> usize {
+        self.database
+    }
+
+    /// Combines the queued commands and the client's watched keys into one request. The request will do nothing if a
+    /// watched key has changed.
+    ///
+    /// # Errors
+    ///
+    /// If a command could not be queued.
+    pub fn request<'a>(&'a self, watches: &'a [u8]) -> Result<(&'static Spec, Args<'a>), Error> {
+        if self.is_aborted {
+            return Err(ABORTED);
+        }
+        let mut args = Args::from_slice(&[b"exec", &self.packed]);
+        if !watches.is_empty() {
+            args.push(watches);
+        }
+        let spec = match self.needs_entry || !watches.is_empty() {
+            true => &EXEC_WRITES,
+            false => &EXEC_READS,
+        };
+        Ok((spec, args))
+    }
+
+    /// Runs the commands about the server and the connection, and replaces each one by its reply.
+    pub fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
+        if !self.has_own {
+            return;
+        }
+        let queued = take(&mut self.packed);
+        let mut rest = &queued[..];
+        while let Ok((args, after)) = unpack(rest) {
+            rest = after;
+            let Some(spec) = look_up(&args).ok().filter(|spec| is_own(spec)) else {
+                pack(&args, &mut self.packed);
+                continue;
+            };
+            let mut output = Output::with_idle_capacity(0);
+            let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);
+            caller.client.out_of_turn(|client| {
+                let output = &mut output;
+                let mut inner = Caller {
+                    connection_id,
+                    from,
+                    since,
+                    client,
+                    output,
+                };
+                if let Err(error) = super::answer(&mut inner, spec, &args, shared, now) {
+                    inner.reply(|reply| reply.error(&error));
+                }
+            });
+            pack(&[b"echo", b"", output.buffer_mut()], &mut self.packed);
+            if self.packed.len() > MAX_BYTES {
+                return self.abort();
+            }
+        }
+    }
+
+    fn abort(&mut self) {
+        self.is_aborted = true;
+        self.packed = Vec::new();
+    }
+
+    fn add(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
+        let database = match spec.kind {
+            Kind::Connection => 0,
+            Kind::Read | Kind::Write => self.database,
+        };
+        pack(&with_prefix(database, args), &mut self.packed);
+        self.count += 1;
+        self.has_own |= is_own(spec);
+        self.needs_entry |= spec.kind == Kind::Write
+            || matches!(
+                spec.command,
+                Command::Select | Command::ScriptFlush | Command::ScriptLoad
+            );
+        match self.packed.len() > MAX_BYTES || self.count > MAX_COMMANDS {
+            true => Err(Error::new(format!(
+                "ERR a transaction can have up to {MAX_COMMANDS} commands and {MAX_BYTES} bytes"
+            ))),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Whether a command is run immediately, even between `MULTI` and `EXEC`.
+pub fn is_never_queued(command: Command) -> bool {
+    matches!(
+        command,
+        Command::Multi
+            | Command::Exec
+            | Command::Discard
+            | Command::Watch
+            | Command::Quit
+            | Command::Reset
+    )
+}
+
+/// Runs `MULTI`.
+///
+/// # Errors
+///
+/// If a transaction has already begun. That transaction remains open.
+pub(super) fn begin(client: &mut Client) -> Result<(), Error> {
+    if client.transaction.is_some() {
+        return Err(NESTED);
+    }
+    client.transaction = Some(Box::new(Transaction {
+        database: client.database,
+        ..Transaction::default()
+    }));
+    Ok(())
+}
+
+/// Runs `DISCARD`.
+///
+/// # Errors
+///
+/// If no transaction has begun.
+pub(super) fn discard(client: &mut Client) -> Result<(), Error> {
+    match client.transaction.take() {
+        Some(_) => Ok(()),
+        None => Err(Error::constant("ERR DISCARD without MULTI")),
+    }
+}
+
+/// Ends a transaction for `EXEC`, and returns it.
+///
+/// # Errors
+///
+/// If no transaction has begun.
+pub fn end(client: &mut Client) -> Result<Box<Transaction>, Error> {
+    let transaction = client.transaction.take();
+    transaction.ok_or(Error::constant("ERR EXEC without MULTI"))
+}
+
+/// Checks a `WATCH` request. Returns whether it has keys that the client does not watch yet.
+///
+/// # Errors
+///
+/// If a transaction has begun, or the client would watch too many keys.
+pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<bool, Error> {
+    if client.transaction.is_some() {
+        return Err(NO_WATCH_INSIDE);
+    }
+    // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses log format 1. That format has no
+    // watches, so every `WATCH` must be passed on to get its error reply.
+    if shared.node.member.has_upgraded_format() && watches_all(client, &args[1..]) {
+        return Ok(false);
+    }
+    let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
+    match client.watches.len() + bytes > MAX_WATCHED_BYTES {
+        true => Err(Error::new(format!(
+            "ERR a client can watch keys of up to {MAX_WATCHED_BYTES} bytes until it sends EXEC or UNWATCH"
+        ))),
+        false => Ok(true),
+    }
+}
+
+/// Whether the client already watches all of these keys in its present database.
+fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
+    let mut watched = BTreeSet::new();
+    for watch in watches(&[b"exec", b"", &client.watches]) {
+        if let (database, [_, keys @ .., _number]) = split_prefix(&watch)
+            && database == client.database
+        {
+            watched.extend(keys.iter().copied());
+        }
+    }
+    keys.iter().all(|key| watched.contains(key))
+}
+
+/// Removes a client's watches from the replicated state. There is no separate request for that. Instead, this submits a
+/// transaction with these watches and no commands, because applying a transaction removes its watches.
+pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
+    if watches.is_empty() {
+        return;
+    }
+    let request = member::Request {
+        // No client waits for the reply, so address it to connection 0, which does not exist.
+        connection: member::ConnectionId(0),
+        protocol: Protocol::Resp2,
+        is_readonly: false,
+        spec: &EXEC_WRITES,
+        arrived_at: now,
+    };
+    member.submit(request, &[b"exec", b"", watches]);
+}
+
+/// Queues a command of a transaction.
+///
+/// # Errors
+///
+/// If the command is not allowed in a transaction, or if this member would refuse it now, for example because it is not
+/// the leader. `EXEC` will then run nothing.
+pub fn queue(
+    client: &mut Client,
+    spec: &Spec,
+    args: &[&[u8]],
+    shared: &Shared,
+    now: Time,
+) -> Result<(), Error> {
+    let Some(mut transaction) = client.transaction.take() else {
+        return Err(NOT_ALLOWED);
+    };
+    let queued = check(client, spec, args, shared, now).and_then(|()| {
+        if spec.command == Command::Select {
+            transaction.database = databases::selected(args, shared)?;
+        }
+        match transaction.is_aborted {
+            true => Ok(()),
+            false => transaction.add(spec, args),
+        }
+    });
+    if queued.is_err() {
+        transaction.abort();
+    }
+    client.transaction = Some(transaction);
+    queued
+}
+
+fn check(
+    client: &mut Client,
+    spec: &Spec,
+    args: &[&[u8]],
+    shared: &Shared,
+    now: Time,
+) -> Result<(), Error> {
+    if spec.kind == Kind::Connection {
+        return match spec.command {
+            Command::Ping | Command::Echo | Command::Select | Command::Unwatch => Ok(()),
+            // These change how replies are encoded, or have no single reply.
+            Command::Hello
+            | Command::Shutdown
+            | Command::SentinelFailover
+            | Command::LeasekvDump
+            | Command::LeasekvMember
+            | Command::Subscribe
+            | Command::Unsubscribe
+            | Command::Psubscribe
+            | Command::Punsubscribe => Err(NOT_ALLOWED),
+            // In earlier log versions, a transaction enters the log as it is, and older members could not run it.
+            _ if shared.node.member.has_trials() => Ok(()),
+            _ => Err(NOT_ALLOWED),
+        };
+    }
+    let needs_leader = spec.kind == Kind::Write || !client.is_readonly;
+    let redirect = || shared.node.member.redirect(spec, args);
+    let refusal = serving::refusal(client, spec, args, shared, now);
+    match refusal.or_else(|| needs_leader.then(redirect)?) {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
+}
+
+/// Handles an invalid request: an unknown command, or a wrong number of arguments. Returns the error to reply with.
+///
+/// An invalid `EXEC` ends the transaction and all watches. Any other invalid request inside a transaction makes its
+/// `EXEC` run nothing.
+pub fn abort(
+    client: &mut Client,
+    name: &[u8],
+    error: Error,
+    member: &mut Member,
+    now: Time,
+) -> Error {
+    if name.eq_ignore_ascii_case(b"exec") {
+        client.transaction = None;
+        unwatch(&take(&mut client.watches), member, now);
+        return discarded(&error);
+    }
+    if let Some(transaction) = &mut client.transaction {
+        transaction.abort();
+    }
+    error
+}
+
+/// Builds the `EXECABORT` reply, with `error` as the reason.
+pub fn discarded(error: &Error) -> Error {
+    let reason = error.text();
+    let reason = reason.strip_prefix(b"ERR ").unwrap_or(reason);
+    Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
+}
+
+/// Records that the command `name` was refused because the client has too many unread replies.
+///
+/// A transaction must not run with parts missing. So if the command was `WATCH` or `MULTI`, or was inside a
+/// transaction, the next `EXEC` aborts.
+pub fn note_refusal(client: &mut Client, name: &[u8]) {
+    let ends = name.eq_ignore_ascii_case(b"exec") || name.eq_ignore_ascii_case(b"discard");
+    match &mut client.transaction {
+        Some(_) if ends => client.transaction = None,
+        Some(transaction) => transaction.abort(),
+        None if name.eq_ignore_ascii_case(b"multi") => {
+            // Begin a transaction that is already aborted. The client may have pipelined commands after the refused
+            // `MULTI`, and outside a transaction they would run one by one.
+            client.transaction = Some(Box::new(Transaction {
+                database: client.database,
+                is_aborted: true,
+                ..Transaction::default()
+            }));
+        }
+        None if name.eq_ignore_ascii_case(b"watch") => {
+            // The keys of the refused `WATCH` could change unnoticed, so the next `EXEC` must abort. To force that, add
+            // a watch (ID 0) that the keyspace does not have. `EXEC` treats a missing watch like a changed key.
+            let mut unknown = Vec::new();
+            pack(&[b"watch", b"", &[0; 8]], &mut unknown);
+            if !client.watches.ends_with(&unknown) {
+                client.watches.extend(unknown);
+            }
+        }
+        None => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::{Keyspace, Reply};
+
+    #[test]
+    fn the_commands_after_a_refused_multi_do_not_run() {
+        let mut client = Client::new(true, Time::ZERO);
+        note_refusal(&mut client, b"MULTI");
+        let transaction = end(&mut client).expect("later commands are queued");
+        assert_eq!(transaction.request(b"").err(), Some(ABORTED));
+    }
+
+    #[test]
+    fn a_transaction_is_not_run_without_a_refused_request() {
+        let mut client = Client::new(true, Time::ZERO);
+        begin(&mut client).expect("the first one");
+        note_refusal(&mut client, b"set");
+        let transaction = end(&mut client).expect("it has begun");
+        assert_eq!(transaction.request(b"").err(), Some(ABORTED));
+        begin(&mut client).expect("the last one has ended");
+        note_refusal(&mut client, b"Exec");
+        assert!(client.transaction.is_none());
+
+        for _ in 0..2 {
+            note_refusal(&mut client, b"watch");
+        }
+        begin(&mut client).expect("the last one has ended");
+        let transaction = end(&mut client).expect("it has begun");
+        let request = transaction.request(&client.watches);
+        let (spec, args) = request.expect("no command was refused");
+        let mut reply = Vec::new();
+        let mut to = Reply::new(Protocol::Resp2, &mut reply);
+        Keyspace::new(0).write(spec, &args, &mut to);
+        assert_eq!(reply, b"*-1\r\n");
+    }
+}

@@ -1,0 +1,248 @@
+//! The connections that were opened by clients, other members and HTTP clients.
+
+use std::net::SocketAddr;
+
+use super::client::Client;
+use crate::server::process::liveness::Incoming;
+use crate::server::process::stream::{Output, Stream};
+use leasekv::consensus::Time;
+use leasekv::id::Id;
+
+/// The number of low bits in `Connection::id` that hold the connection's slot index.
+const INDEX_BITS: u32 = 20;
+
+/// An idle connection's output buffer shrinks to this capacity. It is small, because thousands of connections may be
+/// idle.
+const KEPT_BYTES: usize = 4 << 10;
+
+/// An incoming connection, from a Redis client, another member or an HTTP client.
+#[derive(Debug)]
+pub struct Connection {
+    /// The connection's ID, which this process never reuses. Its low bits are the slot index in [`Connections`].
+    pub id: u64,
+    /// The address of the other side.
+    pub from: SocketAddr,
+    /// The time at which the connection was accepted.
+    pub since: Time,
+    /// The socket, with or without TLS.
+    pub stream: Stream,
+    /// Received bytes that were not processed yet.
+    pub input: Vec<u8>,
+    pub output: Output,
+    /// The program on the other side, such as a Redis client or another member.
+    pub remote: Remote,
+    /// Whether the server has finished reading from the connection, and will close it once all replies are sent.
+    pub is_closing: bool,
+    /// Whether the other side has closed its sending direction. Bytes that it sent before may still have to be read.
+    pub is_half_closed: bool,
+    /// Whether a read has found no more bytes since the socket's last event.
+    pub is_drained: bool,
+    /// Whether the connection is in the event loop's list of connections to read from.
+    pub is_ready: bool,
+    /// Whether the connection is on the event loop's dirty list, because it may need flushing or closing.
+    pub is_dirty: bool,
+    /// Whether the server has paused reading from this connection, because too many requests or replies are pending.
+    pub is_paused: bool,
+    /// The start of the current stall, or `None` if all output is sent. A connection is stalled while it has output
+    /// waiting and no bytes move in either direction.
+    pub stuck_since: Option<Time>,
+    /// The memory that the connection used when it was last measured.
+    pub measured_usage: BufferUsage,
+    /// The signs of life on a member's connection.
+    pub liveness: Incoming,
+}
+
+/// The memory that the buffers of a client's connection use, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BufferUsage {
+    /// The memory for what the client has sent, such as unprocessed input, queued MULTI commands and subscriptions.
+    pub requests: usize,
+    /// The memory for unsent replies, plus an estimate for the replies to requests that are not answered yet.
+    pub replies: usize,
+}
+
+impl BufferUsage {
+    pub fn bytes(self) -> usize {
+        self.requests + self.replies
+    }
+}
+
+/// The kind of program that has opened a connection.
+#[derive(Debug)]
+pub enum Remote {
+    /// The kind of connection is not known yet: no bytes have arrived, or only part of a member's handshake.
+    Unknown {
+        /// Whether the server was already at its client limit when it accepted the connection. If so, the connection is
+        /// kept only if it comes from another member.
+        is_over_limit: bool,
+    },
+    Client(Box<Client>),
+    Member(Id),
+    /// An HTTP client that reads metrics or checks the server's health.
+    Http,
+}
+
+impl Connection {
+    /// The client's state, or `None` if this connection is not from a Redis client.
+    pub fn client(&self) -> Option<&Client> {
+        match &self.remote {
+            Remote::Client(client) => Some(client),
+            _ => None,
+        }
+    }
+
+    /// Whether the client has an unanswered blocking request.
+    pub fn is_blocking(&self) -> bool {
+        self.client().and_then(Client::blocking_bytes).is_some()
+    }
+
+    /// Whether all requests have a reply and all replies are sent.
+    pub fn is_done(&self) -> bool {
+        // With TLS, a stalled stream can still hold unsent bytes when `output` is empty.
+        let is_sent = self.output.is_empty() && self.stuck_since.is_none();
+        is_sent && self.client().is_none_or(Client::is_answered)
+    }
+
+    /// The connection's current memory use. Memory limits apply only to Redis clients, so other connections report 0.
+    fn buffer_usage(&self) -> BufferUsage {
+        match &self.remote {
+            Remote::Client(client) => BufferUsage {
+                requests: self.input.len() + client.queued_bytes(),
+                // Count the whole output buffer, including bytes that were sent but not yet freed.
+                replies: self.output.held_bytes() + client.held_bytes(),
+            },
+            _ => BufferUsage::default(),
+        }
+    }
+
+    /// Writes the error replies for requests that were refused for lack of memory, but only once all earlier replies
+    /// are sent. Returns whether there is output to send.
+    pub fn write_refusals(&mut self) -> bool {
+        if let Remote::Client(client) = &mut self.remote {
+            client.write_refusals(&mut self.output);
+        }
+        !self.output.is_empty()
+    }
+}
+
+/// All connections that clients and other members have opened. Each has an index, which is used again after the
+/// connection is closed.
+#[derive(Debug, Default)]
+pub struct Connections {
+    slots: Vec<Option<Box<Connection>>>,
+    free: Vec<usize>,
+    /// The number of connections accepted since the server started, including closed ones.
+    pub total: u64,
+    /// The number of open connections from clients.
+    pub clients: usize,
+    /// The memory that the buffers of all clients use, as last measured.
+    pub buffer_usage: BufferUsage,
+}
+
+impl Connections {
+    pub const MAX: usize = 1 << INDEX_BITS;
+
+    /// The index that the next connection gets.
+    pub fn next_index(&self) -> usize {
+        self.free.last().copied().unwrap_or(self.slots.len())
+    }
+
+    /// Adds a connection at the index [`next_index`](Self::next_index).
+    ///
+    /// # Panics
+    ///
+    /// If there are already [`MAX`](Self::MAX) connections.
+    pub fn add(&mut self, from: SocketAddr, stream: Stream, remote: Remote, now: Time) {
+        let index = self.free.pop().unwrap_or(self.slots.len());
+        assert!(index < Self::MAX, "too many connections");
+        self.total += 1;
+        let connection = Box::new(Connection {
+            id: self.total << INDEX_BITS | index as u64,
+            from,
+            since: now,
+            stream,
+            input: Vec::new(),
+            output: Output::with_idle_capacity(KEPT_BYTES),
+            remote,
+            is_closing: false,
+            is_half_closed: false,
+            is_drained: false,
+            is_ready: false,
+            is_dirty: false,
+            is_paused: false,
+            stuck_since: None,
+            measured_usage: BufferUsage::default(),
+            liveness: Incoming::default(),
+        });
+        match index < self.slots.len() {
+            true => self.slots[index] = Some(connection),
+            false => self.slots.push(Some(connection)),
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
+    /// Extracts the slot index from a `Connection::id`.
+    pub fn index_of(id: u64) -> usize {
+        (id & (Self::MAX as u64 - 1)) as usize
+    }
+
+    /// The connection at an index. `None` if it is closed or [taken out](Self::take).
+    pub fn get(&self, index: usize) -> Option<&Connection> {
+        self.slots.get(index)?.as_deref()
+    }
+
+    /// Returns mutable access to the connection at an index. `None` if it is closed or [taken out](Self::take).
+    pub fn get_mut(&mut self, index: usize) -> Option<&mut Connection> {
+        self.slots.get_mut(index)?.as_deref_mut()
+    }
+
+    /// Looks up a connection by its unique ID (`Connection::id`). Returns `None` if the connection has been closed.
+    pub fn by_id(&mut self, id: u64) -> Option<&mut Connection> {
+        let found = self.get_mut(Self::index_of(id));
+        found.filter(|connection| connection.id == id)
+    }
+
+    /// Moves a connection out of its slot, so that the caller can modify it while accessing other connections. The slot
+    /// stays reserved until the caller calls [`put_back`](Self::put_back) or [`remove`](Self::remove).
+    pub fn take(&mut self, index: usize) -> Option<Box<Connection>> {
+        self.slots.get_mut(index)?.take()
+    }
+
+    /// Returns a connection to its slot after `take`, and updates the total memory use of all clients.
+    pub fn put_back(&mut self, mut connection: Box<Connection>) {
+        let (before, now) = (connection.measured_usage, connection.buffer_usage());
+        self.buffer_usage.requests = self.buffer_usage.requests - before.requests + now.requests;
+        self.buffer_usage.replies = self.buffer_usage.replies - before.replies + now.replies;
+        connection.measured_usage = now;
+        let index = Self::index_of(connection.id);
+        self.slots[index] = Some(connection);
+    }
+
+    /// Frees the slot of a closed connection. Call this after `take`, instead of `put_back`.
+    pub fn remove(&mut self, connection: &Connection) {
+        self.buffer_usage.requests -= connection.measured_usage.requests;
+        self.buffer_usage.replies -= connection.measured_usage.replies;
+        self.free.push(Self::index_of(connection.id));
+    }
+
+    /// Iterates mutably over the open connections. Skips any that a caller has borrowed with `take`.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
+        let slots = self.slots.iter_mut().flatten();
+        slots.map(|connection| &mut **connection)
+    }
+
+    /// Iterates over the open connections. Skips any that a caller has borrowed with `take`.
+    pub fn iter(&self) -> impl Iterator<Item = &Connection> {
+        self.slots.iter().flatten().map(|connection| &**connection)
+    }
+}
+
+/// Adds a connection to the `dirty` list, at most once. The event loop flushes or closes the connections on that list.
+pub fn mark_dirty(connection: &mut Connection, dirty: &mut Vec<usize>) {
+    if !std::mem::replace(&mut connection.is_dirty, true) {
+        dirty.push(Connections::index_of(connection.id));
+    }
+}

@@ -1,0 +1,133 @@
+//! Determines from the first bytes of a connection whether it comes from a client or from another member. Refuses
+//! members of other clusters.
+
+use log::{info, warn};
+
+use super::Shared;
+use super::client::Client;
+use super::connections::{Connection, Remote};
+use crate::member::peers::{self, handshake::Refusal};
+use crate::server::process::frames::{self, Hello};
+use leasekv::consensus::Time;
+
+/// The error that a new client gets when the connection limit is reached. The text is the same as in Redis.
+pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+
+/// Determines whether a connection comes from a client or from another member, and sets `connection.remote`. For a
+/// member, also verifies and answers the handshake.
+///
+/// Returns the number of bytes consumed. That is 0 if more bytes are needed, and also for an accepted client, whose
+/// bytes are already requests.
+///
+/// # Errors
+///
+/// If the bytes begin like a member's handshake, but the rest is invalid.
+pub fn identify(
+    connection: &mut Connection,
+    bytes: &[u8],
+    shared: &mut Shared,
+    now: Time,
+) -> Result<usize, String> {
+    let Some(first) = bytes.first() else {
+        return Ok(0);
+    };
+    if *first != frames::MAGIC[0] {
+        if let Remote::Unknown {
+            is_over_limit: true,
+        } = connection.remote
+        {
+            connection.output.buffer_mut().extend_from_slice(TOO_MANY);
+            connection.is_closing = true;
+            return Ok(bytes.len());
+        }
+        let needs_password = shared.settings.password.is_some();
+        connection.remote = Remote::Client(Box::new(Client::new(!needs_password, now)));
+        shared.connections.clients += 1;
+        return Ok(0);
+    }
+    let Some(version) = frames::version(bytes)? else {
+        return Ok(0);
+    };
+    let mut at = frames::OPENING_BYTES;
+    let checked = match version {
+        frames::VERSION => {
+            let Some(frame) = frames::next(bytes, &mut at, frames::MAX_HELLO_BYTES)? else {
+                return Ok(0);
+            };
+            let (hello, handshake) = frames::read_hello(frame)?;
+            let checked = check(&hello, connection.stream.is_certified(), shared);
+            let from = hello.from;
+            checked.and_then(
+                |()| match shared.node.peers.may_be_member(from, handshake.as_ref()) {
+                    true => Ok((from, handshake)),
+                    false => Err(format!("there is no other member {from}")),
+                },
+            )
+        }
+        _ => Err(format!(
+            "it uses version {version} of the members' protocol, this one uses {}",
+            frames::VERSION
+        )),
+    };
+    let refusal = match checked {
+        Ok((from, handshake)) => {
+            let peers = &mut shared.node.peers;
+            let answer = peers.receive_handshake(from, handshake.as_ref());
+            let has_lineage = handshake.is_some_and(|it| it.lineage.is_some());
+            match &answer {
+                // Earlier releases cannot decode this refusal.
+                Some(answer) if answer.refusal == Some(Refusal::Stranger) && !has_lineage => {
+                    let reason = peers::refusal_message(from, Refusal::Stranger);
+                    frames::write_refusal(&reason, connection.output.buffer_mut());
+                }
+                None => frames::write_refusal("", connection.output.buffer_mut()),
+                Some(answer) => frames::write_response(answer, connection.output.buffer_mut()),
+            }
+            let refusal = answer.and_then(|answer| answer.refusal);
+            match refusal {
+                None => {
+                    info!("member {from} has connected from {}", connection.from);
+                    connection.remote = Remote::Member(from);
+                    return Ok(at);
+                }
+                Some(refusal) => peers::refusal_message(from, refusal),
+            }
+        }
+        Err(refusal) => {
+            frames::write_refusal(&refusal, connection.output.buffer_mut());
+            refusal
+        }
+    };
+    warn!("refusing a member from {}: {refusal}", connection.from);
+    connection.is_closing = true;
+    Ok(bytes.len())
+}
+
+/// Checks the identity, the password and the certificate of another member.
+///
+/// # Errors
+///
+/// The reason to refuse the member.
+fn check(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<(), String> {
+    let (own, cluster) = (shared.node.identity.id, shared.node.identity.cluster);
+    let password = shared.settings.password.as_ref();
+    if shared.settings.tls.is_some() && !is_certified {
+        return Err("it has sent no certificate".to_owned());
+    }
+    if password.is_some_and(|password| !password.matches(hello.password.as_bytes())) {
+        return Err("its password is wrong".to_owned());
+    }
+    if hello.cluster != cluster {
+        let other = hello.cluster;
+        return Err(format!(
+            "it is of cluster {other:032x}, this one is of {cluster:032x}"
+        ));
+    }
+    if hello.to != own {
+        return Err(format!(
+            "its connection is meant for member {}, this one is {own}",
+            hello.to
+        ));
+    }
+    Ok(())
+}

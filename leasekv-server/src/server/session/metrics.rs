@@ -1,0 +1,239 @@
+//! Counters and durations for `/metrics` and `INFO`.
+
+use std::cell::Cell;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+
+use super::connections::Connections;
+use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::server::process::links::Links;
+use crate::server::process::machine;
+use crate::server::process::node::Node;
+use leasekv::id::Id;
+
+/// A gauge with a value for each member.
+type ByMember = Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>;
+
+/// The counters that `INFO` shows, and `CONFIG RESETSTAT` resets.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Statistics {
+    pub connections: u64,
+    pub commands: u64,
+}
+
+/// How far a follower is behind its leader.
+#[derive(Clone, Copy, Debug)]
+pub struct Lag {
+    pub member: Id,
+    /// The number of committed entries that it has not confirmed.
+    pub entries: u64,
+    /// The age of the oldest one. It is too low if the leader no longer has that entry.
+    pub time: Duration,
+}
+
+/// The lag of each other member. Empty unless this member leads.
+pub fn follower_lags(node: &Node) -> Vec<Lag> {
+    let (consensus, now) = (node.member.consensus(), node.now());
+    let log = consensus.log();
+    let lags = consensus.match_indices().map(|(member, matched)| {
+        let entries = log.commit_index().0.saturating_sub(matched.0);
+        let since = log.held_since(matched.next()).filter(|_| entries > 0);
+        Lag {
+            member,
+            entries,
+            time: since.map_or(Duration::ZERO, |since| now.since(since)),
+        }
+    });
+    lags.collect()
+}
+
+/// The numbers of voters and of learners, as far as this member knows.
+pub fn voters_and_learners(node: &Node) -> (usize, usize) {
+    let members = node.member.consensus().members();
+    let all = members.peers().iter().copied().chain([members.own_id()]);
+    let learners = all.filter(|id| members.contains(*id) && !members.is_voter(*id));
+    (members.voters().len(), learners.count())
+}
+
+/// The server's request count and latency histograms since startup.
+#[derive(Debug)]
+pub struct Metrics {
+    /// The number of requests from clients.
+    pub commands: u64,
+    /// The counters at the last `CONFIG RESETSTAT`. The counters themselves never fall, as Prometheus expects.
+    at_reset: Cell<Statistics>,
+    /// Seconds from the arrival of a write to its reply.
+    writes: Histogram,
+    /// Seconds from the arrival of a read to its reply.
+    reads: Histogram,
+    /// Seconds that each disk write took to become durable.
+    syncs: Histogram,
+}
+
+impl Default for Metrics {
+    fn default() -> Metrics {
+        // The buckets range from 50 µs to 13 s.
+        let histogram = || Histogram::new(exponential_buckets(50e-6, 2.0, 19));
+        Metrics {
+            commands: 0,
+            at_reset: Cell::default(),
+            writes: histogram(),
+            reads: histogram(),
+            syncs: histogram(),
+        }
+    }
+}
+
+impl Metrics {
+    /// The counters since the start, or since they were reset.
+    pub fn statistics(&self, connections: &Connections) -> Statistics {
+        let at_reset = self.at_reset.get();
+        Statistics {
+            connections: connections.total - at_reset.connections,
+            commands: self.commands - at_reset.commands,
+        }
+    }
+
+    /// Lets the [`statistics`](Self::statistics) begin at zero again.
+    pub fn reset_statistics(&self, connections: &Connections) {
+        self.at_reset.set(Statistics {
+            connections: connections.total,
+            commands: self.commands,
+        });
+    }
+
+    /// Records the time from a request to its reply.
+    pub fn note_answer(&self, is_write: bool, latency: Duration) {
+        let histogram = match is_write {
+            true => &self.writes,
+            false => &self.reads,
+        };
+        histogram.observe(latency.as_secs_f64());
+    }
+
+    /// Records how long a disk write took to become durable.
+    pub fn note_sync(&self, latency: Duration) {
+        self.syncs.observe(latency.as_secs_f64());
+    }
+
+    /// Returns all metrics in the text format of Prometheus.
+    pub fn text(&self, node: &Node, connections: &Connections, links: &Links) -> String {
+        let mut registry = Registry::with_prefix("leasekv");
+        for (name, help, value) in self.gauges(node, connections, links) {
+            registry.register(name, help, ConstGauge::new(value));
+        }
+        let [entries, seconds] = [(); 2].map(|()| ByMember::default());
+        for lag in follower_lags(node) {
+            let label = [("member", lag.member.to_string())];
+            entries.get_or_create(&label).set(lag.entries as f64);
+            seconds.get_or_create(&label).set(lag.time.as_secs_f64());
+        }
+        let help = "At the leader: the committed entries that a member has not confirmed";
+        registry.register("follower_lag_entries", help, entries);
+        let help =
+            "At the leader: the age of the oldest committed entry that a member has not confirmed";
+        registry.register("follower_lag_seconds", help, seconds);
+        let histograms = [
+            (
+                "write_seconds",
+                "Time from a write's arrival to its reply",
+                &self.writes,
+            ),
+            (
+                "read_seconds",
+                "Time from a read's arrival to its reply",
+                &self.reads,
+            ),
+            (
+                "sync_seconds",
+                "Time until something was durable on the disk",
+                &self.syncs,
+            ),
+        ];
+        for (name, help, histogram) in histograms {
+            registry.register(name, help, histogram.clone());
+        }
+        let mut text = self.counters(connections);
+        encode(&mut text, &registry).expect("a string takes anything");
+        text
+    }
+
+    /// Formats the counters by hand, in the classic Prometheus text format. `prometheus_client` would write
+    /// OpenMetrics, which omits the suffix `_total` in the `# TYPE` line.
+    fn counters(&self, connections: &Connections) -> String {
+        let counters = [
+            (
+                "connections_accepted",
+                "Connections since the start",
+                connections.total,
+            ),
+            (
+                "commands_served",
+                "Clients' requests since the start",
+                self.commands,
+            ),
+        ];
+        let lines = counters.map(|(name, help, value)| {
+            let name = format!("leasekv_{name}_total");
+            format!("# HELP {name} {help}.\n# TYPE {name} counter\n{name} {value}\n")
+        });
+        lines.concat()
+    }
+
+    /// Returns the name, the description and the present value of each gauge.
+    #[rustfmt::skip]
+    fn gauges(
+        &self,
+        node: &Node,
+        connections: &Connections,
+        links: &Links,
+    ) -> Vec<(&'static str, &'static str, f64)> {
+        let (member, consensus) = (&node.member, node.member.consensus());
+        let (numbers, log) = (member.stats(), consensus.log());
+        let lease = consensus.lease_left().unwrap_or_default();
+        let age = node.staleness().map_or(f64::INFINITY, |age| age.as_secs_f64());
+        let (open, waiting_for_members) = links.stats();
+        let buffers: usize = connections.iter().map(|it| it.measured_usage.bytes()).sum();
+        let ((voters, learners), space) = (voters_and_learners(node), &node.directory.space);
+        let resident = machine::resident_bytes().map_or(f64::NAN, |bytes| bytes as f64);
+        vec![
+            ("leader", "1 if this member leads", f64::from(u8::from(node.leads()))),
+            ("leader_known", "1 if a leader is known", f64::from(u8::from(node.claimed_leader().is_some()))),
+            ("term", "The present term", consensus.term().0 as f64),
+            ("lease_seconds", "The time for which reads may still be served without messages to other members", lease.as_secs_f64()),
+            ("age_seconds", "How much older the keys here may be than the leader's", age),
+            ("last_index", "The last entry of the log", log.last_index().0 as f64),
+            ("commit_index", "The last entry that is known to be committed", log.commit_index().0 as f64),
+            ("applied_index", "The last entry that is applied to the keys", numbers.applied.0 as f64),
+            ("requests_waiting", "Requests that wait for the log", numbers.waiting as f64),
+            ("requests_held", "Requests that wait for a leader", numbers.held as f64),
+            ("writes_unsynced", "Writes that were passed to the disk and are not durable yet", node.directory.unsynced() as f64),
+            ("links", "Open connections to other members", open as f64),
+            ("link_bytes", "Bytes that wait to be sent to members", waiting_for_members as f64),
+            ("clients", "Clients that are connected", connections.clients as f64),
+            ("client_buffer_bytes", "Memory for the buffers of clients", buffers as f64),
+            ("connections_accepted", "The same as connections_accepted_total", connections.total as f64),
+            ("commands_served", "The same as commands_served_total", self.commands as f64),
+            ("keys", "Keys", member.keyspace().len() as f64),
+            ("keys_bytes", "Approximate memory for keys and values, which --max-memory limits", member.keyspace().key_bytes() as f64),
+            ("max_memory_bytes", "The value of --max-memory; 0 if there is no limit", member.max_memory.unwrap_or(0) as f64),
+            ("resident_bytes", "The memory of the process that is in RAM", resident),
+            ("disk_free_bytes", "Disk space that is free for the log and the next snapshot", space.free_bytes() as f64),
+            ("disk_needed_bytes", "The free disk space below which the disk is short", space.needed_bytes() as f64),
+            ("disk_short", "1 if the disk is short of space", f64::from(u8::from(node.directory.is_low_on_space))),
+            ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),
+            ("voter", "1 if this member has a vote", f64::from(u8::from(consensus.members().is_voter(member.id())))),
+            ("voters", "Members that have a vote", voters as f64),
+            ("learners", "Members that have no vote", learners as f64),
+            ("data_format", "The format of the data directory", f64::from(member.disk_format())),
+            ("log_version", "The version of the log's entries", f64::from(member.version())),
+            ("latest_log_version", "The latest version of the log that this release knows", f64::from(LATEST_VERSION)),
+        ]
+    }
+}

@@ -1,0 +1,38 @@
+//! A client's session: its connection, its requests, and the commands that the server answers itself.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | [`connections`] | the connections that clients and other members have opened |
+//! | [`greeting`] | distinguishes clients from other members |
+//! | [`client`] | the state of a client's connection |
+//! | [`serving`] | admits a client's requests, and passes them on |
+//! | [`commands`] | commands about connections, the server and the cluster |
+//! | [`metrics`] | counters and durations |
+//! | [`http`] | serves metrics and health checks |
+
+pub mod client;
+pub mod commands;
+pub mod connections;
+pub mod greeting;
+pub mod http;
+pub mod metrics;
+pub mod serving;
+
+use crate::server::config::settings::Settings;
+use crate::server::process::node::Node;
+use connections::Connections;
+use metrics::Metrics;
+
+/// State shared by all connections.
+#[derive(Debug)]
+pub struct Shared {
+    /// The validated options from the command line and the config file.
+    pub settings: Settings,
+    /// This server's Raft node, including its storage.
+    pub node: Node,
+    pub metrics: Metrics,
+    /// All connections except the one that is being served.
+    pub connections: Connections,
+    /// Whether a signal or the command `SHUTDOWN` has requested a stop.
+    pub is_shutdown_requested: bool,
+}

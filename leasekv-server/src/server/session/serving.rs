@@ -1,0 +1,399 @@
+//! Reads and dispatches client requests. Requests that read or write keys go to the Raft layer. All others, such as
+//! PING, are answered directly.
+
+use std::time::Duration;
+
+use super::Shared;
+use super::client::{Client, PendingRequest};
+use super::commands::{self, channels, databases, scripts, transactions};
+use super::connections::{Connection, Remote};
+use crate::member::{self, Member};
+use crate::redis::database::with_prefix;
+use crate::redis::transaction::{SCRIPT_READ, WATCH_WRITE};
+use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
+use leasekv::consensus::Time;
+
+/// The server pauses reading from a client that has this many requests in flight. Requests from all clients are batched
+/// into shared log entries, and this limit keeps one client from filling a whole batch.
+const MAX_WAITING: usize = 8_192;
+/// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
+const MAX_EXPECTED_BYTES: usize = 16 << 20;
+/// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
+///
+/// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
+/// its pipeline first.
+const REFUSED_AFTER: Duration = Duration::from_secs(1);
+/// If all of a client's requests have been redirected for this long, the server disconnects it. This helps clients
+/// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
+const REDIRECTED_FOR: Duration = Duration::from_secs(1);
+
+/// A read of this many bytes suggests that more of a pipeline follows.
+const LONG_READ_BYTES: usize = 4 << 10;
+
+/// The server's decision on a client's next request: run, delay or refuse it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// The request is run.
+    Run,
+    /// The request stays unread for now, which applies backpressure to the client.
+    Wait,
+    /// The request is answered with an error.
+    Refuse,
+}
+
+/// Decides whether to run, delay or refuse a client's next request.
+///
+/// - `own_bytes`: the size of the replies buffered for this client.
+/// - `others_bytes`: the size of the replies buffered for all other clients.
+/// - `stuck_since`: the time at which the connection [stalled](Connection::stuck_since), if it has.
+///
+/// The reply buffers of all clients share one memory budget. A single client may use the whole budget, because clients
+/// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
+/// uses less than `budget / number of clients`, including the reply to a request that [waits](Client::wanted_bytes).
+fn admit(
+    client: &Client,
+    own_bytes: usize,
+    others_bytes: usize,
+    stuck_since: Option<Time>,
+    shared: &Shared,
+    now: Time,
+) -> Admission {
+    if client.is_refused() {
+        return Admission::Refuse;
+    }
+    if client.blocking_bytes().is_some()
+        || client.next_database.is_some()
+        || client.is_readonly && shared.node.is_catching_up(now)
+    {
+        return Admission::Wait;
+    }
+    let room = shared.settings.max_buffer_bytes;
+    let share = || room / shared.connections.clients.max(1);
+    if own_bytes + others_bytes >= room && own_bytes + client.wanted_bytes >= share() {
+        return match stuck_since {
+            Some(since) if now.since(since) >= REFUSED_AFTER => Admission::Refuse,
+            _ => Admission::Wait,
+        };
+    }
+    let waits_for_little =
+        client.waiting() < MAX_WAITING && client.expected_bytes() < MAX_EXPECTED_BYTES;
+    match waits_for_little && shared.node.member.has_room() {
+        true => Admission::Run,
+        false => Admission::Wait,
+    }
+}
+
+/// Whether a [paused](Connection::is_paused) client connection must stay paused.
+pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
+    let (own_bytes, stuck_since) = (connection.measured_usage.replies, connection.stuck_since);
+    let others_bytes = shared.connections.buffer_usage.replies - own_bytes;
+    connection.client().is_some_and(|client| {
+        admit(client, own_bytes, others_bytes, stuck_since, shared, now) == Admission::Wait
+    })
+}
+
+/// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
+/// reading from the connection is [paused](Connection::is_paused).
+///
+/// The caller must measure `now` after receiving the bytes. A leader answers reads locally while its lease is valid,
+/// and an outdated `now` could make an expired lease look valid.
+///
+/// # Panics
+///
+/// If the connection is not a client's.
+pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> usize {
+    let others_bytes = shared.connections.buffer_usage.replies - connection.measured_usage.replies;
+    let Connection {
+        remote: Remote::Client(client),
+        output,
+        stuck_since,
+        ..
+    } = connection
+    else {
+        panic!("only clients make requests");
+    };
+    // Move the parser out of `client`, so that `client` can be modified while parsed arguments borrow the parser.
+    let mut parser = std::mem::take(&mut client.parser);
+    let mut at = 0;
+    let mut is_closing = false;
+    while at < bytes.len() && !is_closing {
+        let own_bytes = output.held_bytes() + client.held_bytes();
+        let admission = admit(client, own_bytes, others_bytes, *stuck_since, shared, now);
+        if admission == Admission::Wait {
+            connection.is_paused = true;
+            break;
+        }
+        let limits = Limits {
+            request_bytes: shared.settings.max_request_bytes,
+            is_authenticated: client.is_authenticated,
+            ..Limits::default()
+        };
+        let (start, has_waited) = (at, std::mem::take(&mut client.wanted_bytes) > 0);
+        let is_full = own_bytes + others_bytes >= shared.settings.max_buffer_bytes;
+        match parser.next(bytes, &mut at, &limits) {
+            Ok(Some(args)) if admission == Admission::Refuse => {
+                transactions::note_refusal(client, args[0]);
+                client.refuse();
+            }
+            Ok(Some(args)) => {
+                if is_full
+                    && !has_waited
+                    && let Some(bytes) = long_reply_bytes(client, &args, shared)
+                {
+                    // Decide again, with the reply's length.
+                    (at, client.wanted_bytes) = (start, bytes);
+                    continue;
+                }
+                let caller = commands::Caller {
+                    connection_id: connection.id,
+                    from: connection.from,
+                    since: connection.since,
+                    client,
+                    output,
+                };
+                is_closing = request(caller, &args, shared, now);
+            }
+            Ok(None) => break,
+            Err(error) => {
+                match client.is_refused() {
+                    true => client.refuse(),
+                    false => client.reply(output, |reply| reply.error(&error)),
+                }
+                is_closing = true;
+            }
+        }
+    }
+    client.parser = parser;
+    // Disconnect a client that keeps ignoring `MOVED`. Do so after the loop, so that every request in its pipeline
+    // still gets a reply.
+    let since = client.redirected_since;
+    let is_amid_pipeline = at < bytes.len() || bytes.len() >= LONG_READ_BYTES;
+    let patience = if is_amid_pipeline {
+        10 * REDIRECTED_FOR
+    } else {
+        REDIRECTED_FOR
+    };
+    is_closing |= since.is_some_and(|since| now.since(since) >= patience);
+    connection.is_closing |= is_closing;
+    at
+}
+
+/// Estimates the length of the reply to a request; `None` if it is short.
+fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<usize> {
+    let spec = redis::look_up(args)
+        .ok()
+        .filter(|_| client.is_authenticated)?;
+    let keyspace = shared.node.member.keyspace();
+    let bytes = match &client.transaction {
+        Some(transaction) if spec.command == Command::Exec => {
+            let (spec, args) = transaction.request(&[]).ok()?;
+            keyspace.reply_bytes(spec, &args)
+        }
+        None if spec.kind == Kind::Read
+            || spec.kind == Kind::Write && spec.returns_values(args) =>
+        {
+            keyspace.reply_bytes(spec, &with_prefix(client.database, args))
+        }
+        _ => 0,
+    };
+    (bytes > member::SHORT_REPLY_BYTES).then_some(bytes)
+}
+
+/// Processes a request. Returns whether the connection ends after it.
+fn request(
+    mut caller: commands::Caller<'_>,
+    args: &[&[u8]],
+    shared: &mut Shared,
+    now: Time,
+) -> bool {
+    if let Some(text) = scripts::cached_source(args, &caller, shared) {
+        return request(caller, &scripts::with_source(args, &text), shared, now);
+    }
+    shared.metrics.commands += 1;
+    let (client, output) = (&mut *caller.client, &mut *caller.output);
+    let spec = match redis::look_up(args) {
+        Ok(spec) if client.transaction.is_none() || transactions::is_never_queued(spec.command) => {
+            spec
+        }
+        Ok(spec) => {
+            client.last_command = (spec.name, now);
+            let queued = transactions::queue(client, spec, args, shared, now);
+            client.reply(output, |reply| match queued {
+                Ok(()) => reply.simple("QUEUED"),
+                Err(error) => reply.error(&error),
+            });
+            return false;
+        }
+        Err(error) => {
+            let member = &mut shared.node.member;
+            let error = transactions::abort(caller.client, args[0], error, member, now);
+            caller.reply(|reply| reply.error(&error));
+            return false;
+        }
+    };
+    client.last_command = (spec.name, now);
+    let needs_no_password = matches!(
+        spec.command,
+        Command::Auth | Command::Hello | Command::Quit | Command::Reset
+    );
+    if !client.is_authenticated && !needs_no_password {
+        client.reply(output, |reply| reply.error(&Error::NO_AUTH));
+        return false;
+    }
+    if let Some(error) = channels::refusal(client, spec) {
+        client.reply(output, |reply| reply.error(&error));
+        return false;
+    }
+    let submitted = match (spec.kind, spec.command) {
+        (_, Command::Exec) => exec(&mut caller, shared, now),
+        (_, Command::Watch) => watch(&mut caller, spec, args, shared, now),
+        _ if scripts::is_for_member(spec, &caller, shared) => {
+            submit(&mut caller, &SCRIPT_READ, args, shared, now)
+        }
+        (Kind::Connection, _) => return commands::run(caller, spec, args, shared, now),
+        _ => submit(&mut caller, spec, args, shared, now),
+    };
+    if let Err(error) = submitted {
+        caller.reply(|reply| reply.error(&error));
+    }
+    false
+}
+
+/// Runs `EXEC`: submits the transaction's queued commands to the Raft layer as a single request.
+fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
+    let mut transaction = transactions::end(caller.client)?;
+    transaction.answer_own_commands(caller, shared, now);
+    let watches = std::mem::take(&mut caller.client.watches);
+    let request = transaction.request(&watches);
+    let submitted = request.and_then(|(spec, args)| match transaction.count() {
+        0 if watches.is_empty() => {
+            caller.reply(|reply| reply.array(0));
+            Ok(())
+        }
+        _ => submit(caller, spec, &args, shared, now),
+    });
+    match submitted {
+        Ok(()) => {
+            let selected = Some(transaction.database());
+            caller.client.next_database = selected.filter(|it| *it != caller.client.database);
+        }
+        Err(_) => transactions::unwatch(&watches, &mut shared.node.member, now),
+    }
+    submitted
+}
+
+/// Runs `WATCH`: records the watched keys in the log and in the client's state. If the client already watches all of
+/// the keys, this only replies `OK`, and the earlier `WATCH` stays in force.
+fn watch(
+    caller: &mut commands::Caller<'_>,
+    spec: &Spec,
+    args: &[&[u8]],
+    shared: &mut Shared,
+    now: Time,
+) -> Result<(), Error> {
+    let has_new_keys = transactions::check_watch(caller.client, args, shared)?;
+    if let Some(moved) = shared.node.member.redirect(spec, args) {
+        return Err(moved);
+    }
+    if !has_new_keys {
+        caller.reply(|reply| reply.ok());
+        return Ok(());
+    }
+    let number = rand::random::<u64>().to_le_bytes();
+    let args = [args, &[&number[..]]].concat();
+    submit(caller, &WATCH_WRITE, &args, shared, now)?;
+    let client = &mut *caller.client;
+    pack(&with_prefix(client.database, &args), &mut client.watches);
+    Ok(())
+}
+
+/// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
+pub fn refusal(
+    client: &mut Client,
+    spec: &Spec,
+    args: &[&[u8]],
+    shared: &Shared,
+    now: Time,
+) -> Option<Error> {
+    let needs_leader = spec.kind == Kind::Write || !client.is_readonly;
+    client.needs_leader |= needs_leader;
+    client.redirected_since = match needs_leader && shared.node.member.is_following() {
+        true => client.redirected_since.or(Some(now)),
+        false => None,
+    };
+    if needs_leader && shared.node.is_down(now) {
+        return Some(Error::CLUSTER_DOWN);
+    }
+    let refusal = databases::flush_refusal(client, spec, args);
+    let refusal = refusal.or_else(|| shared.node.member.refusal(spec, args));
+    refusal.map(|error| match spec.command {
+        Command::Exec => transactions::discarded(&error),
+        _ => error,
+    })
+}
+
+/// Submits a read or write to the Raft layer, which produces the reply.
+///
+/// # Errors
+///
+/// If the request cannot be run now.
+fn submit(
+    caller: &mut commands::Caller<'_>,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    shared: &mut Shared,
+    now: Time,
+) -> Result<(), Error> {
+    let client = &mut *caller.client;
+    if let Some(error) = refusal(client, spec, args, shared, now) {
+        return Err(error);
+    }
+    let returns_values = spec.returns_values(args);
+    let addressed;
+    let args = match client.database {
+        0 => args,
+        database => {
+            addressed = with_prefix(database, args);
+            &addressed
+        }
+    };
+    let is_write = spec.kind == Kind::Write;
+    let keyspace = shared.node.member.keyspace();
+    let has_long_reply = match is_write {
+        true => returns_values,
+        false => !reads_at_once(client, &shared.node.member),
+    };
+    let reply_bytes = match has_long_reply {
+        true => keyspace.reply_bytes(spec, args).max(client.longest_write()),
+        false => 0,
+    };
+    let value_bytes = match is_write {
+        true => keyspace.value_bytes(spec, args),
+        false => 0,
+    };
+    let request_bytes = args.iter().map(|arg| arg.len()).sum();
+    let pending = PendingRequest {
+        blocking_bytes: spec.may_block().then_some(request_bytes),
+        at: now,
+        is_write,
+        reply_bytes,
+    };
+    client.add_pending(pending, value_bytes.max(request_bytes));
+    let request = member::Request {
+        connection: member::ConnectionId(caller.connection_id),
+        protocol: client.protocol,
+        is_readonly: client.is_readonly,
+        spec,
+        arrived_at: now,
+    };
+    shared.node.member.submit(request, args);
+    Ok(())
+}
+
+/// Whether a read from this client can be answered immediately, without waiting for a leader lease or an earlier write.
+fn reads_at_once(client: &Client, member: &Member) -> bool {
+    let consensus = member.consensus();
+    client.longest_write() == 0
+        && consensus.lease_left().is_some()
+        && member.stats().applied == consensus.log().commit_index()
+}

@@ -1,0 +1,215 @@
+//! Stores a member's state in its data directory, and recovers the state at the start.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::Path;
+use std::time::Duration;
+
+use log::{info, warn};
+
+use super::disk_space::{DiskSpace, Reserve};
+use super::identity::Identity;
+use super::replay::Replay;
+use super::replay::marker::Marker;
+use crate::member::{Member, Recovered};
+use leasekv::consensus::Time;
+use leasekv::disk::{self, Failure, Job, Writer};
+use leasekv::stored::opening::{self, Contents};
+use leasekv::stored::{codec, jobs};
+
+/// A snapshot is due when the stored snapshot and log together exceed the keyspace's size by this many bytes, or by 75%
+/// if that is more. A lower value causes more snapshots. A higher one leaves more log to replay at startup.
+const MIN_EXCESS_BYTES: usize = 64 << 20;
+/// On a nearly full disk, a snapshot is due sooner: when the stored snapshot and log together exceed the keyspace's
+/// size by this many bytes, or by 12.5% if that is more.
+const SHORT_EXCESS_BYTES: usize = 4 << 20;
+/// What a frame of the log takes besides its batches, in bytes.
+const FRAME_BYTES: usize = 32;
+/// The files in which Redis and Valkey keep their data by default.
+const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
+
+/// Identifies one submission to the disk thread. Later submissions have higher tickets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
+/// A member's open data directory.
+#[derive(Debug)]
+pub struct Directory {
+    writer: Writer,
+    /// The ticket of the latest submission to the disk thread.
+    submitted: Ticket,
+    /// The format version in the latest `Job::RaiseFormat`, which upgrades the directory; 0 until this process has
+    /// submitted such a job.
+    format: u32,
+    /// Metadata that is stored outside the Raft log, such as the list of this member's startups. It is read once, when
+    /// the directory is opened.
+    pub metadata: BTreeMap<u8, Vec<u8>>,
+    /// Records which of the recovered entries is being applied. It is to be passed on to the member.
+    pub marker: Option<Marker>,
+    /// The Raft writes that the disk thread has not yet made durable, oldest first.
+    in_flight: VecDeque<Submitted>,
+    /// The latencies of recent disk writes. The event loop drains this list into the metrics.
+    pub sync_latencies: Vec<Duration>,
+    /// The approximate size on disk of the snapshot plus the log.
+    stored_bytes: usize,
+    /// The bytes that were logged since the last snapshot began. After a start, all stored bytes count.
+    logged_bytes: usize,
+    pub space: DiskSpace,
+    /// Whether the disk is short of space: the next snapshot would leave less free space than the reserve.
+    pub is_low_on_space: bool,
+}
+
+/// A Raft write that was passed to the disk thread.
+#[derive(Debug)]
+struct Submitted {
+    ticket: Ticket,
+    /// The sequence number that Raft gave it.
+    number: u64,
+    at: Time,
+    /// Its length in the log.
+    bytes: usize,
+}
+
+impl Directory {
+    /// Opens the data directory, and returns it with the recovered state (`None` for a new member). The disk thread
+    /// calls `wake` when data has become durable or the disk has failed.
+    ///
+    /// # Errors
+    ///
+    /// An error message: the reason why the directory cannot be used.
+    pub fn open(
+        path: &Path,
+        identity: &Identity,
+        wake: impl Fn() + Send + 'static,
+    ) -> Result<(Directory, Option<Recovered>), String> {
+        Directory::open_with_reserve(path, None, identity, wake)
+    }
+
+    /// Like [`open`](Self::open), with the value of `--disk-reserve`.
+    pub(crate) fn open_with_reserve(
+        path: &Path,
+        reserve_bytes: Option<u64>,
+        identity: &Identity,
+        wake: impl Fn() + Send + 'static,
+    ) -> Result<(Directory, Option<Recovered>), String> {
+        warn_of_redis_files(path);
+        let reserve = Reserve::of(path, reserve_bytes);
+        let segments = disk::Settings::with_segment_bytes(reserve.segment_bytes());
+        let mut marker = Marker::for_server(path);
+        let options = Replay::options(identity, &BTreeSet::new(), &mut marker);
+        let (writer, contents) = opening::open_with(path, segments, options, wake)?;
+        let Contents {
+            recovered,
+            metadata,
+            bytes,
+            ..
+        } = contents;
+        let recovered = recovered.map(Replay::finish);
+        let last = recovered.as_ref().map(|it| it.consensus.last_index());
+        marker.stop_after(last.unwrap_or_default());
+        let directory = Directory {
+            writer,
+            submitted: Ticket(0),
+            format: 0,
+            metadata,
+            marker: Some(marker),
+            in_flight: VecDeque::new(),
+            sync_latencies: Vec::new(),
+            logged_bytes: bytes,
+            space: DiskSpace::watch(path, reserve_bytes)?,
+            is_low_on_space: false,
+            stored_bytes: bytes,
+        };
+        Ok((directory, recovered))
+    }
+
+    /// If more of Raft's writes have become durable since the last call, returns the sequence number of the newest one.
+    ///
+    /// # Errors
+    ///
+    /// If the disk has failed.
+    pub fn durable(&mut self, now: Time) -> Result<Option<u64>, Failure> {
+        let durable = self.writer.newly_durable()?.map(Ticket);
+        let mut last = None;
+        let is_durable = |write: &mut Submitted| Some(write.ticket) <= durable;
+        while let Some(write) = self.in_flight.pop_front_if(is_durable) {
+            self.sync_latencies.push(now.since(write.at));
+            self.space.note_written(write.bytes);
+            last = Some(write.number);
+        }
+        Ok(last)
+    }
+
+    /// Passes jobs to the disk thread.
+    pub fn submit(&mut self, jobs: Vec<Job>) -> Ticket {
+        self.submitted.0 += 1;
+        self.writer.submit(self.submitted.0, jobs);
+        self.submitted
+    }
+
+    /// Whether all submitted jobs up to and including `ticket` are durable. `submit` returns the tickets.
+    pub fn is_durable(&self, ticket: Ticket) -> bool {
+        self.writer.progress().durable >= ticket.0
+    }
+
+    /// Passes the member's new entries, votes and snapshots to the disk thread.
+    pub fn store(&mut self, member: &mut Member, now: Time) {
+        let keys = member.keyspace().bytes();
+        if let Some(write) = member.take_write() {
+            if write.snapshot.is_some() {
+                (self.stored_bytes, self.logged_bytes) = (keys, 0);
+            }
+            let commit = codec::write_index(member.consensus().log().commit_index());
+            let mut jobs = jobs::jobs(&write, &commit);
+            if member.disk_format() > self.format {
+                self.format = member.disk_format();
+                jobs.insert(0, Job::RaiseFormat(self.format));
+            }
+            let bytes = jobs.iter().map(|job| job.bytes() + FRAME_BYTES).sum();
+            self.stored_bytes += bytes;
+            self.logged_bytes += bytes;
+            self.space.note_queued(bytes);
+            let ticket = self.submit(jobs);
+            self.in_flight.push_back(Submitted {
+                ticket,
+                number: write.number,
+                at: now,
+                bytes,
+            });
+        }
+        let excess = match self.is_low_on_space {
+            true => SHORT_EXCESS_BYTES.max(keys / 8),
+            false => MIN_EXCESS_BYTES.max(keys / 4 * 3),
+        };
+        let budget = self.space.log_budget(keys);
+        if (self.stored_bytes > keys + excess || self.logged_bytes > budget)
+            && self.space.fits_snapshot(keys)
+            && !self.writer.progress().is_compacting
+            && !member.keyspace().has_parts()
+            && let Some(snapshot) = member.take_snapshot()
+        {
+            info!("storing a snapshot through {}", snapshot.last);
+            // Until the snapshot is finished, the log may grow by half of its budget.
+            let ratio = keys.div_ceil(budget / 2);
+            let (meta, pieces) = (jobs::snapshot_meta(&snapshot), jobs::pieces(&snapshot));
+            self.writer.compact_with_ratio(meta, pieces, ratio);
+            (self.stored_bytes, self.logged_bytes) = (keys, 0);
+        }
+    }
+
+    /// The number of writes that are not durable yet.
+    pub fn unsynced(&self) -> usize {
+        self.in_flight.len()
+    }
+}
+
+/// Warns if the directory has data of Redis, because its owner probably expects those keys to be loaded.
+fn warn_of_redis_files(directory: &Path) {
+    let paths = REDIS_FILES.iter().map(|name| directory.join(name));
+    for path in paths.filter(|path| path.exists()) {
+        warn!(
+            "{} is ignored: leasekv does not read the files of Redis, so its keys are NOT loaded. Copy them from a running Redis \
+             with a client, and move this out of --data",
+            path.display()
+        );
+    }
+}

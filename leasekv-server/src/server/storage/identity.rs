@@ -1,0 +1,127 @@
+//! The identity of a member: its ID, its cluster's ID, and the seed for hashing keys.
+//!
+//! A cluster's initial members derive their identity from their options. A member that joins later gets its identity
+//! from the leader. Either way, the identity is stored in the data directory's `header` file for later starts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::read_only::ReadOnly;
+use crate::member::peers::{INITIAL_MEMBERS, Metadata};
+use crate::member::{self, Member};
+use crate::redis::Keyspace;
+use crate::server::config::settings::Settings;
+use leasekv::disk::{DirectoryOwner, header};
+use leasekv::id::Id;
+use leasekv::stored::opening::{self, LOG_BYTES, RecoveryOptions};
+
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub id: Id,
+    pub cluster: u128,
+    /// The seed for hashing keys, derived from the founding members' IDs.
+    pub seed: u64,
+    /// The cluster's initial members and their addresses, used until the log has a configuration entry. They are this
+    /// server and those in `--peers`. Empty if those are not the members that founded the cluster, for example because
+    /// this server joined later.
+    pub initial_members: BTreeMap<Id, String>,
+}
+
+/// Whether the data directory belongs to a member already.
+pub fn exists(settings: &Settings) -> bool {
+    settings.data.join("header").exists()
+}
+
+impl Identity {
+    /// Reads this member's identity from the data directory. Whatever is not stored there is derived from the options.
+    ///
+    /// Does not check `--id` and `--cluster` against the stored values. Opening the directory does that.
+    ///
+    /// # Errors
+    ///
+    /// An error message: the directory's header cannot be read.
+    pub fn read(settings: &Settings) -> Result<Identity, String> {
+        let stored = exists(settings).then(|| header::read_owner(ReadOnly(&settings.data)));
+        let stored = stored.transpose().map_err(|error| error.to_string())?;
+        let id = settings.id.or(stored.map(|it| it.replica)).unwrap_or(Id(1));
+        let mut initial_members = settings.peers.clone();
+        initial_members.insert(id, settings.own_address(id, None));
+        let derived =
+            opening::directory_owner(id, member::initial_members(id, &initial_members).peers())
+                .cluster;
+        // Use the stored cluster ID and key-hashing seed if both exist. A new directory has neither, and older releases
+        // stored no seed. In those cases, derive both from the members' IDs.
+        let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
+        let (cluster, seed) = stored.unwrap_or((derived, derived as u64));
+        if seed != derived as u64 {
+            initial_members.clear();
+        }
+        Ok(Identity {
+            id,
+            cluster: settings.cluster.unwrap_or(cluster),
+            seed,
+            initial_members,
+        })
+    }
+
+    /// Checks `--peers` while the log does not name the members yet. With `--cluster`, the header cannot reveal that
+    /// the option has changed, and a member without it would lead alone.
+    ///
+    /// Returns the value to store under [`INITIAL_MEMBERS`], if that is new.
+    ///
+    /// # Errors
+    ///
+    /// An error message: the directory belongs to a cluster of other members.
+    pub fn check_initial_members(
+        &self,
+        settings: &Settings,
+        member: &Member,
+        metadata: &Metadata,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let consensus = member.consensus();
+        if consensus.log().configuration().is_some() || self.initial_members.is_empty() {
+            return Ok(None);
+        }
+        let given: BTreeSet<Id> = self.initial_members.keys().copied().collect();
+        let stored = metadata.get(&INITIAL_MEMBERS);
+        let stored: Option<BTreeSet<Id>> = stored.and_then(|it| postcard::from_bytes(it).ok());
+        if stored.as_ref() == Some(&given) {
+            return Ok(None);
+        }
+        // Earlier releases have stored only the members that they have heard from.
+        let mut known = stored.clone().unwrap_or_default();
+        known.extend(consensus.known_peers().chain([self.id]));
+        let is_unused = !consensus.has_log() && consensus.voted_for().is_none();
+        if is_unused && given.len() > 1 || stored.is_none() && known.is_subset(&given) {
+            return Ok(Some(
+                postcard::to_stdvec(&given).expect("memory takes anything"),
+            ));
+        }
+        let known: Vec<String> = known.iter().map(Id::to_string).collect();
+        Err(format!(
+            "{} belongs to a cluster with the members {}: start it with the --peers of its first start",
+            settings.data.display(),
+            known.join(", ")
+        ))
+    }
+
+    /// Whether the cluster was created with `id` as its only member. The seed for hashing keys is derived from the
+    /// founding members' IDs, so this compares it with the seed that `id` alone would give.
+    pub fn is_only_initial_member(&self, id: Id) -> bool {
+        opening::directory_owner(id, &[]).cluster as u64 == self.seed
+    }
+
+    /// Returns what is needed to open the data directory: the identity that its header must contain, the initial
+    /// members and an empty keyspace.
+    pub fn starting(&self) -> RecoveryOptions<Keyspace> {
+        RecoveryOptions {
+            owner: DirectoryOwner {
+                cluster: self.cluster,
+                replica: self.id,
+                seed: Some(self.seed),
+            },
+            members: member::initial_members(self.id, &self.initial_members),
+            store: Keyspace::new(self.seed),
+            log_bytes: LOG_BYTES,
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The member's data directory.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | [`identity`] | the IDs of the member and its cluster |
+//! | [`directory`] | stores and recovers the member's state |
+//! | [`disk_space`] | watches the free space on the disk |
+//! | [`replay`] | replays the stored log; names and skips entries that cannot be applied |
+//! | `read_only` | a view of a directory that changes nothing |
+
+pub mod directory;
+pub mod disk_space;
+pub mod identity;
+pub(super) mod read_only;
+pub mod replay;

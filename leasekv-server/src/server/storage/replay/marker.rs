@@ -1,0 +1,265 @@
+//! Records which log entry is being replayed. If the process ends meanwhile, the next one names the entry.
+//!
+//! The record is the first line of the file `lock`, whose contents all releases ignore. It lists the entries that were
+//! skipped, and then the one that is being applied. It is not synced, because it only has to outlive the process.
+//!
+//! Only entries that were on disk at the start are recorded, and only costly ones. So a server that is killed while it
+//! serves clients leaves no record, and serving costs nothing.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use log::info;
+
+use crate::member::batch::Record;
+use crate::member::{ApplyObserver, Batch};
+use crate::redis::database::split_prefix;
+use crate::redis::find_write;
+use crate::server::config::settings::Settings;
+use crate::server::storage::read_only::{LOCK, ReadOnly};
+use leasekv::consensus::Index;
+use leasekv::disk::header;
+
+/// Keeps the record up to date. Errors are ignored, because the record is only a hint: the directory may be read-only.
+#[derive(Debug)]
+pub struct Marker {
+    path: PathBuf,
+    /// The file, once it has been written.
+    file: Option<File>,
+    /// The record that an earlier process has left. It is kept between entries.
+    earlier: Vec<Index>,
+    /// The entries that this process skips.
+    skipped: BTreeSet<Index>,
+    /// The last entry to record.
+    last: Index,
+    /// Whether the file names the entry that is being applied.
+    is_set: bool,
+    /// For a command that must leave the file as it was: its contents and modification time.
+    original: Option<(Vec<u8>, SystemTime)>,
+}
+
+impl Marker {
+    /// Creates a server's marker, which removes an earlier record once that entry is applied.
+    pub fn for_server(directory: &Path) -> Marker {
+        Marker {
+            path: directory.join(LOCK),
+            file: None,
+            earlier: read(directory),
+            skipped: BTreeSet::new(),
+            last: Index(u64::MAX),
+            is_set: false,
+            original: None,
+        }
+    }
+
+    /// Creates a marker for `--dump` or `member recover`. It restores the file when it is dropped.
+    pub fn for_command(settings: &Settings) -> Marker {
+        let path = settings.data.join(LOCK);
+        let modified = fs::metadata(&path).and_then(|it| it.modified());
+        let mut marker = Marker::for_server(&settings.data);
+        marker.skipped.clone_from(&settings.skipped_entries);
+        marker.original = fs::read(&path).ok().zip(modified.ok());
+        marker
+    }
+
+    /// Ignores the entries after `last`.
+    pub fn stop_after(&mut self, last: Index) {
+        self.last = last;
+    }
+
+    /// Removes the record for good.
+    pub fn clear(mut self) {
+        self.original = None;
+        let _ = self.file().map(|file| file.set_len(0));
+    }
+
+    fn file(&mut self) -> Option<&File> {
+        if self.file.is_none() {
+            self.file = File::options().write(true).open(&self.path).ok();
+        }
+        self.file.as_ref()
+    }
+
+    fn write(&mut self, record: &[Index]) {
+        let words: Vec<String> = record.iter().map(|index| index.0.to_string()).collect();
+        let line = words.join(" ") + "\n";
+        let _ = self
+            .file()
+            .map(|file| file.write_all_at(line.as_bytes(), 0));
+    }
+}
+
+impl ApplyObserver for Marker {
+    fn before(&mut self, index: Index, batch: &Batch) {
+        if index <= self.last && is_costly(batch) {
+            let skipped = self.skipped.iter().copied();
+            self.write(&skipped.chain([index]).collect::<Vec<_>>());
+            self.is_set = true;
+        }
+    }
+
+    fn after(&mut self, index: Index) {
+        let passed = self.earlier.last().copied();
+        let passed = passed.filter(|it| *it <= index && self.original.is_none());
+        if let Some(passed) = passed {
+            info!(
+                "the replay has passed entry {}: it need not be skipped",
+                passed.0
+            );
+            self.earlier.clear();
+        }
+        if std::mem::take(&mut self.is_set) || passed.is_some() {
+            self.write(&self.earlier.clone());
+        }
+    }
+}
+
+impl Drop for Marker {
+    fn drop(&mut self) {
+        // If the record is still set, applying the entry has panicked.
+        if let (Some(file), Some((bytes, modified))) = (&self.file, &self.original)
+            && !self.is_set
+        {
+            let _ = file.write_all_at(bytes, 0);
+            let _ = file.set_len(bytes.len() as u64);
+            let _ = file.set_modified(*modified);
+        }
+    }
+}
+
+/// Whether an entry may take far more time or memory than its length suggests.
+fn is_costly(batch: &Batch) -> bool {
+    let is_costly = |args: &[&[u8]]| {
+        find_write(args[0]).is_some_and(|spec| {
+            spec.is_costly(args)
+                || matches!(spec.inner(args).0.name, "append" | "setrange" | "spop")
+        })
+    };
+    matches!(batch.part(), Some((Record::LastPart(_), _)))
+        || batch
+            .requests()
+            .any(|args| is_costly(split_prefix(&args).1))
+}
+
+fn read(directory: &Path) -> Vec<Index> {
+    let text = fs::read_to_string(directory.join(LOCK)).unwrap_or_default();
+    let line = text.split_once('\n').unwrap_or_default().0;
+    let record = line.split(' ').map(|word| word.parse().ok().map(Index));
+    record.collect::<Option<_>>().unwrap_or_default()
+}
+
+/// If the last replay of this directory has ended within an entry that is not skipped now, returns a message that names
+/// the entry and the commands that skip it.
+pub fn warning(settings: &Settings) -> Option<String> {
+    let record = read(&settings.data);
+    let failed = record.last()?;
+    // The record of a running process is no sign of a failure.
+    let lock = File::open(settings.data.join(LOCK)).ok()?;
+    if settings.skipped_entries.contains(failed) || lock.try_lock_shared().is_err() {
+        return None;
+    }
+    let data = std::path::absolute(&settings.data).ok()?;
+    let mut options = format!("--data {}", quoted(&data.to_string_lossy()));
+    // The header of an early format does not say who founded the cluster.
+    if header::read_owner(ReadOnly(&data)).is_ok_and(|owner| owner.seed.is_none()) {
+        let peers = settings.peers.iter();
+        let peers: Vec<String> = peers.map(|(id, at)| format!("{id}={at}")).collect();
+        if !peers.is_empty() {
+            options += &format!(" --peers {}", quoted(&peers.join(",")));
+        }
+        if let Some(cluster) = settings.cluster {
+            options += &format!(" --cluster {cluster:x}");
+        }
+    }
+    let all: BTreeSet<&Index> = record.iter().chain(&settings.skipped_entries).collect();
+    for index in all {
+        options += &format!(" --skip-entry {}", index.0);
+    }
+    Some(format!(
+        "the last replay of this log ended within entry {}. If this one does not get past it either, stop all members. Then \
+         `leasekv-server --dump {options}` prints the keys without that entry, and `leasekv-server member recover {options}` \
+         drops it and makes this member a new cluster",
+        failed.0
+    ))
+}
+
+/// Quotes a word for a shell, if that is needed.
+fn quoted(word: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-=:,".contains(it);
+    match word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!(
+            "'{}'",
+            leasekv::text::printable(word).replace('\'', r"'\''")
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::pack;
+
+    fn batch(words: &[&[u8]]) -> Batch {
+        let mut requests = Vec::new();
+        pack(words, &mut requests);
+        Batch {
+            at_ms: 1,
+            requests: requests.into(),
+        }
+    }
+
+    fn directory(record: &str) -> tempfile::TempDir {
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::write(directory.path().join(LOCK), record).expect("a file");
+        directory
+    }
+
+    #[test]
+    fn only_costly_entries_of_the_replay_are_recorded() {
+        let directory = directory("");
+        let mut marker = Marker::for_server(directory.path());
+        marker.stop_after(Index(1_000));
+        let script: &[&[u8]] = &[b"#3", b"once", b"token", b"eval", b"return 1", b"0"];
+        for (index, words, is_recorded) in [
+            (8, &[&b"set"[..], b"a", b"1"][..], false),
+            (9, &[b"zunionstore", b"a", b"1", b"b"], true),
+            (1_000, script, true),
+            (1_001, script, false),
+        ] {
+            marker.before(Index(index), &batch(words));
+            let expected = Vec::from_iter(is_recorded.then_some(Index(index)));
+            assert_eq!(read(directory.path()), expected);
+            marker.after(Index(index));
+            assert_eq!(read(directory.path()), []);
+        }
+    }
+
+    #[test]
+    fn an_earlier_record_stays_until_its_entry_is_applied() {
+        let directory = directory("5 20\n");
+        let mut marker = Marker::for_server(directory.path());
+        marker.before(Index(10), &batch(&[b"eval", b"return 1", b"0"]));
+        marker.after(Index(10));
+        assert_eq!(read(directory.path()), [Index(5), Index(20)]);
+        marker.after(Index(20));
+        assert_eq!(read(directory.path()), []);
+    }
+
+    #[test]
+    fn other_contents_are_no_record() {
+        for text in [
+            "12",
+            "x\n",
+            "1  2\n",
+            "-1\n",
+            "99999999999999999999\n",
+            "\n7\n",
+        ] {
+            assert_eq!(read(directory(text).path()), [], "{text:?}");
+        }
+    }
+}

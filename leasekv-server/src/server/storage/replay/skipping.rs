@@ -1,0 +1,263 @@
+//! `--skip-entry`: checks that entries can be skipped, and describes what is lost with them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use crate::member::Batch;
+use crate::member::batch::Record;
+use crate::redis::database::split_prefix;
+use crate::redis::{Command, find_write, transaction, unpack};
+use crate::server::storage::identity::Identity;
+use crate::server::storage::read_only::ReadOnly;
+use leasekv::consensus::{Command as _, Index, Payload};
+use leasekv::disk::{self, RecoveredItem};
+use leasekv::stored::codec;
+
+/// The most requests that are shown of an entry, and the most commands of a transaction.
+const MAX_REQUESTS: usize = 20;
+/// The most words that are shown of a request.
+const MAX_WORDS: usize = 6;
+/// The most bytes that are shown of a word.
+const MAX_WORD_BYTES: usize = 100;
+
+/// Some entries of a stored log.
+#[derive(Debug, Default)]
+pub struct Found {
+    /// The last entry that the snapshot covers.
+    pub snapshot: Index,
+    /// The last entry of the log.
+    pub last: Index,
+    /// The wanted entries. A part of an outcome is replaced by the first part, if that is in the log.
+    entries: BTreeMap<Index, Payload<Batch>>,
+}
+
+impl Found {
+    /// Looks for the entries `wanted`, without applying any entry or changing any file.
+    ///
+    /// # Errors
+    ///
+    /// An error message: the directory cannot be read.
+    pub fn read(
+        path: &Path,
+        identity: &Identity,
+        wanted: &BTreeSet<Index>,
+    ) -> Result<Found, String> {
+        let (mut found, options) = (Found::default(), identity.starting());
+        let mut first_part = None;
+        let visit = |item: RecoveredItem<'_>| {
+            match item {
+                RecoveredItem::Snapshot(meta) => {
+                    (found.snapshot, found.last) = (Index(meta.index), Index(meta.index));
+                }
+                RecoveredItem::Entry(entry) => {
+                    found.last = Index(entry.index);
+                    let mut payload = codec::read_payload::<Batch>(entry.bytes)?;
+                    if let Payload::Command(batch) = &mut payload {
+                        batch.check(found.last, &options.members)?;
+                        match (batch.part(), &first_part) {
+                            (Some((Record::Part(0), _)), _) => first_part = Some(batch.clone()),
+                            (Some(_), Some(first)) => batch.clone_from(first),
+                            _ => {}
+                        }
+                    }
+                    if wanted.contains(&found.last) {
+                        found.entries.insert(found.last, payload);
+                    }
+                }
+                RecoveredItem::TruncateAfter(last) => {
+                    found.last = Index(last);
+                    found.entries.retain(|index, _| index.0 <= last);
+                }
+                RecoveredItem::Piece(_) | RecoveredItem::Metadata(..) => {}
+            }
+            Ok(())
+        };
+        disk::Directory::open_in(
+            ReadOnly(path),
+            options.owner,
+            disk::Settings::default(),
+            visit,
+        )
+        .map_err(|error| error.to_string())?;
+        Ok(found)
+    }
+
+    /// Describes the requests that are dropped with the entry `index`.
+    ///
+    /// # Errors
+    ///
+    /// An error message: why the entry cannot be skipped.
+    pub fn describe(&self, index: Index) -> Result<String, String> {
+        let reason = match self.entries.get(&index) {
+            Some(Payload::Command(batch))
+                if !batch.writes().is_empty() || batch.part().is_some() =>
+            {
+                return Ok(describe(index, batch));
+            }
+            Some(Payload::Configuration(_)) => {
+                "this entry is a configuration of the cluster".to_owned()
+            }
+            Some(_) => "this entry has no requests".to_owned(),
+            None if index <= self.snapshot => format!(
+                "the snapshot already has the result of all entries through {}",
+                self.snapshot.0
+            ),
+            None => format!("the log ends with entry {}", self.last.0),
+        };
+        Err(format!(
+            "--skip-entry {}: it cannot be skipped: {reason}",
+            index.0
+        ))
+    }
+}
+
+/// Returns an entry with only its time and its records, on which later entries depend. Without one of its parts, a
+/// whole outcome has no effect.
+pub(super) fn without_requests(batch: &Batch) -> Batch {
+    let dropped = batch.part().map_or(batch.writes().len(), |(record, part)| {
+        let mut packed = Vec::new();
+        record.pack(&mut packed);
+        packed.len() + part.bytes().len()
+    });
+    let records = batch.requests.len() - dropped;
+    Batch {
+        at_ms: batch.at_ms,
+        requests: batch.requests[..records].into(),
+    }
+}
+
+fn describe(index: Index, batch: &Batch) -> String {
+    if let Some((record, part)) = batch.part() {
+        return describe_outcome(
+            index,
+            if record == Record::Part(0) {
+                part.bytes()
+            } else {
+                &[]
+            },
+        );
+    }
+    let count = batch.requests().count();
+    let mut text = match count {
+        1 => format!("Skipping entry {} drops this request:\n", index.0),
+        _ => format!(
+            "Skipping entry {} drops these {count} requests, which may be from several clients:\n",
+            index.0
+        ),
+    };
+    for args in batch.requests().take(MAX_REQUESTS) {
+        let plain = split_prefix(&args).1;
+        if find_write(plain[0]).is_none_or(|spec| spec.command != Command::Exec) {
+            text += &format!("  {}\n", shown(&args));
+            continue;
+        }
+        let commands = transaction::commands(plain).count();
+        text += &format!("  MULTI … EXEC with {commands} commands:\n");
+        for (_, args) in transaction::commands(plain).take(MAX_REQUESTS) {
+            text += &format!("    {}\n", shown(&args));
+        }
+        if commands > MAX_REQUESTS {
+            text += &format!("    and {} more\n", commands - MAX_REQUESTS);
+        }
+    }
+    if count > MAX_REQUESTS {
+        let mut names: BTreeMap<String, usize> = BTreeMap::new();
+        for args in batch.requests().skip(MAX_REQUESTS) {
+            *names.entry(name(split_prefix(&args).1[0])).or_default() += 1;
+        }
+        let names: Vec<String> = names
+            .iter()
+            .map(|(name, count)| format!("{count} {name}"))
+            .collect();
+        text += &format!("  and {}\n", names.join(", "));
+    }
+    text
+}
+
+/// Describes an outcome of several entries by `start`, its first bytes.
+fn describe_outcome(index: Index, mut start: &[u8]) -> String {
+    let mut text = format!(
+        "Skipping entry {} drops all writes of an outcome of several entries, which may be from several clients:\n",
+        index.0
+    );
+    for _ in 0..MAX_REQUESTS {
+        let Ok((args, rest)) = unpack(start) else {
+            break;
+        };
+        text += &format!("  {}\n", shown(&args));
+        start = rest;
+    }
+    text + "  …\n"
+}
+
+fn name(word: &[u8]) -> String {
+    word.to_ascii_uppercase().escape_ascii().to_string()
+}
+
+/// Formats a request as one short line.
+fn shown(args: &[&[u8]]) -> String {
+    let (database, args) = split_prefix(args);
+    let mut line = name(args[0]);
+    for word in args[1..].iter().take(MAX_WORDS) {
+        line += &format!(" {}", quoted(word));
+    }
+    if args.len() > 1 + MAX_WORDS {
+        line += &format!(" … ({} arguments)", args.len() - 1);
+    }
+    if database > 0 {
+        line += &format!(" in database {database}");
+    }
+    line
+}
+
+/// Quotes and escapes the beginning of a key or an argument.
+pub fn quoted(word: &[u8]) -> String {
+    let (start, rest) = word.split_at(word.len().min(MAX_WORD_BYTES));
+    let start = start.escape_ascii().to_string().replace("\\'", "'");
+    format!("\"{start}\"{}", if rest.is_empty() { "" } else { "…" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::batch::Record;
+    use crate::redis::pack;
+
+    #[test]
+    fn a_skipped_entry_keeps_its_time_and_records() {
+        let mut requests = Vec::new();
+        Record::Version(4).pack(&mut requests);
+        pack(&[b"set", b"a", b"1"], &mut requests);
+        let kept = without_requests(&Batch {
+            at_ms: 7,
+            requests: requests.into(),
+        });
+        assert_eq!(
+            (kept.at_ms, kept.version(), kept.writes()),
+            (7, Some(4), &[][..])
+        );
+    }
+
+    #[test]
+    fn the_description_is_short_and_escaped() {
+        let (mut requests, mut commands) = (Vec::new(), Vec::new());
+        (0..1_000).for_each(|_| pack(&[b"#2", b"incr", b"\x1b[2J\n\xff"], &mut commands));
+        pack(&[b"exec", &commands], &mut requests);
+        (0..1_000).for_each(|_| pack(&[b"set", b"a", &[b'v'; 10_000]], &mut requests));
+        let batch = Batch {
+            at_ms: 7,
+            requests: requests.into(),
+        };
+        let text = describe(Index(3), &batch);
+        for expected in [
+            "entry 3 drops these 1001 requests",
+            "with 1000 commands",
+            r#"INCR "\x1b[2J\n\xff" in database 2"#,
+            "and 980 more",
+            "and 981 SET",
+        ] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
+        assert!(text.len() < 4_000, "{text}");
+    }
+}

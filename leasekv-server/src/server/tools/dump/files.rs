@@ -1,0 +1,59 @@
+//! Reads the keys from the data directory of a stopped server. No data is modified.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+
+use crate::redis::Keyspace;
+use crate::server::config::settings::Settings;
+use crate::server::storage::identity::{self, Identity};
+use crate::server::storage::read_only::{LOCK, ReadOnly};
+use crate::server::storage::replay::Replay;
+use crate::server::storage::replay::marker::Marker;
+use crate::server::storage::replay::skipping::Found;
+use leasekv::disk;
+use leasekv::stored::opening;
+
+/// Reads all keys from the data directory. Returns `None` if a server is using the directory.
+///
+/// One member's files do not show which of the last log entries are committed. So the result may include writes that
+/// were never acknowledged. Entries that are skipped are described on stderr.
+///
+/// # Errors
+///
+/// An error message: the directory contains no data of a server, cannot be read, or has no such entry to skip.
+pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
+    let (path, skipped) = (&settings.data, &settings.skipped_entries);
+    let problem = |problem: &dyn std::fmt::Display| format!("--data {}: {problem}", path.display());
+    fs::read_dir(path).map_err(|error| problem(&error))?;
+    if !identity::exists(settings) {
+        return Err(problem(&"there is no store in this directory"));
+    }
+    // Take the lock, so that no server starts while the files are read. A copied directory may have no lock file; it is
+    // read without locking.
+    let lock = File::open(path.join(LOCK)).ok();
+    match lock.as_ref().map(File::try_lock_shared) {
+        None | Some(Ok(())) => {}
+        Some(Err(TryLockError::WouldBlock)) if skipped.is_empty() => return Ok(None),
+        Some(Err(TryLockError::WouldBlock)) => {
+            return Err(problem(
+                &"stop the server first: --skip-entry reads its files",
+            ));
+        }
+        Some(Err(TryLockError::Error(error))) => return Err(problem(&error)),
+    }
+    let identity = Identity::read(settings)?;
+    if !skipped.is_empty() {
+        let found = Found::read(path, &identity, skipped)?;
+        let dropped = skipped.iter().map(|index| found.describe(*index));
+        let dropped: String = dropped.collect::<Result<_, _>>()?;
+        let _ = io::stderr().write_all(dropped.as_bytes());
+    }
+    let mut marker = Marker::for_command(settings);
+    let options = Replay::options(&identity, skipped, &mut marker);
+    let (_, contents) =
+        opening::read_and_apply(ReadOnly(path), disk::Settings::default(), options)?;
+    Ok(Some(match contents.recovered {
+        Some(recovered) => Replay::finish(recovered).store,
+        None => Keyspace::new(identity.seed),
+    }))
+}

@@ -1,0 +1,13 @@
+//! `leasekv-server member` and `--join`: lists, changes and compares the members of a cluster.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | [`asking`] | for operators and new members: retries a request until the leader has carried it out |
+//! | [`recovery`] | makes a new cluster from the directory of a stopped member |
+//! | `original` | the copy of the directory that is kept when entries are skipped |
+//! | [`verifying`] | `member verify`, which compares the members' keys |
+
+pub mod asking;
+mod original;
+pub mod recovery;
+pub mod verifying;

@@ -1,0 +1,244 @@
+//! The client side of membership changes, such as adding or removing a member. Each request is retried until the leader
+//! has carried it out.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use log::{info, warn};
+
+use crate::server::config::settings::{Settings, read_address, read_id};
+use crate::server::process::node::Node;
+use crate::server::session::commands::members::COMMAND;
+use crate::server::tools::remote::{ErrorReply, RequestError, Server};
+use leasekv::disk::header::SEEDED_FORMAT;
+use leasekv::disk::real::RealFiles;
+use leasekv::disk::{self, Directory, DirectoryOwner};
+
+/// The pause before a membership request is retried.
+const PAUSE: Duration = Duration::from_millis(40);
+/// The longest wait for a connection or a reply, after which another member is tried.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a new member keeps trying to join the cluster.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a learner without a log keeps trying to announce its address.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// The minimum interval between two progress reports.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum number of member addresses that are remembered for retries.
+const MAX_ADDRESSES: usize = 64;
+
+/// Sends an operator's membership request to the cluster, and returns the reply. `at` lists the addresses to try.
+/// During retries, `report` receives messages that explain the delay.
+///
+/// # Errors
+///
+/// An error message: no member can be reached, the leader refuses, or `timeout` has passed.
+pub fn submit(
+    at: Vec<String>,
+    request: &[&str],
+    settings: &Settings,
+    timeout: Duration,
+    report: impl Fn(&str),
+) -> Result<String, String> {
+    let mut cluster = Cluster::new(at, settings, Instant::now() + timeout);
+    let list = cluster.submit_with_retries(&["LIST"], &report)?;
+    if request == ["LIST"] {
+        return Ok(list);
+    }
+    // Remember all members' addresses as fallbacks, in case the member that just answered fails or is removed.
+    cluster
+        .addresses
+        .extend(list.split_whitespace().filter_map(read_address));
+    if request == ["TRANSFER"] {
+        // Choose the successor once, so that a retry does not move the leader again.
+        let successor = cluster.submit_with_retries(&["SUCCESSOR"], &report)?;
+        return cluster.submit_with_retries(&["TRANSFER", &successor], &report);
+    }
+    cluster.submit_with_retries(request, &report)
+}
+
+/// Tells the cluster in `--join` the address of a learner that has received nothing yet. The address with which it has
+/// joined may have been wrong. This runs on a thread of its own, and logs a failure.
+///
+/// # Errors
+///
+/// If the thread cannot be started.
+pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
+    let (settings, address) = (settings.clone(), node.peers.own_address().to_owned());
+    let id = node.identity.id.to_string();
+    let expected = format!("{:032x}", node.identity.cluster);
+    let announce = move || {
+        let mut cluster = Cluster {
+            addresses: settings.join.iter().cloned().collect(),
+            settings: &settings,
+            until: Instant::now() + ANNOUNCE_TIMEOUT,
+            retries_unreachable: true,
+        };
+        let request = ["MOVE", &id, &address, &expected];
+        let report = |reason: &str| info!("waiting to join: {reason}");
+        if let Err(problem) = cluster.submit_with_retries(&request, report) {
+            warn!("--join: the cluster has not taken the address {address}: {problem}");
+        }
+    };
+    let thread = std::thread::Builder::new().name("join".to_owned());
+    thread.spawn(announce).map(drop)
+}
+
+/// Joins the cluster given by `--join` as a learner, and creates the data directory.
+///
+/// # Errors
+///
+/// An error message: the cluster cannot be reached or refuses, or the directory cannot be created.
+pub fn join(settings: &Settings) -> Result<(), String> {
+    // Check that the data directory is usable before joining. Otherwise the cluster could end up with a learner that
+    // never starts.
+    let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
+    let address = settings
+        .advertise
+        .clone()
+        .unwrap_or_else(|| settings.listen.to_string());
+    let others: VecDeque<String> = settings
+        .join
+        .iter()
+        .filter(|other| **other != address)
+        .cloned()
+        .collect();
+    if others.is_empty() {
+        return Err(format!(
+            "--join {address}: expected the address of another member"
+        ));
+    }
+    let mut cluster = Cluster {
+        addresses: others,
+        settings,
+        until: Instant::now() + JOIN_TIMEOUT,
+        retries_unreachable: true,
+    };
+    let ticket = rand::random::<u64>().to_string();
+    let wanted = settings.id.map_or(String::new(), |id| id.to_string());
+    let expected = settings
+        .cluster
+        .map_or(String::new(), |id| format!("{id:032x}"));
+    let request = ["JOIN", &address, &ticket, &wanted, &expected];
+    let reply = cluster.submit_with_retries(&request, |reason| info!("waiting to join: {reason}"));
+    let reply = reply.map_err(|problem| format!("--join: {problem}"))?;
+    let owner = read_owner(&reply).ok_or_else(|| format!("--join: unexpected reply {reply:?}"))?;
+    // The header must hold the seed. The format is raised further only if the cluster's log needs that.
+    let seeded = disk::Settings {
+        first_format: SEEDED_FORMAT,
+        ..disk::Settings::default()
+    };
+    Directory::open_in(files, owner, seeded, |_| Ok(())).map_err(|error| error.to_string())?;
+    let id = owner.replica;
+    info!(
+        "joined as member {id}, without a vote; `leasekv-server member add {id}` or `member replace OLD {id}` gives it one"
+    );
+    Ok(())
+}
+
+fn read_owner(reply: &str) -> Option<DirectoryOwner> {
+    let mut words = reply.split(' ');
+    Some(DirectoryOwner {
+        replica: read_id(words.next()?)?,
+        cluster: u128::from_str_radix(words.next()?, 16).ok()?,
+        seed: Some(u64::from_str_radix(words.next()?, 16).ok()?),
+    })
+}
+
+/// A client that sends membership requests to the cluster, trying one member after another.
+pub(super) struct Cluster<'s> {
+    /// The members' addresses, in the order in which they are tried. Never empty.
+    addresses: VecDeque<String>,
+    settings: &'s Settings,
+    /// The deadline for the request, including all retries.
+    until: Instant,
+    /// Whether to keep retrying when no member is reachable. A joining server always does. A command typed by an
+    /// operator does so only once some member has replied, so that a mistyped address fails at once.
+    retries_unreachable: bool,
+}
+
+impl<'s> Cluster<'s> {
+    /// Creates a client for an operator's command.
+    pub(super) fn new(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
+        Cluster {
+            addresses: at.into(),
+            settings,
+            until,
+            retries_unreachable: false,
+        }
+    }
+
+    pub(super) fn submit_with_retries(
+        &mut self,
+        request: &[&str],
+        report: impl Fn(&str),
+    ) -> Result<String, String> {
+        let request = [&[COMMAND], request].concat();
+        let mut reported = (Instant::now(), String::new());
+        let (mut reason, mut failures) = (String::new(), 0);
+        loop {
+            let address = self.addresses[0].clone();
+            let server = Server::resolve_and_connect(&address, self.settings, TIMEOUT);
+            // If a retry is needed, send it to another member: the one at `address` may be cut off from the majority.
+            self.addresses.rotate_left(1);
+            match server.and_then(|mut server| server.request(&request)) {
+                Ok(text) => {
+                    self.prefer(&address);
+                    return Ok(text);
+                }
+                Err(RequestError::Connection(problem)) => {
+                    failures += 1;
+                    let are_all_down = failures >= self.addresses.len();
+                    if are_all_down || reason.is_empty() {
+                        reason = format!("the server at {address} cannot be reached: {problem}");
+                    }
+                    if are_all_down && !self.retries_unreachable {
+                        return Err(reason);
+                    }
+                }
+                Err(RequestError::Reply(error)) => {
+                    failures = 0;
+                    match ErrorReply::parse(&error) {
+                        ErrorReply::Moved(leader) => self.prefer(leader),
+                        ErrorReply::TryAgain(waiting) => waiting.clone_into(&mut reason),
+                        _ => return Err(explained(&error, &address)),
+                    }
+                }
+            }
+            if Instant::now() >= self.until {
+                return Err(format!("timed out, and it is safe to try again: {reason}"));
+            }
+            if reported.0.elapsed() >= REPORT_INTERVAL && reported.1 != reason {
+                report(&reason);
+                reported = (Instant::now(), reason.clone());
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// Makes `address` the next one to try, and enables retries for when no member is reachable. Call this only once a
+    /// reply has shown that the cluster exists.
+    fn prefer(&mut self, address: &str) {
+        self.retries_unreachable = true;
+        self.addresses.retain(|other| other != address);
+        self.addresses.push_front(address.to_owned());
+        self.addresses.truncate(MAX_ADDRESSES);
+    }
+}
+
+/// Turns a server's error into a message for the operator.
+pub(super) fn explained(error: &str, address: &str) -> String {
+    match ErrorReply::parse(error) {
+        ErrorReply::UnknownCommand => {
+            format!("the server at {address} is of an older release, or is no leasekv-server")
+        }
+        ErrorReply::Syntax => {
+            format!("the server at {address} is of an older release, which lacks this command")
+        }
+        ErrorReply::Refused(reason) => reason.to_owned(),
+        ErrorReply::NeedsPassword => format!(
+            "the server at {address} needs its password, from --password-file FILE or LEASEKV_PASSWORD: {error}"
+        ),
+        _ => format!("the server at {address}: {error}"),
+    }
+}

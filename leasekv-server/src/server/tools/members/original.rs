@@ -1,0 +1,60 @@
+//! The copy of a directory that `member recover` keeps before it drops entries.
+//!
+//! The copy is a subdirectory, which servers ignore. It is a data directory itself, with one more file that lists the
+//! skipped entries.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::server::storage::read_only::LOCK;
+use leasekv::consensus::Index;
+
+const PREFIX: &str = "original-";
+/// The name of a copy until it is complete.
+const UNFINISHED: &str = "original.tmp";
+const SKIPPED: &str = "skipped";
+
+/// Copies the files of the directory `data`, whose log ends with the entry `last`. Returns the copy's path.
+pub(super) fn keep(data: &Path, last: Index, skipped: &BTreeSet<Index>) -> io::Result<PathBuf> {
+    let copy = data.join(format!("{PREFIX}{}", last.0));
+    // An interrupted run may have made the copy already.
+    if !copy.exists() {
+        let unfinished = data.join(UNFINISHED);
+        if unfinished.exists() {
+            fs::remove_dir_all(&unfinished)?;
+        }
+        copy_files(data, &unfinished).inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))?;
+        fs::rename(unfinished, &copy)?;
+    }
+    let lines: String = skipped.iter().map(|it| format!("{}\n", it.0)).collect();
+    fs::write(copy.join(SKIPPED), lines)?;
+    for path in [&copy.join(SKIPPED), &copy, data] {
+        File::open(path)?.sync_all()?;
+    }
+    Ok(copy)
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        let is_data = |prefix: &&str| name.to_string_lossy().starts_with(prefix);
+        if ["header", "log-", "snapshot-"].iter().any(is_data) && from.join(&name).is_file() {
+            fs::copy(from.join(&name), to.join(&name))?;
+            File::open(to.join(&name))?.sync_all()?;
+        }
+    }
+    File::create(to.join(LOCK)).map(drop)
+}
+
+/// Returns the copy that an earlier run has made before it skipped the entry `index`.
+pub(super) fn find(data: &Path, index: Index) -> Option<PathBuf> {
+    let entries = fs::read_dir(data).ok()?.flatten();
+    let copies = entries.filter(|it| it.file_name().to_string_lossy().starts_with(PREFIX));
+    copies.map(|it| it.path()).find(|copy| {
+        let skipped = fs::read_to_string(copy.join(SKIPPED)).unwrap_or_default();
+        skipped.lines().any(|line| line.parse() == Ok(index.0))
+    })
+}

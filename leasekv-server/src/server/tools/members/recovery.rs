@@ -1,0 +1,264 @@
+//! `member recover`: when a cluster has lost its majority, turns a stopped member into a new one-member cluster.
+//!
+//! The command first replays the log. Then it changes the member's data directory in these steps, and can be rerun if
+//! interrupted between them:
+//!
+//! 1. If entries are skipped, it keeps a copy of the directory.
+//! 2. It sets a new cluster ID, so that the other members can never connect again.
+//! 3. It appends a configuration entry that removes the other members.
+//! 4. If entries are skipped, it stores a snapshot that covers them. So no start applies them, and no new member gets
+//!    them.
+
+use std::collections::BTreeSet;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::original;
+use crate::member::{Batch, Options, Recovered};
+use crate::redis::Keyspace;
+use crate::server::config::settings::Settings;
+use crate::server::storage::identity::{self, Identity};
+use crate::server::storage::replay::Replay;
+use crate::server::storage::replay::marker::Marker;
+use crate::server::storage::replay::skipping::Found;
+use leasekv::consensus::snapshot::Snapshot;
+use leasekv::consensus::{Configuration, Entry, HardState, Index, Payload, Restored, Term, Write};
+use leasekv::disk::directory::ValidLog;
+use leasekv::disk::{self, Failure, Job, real::RealFiles};
+use leasekv::stored::jobs::{jobs, pieces, snapshot_meta};
+use leasekv::stored::opening;
+
+/// How long a former member has to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Rewrites a member's data directory, so that the member starts as a new one-member cluster. Returns a report for the
+/// operator.
+///
+/// # Errors
+///
+/// If the directory has no data, is in use by a server, or cannot be read or written. Also if an entry cannot be
+/// skipped, or if a former member answers and `--force` is not given.
+pub fn recover(settings: &Settings) -> Result<String, String> {
+    let no_data = || {
+        format!(
+            "--data {}: there is no data in this directory",
+            settings.data.display()
+        )
+    };
+    if !identity::exists(settings) {
+        return Err(no_data());
+    }
+    check_user(settings)?;
+    let files = RealFiles::lock(&settings.data).map_err(|error| match error {
+        disk::OpenError::InUse { .. } => format!("stop the server first: {error}"),
+        _ => error.to_string(),
+    })?;
+    let identity = Identity::read(settings)?;
+    let (skipped, mut report) = entries_to_skip(settings, &identity)?;
+    let mut marker = Marker::for_command(settings);
+    let options = Replay::options(&identity, &skipped, &mut marker);
+    let (mut directory, contents) =
+        opening::read_and_apply(files, disk::Settings::default(), options)?;
+    let Recovered {
+        consensus: log,
+        store,
+        attachment,
+    } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
+    let snapshot = log.snapshot.as_ref().ok_or_else(no_data)?;
+    if !settings.is_forced {
+        check_others_stopped(&log, &identity, settings)?;
+    }
+    if !skipped.is_empty() {
+        let copy = original::keep(&settings.data, log.last_index(), &skipped).map_err(|error| {
+            format!(
+                "--data {}: the original log cannot be copied, so nothing is changed: {error}",
+                settings.data.display()
+            )
+        })?;
+        report += &format!(
+            "The original log is kept in {}. Remove it when you no longer need it.\n",
+            copy.display()
+        );
+    }
+    let cluster = rand::random();
+    directory
+        .move_to_cluster(cluster)
+        .map_err(|failure| failure.to_string())?;
+    for job in jobs(&last_write(&log, &identity, settings), &attachment) {
+        if let Job::Write(batch) = job {
+            directory
+                .write([&batch])
+                .map_err(|failure| failure.to_string())?;
+        }
+    }
+    if !skipped.is_empty() {
+        store_snapshot(&mut directory, snapshot).map_err(|failure| failure.to_string())?;
+    }
+    marker.clear();
+    report += &format!(
+        "Member {} is now the only member of the new cluster {cluster:032x}.\n\
+         It has {} keys. Its log ends with entry {}, and the last write in it is {} s old.\n\
+         Later writes may be missing, even acknowledged ones: the lost members may have stored them without this one.\n\
+         The last writes in this log take effect even if they were never acknowledged.\n\
+         Stop all other former members. Then start this one, and add members with --join and new directories.\n\
+         Keep the former members' directories until you have checked the data.\n",
+        identity.id,
+        store.len(),
+        log.last_index(),
+        age_in_seconds(&store),
+    );
+    if settings.cluster.is_some() {
+        report += "Remove the option `cluster` before the start: it names the old cluster.\n";
+    }
+    Ok(report)
+}
+
+/// Checks that no other member runs, at its stored address or at the one in `--peers`.
+///
+/// An accepted connection counts as an answer. So the check needs no password or certificate, and also finds a member
+/// that hangs, and may go on later.
+fn check_others_stopped(
+    log: &Restored<Batch>,
+    identity: &Identity,
+    settings: &Settings,
+) -> Result<(), String> {
+    let configuration = log
+        .snapshot
+        .as_ref()
+        .and_then(|it| it.configuration.as_ref());
+    let seats = configuration.into_iter().flat_map(|it| &it.seats);
+    let stored = seats.map(|(id, seat)| (id, &seat.address));
+    let is_member = |id| configuration.is_none_or(|it| it.seats.contains_key(id));
+    let given = settings.peers.iter().filter(|(id, _)| is_member(*id));
+    let others: BTreeSet<_> = stored
+        .chain(given)
+        .filter(|(id, _)| **id != identity.id)
+        .collect();
+    if others.is_empty() && configuration.is_none() && !log.hard_state.peer_incarnations.is_empty()
+    {
+        return Err("the log does not name the other members, so they cannot be asked whether they run: give --peers, or --force".to_owned());
+    }
+    let answering: Vec<String> = std::thread::scope(|scope| {
+        let probe = |(id, address)| {
+            scope.spawn(move || answers(address).then(|| format!("member {id} at {address}")))
+        };
+        let probes: Vec<_> = others
+            .iter()
+            .map(|(id, address)| probe((**id, address.as_str())))
+            .collect();
+        probes
+            .into_iter()
+            .filter_map(|it| it.join().expect("a probe does not panic"))
+            .collect()
+    });
+    match answering.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "nothing is changed, because former members still answer: {}. Two clusters could grant the same lock. If the others work, \
+             start this member or replace it instead. Otherwise stop them first. Use --force only for a copy that is to be a separate \
+             cluster, or if other servers have these addresses now",
+            answering.join(", ")
+        )),
+    }
+}
+
+fn answers(address: &str) -> bool {
+    let mut found = address.to_socket_addrs().into_iter().flatten();
+    found.any(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
+}
+
+/// Checks `--skip-entry` against the log. Returns the entries that are still to be skipped, and a description.
+fn entries_to_skip(
+    settings: &Settings,
+    identity: &Identity,
+) -> Result<(BTreeSet<Index>, String), String> {
+    let (mut skipped, mut report) = (BTreeSet::new(), String::new());
+    if settings.skipped_entries.is_empty() {
+        return Ok((skipped, report));
+    }
+    let found = Found::read(&settings.data, identity, &settings.skipped_entries)?;
+    for &index in &settings.skipped_entries {
+        match original::find(&settings.data, index).filter(|_| index <= found.snapshot) {
+            Some(copy) => {
+                report += &format!(
+                    "Entry {} is no longer in the log. An earlier run has kept the original log in {}.\n",
+                    index.0,
+                    copy.display()
+                );
+            }
+            None => {
+                report += &found.describe(index)?;
+                skipped.insert(index);
+            }
+        }
+    }
+    Ok((skipped, report))
+}
+
+fn store_snapshot(
+    directory: &mut disk::Directory<RealFiles>,
+    snapshot: &Snapshot,
+) -> Result<(), Failure> {
+    directory.begin_snapshot(&snapshot_meta(snapshot))?;
+    pieces(snapshot).try_for_each(|piece| directory.add_piece(&piece))?;
+    directory.finish_snapshot(ValidLog::EntriesAfter)
+}
+
+/// Checks that the current user owns the data files. If another user, such as root, ran the recovery, the server might
+/// lack permission for the new files.
+fn check_user(settings: &Settings) -> Result<(), String> {
+    let path = settings.data.display();
+    let header = rustix::fs::stat(settings.data.join("header"));
+    let owner = header
+        .map_err(|error| format!("--data {path}: {error}"))?
+        .st_uid;
+    match rustix::process::geteuid().as_raw() == owner {
+        true => Ok(()),
+        false => Err(format!(
+            "the files in {path} belong to another user: run this command with sudo -u '#{owner}'"
+        )),
+    }
+}
+
+/// Builds the log write for the recovery: a configuration entry that removes all other members. The snapshot in
+/// `log` must cover all entries.
+fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -> Write<Batch> {
+    let before = log
+        .snapshot
+        .as_ref()
+        .and_then(|it| it.configuration.as_ref());
+    let own = (identity.id, settings.own_address(identity.id, None));
+    let mut alone = Configuration::initial([own], Options::default().consensus.timing.lease);
+    alone
+        .removed
+        .extend(before.into_iter().flat_map(Configuration::ids));
+    alone.removed.extend(identity.initial_members.keys());
+    alone.removed.remove(&identity.id);
+    let term = Term(log.base().term.max(log.hard_state.term).0.saturating_add(1));
+    Write {
+        number: 1,
+        snapshot: None,
+        truncate_after: None,
+        first: log.last_index().next(),
+        entries: vec![Entry {
+            term,
+            payload: Payload::Configuration(Box::new(alone)),
+        }],
+        hard_state: Some(HardState {
+            term,
+            voted_for: None,
+            incarnation: log.hard_state.incarnation,
+            is_newcomer: false,
+            peer_incarnations: Vec::new(),
+        }),
+    }
+}
+
+/// The age of the last applied log entry, by the wall clock.
+fn age_in_seconds(keyspace: &Keyspace) -> u64 {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    now.as_secs()
+        .saturating_sub(keyspace.clock().unix_ms() / 1_000)
+}

@@ -1,0 +1,302 @@
+//! `member verify`: compares the keys of all members at one index of the log.
+//!
+//! The leader logs a checkpoint. Each member that applies it keeps its keys of that moment, and this command asks each
+//! for their digest. If a member has missed the checkpoint, for example because it got a snapshot
+//! instead, the command begins again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use super::asking::{Cluster, explained};
+use crate::server::config::settings::Settings;
+use crate::server::process::digest::MAX_LISTED;
+use crate::server::session::commands::members::{COMMAND, MAX_NAMED};
+use crate::server::tools::remote::{ErrorReply, RequestError, Server};
+
+/// The pause before a member is asked again.
+const PAUSE: Duration = Duration::from_millis(40);
+/// The longest wait for a connection or a reply.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a member may be unreachable or without a leader, and how long the checkpoint may take to reach any member.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The longest reply of a member.
+const MAX_REPLY_BYTES: u64 = 32 << 20;
+
+/// The result of a comparison.
+#[derive(Debug)]
+pub struct Verdict {
+    /// The report for the operator.
+    pub text: String,
+    /// Whether all members were compared, and have the same keys.
+    pub are_equal: bool,
+}
+
+/// Why a member has given no answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Unanswered {
+    /// It does not have the checkpoint, and will not get it.
+    Missed,
+    Failed(String),
+}
+
+type Answer = Result<String, Unanswered>;
+
+/// Compares all members of the cluster at the addresses `at`. `report` receives messages that explain delays.
+///
+/// # Errors
+///
+/// An error message: no checkpoint could be logged within `timeout`.
+pub fn verify(
+    at: Vec<String>,
+    settings: &Settings,
+    timeout: Duration,
+    report: impl Fn(&str),
+) -> Result<Verdict, String> {
+    let until = Instant::now() + timeout;
+    let mut cluster = Cluster::new(at, settings, until);
+    loop {
+        let id = rand::random::<u64>().to_string();
+        let members = cluster
+            .submit_with_retries(&["CHECKPOINT", &id], &report)
+            .map_err(|problem| match problem.as_str() {
+                "syntax error" => {
+                    "a member runs an older release: update all members first".to_owned()
+                }
+                _ => problem,
+            })?;
+        let round = Round {
+            id,
+            members: members
+                .lines()
+                .filter_map(|it| it.split_once(' '))
+                .collect(),
+            settings,
+            until,
+            index: AtomicU64::new(u64::MAX),
+        };
+        let summaries = round.ask_all("SUMMARY", |_| true);
+        let is_final = !summaries.contains(&Err(Unanswered::Missed)) || Instant::now() >= until;
+        let verdict = is_final.then(|| round.judge(&summaries));
+        round.ask_all("FORGET", |position| summaries[position].is_ok());
+        match verdict {
+            Some(verdict) => return Ok(verdict),
+            None => report("a member has missed the checkpoint, so another one is logged"),
+        }
+    }
+}
+
+/// The questions about one checkpoint.
+struct Round<'r> {
+    id: String,
+    /// Each member's ID and address.
+    members: Vec<(&'r str, &'r str)>,
+    settings: &'r Settings,
+    until: Instant,
+    /// The checkpoint's index; `u64::MAX` until a member has reported it.
+    index: AtomicU64,
+}
+
+impl Round<'_> {
+    /// Asks the members at the chosen positions at the same time. The others count as having missed the checkpoint.
+    fn ask_all(&self, question: &str, is_chosen: impl Fn(usize) -> bool) -> Vec<Answer> {
+        std::thread::scope(|scope| {
+            let members = self.members.iter().enumerate();
+            let threads = members.map(|(position, (member, address))| {
+                is_chosen(position).then(|| scope.spawn(|| self.ask(member, address, question)))
+            });
+            let threads: Vec<_> = threads.collect();
+            let answers = threads.into_iter().map(|thread| thread?.join().ok());
+            answers
+                .map(|it| it.unwrap_or(Err(Unanswered::Missed)))
+                .collect()
+        })
+    }
+
+    /// Repeats a question until the member has the answer.
+    fn ask(&self, member: &str, address: &str, question: &str) -> Answer {
+        let request = [COMMAND, "DIGEST", member, &self.id, question];
+        let started = Instant::now();
+        let (mut connection, mut worked_at) = (None, started);
+        loop {
+            // Read the index first: a member's reply shows only what it had applied before this moment.
+            let index = self.index.load(Ordering::Relaxed);
+            let problem = match self.request(&mut connection, address, &request) {
+                Ok(reply) => {
+                    let mut words = reply.splitn(3, ' ');
+                    let (state, number) =
+                        (words.next(), words.next().and_then(|it| it.parse().ok()));
+                    match (state, number) {
+                        (Some("ready" | "busy"), Some(index)) => {
+                            self.index.store(index, Ordering::Relaxed)
+                        }
+                        (Some("applied"), Some(applied)) if applied >= index => {
+                            return Err(Unanswered::Missed);
+                        }
+                        // The leader may have lost its office, and the entry with it.
+                        (Some("applied"), Some(_))
+                            if index == u64::MAX && started.elapsed() > PATIENCE =>
+                        {
+                            return Err(Unanswered::Missed);
+                        }
+                        (Some("applied"), Some(_)) => {}
+                        _ => {
+                            return Err(Unanswered::Failed(
+                                "its reply is not understood".to_owned(),
+                            ));
+                        }
+                    }
+                    if state == Some("ready") {
+                        return Ok(words.next().unwrap_or_default().to_owned());
+                    }
+                    worked_at = Instant::now();
+                    "timed out while it was catching up or reading its keys".to_owned()
+                }
+                Err(RequestError::Connection(problem)) => {
+                    format!("it cannot be reached: {problem}")
+                }
+                Err(RequestError::Reply(error)) => match ErrorReply::parse(&error) {
+                    ErrorReply::TryAgain(problem) => problem.to_owned(),
+                    _ => return Err(Unanswered::Failed(explained(&error, address))),
+                },
+            };
+            if worked_at.elapsed() > PATIENCE || Instant::now() >= self.until {
+                return Err(Unanswered::Failed(problem));
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    fn request(
+        &self,
+        connection: &mut Option<Server>,
+        address: &str,
+        request: &[&str],
+    ) -> Result<String, RequestError> {
+        let mut server = match connection.take() {
+            Some(server) => server,
+            None => Server::resolve_and_connect(address, self.settings, TIMEOUT)?,
+        };
+        let reply = server.request_up_to(request, MAX_REPLY_BYTES)?;
+        *connection = Some(server);
+        Ok(reply)
+    }
+
+    fn judge(&self, answers: &[Answer]) -> Verdict {
+        let summaries: Vec<&str> = answers.iter().flatten().map(String::as_str).collect();
+        let usual = most_common(&summaries);
+        let (mut text, mut are_equal) = (String::new(), !summaries.is_empty());
+        for ((member, address), answer) in self.members.iter().zip(answers) {
+            let count = |summary: &str| summary.split(' ').next().unwrap_or_default().to_owned();
+            let state = match answer {
+                Ok(summary) if usual == Some(summary) => format!("has {} keys", count(summary)),
+                Ok(summary) => format!("DIFFERS, with {} keys", count(summary)),
+                Err(Unanswered::Missed) => {
+                    "was NOT COMPARED: it has missed the checkpoint".to_owned()
+                }
+                Err(Unanswered::Failed(problem)) => format!("was NOT COMPARED: {problem}"),
+            };
+            are_equal &= answer.as_deref().is_ok_and(|it| usual == Some(it));
+            text += &format!("member {member} at {address} {state}\n");
+        }
+        let (index, buckets) = (
+            self.index.load(Ordering::Relaxed),
+            differing_buckets(&summaries),
+        );
+        if are_equal {
+            text += &format!("All members have the same keys at entry {index}.\n");
+        } else if buckets.is_empty() {
+            text += "Not all members could be compared.\n";
+        } else {
+            let buckets: Vec<String> = buckets.iter().map(usize::to_string).collect();
+            let lists = self.ask_all(&buckets.join(","), |position| answers[position].is_ok());
+            let lists: Vec<&str> = lists.iter().flatten().map(String::as_str).collect();
+            text += &format!("The keys differ at entry {index}");
+            text += if usual.is_none() {
+                ", and no contents are the most common.\n"
+            } else {
+                ".\n"
+            };
+            for key in differing_keys(&lists).iter().take(MAX_NAMED) {
+                text += &format!("  for example {key}\n");
+            }
+        }
+        Verdict { text, are_equal }
+    }
+}
+
+/// Returns the text that occurs more often than any other.
+fn most_common<'t>(texts: &[&'t str]) -> Option<&'t str> {
+    let count = |text: &str| texts.iter().filter(|it| **it == text).count();
+    let most = texts.iter().copied().max_by_key(|it| count(it))?;
+    texts
+        .iter()
+        .all(|it| *it == most || count(it) < count(most))
+        .then_some(most)
+}
+
+/// Returns the first buckets whose digests are not the same in all summaries.
+fn differing_buckets(summaries: &[&str]) -> Vec<usize> {
+    let differing = summaries.windows(2).flat_map(|pair| {
+        let digests = pair[0].split(' ').zip(pair[1].split(' ')).skip(1);
+        digests
+            .enumerate()
+            .filter(|(_, (a, b))| a != b)
+            .map(|(bucket, _)| bucket)
+    });
+    differing
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .take(MAX_NAMED)
+        .collect()
+}
+
+/// Returns the names of the keys that are not the same in all lists.
+fn differing_keys<'t>(lists: &[&'t str]) -> BTreeSet<&'t str> {
+    let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (digest, key) in lists
+        .iter()
+        .flat_map(|it| it.lines())
+        .filter_map(|it| it.split_once(' '))
+    {
+        keys.entry(key).or_default().push(digest);
+    }
+    // A list that was cut off does not show that a key is missing.
+    let are_complete = lists.iter().all(|it| it.lines().count() < MAX_LISTED);
+    keys.retain(|_, digests| {
+        are_complete && digests.len() < lists.len() || digests.iter().any(|it| *it != digests[0])
+    });
+    keys.keys()
+        .filter_map(|key| Some(key.split_once(' ')?.1))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_odd_ones_are_known_only_if_others_are_more() {
+        assert_eq!(most_common(&["a", "b", "a"]), Some("a"));
+        assert_eq!(most_common(&["a", "b", "c", "b"]), Some("b"));
+        assert_eq!(most_common(&["a", "b", "c"]), None);
+        assert_eq!(most_common(&["a", "b", "b", "a"]), None);
+    }
+
+    #[test]
+    fn changed_and_missing_keys_are_named() {
+        assert_eq!(
+            differing_buckets(&["2 a b c", "2 a b c", "1 a 0 d"]),
+            [1, 2]
+        );
+        let lists = [
+            "a 1 same\nb 2 changed\nc 3 missing\n",
+            "a 1 same\nd 2 changed\n",
+        ];
+        assert!(
+            differing_keys(&lists)
+                .into_iter()
+                .eq(["changed", "missing"])
+        );
+    }
+}

@@ -1,0 +1,11 @@
+//! The operator's tools. They run in a process of their own, and work on a running server or on a stopped one's directory.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | [`remote`] | a blocking connection to a server |
+//! | [`dump`] | `--dump`: prints all keys as a backup |
+//! | [`members`] | `member` and `--join`: lists, changes and compares the members |
+
+pub mod dump;
+pub mod members;
+pub mod remote;

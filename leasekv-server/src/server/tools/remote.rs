@@ -1,0 +1,256 @@
+//! A blocking connection to a server, for `--dump`, `--join` and `leasekv-server member`.
+
+use std::fmt;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use crate::server::config::settings::Settings;
+use crate::server::process::tls;
+use crate::server::session::commands::members::TRY_AGAIN;
+
+/// The maximum size of a reply that is read into memory, in bytes.
+const MAX_BYTES: u64 = 16 << 10;
+
+/// The reason why a request has failed.
+#[derive(Debug)]
+pub(super) enum RequestError {
+    /// The server cannot be reached, or the connection has broken.
+    Connection(String),
+    /// The server has replied with this error.
+    Reply(String),
+}
+
+/// The meaning of a server's error reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ErrorReply<'a> {
+    /// The leader has this address.
+    Moved(&'a str),
+    /// The request must be repeated, for this reason.
+    TryAgain(&'a str),
+    NeedsPassword,
+    NeedsNoPassword,
+    UnknownCommand,
+    Syntax,
+    /// Any other error with the code `ERR`, without that code.
+    Refused(&'a str),
+    Other,
+}
+
+impl ErrorReply<'_> {
+    pub(super) fn parse(error: &str) -> ErrorReply<'_> {
+        if let Some(reason) = error.strip_prefix(TRY_AGAIN) {
+            return ErrorReply::TryAgain(reason);
+        }
+        match error.split_once(' ').unwrap_or((error, "")) {
+            ("MOVED", rest) => rest
+                .split_once(' ')
+                .map_or(ErrorReply::Other, |(_slot, leader)| {
+                    ErrorReply::Moved(leader)
+                }),
+            ("NOAUTH" | "WRONGPASS", _) => ErrorReply::NeedsPassword,
+            ("ERR", reason) if reason.starts_with("AUTH") => ErrorReply::NeedsNoPassword,
+            ("ERR", reason) if reason.starts_with("unknown command") => ErrorReply::UnknownCommand,
+            ("ERR", "syntax error") => ErrorReply::Syntax,
+            ("ERR", reason) => ErrorReply::Refused(reason),
+            _ => ErrorReply::Other,
+        }
+    }
+}
+
+impl From<io::Error> for RequestError {
+    fn from(error: io::Error) -> RequestError {
+        RequestError::Connection(match error.kind() {
+            ErrorKind::WouldBlock => "it does not reply".to_owned(),
+            _ => error.to_string(),
+        })
+    }
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (RequestError::Connection(text) | RequestError::Reply(text)) = self;
+        f.write_str(text)
+    }
+}
+
+/// Returns the address for connecting to a server on this machine that listens on `listen`. For a server that listens
+/// on all interfaces, this is the loopback address.
+pub fn own_address(mut listen: SocketAddr) -> SocketAddr {
+    match listen.ip() {
+        ip if !ip.is_unspecified() => {}
+        IpAddr::V4(_) => listen.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(_) => listen.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    listen
+}
+
+/// Resolves an address of the form "host:port".
+fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
+    let (host, port) = address.rsplit_once(':').ok_or("it has no port")?;
+    let host = host.trim_matches(['[', ']']);
+    let port = port.parse::<u16>().map_err(|error| error.to_string())?;
+    let found = (host, port).to_socket_addrs();
+    Ok(found.map_err(|error| error.to_string())?.collect())
+}
+
+trait Wire: Read + Write {}
+
+impl<T: Read + Write> Wire for T {}
+
+/// A connection to a server, after authentication.
+pub(super) struct Server {
+    pub address: SocketAddr,
+    wire: BufReader<Box<dyn Wire>>,
+}
+
+impl Server {
+    /// Looks up an address of the form "host:port", and [connects](Self::connect) to the first of its IP addresses at
+    /// which a server replies.
+    pub(super) fn resolve_and_connect(
+        name: &str,
+        settings: &Settings,
+        timeout: Duration,
+    ) -> Result<Server, RequestError> {
+        let mut problems = None;
+        for address in resolve(name).map_err(RequestError::Connection)? {
+            match Server::connect(address, name, settings, timeout) {
+                Err(RequestError::Connection(problem)) => {
+                    problems = Some(match problems {
+                        Some(earlier) => format!("{earlier}; at {address}: {problem}"),
+                        None => problem,
+                    });
+                }
+                reached => return reached,
+            }
+        }
+        let problem = problems.unwrap_or_else(|| "the name has no address".to_owned());
+        Err(RequestError::Connection(problem))
+    }
+
+    /// Connects to `address` and sends the password, if there is one.
+    ///
+    /// - `name`: the server's advertised "host:port". With TLS, its certificate must be valid for this host, or be the
+    ///   one in `--tls-cert`.
+    /// - `timeout`: the timeout for connecting, and for each read or write.
+    pub(super) fn connect(
+        address: SocketAddr,
+        name: &str,
+        settings: &Settings,
+        timeout: Duration,
+    ) -> Result<Server, RequestError> {
+        let socket = TcpStream::connect_timeout(&address, timeout)?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
+        socket.set_nodelay(true)?;
+        let wire: Box<dyn Wire> = match &settings.tls {
+            Some(files) => Box::new(
+                tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?,
+            ),
+            None => Box::new(socket),
+        };
+        let mut server = Server {
+            address,
+            wire: BufReader::new(wire),
+        };
+        let reply = match &settings.password {
+            Some(password) => server.request(&["AUTH", password.text()]),
+            None => server.request(&["PING"]),
+        };
+        match reply {
+            // Ignore this error: the password may just happen to be set in our environment.
+            Err(RequestError::Reply(problem))
+                if ErrorReply::parse(&problem) == ErrorReply::NeedsNoPassword =>
+            {
+                Ok(server)
+            }
+            Err(RequestError::Reply(problem)) => {
+                Err(RequestError::Reply(match &settings.password_error {
+                    Some(reason) => format!("{problem} {reason}"),
+                    None => problem,
+                }))
+            }
+            Err(RequestError::Connection(problem)) if settings.tls.is_none() => {
+                Err(RequestError::Connection(format!(
+                    "{problem}. If it uses TLS, --tls-ca FILE is needed"
+                )))
+            }
+            reply => reply.map(|_| server),
+        }
+    }
+
+    /// Sends a request, and returns its reply, which must be a single line or a short bulk string.
+    ///
+    /// # Errors
+    ///
+    /// The error in the reply, or the error of the connection.
+    pub(super) fn request(&mut self, words: &[&str]) -> Result<String, RequestError> {
+        self.request_up_to(words, MAX_BYTES)
+    }
+
+    /// Like [`request`](Self::request), for a bulk string of up to `max_bytes`.
+    pub(super) fn request_up_to(
+        &mut self,
+        words: &[&str],
+        max_bytes: u64,
+    ) -> Result<String, RequestError> {
+        self.send(words)?;
+        let line = self.read_line()?;
+        match line.strip_prefix('-') {
+            Some(problem) => Err(RequestError::Reply(problem.to_owned())),
+            None if line.starts_with('$') => {
+                let mut text = Vec::new();
+                self.copy_bulk(&line, max_bytes, &mut text)?;
+                Ok(printable(&String::from_utf8_lossy(&text)))
+            }
+            None => Ok(line),
+        }
+    }
+
+    pub(super) fn send(&mut self, words: &[&str]) -> io::Result<()> {
+        let mut request = format!("*{}\r\n", words.len());
+        for word in words {
+            request += &format!("${}\r\n{word}\r\n", word.len());
+        }
+        let wire = self.wire.get_mut();
+        wire.write_all(request.as_bytes())?;
+        wire.flush()
+    }
+
+    pub(super) fn read_line(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        (&mut self.wire).take(MAX_BYTES).read_line(&mut line)?;
+        match line.strip_suffix("\r\n") {
+            Some(line) => Ok(printable(line)),
+            None => Err(io::Error::new(
+                ErrorKind::UnexpectedEof,
+                "the server has closed the connection",
+            )),
+        }
+    }
+
+    /// Reads a bulk string into `to`, and returns its length. `line` is its header, such as `$5`. Fails if the string
+    /// is longer than `max_bytes`.
+    pub(super) fn copy_bulk(
+        &mut self,
+        line: &str,
+        max_bytes: u64,
+        to: &mut impl Write,
+    ) -> io::Result<u64> {
+        let bytes = line.strip_prefix('$').and_then(|line| line.parse().ok());
+        let bytes = bytes
+            .filter(|bytes| *bytes <= max_bytes)
+            .ok_or_else(|| io::Error::other(line))?;
+        let copied = io::copy(&mut (&mut self.wire).take(bytes), to)?;
+        // The string is followed by CRLF.
+        match copied == bytes && self.read_line()?.is_empty() {
+            true => Ok(bytes),
+            false => Err(ErrorKind::UnexpectedEof.into()),
+        }
+    }
+}
+
+/// Replaces the characters that could control a terminal.
+fn printable(text: &str) -> String {
+    text.replace(|it: char| it.is_control() && it != '\n', "?")
+}
