@@ -46,21 +46,8 @@ const PLAIN: Shape = Shape {
 
 fn shapes() -> Vec<Shape> {
     let mut shapes = vec![
-        Shape {
-            name: "a run of the course",
-            operations: 300,
-            keys: 100,
-            clients: 8,
-            pause: 50.0,
-            ..PLAIN
-        },
-        Shape {
-            name: "many keys",
-            operations: 300_000,
-            keys: 10_000,
-            unreturned_share: 0.02,
-            ..PLAIN
-        },
+        Shape { name: "a run of the course", operations: 300, keys: 100, clients: 8, pause: 50.0, ..PLAIN },
+        Shape { name: "many keys", operations: 300_000, keys: 10_000, unreturned_share: 0.02, ..PLAIN },
         Shape {
             name: "many keys, stale",
             operations: 300_000,
@@ -69,30 +56,13 @@ fn shapes() -> Vec<Shape> {
             stale_gets: 100,
             ..PLAIN
         },
-        Shape {
-            name: "one key, long",
-            operations: 300_000,
-            unreturned_share: 0.02,
-            ..PLAIN
-        },
-        Shape {
-            name: "one key, long, stale",
-            operations: 300_000,
-            unreturned_share: 0.02,
-            stale_gets: 1,
-            ..PLAIN
-        },
+        Shape { name: "one key, long", operations: 300_000, unreturned_share: 0.02, ..PLAIN },
+        Shape { name: "one key, long, stale", operations: 300_000, unreturned_share: 0.02, stale_gets: 1, ..PLAIN },
     ];
     for stale_gets in [0, 1, 20] {
         for unreturned_share in [0.0, 0.3, 0.9] {
             for values in [0, 300, 100, 30, 10, 3, 2] {
-                shapes.push(Shape {
-                    name: "hot key",
-                    unreturned_share,
-                    values,
-                    stale_gets,
-                    ..PLAIN
-                });
+                shapes.push(Shape { name: "hot key", unreturned_share, values, stale_gets, ..PLAIN });
             }
         }
     }
@@ -153,9 +123,7 @@ fn random_history(shape: &Shape, seed: u64) -> Vec<Operation> {
             other.key == get.key
                 && other.kind == Kind::Get
                 && other.value != get.value
-                && other
-                    .returned_ns
-                    .is_some_and(|end| end + 5_000_000 < get.invoked_ns)
+                && other.returned_ns.is_some_and(|end| end + 5_000_000 < get.invoked_ns)
         };
         if get.kind == Kind::Get
             && let Some((_, older)) = earlier.iter().rev().find(is_older)

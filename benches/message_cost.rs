@@ -116,10 +116,7 @@ impl Cluster {
         let key = format!("{:032x}", number % 100);
         let rest = match number % GET_EVERY {
             0 => format!(r#""type":"get","MID":"{number:016}","key":"{key}""#),
-            _ => format!(
-                r#""type":"put","MID":"{number:016}","key":"{key}","value":"{:032x}""#,
-                number * 7_919
-            ),
+            _ => format!(r#""type":"put","MID":"{number:016}","key":"{key}","value":"{:032x}""#, number * 7_919),
         };
         let request = format!(r#"{{"src":"{src}","dst":"{dst}","leader":"{dst}",{rest}}}"#);
         self.now = self.now + Duration::from_micros(500);
@@ -143,9 +140,7 @@ impl Cluster {
             self.measure(Phase::Decode, |_| {
                 input = match decode(&bytes).expect("a replica's own words") {
                     Incoming::Request { request, .. } => Some(Input::Request(request)),
-                    Incoming::Peer {
-                        from, peer_message, ..
-                    } => Some(Input::Peer { from, peer_message }),
+                    Incoming::Peer { from, peer_message, .. } => Some(Input::Peer { from, peer_message }),
                 };
             });
         }
@@ -161,9 +156,7 @@ impl Cluster {
         let mut buffer = Vec::with_capacity(4_096);
         for output in outputs {
             self.measure(Phase::Encode, |_| match &output {
-                Output::Send { to, peer_message } => {
-                    encode_peer_message(&mut buffer, own, *to, peer_message)
-                }
+                Output::Send { to, peer_message } => encode_peer_message(&mut buffer, own, *to, peer_message),
                 Output::Answer(answer) => encode_answer(&mut buffer, own, answer),
             });
             self.bytes += buffer.len();
@@ -188,14 +181,8 @@ impl Cluster {
 
     fn print(&self, requests: u64) {
         println!("{requests} requests, one in {GET_EVERY} a get");
-        println!(
-            "{:<22} {:>9} {:>12} {:>8}",
-            "", "calls", "allocations", "time"
-        );
-        for (name, cost) in ["reading a datagram", "thinking", "writing a datagram"]
-            .into_iter()
-            .zip(&self.costs)
-        {
+        println!("{:<22} {:>9} {:>12} {:>8}", "", "calls", "allocations", "time");
+        for (name, cost) in ["reading a datagram", "thinking", "writing a datagram"].into_iter().zip(&self.costs) {
             let calls = cost.calls as f64;
             println!(
                 "{name:<22} {:>9} {:>12.2} {:>5.0} ns",

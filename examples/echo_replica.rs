@@ -16,9 +16,7 @@ fn main() {
     };
     let port: u16 = port.parse().expect("the port is a number");
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-    socket
-        .connect(("127.0.0.1", port))
-        .expect("a connection to the bench");
+    socket.connect(("127.0.0.1", port)).expect("a connection to the bench");
     let send = |message: Value| {
         // A failed send is ignored: it is just a lost message, as on any network.
         let _ = socket.send(message.to_string().as_bytes());

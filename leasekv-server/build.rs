@@ -104,9 +104,7 @@ fn source_directory(out: &Path) -> PathBuf {
     // SAFETY: No other thread runs before or after the build.
     unsafe { env::set_var("CFLAGS", listing) };
     // Whether the output makes a library does not matter.
-    let built = lua_src::Build::new()
-        .out_dir(&probe)
-        .try_build(lua_src::Lua51);
+    let built = lua_src::Build::new().out_dir(&probe).try_build(lua_src::Lua51);
     // SAFETY: As above.
     unsafe { env::set_var("CFLAGS", flags) };
     let files = fs::read_dir(probe.join("lib")).into_iter().flatten();

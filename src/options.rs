@@ -35,9 +35,7 @@ const OBSOLETE_NAMES: [(&str, Option<&str>); 12] = [
 fn is_lowered(name: &str, value: &str) -> bool {
     const EARLIER_MAX: usize = 63_007;
     matches!(name, "max_put_bytes" | "max_append_bytes")
-        && value
-            .parse()
-            .is_ok_and(|bytes: usize| MAX_ENTRY_BYTES < bytes && bytes <= EARLIER_MAX)
+        && value.parse().is_ok_and(|bytes: usize| MAX_ENTRY_BYTES < bytes && bytes <= EARLIER_MAX)
 }
 
 /// Returns one warning for each obsolete option name in `text`, and for each size that is too large for a datagram and
@@ -137,18 +135,13 @@ impl Options {
     ///
     /// For the same reasons as [`from_text`](Self::from_text).
     pub fn set_from_text(&mut self, text: &str) -> Result<(), String> {
-        for setting in text
-            .split(',')
-            .map(str::trim)
-            .filter(|part| !part.is_empty())
-        {
+        for setting in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             if setting == "prompt" {
                 self.apply_prompt_preset();
                 continue;
             }
-            let (name, value) = setting
-                .split_once('=')
-                .ok_or_else(|| format!("{setting:?}: expected name=value, or prompt"))?;
+            let (name, value) =
+                setting.split_once('=').ok_or_else(|| format!("{setting:?}: expected name=value, or prompt"))?;
             self.set(name.trim(), value.trim())?;
         }
         if !text.contains("answerer_doubt") {
@@ -176,9 +169,7 @@ impl Options {
     pub fn settings(&self) -> Vec<(Group, &'static str, String)> {
         let mut copy = self.clone();
         let slots = copy.slots().into_iter();
-        slots
-            .map(|(group, name, slot)| (group, name, slot.text()))
-            .collect()
+        slots.map(|(group, name, slot)| (group, name, slot.text())).collect()
     }
 
     /// The options that differ from their defaults, as text for [`from_text`](Self::from_text).
@@ -202,19 +193,12 @@ impl Options {
             Some((_, None)) => return Ok(()),
             None => name,
         };
-        let slot = self
-            .slots()
-            .into_iter()
-            .find_map(|(_, known, slot)| (known == name).then_some(slot));
+        let slot = self.slots().into_iter().find_map(|(_, known, slot)| (known == name).then_some(slot));
         let Some(slot) = slot else {
             let known: Vec<_> = self.slots().iter().map(|(_, known, _)| *known).collect();
-            return Err(format!(
-                "no option {name:?}; there are {}",
-                known.join(", ")
-            ));
+            return Err(format!("no option {name:?}; there are {}", known.join(", ")));
         };
-        slot.set(value)
-            .map_err(|expected| format!("{name}: {value:?} is not {expected}"))
+        slot.set(value).map_err(|expected| format!("{name}: {value:?} is not {expected}"))
     }
 
     /// All options with their names. The structures are destructured field by field, so that a new option does not
@@ -230,27 +214,9 @@ impl Options {
         }
 
         let Options {
-            consensus:
-                consensus::Options {
-                    members_change: _,
-                    timing,
-                    limits,
-                    storage,
-                    mistake: _,
-                },
-            routes:
-                crate::routes::Options {
-                    plan,
-                    burst_routes,
-                    message_price,
-                    remembered_attempts,
-                },
-            kv:
-                kv::Options {
-                    timing: kv_timing,
-                    limits: kv_limits,
-                    mistake: _,
-                },
+            consensus: consensus::Options { members_change: _, timing, limits, storage, mistake: _ },
+            routes: crate::routes::Options { plan, burst_routes, message_price, remembered_attempts },
+            kv: kv::Options { timing: kv_timing, limits: kv_limits, mistake: _ },
         } = self;
         let consensus::Timing {
             lease,
@@ -278,11 +244,7 @@ impl Options {
             answerer_doubt,
             answerer_return,
         } = kv_timing;
-        let consensus::Limits {
-            max_append_bytes,
-            max_append_entries,
-            max_term_jump,
-        } = limits;
+        let consensus::Limits { max_append_bytes, max_append_entries, max_term_jump } = limits;
         let kv::Limits {
             max_held_requests,
             max_held_bytes,
@@ -334,9 +296,7 @@ fn format_duration(time: Duration) -> String {
 /// Parses a duration with its unit. The error says what was expected.
 fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     const EXPECTED: &str = "a time such as 250us, 300ms or 2s";
-    let split = text
-        .find(|c: char| c.is_ascii_alphabetic())
-        .ok_or(EXPECTED)?;
+    let split = text.find(|c: char| c.is_ascii_alphabetic()).ok_or(EXPECTED)?;
     let (number, unit) = text.split_at(split);
     let number: u64 = number.trim().parse().map_err(|_| EXPECTED)?;
     let time = match unit {
@@ -357,8 +317,7 @@ mod tests {
 
     #[test]
     fn what_is_not_named_keeps_its_default() {
-        let options = Options::from_text("lease=250ms, max_clock_drift_ppm=50,plan=star")
-            .expect("fits together");
+        let options = Options::from_text("lease=250ms, max_clock_drift_ppm=50,plan=star").expect("fits together");
         let mut expected = Options::default();
         expected.consensus.timing.lease = Duration::from_millis(250);
         expected.consensus.timing.max_clock_drift_ppm = 50;
@@ -402,9 +361,7 @@ mod tests {
         let options = Options::from_text(text).expect("fits together");
         assert_eq!(options.changes(), text);
         let all = options.settings().into_iter();
-        let all: Vec<_> = all
-            .map(|(_, name, value)| format!("{name}={value}"))
-            .collect();
+        let all: Vec<_> = all.map(|(_, name, value)| format!("{name}={value}")).collect();
         assert_eq!(Options::from_text(&all.join(",")), Ok(options));
     }
 
@@ -413,22 +370,13 @@ mod tests {
         for (text, part) in [
             ("lease", "name=value"),
             ("leese=1s", "no option \"leese\"; there are lease,"),
-            (
-                "lease=300",
-                "lease: \"300\" is not a time such as 250us, 300ms or 2s",
-            ),
+            ("lease=300", "lease: \"300\" is not a time such as 250us, 300ms or 2s"),
             ("lease=2h", "is not a time"),
             ("lease=99999s", "is not a time of an hour at most"),
-            (
-                "max_put_bytes=-1",
-                "max_put_bytes: \"-1\" is not a whole number",
-            ),
+            ("max_put_bytes=-1", "max_put_bytes: \"-1\" is not a whole number"),
             ("plan=ring", "plan: \"ring\" is not route or star"),
             ("heartbeat_interval=20s", "election_timeout at least"),
-            (
-                "max_put_bytes=65000",
-                "max_put_bytes and max_append_bytes must be at most",
-            ),
+            ("max_put_bytes=65000", "max_put_bytes and max_append_bytes must be at most"),
         ] {
             let message = Options::from_text(text).expect_err(text);
             assert!(message.contains(part), "{text}: {message}");
@@ -490,9 +438,7 @@ mod tests {
             }
         }
         let settings = Options::default().settings().into_iter();
-        let settings: Vec<_> = settings
-            .map(|(group, name, value)| (group, name.to_owned(), value))
-            .collect();
+        let settings: Vec<_> = settings.map(|(group, name, value)| (group, name.to_owned(), value)).collect();
         assert_eq!(listed, settings);
     }
 }

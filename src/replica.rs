@@ -96,11 +96,7 @@ impl Restored {
             Some(snapshot) => Store::from_snapshot(&*snapshot.state, limit)?,
             None => Store::new(limit),
         };
-        Ok(Restored {
-            consensus,
-            store,
-            settled,
-        })
+        Ok(Restored { consensus, store, settled })
     }
 }
 
@@ -153,24 +149,11 @@ impl Replica {
         if let Err(constraint) = options.check() {
             panic!("the options do not fit together: {constraint}");
         }
-        let Restored {
-            consensus,
-            store,
-            settled,
-        } = restored;
-        let consensus = Consensus::restore(
-            consensus::Members::new(id, peers),
-            options.consensus,
-            consensus,
-            seed,
-            now,
-        )?;
+        let Restored { consensus, store, settled } = restored;
+        let consensus =
+            Consensus::restore(consensus::Members::new(id, peers), options.consensus, consensus, seed, now)?;
         let service = Service::restore(id, options.kv, store, consensus.log(), settled, now);
-        Ok(Replica {
-            consensus,
-            routes: Routes::new(options.routes),
-            service,
-        })
+        Ok(Replica { consensus, routes: Routes::new(options.routes), service })
     }
 
     /// Takes the changes that must be written to disk, if any. Call this after each [`advance`](Self::advance).
@@ -237,10 +220,7 @@ impl Replica {
             let peer_message = PeerMessage { message, report };
             Output::Send { to, peer_message }
         });
-        self.service
-            .drain_answers()
-            .map(Output::Answer)
-            .chain(peer_messages)
+        self.service.drain_answers().map(Output::Answer).chain(peer_messages)
     }
 
     /// Read-only access to this replica.
@@ -255,11 +235,7 @@ impl Replica {
     ///
     /// Timestamps are hashed relative to `now`, in units of `step`. So the clock must advance in multiples of `step`.
     pub fn fingerprint(&self, now: Time, step: Duration, hasher: &mut impl Hasher) {
-        let Replica {
-            consensus,
-            routes,
-            service,
-        } = self;
+        let Replica { consensus, routes, service } = self;
         // `answerer_return` is the service's longest timeout. For any older timestamp, all of its timeouts have
         // expired, so the exact age does not matter and need not be hashed.
         let horizon = service.options().timing.answerer_return;
@@ -301,11 +277,7 @@ impl std::fmt::Display for PeerMessage {
         write!(f, "{}", self.message)?;
         match self.report {
             Some(report) => {
-                let AnswerReport {
-                    applied,
-                    settled,
-                    forgotten,
-                } = report;
+                let AnswerReport { applied, settled, forgotten } = report;
                 write!(f, " applied={applied} settled={settled}")?;
                 match forgotten {
                     Index::ZERO => Ok(()),

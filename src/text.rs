@@ -60,11 +60,7 @@ pub struct Lines<R> {
 impl<R: BufRead> Lines<R> {
     /// Creates a reader for the lines of `reader`.
     pub fn new(reader: R) -> Lines<R> {
-        Lines {
-            reader,
-            number: 0,
-            line: Vec::new(),
-        }
+        Lines { reader, number: 0, line: Vec::new() }
     }
 
     /// Reads the next line. Returns its 1-based number and its trimmed text, or `None` at the end of the file.
@@ -126,13 +122,7 @@ mod tests {
     #[test]
     fn lines_are_the_same_however_they_are_saved() {
         let expected = Ok(vec![(1, "{1}".to_owned()), (2, "{2}".to_owned())]);
-        for text in [
-            "{1}\n{2}\n",
-            "{1}\n{2}",
-            "{1}\r\n{2}\r\n",
-            "\u{feff}{1}\r\n{2}\r\n\r\n",
-            "{1}\n{2}\n\n \n",
-        ] {
+        for text in ["{1}\n{2}\n", "{1}\n{2}", "{1}\r\n{2}\r\n", "\u{feff}{1}\r\n{2}\r\n\r\n", "{1}\n{2}\n\n \n"] {
             assert_eq!(lines(text.as_bytes()), expected, "{text:?}");
         }
         assert_eq!(lines(b"\n\n{3}"), Ok(vec![(3, "{3}".to_owned())]));
@@ -149,10 +139,7 @@ mod tests {
                 assert_eq!(lines(&bytes).unwrap_err(), wrong);
             }
         }
-        assert_eq!(
-            decode(b"id = 1\n# f\xfcr").unwrap_err(),
-            "line 2: not UTF-8; save the file as UTF-8"
-        );
+        assert_eq!(decode(b"id = 1\n# f\xfcr").unwrap_err(), "line 2: not UTF-8; save the file as UTF-8");
         assert_eq!(decode("\u{feff}f\u{fc}r".as_bytes()), Ok("f\u{fc}r"));
     }
 
@@ -160,9 +147,6 @@ mod tests {
     fn a_line_has_a_limit() {
         let longest = "x".repeat(MAX_LINE_BYTES);
         assert_eq!(lines(longest.as_bytes()).unwrap().len(), 1);
-        assert_eq!(
-            lines(format!("1\n{longest}x").as_bytes()).unwrap_err(),
-            "line 2: longer than 1048576 bytes"
-        );
+        assert_eq!(lines(format!("1\n{longest}x").as_bytes()).unwrap_err(), "line 2: longer than 1048576 bytes");
     }
 }

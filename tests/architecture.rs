@@ -27,9 +27,7 @@ struct Row {
 
 /// Reads the table of modules in the text of a `lib.rs`.
 fn table(text: &str) -> Vec<Row> {
-    let rows = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("//! | [`"));
+    let rows = text.lines().filter_map(|line| line.strip_prefix("//! | [`"));
     rows.map(|row| Row {
         module: row.split('`').next().unwrap_or_default().to_owned(),
         has_io: match row.trim_end().rsplit("| ").next() {
@@ -97,11 +95,7 @@ fn modules_use_what_the_tables_allow() {
         let table = table(&fs::read_to_string(package.join("lib.rs")).expect("a text"));
         let mut found = Vec::new();
         collect_files(&package, &mut found);
-        assert!(
-            found.len() > 50,
-            "{}: most files are missing",
-            package.display()
-        );
+        assert!(found.len() > 50, "{}: most files are missing", package.display());
         for path in found {
             let inside = path.strip_prefix(&package).expect("below it");
             let module = first_word(inside.to_str().expect("UTF-8")).to_owned();
@@ -111,11 +105,7 @@ fn modules_use_what_the_tables_allow() {
             let position = table.iter().position(|row| row.module == module);
             let position = position.unwrap_or_else(|| panic!("{module} is not in its table"));
             let faults = violations(&non_test_code(&path), &table, position);
-            all.extend(
-                faults
-                    .iter()
-                    .map(|fault| format!("{}:{fault}", path.display())),
-            );
+            all.extend(faults.iter().map(|fault| format!("{}:{fault}", path.display())));
         }
     }
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
@@ -125,11 +115,7 @@ fn modules_use_what_the_tables_allow() {
 fn the_modules_of_the_server_form_no_circle() {
     let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("leasekv-server/src/server");
     let table = fs::read_to_string(server.join("mod.rs")).expect("a text");
-    let modules: Vec<&str> = table
-        .lines()
-        .filter_map(|line| line.strip_prefix("//! | [`"))
-        .map(first_word)
-        .collect();
+    let modules: Vec<&str> = table.lines().filter_map(|line| line.strip_prefix("//! | [`")).map(first_word).collect();
     assert!(modules.len() > 5, "most of the table is missing");
     for (position, module) in modules.iter().enumerate() {
         let mut files = Vec::new();
@@ -137,19 +123,10 @@ fn the_modules_of_the_server_form_no_circle() {
         for path in files {
             let code = non_test_code(&path);
             let is_root = path == server.join(module).join("mod.rs");
-            let leaves_by_super =
-                code.contains("super::super::") || is_root && code.contains("super::");
-            assert!(
-                !leaves_by_super,
-                "{}: name other modules by crate::server",
-                path.display()
-            );
+            let leaves_by_super = code.contains("super::super::") || is_root && code.contains("super::");
+            assert!(!leaves_by_super, "{}: name other modules by crate::server", path.display());
             for used in code.split("crate::server::").skip(1).map(first_word) {
-                assert!(
-                    modules[..=position].contains(&used),
-                    "{}: uses {used}",
-                    path.display()
-                );
+                assert!(modules[..=position].contains(&used), "{}: uses {used}", path.display());
             }
         }
     }
@@ -188,12 +165,6 @@ fn uses_from_below_and_words_of_the_machine_are_found() {
     let table = table("//! | [`low`] | a | no |\n//! | [`high`] | b | yes |\n");
     let code = "use crate::low::A;\nuse crate::high::B; // crate::high\nuse std::time::{Duration, Instant};\n";
     let said = |position| violations(code, &table, position);
-    assert_eq!(
-        said(0),
-        [
-            "2: uses high, which is further down",
-            "3: names Instant, but has no I/O"
-        ]
-    );
+    assert_eq!(said(0), ["2: uses high, which is further down", "3: names Instant, but has no I/O"]);
     assert!(said(1).is_empty());
 }

@@ -19,11 +19,7 @@ use leasekv::disk::recovered::RecoveredItem;
 use leasekv::disk::{Batch, HardState, Job, OpenError, Settings, SnapshotMeta, Writer};
 use leasekv::id::Id;
 
-const OWNER: DirectoryOwner = DirectoryOwner {
-    seed: None,
-    cluster: 0xABC,
-    replica: Id(3),
-};
+const OWNER: DirectoryOwner = DirectoryOwner { seed: None, cluster: 0xABC, replica: Id(3) };
 /// The environment variable that tells a test's child process which data directory to use.
 const DIRECTORY_VARIABLE: &str = "LEASEKV_TEST_DIRECTORY";
 
@@ -44,8 +40,7 @@ impl Contents {
             RecoveredItem::Piece(piece) => self.bytes += piece.len(),
             RecoveredItem::Entry(entry) => {
                 let text = String::from_utf8_lossy(entry.bytes);
-                self.entries
-                    .push((entry.index, entry.term, text.into_owned()));
+                self.entries.push((entry.index, entry.term, text.into_owned()));
             }
             RecoveredItem::TruncateAfter(last) => self.entries.retain(|(index, ..)| *index <= last),
             RecoveredItem::Metadata(..) => {}
@@ -86,25 +81,15 @@ fn entry(index: u64) -> Batch {
 fn fill(path: &Path) {
     let (mut directory, _) = open(path).expect("a new directory");
     let mut batch = Batch::new();
-    batch.set_hard_state(HardState {
-        term: 11,
-        vote: Some(4),
-        incarnation: 0xC0FFEE,
-    });
+    batch.set_hard_state(HardState { term: 11, vote: Some(4), incarnation: 0xC0FFEE });
     directory.write([&batch]).expect("written");
     for index in 1..=100 {
         directory.write([&entry(index)]).expect("written");
     }
-    let about = SnapshotMeta {
-        index: 40,
-        term: 5,
-        extra: b"3 s".to_vec(),
-    };
+    let about = SnapshotMeta { index: 40, term: 5, extra: b"3 s".to_vec() };
     directory.begin_snapshot(&about).expect("written");
     directory.add_piece(&[1; 3_000]).expect("written");
-    directory
-        .finish_snapshot(ValidLog::EntriesAfter)
-        .expect("written");
+    directory.finish_snapshot(ValidLog::EntriesAfter).expect("written");
 }
 
 fn one_line_message(error: &OpenError) -> String {
@@ -121,10 +106,7 @@ fn everything_is_back_when_it_is_opened_again() {
     fill(&path);
     let (_directory, contents) = open(&path).expect("it is sound");
     let state = contents.recovered.hard_state.expect("a hard state");
-    assert_eq!(
-        (state.term, state.vote, state.incarnation),
-        (11, Some(4), 0xC0FFEE)
-    );
+    assert_eq!((state.term, state.vote, state.incarnation), (11, Some(4), 0xC0FFEE));
     let snapshot = contents.snapshot.expect("a snapshot");
     assert_eq!((snapshot.index, snapshot.term), (40, 5));
     assert_eq!((snapshot.extra, contents.bytes), (b"3 s".to_vec(), 3_000));
@@ -141,15 +123,9 @@ fn another_replicas_or_clusters_directory_is_refused() {
         let opened = Directory::open(temp_dir.path(), owner, Settings::default(), |_| Ok(()));
         one_line_message(&opened.expect_err("it is refused"))
     };
-    let said = refused(DirectoryOwner {
-        replica: Id(4),
-        ..OWNER
-    });
+    let said = refused(DirectoryOwner { replica: Id(4), ..OWNER });
     assert!(said.contains("replica 0003, and replica 0004"), "{said}");
-    let said = refused(DirectoryOwner {
-        cluster: 0xABD,
-        ..OWNER
-    });
+    let said = refused(DirectoryOwner { cluster: 0xABD, ..OWNER });
     assert!(said.contains("ABC, and cluster 0"), "{said}");
     let header = temp_dir.path().join("header");
     assert!(said.starts_with(&header.display().to_string()), "{said}");
@@ -180,9 +156,7 @@ fn a_directory_is_used_once_at_a_time() {
 /// A command that runs one test of this program in another process.
 fn other_process(test: &str, directory: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command
-        .args(["--ignored", "--exact", test, "--nocapture"])
-        .env(DIRECTORY_VARIABLE, directory);
+    command.args(["--ignored", "--exact", test, "--nocapture"]).env(DIRECTORY_VARIABLE, directory);
     command
 }
 
@@ -210,10 +184,7 @@ fn another_process_is_kept_out() {
     };
     assert!(finds_it());
     drop(here);
-    assert!(
-        !finds_it(),
-        "it is free, which the other process finds wrong"
-    );
+    assert!(!finds_it(), "it is free, which the other process finds wrong");
 }
 
 /// Writes entries without end. Prints the index of the last durable entry whenever the writer reports progress.
@@ -293,9 +264,7 @@ fn a_torn_tail_is_cut_and_told() {
 fn damage_is_refused_with_file_and_offset_and_seen_by_an_inspection() {
     let temp_dir = tempfile::tempdir().expect("a directory");
     fill(temp_dir.path());
-    let sound = inspect(temp_dir.path())
-        .expect("it can be listed")
-        .to_string();
+    let sound = inspect(temp_dir.path()).expect("it can be listed").to_string();
     for line in [
         "replica 0003 of cluster 00000000000000000000000000000ABC, format 2",
         "hard state: term 11, voted for 0004, incarnation 00C0FFEE",

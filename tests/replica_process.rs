@@ -20,10 +20,7 @@ impl Net {
     fn assert_all_live(&mut self, after: &Value) {
         for (position, replica) in self.replicas.iter_mut().enumerate() {
             let status = replica.try_wait().expect("a child");
-            assert!(
-                status.is_none(),
-                "replica {position} has ended after {after}: {status:?}"
-            );
+            assert!(status.is_none(), "replica {position} has ended after {after}: {status:?}");
         }
     }
 
@@ -47,10 +44,7 @@ impl Net {
                     assert!(status.success(), "{status:?}");
                     break;
                 }
-                assert!(
-                    Instant::now() < deadline,
-                    "a replica outlives its simulator"
-                );
+                assert!(Instant::now() < deadline, "a replica outlives its simulator");
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
@@ -59,10 +53,7 @@ impl Net {
 }
 
 fn run(arguments: &[&str]) -> Output {
-    replica()
-        .args(arguments)
-        .output()
-        .expect("the replica is built")
+    replica().args(arguments).output().expect("the replica is built")
 }
 
 #[test]
@@ -218,10 +209,7 @@ fn absurd_messages_between_replicas_stop_none_of_them() {
         net.route();
         net.assert_all_live(&message);
     }
-    assert!(
-        read > sent / 2,
-        "only {read} of {sent} messages can be decoded"
-    );
+    assert!(read > sent / 2, "only {read} of {sent} messages can be decoded");
     net.put("new", "v");
     assert_eq!(net.get("new"), "v");
 }
@@ -284,9 +272,7 @@ fn absurd_replacements(value: &Value) -> Vec<Value> {
             let far = [0, 1, MAX_NUMBER, u64::MAX];
             near.into_iter().chain(far).map(Value::from).collect()
         }
-        Value::String(_) => ["", "0000", "0001", "0002", "0777", "FFFF", "\"\n[9]"]
-            .map(Value::from)
-            .to_vec(),
+        Value::String(_) => ["", "0000", "0001", "0002", "0777", "FFFF", "\"\n[9]"].map(Value::from).to_vec(),
         Value::Bool(flag) => vec![json!(!flag)],
         _ => vec![],
     }
@@ -321,9 +307,6 @@ fn large_values_are_stored_and_those_beyond_the_limit_refused() {
         }
         std::thread::sleep(Duration::from_millis(1));
     };
-    assert_eq!(
-        (&answer["type"], &answer["MID"]),
-        (&json!("fail"), &json!("too large"))
-    );
+    assert_eq!((&answer["type"], &answer["MID"]), (&json!("fail"), &json!("too large")));
     assert_eq!(net.get("k"), "");
 }

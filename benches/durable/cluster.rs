@@ -94,12 +94,7 @@ impl Cluster {
     /// Returns how often the leader has synced its log to disk.
     pub(crate) fn syncs(&self) -> u64 {
         let leader = &self.members[self.leader().expect("a leader")];
-        leader
-            .writer
-            .as_ref()
-            .expect("it has a disk")
-            .progress()
-            .syncs
+        leader.writer.as_ref().expect("it has a disk").progress().syncs
     }
 
     /// Whether a replica has committed less than the leader.
@@ -178,17 +173,11 @@ impl Cluster {
         replica.advance(self.now);
         for output in replica.outputs() {
             match output {
-                Output::Send { to, peer_message } => {
-                    self.in_flight
-                        .push_back((Id(index as u16), to, peer_message))
-                }
+                Output::Send { to, peer_message } => self.in_flight.push_back((Id(index as u16), to, peer_message)),
                 Output::Answer(_) => self.answered += 1,
             }
         }
-        if writer
-            .as_ref()
-            .is_some_and(|writer| replicas::store(replica, writer))
-        {
+        if writer.as_ref().is_some_and(|writer| replicas::store(replica, writer)) {
             self.snapshots += 1;
         }
         if let (Some(steps), Some(began)) = (&mut self.step_times, began) {

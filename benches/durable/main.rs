@@ -43,9 +43,7 @@ fn main() {
     let arguments = std::env::args().skip(1).filter(|it| it != "--bench");
     let is_row = |name: &String| ROWS.iter().any(|(row, _)| row == name);
     let (rows, directories): (Vec<String>, Vec<String>) = arguments.partition(is_row);
-    let directory = directories
-        .first()
-        .map_or(PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from);
+    let directory = directories.first().map_or(PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from);
     let directory = directory.join("durable");
     println!("puts of {PUT_BYTES} bytes, in {}", directory.display());
     for (name, measure) in ROWS {
@@ -74,9 +72,7 @@ fn bytes(directory: &Path) {
     let (each, _) = measure(NO_SNAPSHOTS, "log", KEYS);
     println!("bytes written for a put, without snapshots: {each:.2} times the put; wanted: 1.3");
     let (each, snapshots) = measure(EARLY_SNAPSHOTS, "snapshots", 5 * KEYS);
-    println!(
-        "  with them, {KEYS} keys put again and again, {snapshots} snapshots: {each:.2} times; wanted: 2.5"
-    );
+    println!("  with them, {KEYS} keys put again and again, {snapshots} snapshots: {each:.2} times; wanted: 2.5");
 }
 
 /// Returns the number of bytes that this process has written to files.
@@ -138,9 +134,7 @@ fn write_bare(writers: &[Sender<Sender<()>>], wanted: usize) -> Duration {
 fn put(directory: &Path) {
     const BLOCKS: u64 = 20;
     const BLOCK: u64 = 100;
-    let writers: Vec<_> = (0..3)
-        .map(|number| spawn_writer(directory, number))
-        .collect();
+    let writers: Vec<_> = (0..3).map(|number| spawn_writer(directory, number)).collect();
     let mut cluster = Cluster::new("plan=star", Some(directory));
     let mut times = [const { Vec::new() }; 3];
     for _ in 0..BLOCKS {

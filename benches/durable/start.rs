@@ -29,18 +29,9 @@ const ID: Id = Id(0);
 const TERM: Term = Term(1);
 
 fn put(number: u64) -> Arc<Put> {
-    let key = format!(
-        "key {:010}",
-        number.wrapping_mul(0x9e37_79b9_7f4a_7c15) % KEYS
-    );
+    let key = format!("key {:010}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15) % KEYS);
     let value = format!("{number:0width$x}", width = PUT_BYTES - key.len());
-    Arc::new(Put {
-        key,
-        value,
-        client: Id(0x15),
-        mid: format!("{number:08x}"),
-        answerer: ID,
-    })
+    Arc::new(Put { key, value, client: Id(0x15), mid: format!("{number:08x}"), answerer: ID })
 }
 
 /// Measures a replica's startup time. The baseline is loading the same amount of data from a plain file into a hash
@@ -50,9 +41,7 @@ pub(crate) fn start(directory: &Path) {
     let entries = create_directory(&path);
     let bare = directory.join("bare");
     let puts = (1..=KEYS).chain(1..=entries).map(put);
-    let texts: Vec<String> = puts
-        .map(|put| format!("{}{}", put.key, put.value))
-        .collect();
+    let texts: Vec<String> = puts.map(|put| format!("{}{}", put.key, put.value)).collect();
     fs::write(&bare, texts.concat()).expect("written");
     drop(texts);
     let mut times = [const { Vec::new() }; 3];
@@ -71,10 +60,7 @@ pub(crate) fn start(directory: &Path) {
             now = now + Duration::from_millis(1);
             replica.advance(now);
             if let Some(write) = replica.take_write() {
-                replica.receive(
-                    now,
-                    leasekv::replica::Input::Durable(write.consensus.number),
-                );
+                replica.receive(now, leasekv::replica::Input::Durable(write.consensus.number));
             }
         }
         times[2].push(processor_time() - began);
@@ -103,14 +89,8 @@ fn create_directory(path: &Path) -> u64 {
     (1..=KEYS).for_each(|number| {
         store.apply(&put(number));
     });
-    let last = LogId {
-        term: TERM,
-        index: Index(KEYS),
-    };
-    let first = LogId {
-        term: TERM,
-        index: Index(1),
-    };
+    let last = LogId { term: TERM, index: Index(KEYS) };
+    let first = LogId { term: TERM, index: Index(1) };
     let snapshot = Snapshot {
         last,
         configuration: None,
@@ -144,10 +124,8 @@ fn create_directory(path: &Path) -> u64 {
         if entries * PUT_BYTES as u64 >= LOG_BYTES {
             return entries;
         }
-        let more = (entries + 1..=entries + 4_096).map(|number| Entry {
-            term: TERM,
-            payload: Payload::Command(Command::Put(put(number))),
-        });
+        let more = (entries + 1..=entries + 4_096)
+            .map(|number| Entry { term: TERM, payload: Payload::Command(Command::Put(put(number))) });
         write.consensus = Remembered {
             number: number + 1,
             snapshot: None,

@@ -7,9 +7,7 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use leasekv_server::redis::{
-    Args, Keyspace, Limits, Parser, Protocol, Reply, find, look_up, pack, unpack,
-};
+use leasekv_server::redis::{Args, Keyspace, Limits, Parser, Protocol, Reply, find, look_up, pack, unpack};
 
 /// The number of requests that are parsed and run together, as if one read from a socket had returned them.
 const BATCH_SIZE: u64 = 256;
@@ -48,10 +46,7 @@ fn measure_sets(keyspace: &mut Keyspace, keys: u64, stride: u64, value: &str) {
         answers.clear();
         let begun = Instant::now();
         let mut at = 0;
-        while let Some(args) = parser
-            .next(&input, &mut at, &Limits::default())
-            .expect("requests")
-        {
+        while let Some(args) = parser.next(&input, &mut at, &Limits::default()).expect("requests") {
             black_box(look_up(&args).expect("a command"));
             pack(&args, &mut log);
         }
@@ -74,11 +69,7 @@ fn measure_sets(keyspace: &mut Keyspace, keys: u64, stride: u64, value: &str) {
         writing += begun.elapsed();
     }
     let each = |time: Duration| time.as_nanos() as u64 / keys;
-    println!(
-        "SET: {} ns to read and pack, {} ns to unpack and run",
-        each(reading),
-        each(writing)
-    );
+    println!("SET: {} ns to read and pack, {} ns to unpack and run", each(reading), each(writing));
 }
 
 fn measure_gets(keyspace: &Keyspace, keys: u64) {
@@ -88,18 +79,10 @@ fn measure_gets(keyspace: &Keyspace, keys: u64) {
         answers.clear();
         let begun = Instant::now();
         let mut at = 0;
-        while let Some(args) = parser
-            .next(&input, &mut at, &Limits::default())
-            .expect("requests")
-        {
+        while let Some(args) = parser.next(&input, &mut at, &Limits::default()).expect("requests") {
             let spec = look_up(&args).expect("a command");
             assert!(!keyspace.read_needs_entry(spec, &args, 0));
-            keyspace.read(
-                spec,
-                &args,
-                0,
-                &mut Reply::new(Protocol::Resp2, &mut answers),
-            );
+            keyspace.read(spec, &args, 0, &mut Reply::new(Protocol::Resp2, &mut answers));
         }
         reading += begun.elapsed();
     }
@@ -122,10 +105,7 @@ fn main() {
     println!("{keys} new keys");
     measure_sets(&mut keyspace, keys, STRIDES[0], &"x".repeat(256));
     let counted = keyspace.bytes() as u64 / keys;
-    println!(
-        "memory: {} bytes a key, by its own count {counted}",
-        (resident_bytes() - before) / keys
-    );
+    println!("memory: {} bytes a key, by its own count {counted}", (resident_bytes() - before) / keys);
     println!("the same keys again");
     measure_sets(&mut keyspace, keys, STRIDES[1], &"y".repeat(256));
     measure_gets(&keyspace, keys);
@@ -156,8 +136,5 @@ fn main() {
             break;
         }
     }
-    println!(
-        "let go of it in {:?}, in steps of {longest:?} at most",
-        all.elapsed()
-    );
+    println!("let go of it in {:?}, in steps of {longest:?} at most", all.elapsed());
 }

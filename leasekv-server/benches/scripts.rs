@@ -41,14 +41,8 @@ const ENDLESS: [(&str, &str); 11] = [
     ("an empty loop", "while true do end"),
     ("caught errors", "while true do pcall(error) end"),
     ("commands", "while true do redis.call('get', KEYS[1]) end"),
-    (
-        "small tables",
-        "while true do local t = { {}, {}, {}, {} } end",
-    ),
-    (
-        "long strings",
-        "local s = ('x'):rep(1e7) for i = 1, 1e9 do local t = s .. i end",
-    ),
+    ("small tables", "while true do local t = { {}, {}, {}, {} } end"),
+    ("long strings", "local s = ('x'):rep(1e7) for i = 1, 1e9 do local t = s .. i end"),
     (
         "comparisons of long strings",
         "local a = ('x'):rep(1e7) .. 'a' local b = ('x'):rep(1e7) .. 'b' while true do local c = a < b end",
@@ -61,18 +55,9 @@ const ENDLESS: [(&str, &str); 11] = [
         "the first key of a table that was emptied",
         "local t = {} for i = 1, 1e6 do t[i] = i end for i = 1, 1e6 - 1 do t[i] = nil end while true do next(t) end",
     ),
-    (
-        "a pattern",
-        "return ('a'):rep(1000):find(('a*'):rep(20) .. 'b')",
-    ),
-    (
-        "sorting",
-        "local t = {} for i = 1, 1e5 do t[i] = i .. '' end while true do table.sort(t) end",
-    ),
-    (
-        "a table that shares its parts",
-        "local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)",
-    ),
+    ("a pattern", "return ('a'):rep(1000):find(('a*'):rep(20) .. 'b')"),
+    ("sorting", "local t = {} for i = 1, 1e5 do t[i] = i .. '' end while true do table.sort(t) end"),
+    ("a table that shares its parts", "local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)"),
 ];
 
 /// Gives canned replies, and watches the time.
@@ -90,9 +75,7 @@ impl Runner for Stub {
                 reply.array(JOBS);
                 let padding = "x".repeat(340);
                 for id in 0..JOBS {
-                    reply.bulk(
-                        format!(r#"{{"a":"{padding}","id":{id},"b":"{padding}"}}"#).as_bytes(),
-                    );
+                    reply.bulk(format!(r#"{{"a":"{padding}","id":{id},"b":"{padding}"}}"#).as_bytes());
                 }
             }
             _ => reply.integer(1),
@@ -114,21 +97,10 @@ fn measure(text: &str, runs: u32) -> (Result<(), Failure>, Duration, Duration) {
     let first = Instant::now();
     let run = |_| {
         let begun = Instant::now();
-        let mut stub = Stub {
-            begun,
-            last_asked: begun,
-            longest_gap: Duration::ZERO,
-        };
+        let mut stub = Stub { begun, last_asked: begun, longest_gap: Duration::ZERO };
         let mut bytes = Vec::new();
         let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
-        let result = script::run(
-            Script { sha1, text },
-            &args,
-            false,
-            0,
-            &mut stub,
-            &mut reply,
-        );
+        let result = script::run(Script { sha1, text }, &args, false, 0, &mut stub, &mut reply);
         black_box(bytes);
         (result, stub.longest_gap)
     };

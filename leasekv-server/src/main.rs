@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use leasekv_server::launcher;
 use leasekv_server::server::backup::reading::{self, Flaw};
-use leasekv_server::server::config::options::{
-    self, GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY,
-};
+use leasekv_server::server::config::options::{self, GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY};
 use leasekv_server::server::config::settings::{
     ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices,
 };
@@ -90,28 +88,20 @@ const MEMBER_OPTIONS: &[OptionSpec] = &[
 ];
 
 fn main() -> ExitCode {
-    let mut arguments: Vec<String> = std::env::args_os()
-        .skip(1)
-        .map(|argument| argument.to_string_lossy().into_owned())
-        .collect();
+    let mut arguments: Vec<String> =
+        std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
     let has = |wanted: &str| arguments.iter().any(|argument| argument == wanted);
     if arguments.first().is_some_and(|first| first == "cluster") {
         return launcher::main(arguments.split_off(1));
     }
     if arguments.first().is_some_and(|first| first == "member") {
         if has("--help") || has("-h") {
-            return print(&format!(
-                "{MEMBER_HELP}{}{MEMBER_MORE}",
-                options::help(MEMBER_OPTIONS)
-            ));
+            return print(&format!("{MEMBER_HELP}{}{MEMBER_MORE}", options::help(MEMBER_OPTIONS)));
         }
         return member(&arguments[1..]).unwrap_or_else(|problem| complain(&problem, 2));
     }
     if has("--help") || has("-h") {
-        let (all, config) = (
-            options::help(SERVER_OPTIONS),
-            options::help(COMMAND_LINE_OPTIONS),
-        );
+        let (all, config) = (options::help(SERVER_OPTIONS), options::help(COMMAND_LINE_OPTIONS));
         return print(&format!("{HELP}{config}{all}{MORE}"));
     }
     if has("--version") {
@@ -130,9 +120,7 @@ fn main() -> ExitCode {
             Err(problem) => complain(&problem, 2),
         };
     }
-    env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("info"))
-        .format_target(false)
-        .init();
+    env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("info")).format_target(false).init();
     if let Some(warning) = marker::warning(&settings) {
         log::warn!("{warning}");
     }
@@ -154,10 +142,9 @@ enum Task {
 fn read(arguments: Vec<String>) -> Result<Task, String> {
     let (given, found) = read_options(arguments, COMMAND_LINE_OPTIONS)?;
     match (found.get("check-backup"), found.contains_key("dump")) {
-        (Some(_), true) => Err(
-            "--dump and --check-backup are separate commands: make the backup, then check it"
-                .to_owned(),
-        ),
+        (Some(_), true) => {
+            Err("--dump and --check-backup are separate commands: make the backup, then check it".to_owned())
+        }
         (Some(file), false) => Ok(Task::CheckBackup(file.clone())),
         (None, true) => read_settings(given, &found, Purpose::Dump).map(Task::Dump),
         (None, false) => read_settings(given, &found, Purpose::Serve).map(Task::Serve),
@@ -167,10 +154,7 @@ fn read(arguments: Vec<String>) -> Result<Task, String> {
 /// Runs `--check-backup`.
 fn check_backup(file: &str) -> ExitCode {
     let (name, checked) = match file {
-        "-" => (
-            "the standard input",
-            reading::check(std::io::stdin().lock()),
-        ),
+        "-" => ("the standard input", reading::check(std::io::stdin().lock())),
         _ => {
             let opened = File::open(file).map(BufReader::new).map_err(Flaw::from);
             (file, opened.and_then(reading::check))
@@ -192,19 +176,14 @@ fn check_backup(file: &str) -> ExitCode {
 }
 
 /// Checks the options, including `--skip-entry` in `found`.
-fn read_settings(
-    given: GivenOptions,
-    found: &BTreeMap<&str, String>,
-    purpose: Purpose,
-) -> Result<Settings, String> {
+fn read_settings(given: GivenOptions, found: &BTreeMap<&str, String>, purpose: Purpose) -> Result<Settings, String> {
     let mut settings = Settings::read(given, |name| std::env::var_os(name), purpose)?;
     if let Some(indices) = found.get(SKIP_ENTRY.name) {
         if purpose != Purpose::Dump {
             return Err("--skip-entry works only with --dump and `member recover`".to_owned());
         }
-        settings.skipped_entries = read_indices(indices).ok_or(format!(
-            "--skip-entry {indices:?}: expected the index of an entry, at least 1"
-        ))?;
+        settings.skipped_entries = read_indices(indices)
+            .ok_or(format!("--skip-entry {indices:?}: expected the index of an entry, at least 1"))?;
     }
     Ok(settings)
 }
@@ -239,10 +218,7 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
     let settings = |purpose| read_settings(given, &found, purpose);
     let done = if command == ["recover"] {
         if found.contains_key("at") {
-            return Err(
-                "--at: recover works in the directory that --data names, not at a running server"
-                    .to_owned(),
-            );
+            return Err("--at: recover works in the directory that --data names, not at a running server".to_owned());
         }
         let mut settings = settings(Purpose::Dump)?;
         settings.is_forced = found.contains_key("force");
@@ -258,21 +234,17 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
         };
         let seconds = found.get("timeout").map_or("600", String::as_str);
         let timeout = seconds.parse::<u32>().ok().filter(|seconds| *seconds > 0);
-        let timeout = timeout.ok_or(format!(
-            "--timeout {seconds:?}: expected whole seconds, at least 1"
-        ))?;
+        let timeout = timeout.ok_or(format!("--timeout {seconds:?}: expected whole seconds, at least 1"))?;
         let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {reason}"));
         let timeout = Duration::from_secs(timeout.into());
         if command == ["verify"] {
-            return Ok(
-                match members::verifying::verify(at, &settings, timeout, report) {
-                    Ok(verdict) => {
-                        print(&verdict.text);
-                        ExitCode::from(u8::from(!verdict.are_equal))
-                    }
-                    Err(problem) => complain(&problem, 1),
-                },
-            );
+            return Ok(match members::verifying::verify(at, &settings, timeout, report) {
+                Ok(verdict) => {
+                    print(&verdict.text);
+                    ExitCode::from(u8::from(!verdict.are_equal))
+                }
+                Err(problem) => complain(&problem, 1),
+            });
         }
         members::asking::submit(at, &request, &settings, timeout, report)
     };
@@ -282,9 +254,7 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
 /// Validates the arguments of `leasekv-server member`, and turns them into a request for the server.
 fn member_request<'a>(command: &[&'a str]) -> Result<Vec<&'a str>, String> {
     let id = |text| {
-        read_id(text).map(|_| text).ok_or(format!(
-            "{text:?}: expected a member's ID, as `member list` shows it"
-        ))
+        read_id(text).map(|_| text).ok_or(format!("{text:?}: expected a member's ID, as `member list` shows it"))
     };
     let id_or_address = |text| match read_address(text) {
         Some(_) => Ok(text),

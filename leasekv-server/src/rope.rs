@@ -66,9 +66,7 @@ pub fn free_some(branches: usize) {
 impl<T: Element> Drop for Node<T> {
     fn drop(&mut self) {
         if let Node::Branch(children) = self
-            && children
-                .iter()
-                .any(|child| Arc::strong_count(&child.node) == 1)
+            && children.iter().any(|child| Arc::strong_count(&child.node) == 1)
         {
             free_queue().push(Box::new(std::mem::take(children)));
         }
@@ -119,12 +117,7 @@ impl<T: Element> Rope<T> {
 
     /// The elements in a range of positions. Positions beyond the end are ignored.
     pub fn range(&self, range: Range<usize>) -> Iter<'_, T> {
-        Iter {
-            rope: self,
-            range: range.start..range.end.min(self.len()),
-            front: &[],
-            back: &[],
-        }
+        Iter { rope: self, range: range.start..range.end.min(self.len()), front: &[], back: &[] }
     }
 
     pub fn iter(&self) -> Iter<'_, T> {
@@ -146,9 +139,7 @@ impl<T: Element> Rope<T> {
                     return Some((skipped + at, &elements[at]));
                 }
                 Node::Branch(children) => {
-                    let at = children
-                        .partition_point(|child| is_before(&child.first))
-                        .checked_sub(1)?;
+                    let at = children.partition_point(|child| is_before(&child.first)).checked_sub(1)?;
                     skipped += children[..at].iter().map(|child| child.len).sum::<usize>();
                     tree = &children[at];
                 }
@@ -195,10 +186,7 @@ impl<T: Element> Rope<T> {
     ///
     /// If the position is out of range.
     pub fn set(&mut self, at: usize, element: T) {
-        self.0
-            .as_mut()
-            .expect("the element exists")
-            .set(at, element);
+        self.0.as_mut().expect("the element exists").set(at, element);
     }
 
     /// Removes the element at a position, if there is one.
@@ -256,11 +244,9 @@ impl<T: Element> Node<T> {
     fn summary(&self) -> (usize, usize, T) {
         match self {
             Node::Leaf(all) => (all.len(), all.iter().map(T::bytes).sum(), all[0].clone()),
-            Node::Branch(all) => (
-                all.iter().map(|it| it.len).sum(),
-                all.iter().map(|it| it.bytes).sum(),
-                all[0].first.clone(),
-            ),
+            Node::Branch(all) => {
+                (all.iter().map(|it| it.len).sum(), all.iter().map(|it| it.bytes).sum(), all[0].first.clone())
+            }
         }
     }
 }
@@ -269,12 +255,7 @@ impl<T: Element> Tree<T> {
     fn of(node: Node<T>) -> Tree<T> {
         free_some(1);
         let (len, bytes, first) = node.summary();
-        Tree {
-            node: Arc::new(node),
-            len,
-            bytes,
-            first,
-        }
+        Tree { node: Arc::new(node), len, bytes, first }
     }
 
     fn summarize(&mut self) {
@@ -328,13 +309,10 @@ impl<T: Element> Tree<T> {
             Node::Branch(children) => {
                 let first = locate(children, &mut { range.start });
                 children.retain_mut(|child| {
-                    let rest =
-                        range.start.saturating_sub(child.len)..range.end.saturating_sub(child.len);
+                    let rest = range.start.saturating_sub(child.len)..range.end.saturating_sub(child.len);
                     child.remove(std::mem::replace(&mut range, rest))
                 });
-                (first.saturating_sub(1)..=first)
-                    .rev()
-                    .for_each(|left| merge_if_small(children, left));
+                (first.saturating_sub(1)..=first).rev().for_each(|left| merge_if_small(children, left));
             }
         }
         self.summarize();
@@ -428,13 +406,8 @@ mod tests {
         let (mut rope, mut vector, mut copies) = (Rope::default(), Vec::new(), Vec::new());
         for step in 0..200_000 {
             let number = rng.random_range(0..20_000_usize);
-            let found = rope
-                .search(|it: &usize| (it / 2).cmp(&(number / 2)))
-                .map(|(at, _)| at);
-            assert_eq!(
-                found,
-                vector.binary_search_by_key(&(number / 2), |it| it / 2)
-            );
+            let found = rope.search(|it: &usize| (it / 2).cmp(&(number / 2))).map(|(at, _)| at);
+            assert_eq!(found, vector.binary_search_by_key(&(number / 2), |it| it / 2));
             let is_growing = step / 20_000 % 2 == 0;
             match found {
                 Ok(at) if is_growing => {
@@ -446,9 +419,7 @@ mod tests {
                     vector.insert(at, number);
                 }
                 Ok(at) | Err(at) => {
-                    let end = vector
-                        .len()
-                        .min(at + if step % 3_000 == 0 { number / 8 } else { 1 });
+                    let end = vector.len().min(at + if step % 3_000 == 0 { number / 8 } else { 1 });
                     rope.remove_range(at..end);
                     vector.drain(at..end);
                 }
@@ -459,10 +430,7 @@ mod tests {
         }
         for (rope, vector) in copies {
             assert!(rope.iter().eq(&vector) && rope.iter().rev().eq(vector.iter().rev()));
-            assert_eq!(
-                (rope.len(), rope.bytes()),
-                (vector.len(), vector.iter().sum())
-            );
+            assert_eq!((rope.len(), rope.bytes()), (vector.len(), vector.iter().sum()));
         }
     }
 

@@ -33,16 +33,14 @@ const RETRY_AFTER: Duration = Duration::from_millis(2);
 
 fn main() -> ExitCode {
     // `cargo bench` adds the argument `--bench`.
-    let arguments: Vec<String> = std::env::args()
-        .skip(1)
-        .filter(|argument| argument != "--bench")
-        .collect();
+    let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let done = match arguments.as_slice() {
         [port, own, peers @ ..] if !peers.is_empty() => relay(port, own, peers),
         [] => compare(ROUNDS, LIFETIME_SECONDS),
         [rounds] => number(rounds).and_then(|rounds| compare(rounds, LIFETIME_SECONDS)),
-        [rounds, seconds] => number(rounds)
-            .and_then(|rounds| number(seconds).and_then(|seconds| compare(rounds, seconds))),
+        [rounds, seconds] => {
+            number(rounds).and_then(|rounds| number(seconds).and_then(|seconds| compare(rounds, seconds)))
+        }
         _ => unreachable!("three or more are a relay's"),
     };
     match done {
@@ -102,9 +100,7 @@ struct Relay {
 
 /// Acts as a minimal replica that only forwards puts, until the simulator exits.
 fn relay(port: &str, own: &str, peers: &[String]) -> Result<(), String> {
-    let port: u16 = port
-        .parse()
-        .map_err(|error| format!("port {port:?}: {error}"))?;
+    let port: u16 = port.parse().map_err(|error| format!("port {port:?}: {error}"))?;
     let mut all: Vec<&str> = peers.iter().map(String::as_str).chain([own]).collect();
     all.sort_unstable();
     let route = &all[..all.len().div_ceil(2)];
@@ -139,9 +135,7 @@ impl Relay {
             if waits_briefly == self.in_flight.is_empty() {
                 waits_briefly = !self.in_flight.is_empty();
                 let timeout = waits_briefly.then_some(RETRY_AFTER);
-                self.socket
-                    .set_read_timeout(timeout)
-                    .expect("a time above zero");
+                self.socket.set_read_timeout(timeout).expect("a time above zero");
             }
             match self.socket.recv(&mut bytes) {
                 Ok(length) => {
@@ -177,11 +171,7 @@ impl Relay {
         match &*datagram.r#type {
             "pass" if self.own == self.leader => self.complete_put(datagram, mid),
             "pass" => {
-                let passed = Datagram {
-                    src: self.own.as_str().into(),
-                    dst: self.next.as_str().into(),
-                    ..datagram
-                };
+                let passed = Datagram { src: self.own.as_str().into(), dst: self.next.as_str().into(), ..datagram };
                 write(&mut self.buffer, &passed);
                 self.send();
             }
@@ -204,10 +194,7 @@ impl Relay {
                 };
                 write(&mut self.buffer, &passed);
                 self.send();
-                let in_flight = InFlight {
-                    datagram: self.buffer.clone(),
-                    sent_at: Instant::now(),
-                };
+                let in_flight = InFlight { datagram: self.buffer.clone(), sent_at: Instant::now() };
                 self.in_flight.insert(mid.into_owned(), in_flight);
             }
             _ => {}
@@ -262,13 +249,8 @@ fn compare(rounds: u64, seconds: u64) -> Result<(), String> {
     let bare = std::env::current_exe().map_err(|error| format!("this program: {error}"))?;
     let leasekv = Path::new(env!("CARGO_BIN_EXE_leasekv-sim"));
     let directory = tempfile::tempdir().map_err(|error| format!("a directory: {error}"))?;
-    println!(
-        "{rounds} runs of each over {seconds} s, in turns; medians of the runs' medians, in ms"
-    );
-    println!(
-        "{:<14} {:>10} {:>10} {:>7} {:>22}",
-        "", "bare relay", "leasekv", "ratio", "per request, ratio"
-    );
+    println!("{rounds} runs of each over {seconds} s, in turns; medians of the runs' medians, in ms");
+    println!("{:<14} {:>10} {:>10} {:>7} {:>22}", "", "bare relay", "leasekv", "ratio", "per request, ratio");
     for name in CONFIGS {
         let config = directory.path().join(format!("{name}.json"));
         shorten(name, seconds, &config)?;
@@ -295,11 +277,7 @@ fn compare(rounds: u64, seconds: u64) -> Result<(), String> {
             bare.per_request,
             leasekv.per_request,
             leasekv.per_request / bare.per_request,
-            if ratio > MAX_RATIO {
-                " above the bound"
-            } else {
-                ""
-            },
+            if ratio > MAX_RATIO { " above the bound" } else { "" },
         );
     }
     println!("The bound is {MAX_RATIO}, for the medians over all answers.");
@@ -308,17 +286,12 @@ fn compare(rounds: u64, seconds: u64) -> Result<(), String> {
 
 /// Writes one of the university course's configs, shortened to `seconds` at the same rate of requests.
 fn shorten(name: &str, seconds: u64, into: &Path) -> Result<(), String> {
-    let path =
-        Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join(format!("configs/{name}.json"));
+    let path = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join(format!("configs/{name}.json"));
     let text = std::fs::read_to_string(&path);
     let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
     let mut config: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-    let whole = config["lifetime"]
-        .as_u64()
-        .ok_or("a lifetime in whole seconds is expected")?;
-    let requests = config["requests"]
-        .as_u64()
-        .ok_or("a number of requests is expected")?;
+    let whole = config["lifetime"].as_u64().ok_or("a lifetime in whole seconds is expected")?;
+    let requests = config["requests"].as_u64().ok_or("a number of requests is expected")?;
     config["requests"] = json!((requests * seconds).div_ceil(whole));
     config["lifetime"] = json!(seconds);
     config["end_wait"] = json!(1);

@@ -44,16 +44,7 @@ fn main() -> ExitCode {
         println!("{mode} time; latency per request, from its first attempt to its ok");
         println!(
             "{:>9} {:>8} {:>10} {:>10} {:>7} {:>7} {:>9} {:>10} {:>9} {:>9}",
-            "offered/s",
-            "ok/s",
-            "p50",
-            "p99",
-            "fail",
-            "lost",
-            "redirects",
-            "duplicates",
-            "msgs/put",
-            "honest"
+            "offered/s", "ok/s", "p50", "p99", "fail", "lost", "redirects", "duplicates", "msgs/put", "honest"
         );
         for &rate in &rates {
             match play(mode, rate) {
@@ -89,10 +80,7 @@ fn play(mode: &str, rate: u64) -> Result<String, String> {
         }},
     });
     std::fs::write(&config, text.to_string()).map_err(|error| error.to_string())?;
-    let (results, history) = (
-        config.with_extension("results"),
-        config.with_extension("history"),
-    );
+    let (results, history) = (config.with_extension("results"), config.with_extension("history"));
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
     if mode == "virtual" {
         command.arg("--virtual");

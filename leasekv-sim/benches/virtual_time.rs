@@ -19,14 +19,7 @@ use leasekv_sim::verdict::history_check::Linearizability;
 use leasekv_sim::verdict::samples::Sample;
 use leasekv_sim::verdict::scoring::judge;
 
-const CONFIGS: [&str; 6] = [
-    "advanced-4",
-    "advanced-2",
-    "simple-2",
-    "crash-4",
-    "extra/contention",
-    "extra/chaos",
-];
+const CONFIGS: [&str; 6] = ["advanced-4", "advanced-2", "simple-2", "crash-4", "extra/contention", "extra/chaos"];
 /// The number of seeds for each config.
 const SEEDS: u64 = 100;
 /// The number of runs for each seed. The shortest time counts.
@@ -53,14 +46,8 @@ fn timed<T>(what: impl FnOnce() -> T) -> (Duration, T) {
 
 fn measure(config: &Arc<Config>, seed: u64) -> Timings {
     let order = RunSpec::new(Arc::clone(config), seed);
-    let without_checks = RunSpec {
-        check_steps: false,
-        ..order.clone()
-    };
-    let without_history = RunSpec {
-        keep_history: false,
-        ..order.clone()
-    };
+    let without_checks = RunSpec { check_steps: false, ..order.clone() };
+    let without_history = RunSpec { keep_history: false, ..order.clone() };
     let mut with_disks = order.clone();
     with_disks.options.consensus.storage = Storage::Stable;
     let Run { report, steps, .. } = run(&order);
@@ -90,10 +77,7 @@ fn measure(config: &Arc<Config>, seed: u64) -> Timings {
             (&mut timings.without_checks, play(&without_checks)),
             (&mut timings.without_history, play(&without_history)),
             (&mut timings.with_disks, play(&with_disks)),
-            (
-                &mut timings.linearizability,
-                timed(|| Linearizability::of(history)).0,
-            ),
+            (&mut timings.linearizability, timed(|| Linearizability::of(history)).0),
             (&mut timings.verdict, timed(verdict).0),
         ];
         for (fastest, time) in measured {
@@ -126,18 +110,14 @@ fn main() {
         "speed with disks"
     );
     for name in CONFIGS {
-        let file = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-            .join("configs")
-            .join(format!("{name}.json"));
+        let file = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs").join(format!("{name}.json"));
         let config = Arc::new(Config::load(&file).expect("a config of this repository"));
         // Warm up the caches, and discard the result.
         measure(&config, 0);
         let timings: Vec<Timings> = (0..SEEDS).map(|seed| measure(&config, seed)).collect();
         let whole = median(&timings, |taken| taken.total);
         let steps = median(&timings, |taken| taken.steps);
-        let share = |part: fn(&Timings) -> Duration| {
-            100.0 * median(&timings, part).as_secs_f64() / whole.as_secs_f64()
-        };
+        let share = |part: fn(&Timings) -> Duration| 100.0 * median(&timings, part).as_secs_f64() / whole.as_secs_f64();
         let parts = [
             share(|taken| taken.total.saturating_sub(taken.without_checks)),
             // The time spent recording the clients' history. Turning the history off also turns off the linearizability

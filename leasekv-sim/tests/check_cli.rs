@@ -31,10 +31,7 @@ fn history(got: &str) -> String {
 fn check(text: &str) -> Output {
     let directory = TempDir::new().unwrap();
     fs::write(directory.path().join("h.jsonl"), text).unwrap();
-    simulator(&["--check", "h.jsonl"])
-        .current_dir(directory.path())
-        .output()
-        .unwrap()
+    simulator(&["--check", "h.jsonl"]).current_dir(directory.path()).output().unwrap()
 }
 
 fn simulator(arguments: &[&str]) -> Command {
@@ -59,20 +56,14 @@ fn error_message(output: &Output) -> String {
 #[test]
 fn a_linearizable_history_is_one_line_and_status_0() {
     let output = check(&history("v"));
-    assert_eq!(
-        stable_stdout(&output),
-        "h.jsonl: linearizable, 2 operations on 1 keys\n"
-    );
+    assert_eq!(stable_stdout(&output), "h.jsonl: linearizable, 2 operations on 1 keys\n");
     assert_eq!(output.status.code(), Some(0));
 }
 
 #[test]
 fn an_empty_history_is_an_error() {
     let output = check("");
-    assert_eq!(
-        error_message(&output),
-        "error: h.jsonl: there is no operation to check\n"
-    );
+    assert_eq!(error_message(&output), "error: h.jsonl: there is no operation to check\n");
     assert_eq!(output.status.code(), Some(2));
 }
 
@@ -117,19 +108,12 @@ fn a_file_that_is_not_there_is_status_2() {
 
 #[test]
 fn a_minus_reads_the_standard_input() {
-    let mut child = simulator(&["--check", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = simulator(&["--check", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut input = child.stdin.take().unwrap();
     input.write_all(history("v").as_bytes()).unwrap();
     drop(input);
     let output = child.wait_with_output().unwrap();
-    assert_eq!(
-        stable_stdout(&output),
-        "standard input: linearizable, 2 operations on 1 keys\n"
-    );
+    assert_eq!(stable_stdout(&output), "standard input: linearizable, 2 operations on 1 keys\n");
     assert_eq!(output.status.code(), Some(0));
 }
 
@@ -138,20 +122,14 @@ fn the_status_tells_the_verdict_even_if_nobody_reads_it() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("h.jsonl");
     fs::write(&path, history("")).unwrap();
-    let status = simulator(&["--check", path.to_str().unwrap()])
-        .stdout(File::create("/dev/full").unwrap())
-        .status()
-        .unwrap();
+    let status =
+        simulator(&["--check", path.to_str().unwrap()]).stdout(File::create("/dev/full").unwrap()).status().unwrap();
     assert_eq!(status.code(), Some(1));
 }
 
 #[test]
 fn a_test_and_a_check_do_not_go_together() {
-    for arguments in [
-        &["--check", "h", "all"][..],
-        &["--check", "h", "--seed", "1"],
-        &[],
-    ] {
+    for arguments in [&["--check", "h", "all"][..], &["--check", "h", "--seed", "1"], &[]] {
         let output = simulator(arguments).output().unwrap();
         assert!(error_message(&output).contains("Usage"), "{arguments:?}");
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");

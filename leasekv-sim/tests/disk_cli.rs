@@ -12,22 +12,14 @@ use leasekv::id::Id;
 
 /// Opens a replica's directory, and creates it if necessary.
 fn open(path: &Path) -> Directory<RealFiles> {
-    let owner = DirectoryOwner {
-        seed: None,
-        cluster: 0xABC,
-        replica: Id(3),
-    };
+    let owner = DirectoryOwner { seed: None, cluster: 0xABC, replica: Id(3) };
     let opened = Directory::open(path, owner, Settings::default(), |_| Ok(()));
     opened.expect("a new directory").0
 }
 
 /// Runs the simulator with `--disk` on a directory. Returns the exit status and everything that was printed.
 fn show(path: &Path) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
-        .arg("--disk")
-        .arg(path)
-        .output()
-        .expect("it runs");
+    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim")).arg("--disk").arg(path).output().expect("it runs");
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8(text).expect("text");
     (output.status.code(), text)

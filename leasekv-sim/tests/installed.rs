@@ -22,10 +22,7 @@ impl Installed {
         let program = programs.path().join("leasekv-sim");
         // Use `cp` instead of `fs::copy`. If another test forked during `fs::copy`, its child would inherit the open
         // file. Running the copy would then fail with "Text file busy".
-        let copied = Command::new("cp")
-            .arg(env!("CARGO_BIN_EXE_leasekv-sim"))
-            .arg(program)
-            .status();
+        let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_leasekv-sim")).arg(program).status();
         assert!(copied.unwrap().success());
         let folder = TempDir::new().unwrap();
         Installed { programs, folder }
@@ -94,93 +91,44 @@ fn the_users_configs_win_over_the_built_in_ones() {
     let config = config.replace(r#""requests": 400"#, r#""requests": 123"#);
     installed.write("configs/crash-3.json", &config, 0o644);
     for (test, requests) in [("crash-3", 123), ("crash-4", 300)] {
-        installed.expect_success(&format!(
-            "leasekv-sim {test} --virtual --seed 1 --history h"
-        ));
+        installed.expect_success(&format!("leasekv-sim {test} --virtual --seed 1 --history h"));
         let history = fs::read_to_string(installed.folder.path().join("h")).unwrap();
         let has = |request: i32| history.contains(&format!(r#""request":{request},"#));
         assert!(has(requests - 1) && !has(requests), "{test}");
     }
     let said = installed.expect_refusal("leasekv-sim crash-4 -c configs --virtual");
-    assert!(
-        said.contains("crash-4: there is no such config; did you mean crash-3?"),
-        "{said}"
-    );
+    assert!(said.contains("crash-4: there is no such config; did you mean crash-3?"), "{said}");
 }
 
 #[test]
 fn the_program_calls_itself_as_the_user_does() {
     let installed = Installed::new();
-    let usage =
-        "Usage: leasekv-sim [OPTIONS] TEST\n       leasekv-sim --from TRACE --report FILE\n";
-    assert!(
-        installed
-            .expect_success("leasekv-sim --help")
-            .contains(usage)
-    );
-    assert!(
-        installed
-            .expect_refusal("leasekv-sim --bogus")
-            .contains(usage)
-    );
+    let usage = "Usage: leasekv-sim [OPTIONS] TEST\n       leasekv-sim --from TRACE --report FILE\n";
+    assert!(installed.expect_success("leasekv-sim --help").contains(usage));
+    assert!(installed.expect_refusal("leasekv-sim --bogus").contains(usage));
     let script = "LEASEKV_COMMAND=../project/run leasekv-sim --help";
-    assert!(
-        installed
-            .expect_success(script)
-            .contains("Usage: ../project/run [OPTIONS] TEST\n")
-    );
+    assert!(installed.expect_success(script).contains("Usage: ../project/run [OPTIONS] TEST\n"));
 }
 
 #[test]
 fn the_suggested_commands_work() {
     let installed = Installed::new();
-    installed.write(
-        "forgets",
-        &format!("{SHEBANG}\nraise SystemExit('no port')\n"),
-        0o755,
-    );
-    let said = text(
-        &installed
-            .shell("leasekv-sim -r forgets simple-1 --virtual --seed 7")
-            .stdout,
-    );
-    let command = said
-        .lines()
-        .find_map(|line| line.strip_prefix("See:  "))
-        .expect(&said);
-    assert!(
-        command.starts_with("leasekv-sim -r ./forgets simple-1 "),
-        "{command}"
-    );
+    installed.write("forgets", &format!("{SHEBANG}\nraise SystemExit('no port')\n"), 0o755);
+    let said = text(&installed.shell("leasekv-sim -r forgets simple-1 --virtual --seed 7").stdout);
+    let command = said.lines().find_map(|line| line.strip_prefix("See:  ")).expect(&said);
+    assert!(command.starts_with("leasekv-sim -r ./forgets simple-1 "), "{command}");
     let again = installed.shell(command);
     assert_eq!(again.status.code(), Some(1));
-    assert!(
-        text(&again.stdout).ends_with("Wrote report.html (report)\n"),
-        "{again:?}"
-    );
+    assert!(text(&again.stdout).ends_with("Wrote report.html (report)\n"), "{again:?}");
 
-    installed.write(
-        "waits",
-        &format!("{SHEBANG}\nimport threading\nthreading.Thread().start()\n"),
-        0o755,
-    );
+    installed.write("waits", &format!("{SHEBANG}\nimport threading\nthreading.Thread().start()\n"), 0o755);
     let said = installed.expect_refusal("leasekv-sim -r waits simple-1 --virtual --seed 7");
     let (_, command) = said.trim_end().split_once(" In real time: ").expect(&said);
     let again = text(&installed.shell(command).stdout);
-    assert!(
-        again.contains("FAILED simple-1 (seed 7)"),
-        "{command}: {again}"
-    );
+    assert!(again.contains("FAILED simple-1 (seed 7)"), "{command}: {again}");
 
-    let said = text(
-        &installed
-            .shell("leasekv-sim -r forgets simple-1 --runs 1 --seed 7 --keep 'my runs'")
-            .stdout,
-    );
-    let command = said
-        .lines()
-        .find(|line| line.contains(" --from "))
-        .expect(&said);
+    let said = text(&installed.shell("leasekv-sim -r forgets simple-1 --runs 1 --seed 7 --keep 'my runs'").stdout);
+    let command = said.lines().find(|line| line.contains(" --from ")).expect(&said);
     installed.expect_success(command);
 }
 
@@ -191,39 +139,22 @@ fn the_courses_program_in_the_folder_plays() {
     installed.write("4730kvstore", &program, 0o755);
     let said = text(&installed.shell("leasekv-sim simple-1").stdout);
     let first = said.lines().next().unwrap();
-    assert!(
-        first.starts_with("# Running simple-1 with ./4730kvstore, seed "),
-        "{first}"
-    );
+    assert!(first.starts_with("# Running simple-1 with ./4730kvstore, seed "), "{first}");
     assert!(said.contains("]: here I am"), "{said}");
-    let said = text(
-        &installed
-            .shell("leasekv-sim all --virtual --seeds 1")
-            .stdout,
-    );
+    let said = text(&installed.shell("leasekv-sim all --virtual --seeds 1").stdout);
     let first = said.lines().next().unwrap();
-    assert!(
-        first.ends_with(" with ./4730kvstore in virtual time"),
-        "{first}"
-    );
+    assert!(first.ends_with(" with ./4730kvstore in virtual time"), "{first}");
 
     // `-r leasekv` selects the built-in replica. The option must also appear in the results file, as part of the
     // command that repeats the run.
-    let said = installed
-        .expect_success("leasekv-sim -r leasekv simple-1 --virtual --seed 1 --json results");
+    let said = installed.expect_success("leasekv-sim -r leasekv simple-1 --virtual --seed 1 --json results");
     assert!(said.contains("with the built-in replica leasekv"), "{said}");
     let result = fs::read_to_string(installed.folder.path().join("results")).unwrap();
-    assert!(
-        result.contains("leasekv-sim -r leasekv simple-1 --virtual --seed 1"),
-        "{result}"
-    );
+    assert!(result.contains("leasekv-sim -r leasekv simple-1 --virtual --seed 1"), "{result}");
 
     installed.write("4730kvstore", &program, 0o644);
     let said = installed.expect_refusal("leasekv-sim simple-1");
-    assert_eq!(
-        said,
-        "error: replica 4730kvstore: not executable; chmod +x 4730kvstore makes it so\n"
-    );
+    assert_eq!(said, "error: replica 4730kvstore: not executable; chmod +x 4730kvstore makes it so\n");
 }
 
 #[test]
@@ -231,11 +162,7 @@ fn a_program_that_a_shell_would_misread_is_refused_with_the_remedy() {
     let installed = Installed::new();
     let wanted = format!("the first line must be `{SHEBANG}`");
     for start in ["", "\u{feff}", "#!/no/such/python\n"] {
-        installed.write(
-            "kvstore",
-            &format!("{start}import os\nos.mkdir('x')\n"),
-            0o755,
-        );
+        installed.write("kvstore", &format!("{start}import os\nos.mkdir('x')\n"), 0o755);
         for time in ["", " --virtual"] {
             let said = installed.expect_refusal(&format!("leasekv-sim -r kvstore simple-1{time}"));
             assert!(said.starts_with("error: replica kvstore: "), "{said}");
@@ -245,8 +172,5 @@ fn a_program_that_a_shell_would_misread_is_refused_with_the_remedy() {
     }
     installed.write("kvstore", &format!("{SHEBANG}\r\nimport os\r\n"), 0o755);
     let said = installed.expect_refusal("leasekv-sim -r kvstore simple-1");
-    assert!(
-        said.contains(&format!("{wanted}, without the carriage return")),
-        "{said}"
-    );
+    assert!(said.contains(&format!("{wanted}, without the carriage return")), "{said}");
 }

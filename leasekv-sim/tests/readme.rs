@@ -31,14 +31,7 @@ const PROMPT: &str = "$ ";
 /// The placeholder for omitted lines of output.
 const LEFT_OUT: &str = "...";
 /// The command-line options whose value is an output file.
-const OUTPUT_OPTIONS: [&str; 6] = [
-    "--report",
-    "--trace",
-    "--json",
-    "--history",
-    "--gradescope",
-    "--junit",
-];
+const OUTPUT_OPTIONS: [&str; 6] = ["--report", "--trace", "--json", "--history", "--gradescope", "--junit"];
 
 /// A lock that keeps two tests from rewriting a documentation page at the same time.
 static PAGE_LOCK: Mutex<()> = Mutex::new(());
@@ -70,8 +63,7 @@ fn commands_in_the_pages_write_into_target_only() {
                 let file = pair[1].trim_end_matches(['`', '.', ',', ')']);
                 let is_a_name = file.contains('.');
                 assert!(
-                    !(OUTPUT_OPTIONS.contains(&pair[0]) && is_a_name)
-                        || file.starts_with("target/"),
+                    !(OUTPUT_OPTIONS.contains(&pair[0]) && is_a_name) || file.starts_with("target/"),
                     "{}: `{line}` writes {file}, expected a file in target/",
                     page.display()
                 );
@@ -103,25 +95,14 @@ fn links_lead_to_files_and_the_readme_to_every_page() {
     for page in pages() {
         let name = page.strip_prefix(ROOT).expect("a page is below the root");
         let name = name.to_str().expect("a name in plain letters");
-        assert!(
-            name == "README.md" || linked.contains(&name),
-            "README.md has no link to {name}"
-        );
+        assert!(name == "README.md" || linked.contains(&name), "README.md has no link to {name}");
     }
 }
 
 /// All files that the documentation mentions must exist. So if a file is renamed, the documentation must be updated.
 #[test]
 fn files_that_the_pages_name_exist() {
-    const DIRECTORIES: [&str; 7] = [
-        "src",
-        "tests",
-        "benches",
-        "examples",
-        "configs",
-        "leasekv-sim",
-        "leasekv-server",
-    ];
+    const DIRECTORIES: [&str; 7] = ["src", "tests", "benches", "examples", "configs", "leasekv-sim", "leasekv-server"];
     let mut files = Vec::new();
     for directory in DIRECTORIES {
         files.push(Path::new(ROOT).join(directory));
@@ -131,9 +112,7 @@ fn files_that_the_pages_name_exist() {
         let text = read(&page);
         let quoted = text.split('`').skip(1).step_by(2);
         let wanted = quoted.filter(|name| {
-            let is_path = DIRECTORIES
-                .iter()
-                .any(|directory| name.starts_with(&format!("{directory}/")));
+            let is_path = DIRECTORIES.iter().any(|directory| name.starts_with(&format!("{directory}/")));
             let is_plain = !name.contains([' ', '*', '<', '{']);
             is_plain && (is_path || name.ends_with(".rs"))
         });
@@ -166,10 +145,7 @@ fn options_in_the_readme_are_in_the_page_of_options() {
 #[test]
 fn readme_is_short() {
     let lines = read(&Path::new(ROOT).join("README.md")).lines().count();
-    assert!(
-        lines <= 200,
-        "README.md has {lines} lines, expected 200 at most"
-    );
+    assert!(lines <= 200, "README.md has {lines} lines, expected 200 at most");
 }
 
 /// Runs the autograder script from `docs/instructors.md` on a single test. A temporary directory stands in for
@@ -246,11 +222,7 @@ fn check_samples(wanted: impl Fn(&str) -> bool) {
         }
     }
     assert!(seen > 0, "no page has such a sample");
-    assert!(
-        stale.is_empty(),
-        "{}\nUPDATE_GOLDENFILES=1 writes the samples anew.",
-        stale.join("\n")
-    );
+    assert!(stale.is_empty(), "{}\nUPDATE_GOLDENFILES=1 writes the samples anew.", stale.join("\n"));
 }
 
 /// An example in the documentation: a code block with a command and its output.
@@ -274,9 +246,7 @@ fn samples(text: &str) -> Vec<Sample> {
         if !command.contains("./run ") || at == 0 || !lines[at - 1].starts_with("```") {
             continue;
         }
-        let more = lines[at + 1..]
-            .iter()
-            .map_while(|line| line.strip_prefix(PROMPT));
+        let more = lines[at + 1..].iter().map_while(|line| line.strip_prefix(PROMPT));
         let commands: Vec<&str> = std::iter::once(command).chain(more).collect();
         let rest = &lines[at + commands.len()..];
         let length = rest.iter().position(|line| line.starts_with("```"));
@@ -286,11 +256,7 @@ fn samples(text: &str) -> Vec<Sample> {
             let inside = line.strip_prefix("<!-- shown:")?.strip_suffix("-->")?;
             Some(inside.trim().to_owned())
         });
-        samples.push(Sample {
-            shown,
-            command: commands.join("\n"),
-            output: joined(&rest[..length]),
-        });
+        samples.push(Sample { shown, command: commands.join("\n"), output: joined(&rest[..length]) });
     }
     samples
 }
@@ -332,9 +298,7 @@ fn excerpt(output: &str, shown: Option<&str>) -> Result<String, String> {
                 .and_then(|rest| rest.strip_suffix('"'))
                 .ok_or_else(|| format!("shown: {quoted}, expected a text in quotes"))?;
             let position = lines[from..].iter().position(|l| l.starts_with(start));
-            position
-                .map(|position| from + position)
-                .ok_or_else(|| format!("no further line begins with {quoted}"))
+            position.map(|position| from + position).ok_or_else(|| format!("no further line begins with {quoted}"))
         };
         let (first, last) = item.split_once(" to ").unwrap_or((item, "one"));
         let first = find(next, first)?;
@@ -360,8 +324,7 @@ fn excerpt(output: &str, shown: Option<&str>) -> Result<String, String> {
 fn run(commands: &str) -> String {
     let temp_dir = tempfile::tempdir().expect("a directory");
     for name in ["configs", "examples"] {
-        std::os::unix::fs::symlink(Path::new(ROOT).join(name), temp_dir.path().join(name))
-            .expect("a link");
+        std::os::unix::fs::symlink(Path::new(ROOT).join(name), temp_dir.path().join(name)).expect("a link");
     }
     fs::create_dir(temp_dir.path().join("target")).expect("a directory");
     let mut output = String::new();
@@ -424,17 +387,12 @@ fn mask_numbers(text: &str) -> String {
         _ => word.to_owned(),
     };
     let line = |line: &str| line.split_whitespace().map(word).collect::<Vec<_>>();
-    text.lines()
-        .map(|text| line(text).join(" ") + "\n")
-        .collect()
+    text.lines().map(|text| line(text).join(" ") + "\n").collect()
 }
 
 /// Returns the targets of a page's links, except for links to web sites.
 fn links(text: &str) -> impl Iterator<Item = &str> {
-    text.split("](")
-        .skip(1)
-        .filter_map(|rest| rest.split(')').next())
-        .filter(|link| !link.starts_with("http"))
+    text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).filter(|link| !link.starts_with("http"))
 }
 
 /// Returns the anchors of a page's headings: `## Over Time` gives `over-time`.
@@ -442,9 +400,7 @@ fn anchors(text: &str) -> impl Iterator<Item = String> {
     let headings = text.lines().filter(|line| line.starts_with('#'));
     headings.map(|line| {
         let heading = line.trim_start_matches('#').trim().to_lowercase();
-        let kept = heading
-            .chars()
-            .filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+        let kept = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
         kept.map(|c| if c == ' ' { '-' } else { c }).collect()
     })
 }
@@ -464,10 +420,8 @@ fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
 /// Returns the paths of all documentation pages.
 fn pages() -> Vec<PathBuf> {
     let root = Path::new(ROOT);
-    let mut pages: Vec<PathBuf> = ["README.md", "NOTES.md", "CONTRIBUTING.md"]
-        .iter()
-        .map(|name| root.join(name))
-        .collect();
+    let mut pages: Vec<PathBuf> =
+        ["README.md", "NOTES.md", "CONTRIBUTING.md"].iter().map(|name| root.join(name)).collect();
     let directory = fs::read_dir(root.join("docs")).expect("docs/");
     pages.extend(
         directory

@@ -19,23 +19,15 @@ fn run_page_lists_the_options() {
     let help = run(&["--help"]);
     // In the output of `--help`, only the lines with options have this indentation. The descriptions are indented
     // further.
-    let is_option = |line: &&str| {
-        ["  -", "      -"]
-            .iter()
-            .any(|start| line.starts_with(start))
-    };
+    let is_option = |line: &&str| ["  -", "      -"].iter().any(|start| line.starts_with(start));
     let options = help.lines().filter(is_option).filter_map(|line| {
         let (_, rest) = line.split_once("--")?;
         rest.split([' ', ',']).next().map(str::to_owned)
     });
-    let program: Names = options
-        .filter(|it| !["help", "version"].contains(&it.as_str()))
-        .collect();
+    let program: Names = options.filter(|it| !["help", "version"].contains(&it.as_str())).collect();
     let page = first_column("run.md", "## Options");
     let page = page.iter().filter_map(|it| it.strip_prefix("--"));
-    let page: Names = page
-        .filter_map(|it| it.split(' ').next().map(str::to_owned))
-        .collect();
+    let page: Names = page.filter_map(|it| it.split(' ').next().map(str::to_owned)).collect();
     assert_eq!(page, program);
 }
 
@@ -51,10 +43,7 @@ fn configs_page_lists_the_keys() {
 
     let mut limits = first_column("configs.md", "## Limits");
     limits.insert("benchmarks".to_owned());
-    assert_eq!(
-        limits,
-        known_names(&config_with("tests", json!({"tea": 1})))
-    );
+    assert_eq!(limits, known_names(&config_with("tests", json!({"tea": 1}))));
 
     let disk = first_column("configs.md", "### Faults of the disks");
     assert_eq!(disk, known_names(&config_with("disk", json!({"tea": 1}))));
@@ -77,15 +66,10 @@ fn configs_page_lists_the_events_with_their_keys() {
 
 #[test]
 fn configs_page_lists_the_configs() {
-    for (directory, heading) in [
-        ("start", "### For the first steps"),
-        ("extra", "### For advanced replicas"),
-    ] {
+    for (directory, heading) in [("start", "### For the first steps"), ("extra", "### For advanced replicas")] {
         let files = fs::read_dir(Path::new(ROOT).join("configs").join(directory)).expect("configs");
         let files = files.map(|file| file.expect("a file").path());
-        let files: Names = files
-            .filter_map(|file| Some(file.file_stem()?.to_str()?.to_owned()))
-            .collect();
+        let files: Names = files.filter_map(|file| Some(file.file_stem()?.to_str()?.to_owned())).collect();
         assert_eq!(first_column("configs.md", heading), files);
     }
 }
@@ -93,10 +77,7 @@ fn configs_page_lists_the_configs() {
 #[test]
 fn output_page_lists_the_keys_of_the_results() {
     let results = written_lines("--json", "crash-3");
-    assert_eq!(
-        first_column("output.md", "## For programs"),
-        keys(&results[0])
-    );
+    assert_eq!(first_column("output.md", "## For programs"), keys(&results[0]));
 }
 
 #[test]
@@ -128,9 +109,7 @@ fn protocol_page_lists_the_keys_of_each_message() {
         let kind = line["type"].as_str().expect("a type");
         types.insert(kind.to_owned());
         let rows = rows("protocol.md", "## Messages");
-        let row = rows
-            .iter()
-            .find(|row| row.len() == 4 && row[2] == format!("`{kind}`"));
+        let row = rows.iter().find(|row| row.len() == 4 && row[2] == format!("`{kind}`"));
         let row = row.unwrap_or_else(|| panic!("docs/protocol.md has no `{kind}`"));
         let further = quoted(&row[3]);
         for key in keys(&line["data"]) {
@@ -145,9 +124,7 @@ fn protocol_page_lists_the_keys_of_each_message() {
 #[test]
 fn trace_page_describes_each_key_and_kind() {
     let page = page("trace.md");
-    let general: Names = quoted(page.split("\n## ").next().expect("an introduction"))
-        .into_iter()
-        .collect();
+    let general: Names = quoted(page.split("\n## ").next().expect("an introduction")).into_iter().collect();
     let mut found: BTreeMap<String, Names> = BTreeMap::new();
     for line in written_lines("--trace", "chaos-disks") {
         let event = line["event"].as_str().expect("an event").to_owned();
@@ -156,11 +133,7 @@ fn trace_page_describes_each_key_and_kind() {
         let kinds = ["fate", "effect", "kind", "role"].map(|key| line[key].as_str());
         names.extend(kinds.into_iter().flatten().map(str::to_owned));
         let log = &line["log"];
-        names.extend(
-            log.as_object()
-                .into_iter()
-                .flat_map(|log| log.keys().cloned()),
-        );
+        names.extend(log.as_object().into_iter().flat_map(|log| log.keys().cloned()));
         let entries = log["entries"].as_array().into_iter().flatten();
         names.extend(entries.filter_map(|entry| Some(entry[1].as_str()?.to_owned())));
     }
@@ -174,10 +147,8 @@ fn trace_page_describes_each_key_and_kind() {
             text.split(word).map(str::to_owned).collect::<Vec<_>>()
         };
         let described: Names = quoted(section).into_iter().flat_map(words).collect();
-        let missing: Vec<_> = names
-            .iter()
-            .filter(|name| !described.contains(*name) && !general.contains(*name))
-            .collect();
+        let missing: Vec<_> =
+            names.iter().filter(|name| !described.contains(*name) && !general.contains(*name)).collect();
         assert!(missing.is_empty(), "docs/trace.md, `{event}`: {missing:?}");
     }
 }
@@ -195,9 +166,7 @@ fn known_names(config: &Value) -> Names {
     let file = directory.path().join("wrong.json");
     fs::write(&file, config.to_string()).expect("a config");
     let error = run(&[file.to_str().expect("a plain name"), "--virtual"]);
-    let list = ["known are ", "one of "]
-        .iter()
-        .find_map(|start| Some(error.trim_end().split_once(start)?.1));
+    let list = ["known are ", "one of "].iter().find_map(|start| Some(error.trim_end().split_once(start)?.1));
     let list = list.unwrap_or_else(|| panic!("a list of names: {error}"));
     list.split(", ").map(str::to_owned).collect()
 }
@@ -209,9 +178,7 @@ fn written_lines(option: &str, config: &str) -> Vec<Value> {
     let name = file.to_str().expect("a plain name");
     run(&[config, "--virtual", "--seed", "1", option, name]);
     let text = fs::read_to_string(&file).expect("the file");
-    text.lines()
-        .map(|line| serde_json::from_str(line).expect("JSON"))
-        .collect()
+    text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
 /// Runs the simulator. Returns everything that it prints.
@@ -223,18 +190,11 @@ fn run(arguments: &[&str]) -> String {
         .args(arguments)
         .output()
         .expect("the bench runs");
-    [output.stdout, output.stderr]
-        .map(|text| String::from_utf8(text).expect("UTF-8"))
-        .concat()
+    [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("UTF-8")).concat()
 }
 
 fn keys(object: &Value) -> Names {
-    object
-        .as_object()
-        .expect("an object")
-        .keys()
-        .cloned()
-        .collect()
+    object.as_object().expect("an object").keys().cloned().collect()
 }
 
 fn page(name: &str) -> String {
@@ -249,19 +209,10 @@ fn rows(name: &str, heading: &str) -> Vec<Vec<String>> {
     assert!(!section.is_empty(), "docs/{name} has no `{heading}`");
     let is_row = |at: &usize| {
         let next = section.get(at + 1).unwrap_or(&"");
-        section[*at].starts_with("| ")
-            && !section[*at].starts_with("| ---")
-            && !next.starts_with("| ---")
+        section[*at].starts_with("| ") && !section[*at].starts_with("| ---") && !next.starts_with("| ---")
     };
     let rows = (0..section.len()).filter(is_row);
-    rows.map(|at| {
-        section[at]
-            .trim_matches('|')
-            .split(" | ")
-            .map(str::to_owned)
-            .collect()
-    })
-    .collect()
+    rows.map(|at| section[at].trim_matches('|').split(" | ").map(str::to_owned).collect()).collect()
 }
 
 /// Returns the names in the first column of each table in the section `heading` of the docs page `name`.

@@ -241,10 +241,7 @@ mod tests {
                 let now = pair.tick();
                 pair.follower.note_receiving(now, LEADER);
                 let sent: Vec<_> = pair.follower.drain_outbox().collect();
-                reports += sent
-                    .iter()
-                    .filter(|it| it.message.body.name() == "append_response")
-                    .count();
+                reports += sent.iter().filter(|it| it.message.body.name() == "append_response").count();
                 pair.follower.advance(now);
             }
             assert!(reports > 0);

@@ -41,10 +41,7 @@ pub struct Compactor<S> {
 
 impl<S> Default for Compactor<S> {
     fn default() -> Self {
-        Compactor {
-            copies: Vec::new(),
-            received: None,
-        }
+        Compactor { copies: Vec::new(), received: None }
     }
 }
 
@@ -56,8 +53,7 @@ impl<S: Restorable> Compactor<S> {
         // A snapshot is due if the log has twice the allowed size, and the existing snapshot covers at most half of it.
         // If that snapshot covers more, removing the covered entries is enough.
         let covered = consensus.snapshot_last().index.0 - base.0;
-        log.bytes() > limit.saturating_mul(2)
-            && covered.saturating_mul(2) <= log.last_index().0 - base.0
+        log.bytes() > limit.saturating_mul(2) && covered.saturating_mul(2) <= log.last_index().0 - base.0
     }
 
     /// Whether a follower waits for a snapshot, because [`compact_through`](Self::compact_through) has removed entries
@@ -80,12 +76,7 @@ impl<S: Restorable> Compactor<S> {
     /// # Panics
     ///
     /// If `last` is not committed, or the previous snapshot already covers it.
-    pub fn set_snapshot<C: Command>(
-        &self,
-        consensus: &mut Consensus<C>,
-        last: Index,
-        state: Arc<dyn SnapshotState>,
-    ) {
+    pub fn set_snapshot<C: Command>(&self, consensus: &mut Consensus<C>, last: Index, state: Arc<dyn SnapshotState>) {
         let log = &consensus.core.log;
         assert!(
             last <= log.commit_index() && last > consensus.snapshot_last().index,
@@ -115,19 +106,11 @@ impl<S: Restorable> Compactor<S> {
 
     /// Like [`compact`](Self::compact), but removes entries up to index `through` even if no snapshot covers them. From
     /// then on, the caller must be able to take a snapshot through that index or a later one at any time.
-    pub fn compact_through<C: Command>(
-        &mut self,
-        consensus: &mut Consensus<C>,
-        through: Index,
-        limit: usize,
-    ) {
-        self.copies
-            .retain_mut(|copy| Arc::get_mut(copy).is_none_or(SnapshotState::free_some));
+    pub fn compact_through<C: Command>(&mut self, consensus: &mut Consensus<C>, through: Index, limit: usize) {
+        self.copies.retain_mut(|copy| Arc::get_mut(copy).is_none_or(SnapshotState::free_some));
         let Consensus { core, role } = consensus;
         let compactable_through = match role {
-            Role::Leader(leader) => leader
-                .replicator
-                .compactable_through(core.listened_until(), &core.options.timing),
+            Role::Leader(leader) => leader.replicator.compactable_through(core.listened_until(), &core.options.timing),
             _ => Index(u64::MAX),
         };
         let log = &mut core.log;
@@ -154,21 +137,13 @@ impl<S: Restorable> Compactor<S> {
     /// the log and `store` with the snapshot, and returns the old store.
     ///
     /// Discards the snapshot if this replica has caught up without it.
-    pub fn install<C: Command>(
-        &mut self,
-        consensus: &mut Consensus<C>,
-        store: &mut S,
-    ) -> Option<S> {
+    pub fn install<C: Command>(&mut self, consensus: &mut Consensus<C>, store: &mut S) -> Option<S> {
         let core = &mut consensus.core;
         // Abandon a partly received snapshot if this replica has caught up without it, for example through appends from
         // a new leader.
         let commit = core.log.commit_index();
-        core.incoming
-            .take_if(|it| it.last().index <= commit && it.term_starts().is_none());
-        let parts = core
-            .incoming
-            .as_mut()
-            .and_then(IncomingSnapshot::take_parts);
+        core.incoming.take_if(|it| it.last().index <= commit && it.term_starts().is_none());
+        let parts = core.incoming.as_mut().and_then(IncomingSnapshot::take_parts);
         let is_abandoned = core.incoming.is_none() || parts.as_ref().is_some_and(|it| it.are_first);
         if let Some(abandoned) = self.received.take_if(|_| is_abandoned) {
             self.free_gradually(&abandoned);
@@ -207,9 +182,7 @@ impl<S: Restorable> Compactor<S> {
 mod tests {
     use super::*;
     use crate::consensus::message::{Append, SnapshotPart};
-    use crate::consensus::{
-        Body, Entry, Incarnation, LogId, Message, Options, Payload, Term, Time,
-    };
+    use crate::consensus::{Body, Entry, Incarnation, LogId, Message, Options, Payload, Term, Time};
     use crate::id::Id;
     use crate::kv::{self, store::Store};
 
@@ -225,15 +198,10 @@ mod tests {
             let ids = [Id(0), Id(1), Id(2)];
             let replica = |id: Id| {
                 let peers: Vec<Id> = ids.into_iter().filter(|it| *it != id).collect();
-                let consensus =
-                    Consensus::new(id, &peers, Options::default(), id.0.into(), Time::ZERO);
+                let consensus = Consensus::new(id, &peers, Options::default(), id.0.into(), Time::ZERO);
                 (consensus, Compactor::default(), Store::new(10))
             };
-            Cluster {
-                replicas: ids.map(replica).into(),
-                now: Time::ZERO,
-                snapshots_taken: 0,
-            }
+            Cluster { replicas: ids.map(replica).into(), now: Time::ZERO, snapshots_taken: 0 }
         }
 
         /// Runs for five seconds, in which the leader keeps appending entries. The replica `absent` stands still.
@@ -255,9 +223,7 @@ mod tests {
                     consensus.flush(self.now);
                     let sent: Vec<_> = consensus.drain_outbox().collect();
                     for it in sent.into_iter().filter(|it| Some(it.to) != absent) {
-                        self.replicas[usize::from(it.to.0)]
-                            .0
-                            .receive(self.now, id, it.message);
+                        self.replicas[usize::from(it.to.0)].0.receive(self.now, id, it.message);
                     }
                 }
             }
@@ -290,21 +256,11 @@ mod tests {
     #[test]
     fn a_partly_received_snapshot_is_freed_when_the_log_catches_up() {
         let (term, leader, now) = (Term(1), Id(1), Time::ZERO);
-        let mut follower: Consensus<kv::Command> =
-            Consensus::new(Id(0), &[leader, Id(2)], Options::default(), 0, now);
+        let mut follower: Consensus<kv::Command> = Consensus::new(Id(0), &[leader, Id(2)], Options::default(), 0, now);
         let (mut compactor, mut store) = (Compactor::default(), Store::new(10));
         let mut is_receiving_after = |body| {
             let incarnation = Incarnation(1);
-            follower.receive(
-                now,
-                leader,
-                Message {
-                    term,
-                    leader,
-                    incarnation,
-                    body,
-                },
-            );
+            follower.receive(now, leader, Message { term, leader, incarnation, body });
             assert!(compactor.install(&mut follower, &mut store).is_none());
             compactor.received().is_some()
         };

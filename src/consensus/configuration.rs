@@ -69,20 +69,10 @@ pub enum Change {
 
 impl Configuration {
     /// The configuration of a new cluster, in which all members vote.
-    pub fn initial(
-        addresses: impl IntoIterator<Item = (Id, String)>,
-        lease: Duration,
-    ) -> Configuration {
-        let member = |address| MemberConfig {
-            address,
-            is_voter: true,
-            ticket: None,
-        };
+    pub fn initial(addresses: impl IntoIterator<Item = (Id, String)>, lease: Duration) -> Configuration {
+        let member = |address| MemberConfig { address, is_voter: true, ticket: None };
         Configuration {
-            seats: addresses
-                .into_iter()
-                .map(|(id, address)| (id, member(address)))
-                .collect(),
+            seats: addresses.into_iter().map(|(id, address)| (id, member(address))).collect(),
             removed: BTreeSet::new(),
             lease,
         }
@@ -96,21 +86,11 @@ impl Configuration {
     pub fn with_change(&self, change: &Change) -> Result<Configuration, String> {
         let mut next = self.clone();
         match change {
-            Change::Join {
-                id,
-                address,
-                ticket,
-            } => {
+            Change::Join { id, address, ticket } => {
                 if self.has_used(*id) {
-                    return Err(format!(
-                        "the ID {id} belongs to a present or removed member"
-                    ));
+                    return Err(format!("the ID {id} belongs to a present or removed member"));
                 }
-                let member = MemberConfig {
-                    address: address.clone(),
-                    is_voter: false,
-                    ticket: Some(*ticket),
-                };
+                let member = MemberConfig { address: address.clone(), is_voter: false, ticket: Some(*ticket) };
                 next.seats.insert(*id, member);
             }
             Change::Promote(id) => next.member_mut(*id)?.is_voter = true,
@@ -127,12 +107,10 @@ impl Configuration {
     }
 
     fn member_mut(&mut self, id: Id) -> Result<&mut MemberConfig, String> {
-        self.seats
-            .get_mut(&id)
-            .ok_or_else(|| match self.removed.contains(&id) {
-                true => format!("member {id} was removed, and its ID cannot be used again"),
-                false => format!("there is no member {id}"),
-            })
+        self.seats.get_mut(&id).ok_or_else(|| match self.removed.contains(&id) {
+            true => format!("member {id} was removed, and its ID cannot be used again"),
+            false => format!("there is no member {id}"),
+        })
     }
 
     /// Checks that a cluster can work with this configuration.
@@ -147,16 +125,10 @@ impl Configuration {
         } else if self.seats.len() > MAX_MEMBERS {
             Err(format!("a cluster has at most {MAX_MEMBERS} members"))
         } else if self.ids().count() > MAX_IDS {
-            Err(format!(
-                "a cluster has at most {MAX_IDS} present and removed members"
-            ))
+            Err(format!("a cluster has at most {MAX_IDS} present and removed members"))
         } else if let Some(id) = self.seats.keys().find(is_unusable) {
             Err(format!("no member can have the ID {id}"))
-        } else if self
-            .seats
-            .values()
-            .any(|member| member.address.len() > MAX_ADDRESS_BYTES)
-        {
+        } else if self.seats.values().any(|member| member.address.len() > MAX_ADDRESS_BYTES) {
             Err(format!("an address has at most {MAX_ADDRESS_BYTES} bytes"))
         } else if self.lease.is_zero() || self.lease > MAX_LEASE {
             Err("a lease must be above 0 and at most an hour".to_owned())
@@ -167,10 +139,7 @@ impl Configuration {
 
     /// The IDs of the voters, in ascending order.
     pub fn voters(&self) -> impl Iterator<Item = Id> {
-        self.seats
-            .iter()
-            .filter(|(_, member)| member.is_voter)
-            .map(|(id, _)| *id)
+        self.seats.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id)
     }
 
     /// The IDs of all present and removed members.
@@ -185,10 +154,7 @@ impl Configuration {
 
     /// The lowest ID above 0 that no member has had.
     pub fn unused_id(&self) -> Id {
-        (1..u16::MAX)
-            .map(Id)
-            .find(|id| !self.has_used(*id))
-            .expect("fewer IDs are used than exist")
+        (1..u16::MAX).map(Id).find(|id| !self.has_used(*id)).expect("fewer IDs are used than exist")
     }
 
     /// The members from the point of view of the replica `own`, which need not be one of them.
@@ -218,31 +184,18 @@ mod tests {
     use super::*;
 
     fn of(count: u16) -> Configuration {
-        Configuration::initial(
-            (1..=count).map(|id| (Id(id), String::new())),
-            Duration::from_secs(1),
-        )
+        Configuration::initial((1..=count).map(|id| (Id(id), String::new())), Duration::from_secs(1))
     }
 
     fn join(id: u16) -> Change {
-        Change::Join {
-            id: Id(id),
-            address: String::new(),
-            ticket: 7,
-        }
+        Change::Join { id: Id(id), address: String::new(), ticket: 7 }
     }
 
     #[test]
     fn a_learner_changes_the_quorum_only_when_it_is_promoted() -> Result<(), String> {
         let joined = of(3).with_change(&join(4))?;
         assert_eq!(joined.members(Id(1)).quorum(), 2);
-        assert_eq!(
-            joined
-                .with_change(&Change::Promote(Id(4)))?
-                .members(Id(1))
-                .quorum(),
-            3
-        );
+        assert_eq!(joined.with_change(&Change::Promote(Id(4)))?.members(Id(1)).quorum(), 3);
         Ok(())
     }
 
@@ -257,18 +210,8 @@ mod tests {
 
     #[test]
     fn a_cluster_keeps_a_voter_and_has_a_limited_size() -> Result<(), String> {
-        assert!(
-            of(1)
-                .with_change(&join(2))?
-                .with_change(&Change::Remove(Id(1)))
-                .is_err()
-        );
-        assert!(
-            of(20)
-                .with_change(&join(21))?
-                .with_change(&join(22))
-                .is_err()
-        );
+        assert!(of(1).with_change(&join(2))?.with_change(&Change::Remove(Id(1))).is_err());
+        assert!(of(20).with_change(&join(21))?.with_change(&join(22)).is_err());
         Ok(())
     }
 }

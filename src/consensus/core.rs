@@ -109,11 +109,7 @@ impl<C: Command> Core<C> {
     pub(super) fn new(members: Members, options: Options, seed: u64, now: Time) -> Core<C> {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let incarnation = Incarnation(rng.random());
-        let peers = members
-            .peers()
-            .iter()
-            .map(|id| (*id, Peer::default()))
-            .collect();
+        let peers = members.peers().iter().map(|id| (*id, Peer::default())).collect();
         // A voter that starts empty may have lost its disk, and with it the record of its vote. Flag it, so that it
         // does not vote twice in one term. A non-voter needs no flag: it joins under a new ID, so it has never voted.
         let is_newcomer = members.is_voter(members.own_id());
@@ -155,19 +151,9 @@ impl<C: Command> Core<C> {
     }
 
     /// Rebuilds the state from stable storage after a restart. The commit index starts at the snapshot's last entry.
-    pub(super) fn restored(
-        members: Members,
-        options: Options,
-        restored: Restored<C>,
-        seed: u64,
-        now: Time,
-    ) -> Core<C> {
+    pub(super) fn restored(members: Members, options: Options, restored: Restored<C>, seed: u64, now: Time) -> Core<C> {
         let mut core = Core::new(members, options, seed, now);
-        let Restored {
-            hard_state,
-            snapshot,
-            entries,
-        } = restored;
+        let Restored { hard_state, snapshot, entries } = restored;
         let held_since = match core.options.makes(Mistake::RestoredTooOld) {
             true => Time::ZERO,
             false => now,
@@ -200,10 +186,7 @@ impl<C: Command> Core<C> {
             return;
         }
         let configuration = self.log.configuration();
-        let members = configuration.map_or_else(
-            || self.initial_members.clone(),
-            |it| it.members(self.own_id()),
-        );
+        let members = configuration.map_or_else(|| self.initial_members.clone(), |it| it.members(self.own_id()));
         if members != self.members {
             if let Some(configuration) = configuration {
                 info!("the configuration is now: {configuration}");
@@ -224,8 +207,7 @@ impl<C: Command> Core<C> {
     /// Whether this replica may become a candidate. It must be a voter. If its log is empty, it must also be allowed to
     /// bootstrap a new cluster.
     pub(super) fn may_campaign(&self) -> bool {
-        self.members.is_voter(self.own_id())
-            && (self.may_bootstrap || self.log.last() != LogId::default())
+        self.members.is_voter(self.own_id()) && (self.may_bootstrap || self.log.last() != LogId::default())
     }
 
     pub(super) fn own_id(&self) -> Id {
@@ -241,11 +223,7 @@ impl<C: Command> Core<C> {
     }
 
     pub(super) fn set_clock(&mut self, now: Time) {
-        assert!(
-            now >= self.now,
-            "time must not go back: {} -> {now}",
-            self.now
-        );
+        assert!(now >= self.now, "time must not go back: {} -> {now}", self.now);
         self.now = now;
         if now.since(self.listened_until()) >= self.options.timing.heartbeat_interval {
             self.busy_at = now;
@@ -354,9 +332,8 @@ impl<C: Command> Core<C> {
     pub(super) fn send(&mut self, to: Id, body: Body<C>) {
         let envelope = self.envelope(to, body);
         // Vote requests and vote responses must wait until this replica's term and vote are durable.
-        let is_vote_message =
-            matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
-                && !self.options.makes(Mistake::VoteBeforeSync);
+        let is_vote_message = matches!(envelope.message.body, Body::Vote(_) | Body::VoteResponse(_))
+            && !self.options.makes(Mistake::VoteBeforeSync);
         let awaited = match is_vote_message || !self.write_tracker.is_incarnation_durable() {
             true => self.awaited_write(),
             false => None,
@@ -376,8 +353,7 @@ impl<C: Command> Core<C> {
             Storage::Memory => None,
             Storage::Stable => {
                 let is_changed = self.write_tracker.has_changed(self.hard_state_summary());
-                self.write_tracker
-                    .awaited_write(is_changed || self.log.has_unwritten())
+                self.write_tracker.awaited_write(is_changed || self.log.has_unwritten())
             }
         }
     }
@@ -392,15 +368,8 @@ impl<C: Command> Core<C> {
         }
         let number = self.write_tracker.begin_write(self.now, summary);
         let last = self.log.last_index();
-        let extent = self
-            .log
-            .write_tracker_mut()
-            .expect("it is kept on stable storage");
-        let LogChanges {
-            is_replaced,
-            truncate_after,
-            first,
-        } = extent.begin_write(number, last);
+        let extent = self.log.write_tracker_mut().expect("it is kept on stable storage");
+        let LogChanges { is_replaced, truncate_after, first } = extent.begin_write(number, last);
         Some(Write {
             number,
             snapshot: self.snapshot.clone().filter(|_| is_replaced),
@@ -419,10 +388,7 @@ impl<C: Command> Core<C> {
         if let Some(extent) = self.log.write_tracker_mut() {
             extent.note_durable(number);
         }
-        while let Some((_, envelope)) = self
-            .held_messages
-            .pop_front_if(|(write, _)| *write <= number)
-        {
+        while let Some((_, envelope)) = self.held_messages.pop_front_if(|(write, _)| *write <= number) {
             self.outbox.push(envelope);
         }
         let vote_write = self.vote_write.take_if(|write| *write <= number);
@@ -430,12 +396,7 @@ impl<C: Command> Core<C> {
     }
 
     fn hard_state_summary(&self) -> HardStateSummary {
-        (
-            self.term,
-            self.voted_for,
-            self.is_newcomer,
-            self.known_incarnations,
-        )
+        (self.term, self.voted_for, self.is_newcomer, self.known_incarnations)
     }
 
     fn hard_state(&self) -> HardState {
@@ -445,17 +406,12 @@ impl<C: Command> Core<C> {
             voted_for: self.voted_for,
             incarnation: self.incarnation,
             is_newcomer: self.is_newcomer,
-            peer_incarnations: peers
-                .filter_map(|(&id, peer)| Some((id, peer.incarnation?)))
-                .collect(),
+            peer_incarnations: peers.filter_map(|(&id, peer)| Some((id, peer.incarnation?))).collect(),
         }
     }
 
     pub(super) fn vote_response(&self, granted: bool) -> VoteResponse {
-        VoteResponse {
-            granted,
-            last: self.log.last(),
-        }
+        VoteResponse { granted, last: self.log.last() }
     }
 
     /// Accepts `peer` without regard to its incarnation, if its message of `term` comes before any vote. The peer has
@@ -481,17 +437,13 @@ impl<C: Command> Core<C> {
             return false;
         }
         // While no member has a log, a peer cannot have lost one.
-        let is_new_cluster = self.options.members_change
-            && self.may_bootstrap
-            && self.log.last() == LogId::default();
+        let is_new_cluster = self.options.members_change && self.may_bootstrap && self.log.last() == LogId::default();
         let known = &mut self.peers.entry(peer).or_default().incarnation;
         known.take_if(|known| is_new_cluster && *known != incarnation);
         self.known_incarnations += usize::from(known.is_none());
         let known = *known.get_or_insert(incarnation);
         if known != incarnation {
-            error!(
-                "{peer} was {known} and has come back as {incarnation} without its memory: ignoring it"
-            );
+            error!("{peer} was {known} and has come back as {incarnation} without its memory: ignoring it");
         }
         known == incarnation
     }
@@ -510,9 +462,7 @@ impl<C: Command> Core<C> {
 
     /// A random duration from `low` to `high`, both included.
     pub(super) fn random_duration(&mut self, low: Duration, high: Duration) -> Duration {
-        let nanos = self
-            .rng
-            .random_range(low.as_nanos() as u64..=high.as_nanos() as u64);
+        let nanos = self.rng.random_range(low.as_nanos() as u64..=high.as_nanos() as u64);
         Duration::from_nanos(nanos)
     }
 
@@ -557,22 +507,13 @@ impl<C: Command> Core<C> {
         } = self;
         // The model checker needs to know only whether this replica has suspected the leader, not how many times.
         (term, voted_for, leader, suspicions.min(&1)).hash(hasher);
-        (
-            incarnation,
-            known_incarnations,
-            is_newcomer,
-            may_bootstrap,
-            outbox,
-        )
-            .hash(hasher);
+        (incarnation, known_incarnations, is_newcomer, may_bootstrap, outbox).hash(hasher);
         timers.fingerprint(scale, hasher);
         write_tracker.fingerprint(scale, hasher);
         for (number, envelope) in held_messages {
             (write_tracker.distance(*number), envelope).hash(hasher);
         }
-        vote_write
-            .map(|write| write_tracker.distance(write))
-            .hash(hasher);
+        vote_write.map(|write| write_tracker.distance(write)).hash(hasher);
         (snapshot, is_snapshot_new, incoming).hash(hasher);
         (*transfer_term == Some(log.last().term)).hash(hasher);
         // Hash the commit index received from the leader only while it is ahead of this replica's own. After that it
@@ -580,14 +521,7 @@ impl<C: Command> Core<C> {
         let news = Some(leader_commit).filter(|(_, index)| *index > log.commit_index());
         news.hash(hasher);
         log.fingerprint(scale, options, hasher);
-        for (
-            id,
-            Peer {
-                heard_at,
-                incarnation,
-            },
-        ) in peers
-        {
+        for (id, Peer { heard_at, incarnation }) in peers {
             // All peers that have been silent for longer than `campaign_timeout` are treated alike. Cap the age there,
             // so that the model checker has fewer states to explore.
             let lately = options.timing.campaign_timeout;

@@ -100,25 +100,15 @@ impl<C: Command> Restored<C> {
     ///
     /// A description of the first problem found.
     pub fn check_fixed(&self, members: &Members) -> Result<(), String> {
-        let HardState {
-            voted_for,
-            peer_incarnations,
-            ..
-        } = &self.hard_state;
+        let HardState { voted_for, peer_incarnations, .. } = &self.hard_state;
         if let Some(id) = voted_for.filter(|&id| !members.contains(id)) {
             return Err(format!("the stored vote is for {id}, which is no member"));
         }
-        if let Some((id, _)) = peer_incarnations
-            .iter()
-            .find(|(id, _)| !members.is_peer(*id))
-        {
+        if let Some((id, _)) = peer_incarnations.iter().find(|(id, _)| !members.is_peer(*id)) {
             return Err(format!("the stored peer {id} is no other member"));
         }
         let is_configured = self.snapshot.iter().any(|it| it.configuration.is_some())
-            || self
-                .entries
-                .iter()
-                .any(|it| matches!(it.payload, Payload::Configuration(_)));
+            || self.entries.iter().any(|it| matches!(it.payload, Payload::Configuration(_)));
         match is_configured {
             true => Err("the stored log changes the members, which only servers do".to_owned()),
             false => Ok(()),
@@ -135,10 +125,7 @@ impl<C: Command> Restored<C> {
         for entry in &self.entries {
             let (index, term) = (last.index.next(), entry.term);
             if term < last.term {
-                return Err(format!(
-                    "the stored entry {index} is of term {term}, behind one of {}",
-                    last.term
-                ));
+                return Err(format!("the stored entry {index} is of term {term}, behind one of {}", last.term));
             }
             last = LogId { term, index };
             let checked = entry.check(index, members);
@@ -166,11 +153,7 @@ pub(super) struct LogWriteTracker {
 impl LogWriteTracker {
     /// The initial state after a restart. The log was read from storage, so all entries through `last` are durable.
     pub(super) fn restored(last: Index) -> LogWriteTracker {
-        LogWriteTracker {
-            submitted: last,
-            durable: last,
-            ..LogWriteTracker::default()
-        }
+        LogWriteTracker { submitted: last, durable: last, ..LogWriteTracker::default() }
     }
 
     pub(super) fn durable(&self) -> Index {
@@ -180,21 +163,8 @@ impl LogWriteTracker {
     /// Hashes this state for the model checker. States that differ only in their writes' sequence numbers hash alike.
     pub(super) fn fingerprint(&self, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash;
-        let LogWriteTracker {
-            submitted,
-            pending_truncation,
-            is_replaced,
-            in_flight,
-            durable,
-        } = self;
-        (
-            submitted,
-            pending_truncation,
-            is_replaced,
-            durable,
-            in_flight.len(),
-        )
-            .hash(hasher);
+        let LogWriteTracker { submitted, pending_truncation, is_replaced, in_flight, durable } = self;
+        (submitted, pending_truncation, is_replaced, durable, in_flight.len()).hash(hasher);
         for (_, through) in in_flight {
             through.hash(hasher);
         }
@@ -203,11 +173,7 @@ impl LogWriteTracker {
     /// Records that the whole log was replaced by a snapshot that ends at index `base`. Nothing counts as durable until
     /// that snapshot is stored.
     pub(super) fn replace(&mut self, base: Index) {
-        *self = LogWriteTracker {
-            submitted: base,
-            is_replaced: true,
-            ..LogWriteTracker::default()
-        };
+        *self = LogWriteTracker { submitted: base, is_replaced: true, ..LogWriteTracker::default() };
     }
 
     /// Records that all entries after `index` were removed from the log.
@@ -325,11 +291,7 @@ pub(super) type HardStateSummary = (Term, Option<Id>, bool, usize);
 impl WriteTracker {
     /// The initial state after a restart from stable storage. `written` describes the hard state found there.
     pub(super) fn restored(written: HardStateSummary) -> WriteTracker {
-        WriteTracker {
-            is_restored: true,
-            written: Some(written),
-            ..WriteTracker::default()
-        }
+        WriteTracker { is_restored: true, written: Some(written), ..WriteTracker::default() }
     }
 
     /// Whether this replica's incarnation (a random ID chosen at its first start) is on disk.
@@ -379,11 +341,7 @@ impl WriteTracker {
     ///
     /// If write `number` has not been submitted yet. Without this check, a vote could be sent before it is on disk.
     pub(super) fn note_durable(&mut self, now: Time, number: u64) {
-        assert!(
-            number <= self.submitted,
-            "write {number} cannot be durable: the last one was {}",
-            self.submitted
-        );
+        assert!(number <= self.submitted, "write {number} cannot be durable: the last one was {}", self.submitted);
         self.durable = self.durable.max(number);
         if let Some((_, submitted_at)) = self.timed.take_if(|(write, _)| *write <= number) {
             self.sync_time = now.since(submitted_at);
@@ -404,9 +362,7 @@ impl WriteTracker {
     /// Removes and returns the next postponed acknowledgement whose data is now durable.
     pub(super) fn take_sendable(&mut self) -> Option<PendingReceipt> {
         let durable = self.durable;
-        let (_, owed) = self
-            .pending_receipts
-            .pop_front_if(|(write, _)| *write <= durable)?;
+        let (_, owed) = self.pending_receipts.pop_front_if(|(write, _)| *write <= durable)?;
         Some(owed)
     }
 
@@ -414,35 +370,13 @@ impl WriteTracker {
     /// that equivalent states hash alike.
     pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl std::hash::Hasher) {
         use std::hash::Hash;
-        let WriteTracker {
-            is_restored,
-            submitted,
-            durable,
-            written,
-            timed,
-            sync_time,
-            pending_receipts,
-        } = self;
+        let WriteTracker { is_restored, submitted, durable, written, timed, sync_time, pending_receipts } = self;
         let timed = timed.map(|(write, at)| (self.distance(write), scale.age(at, Duration::MAX)));
         (timed, sync_time).hash(hasher);
         let has_identity = *is_restored || *durable > 0;
-        (
-            submitted - durable,
-            has_identity,
-            written,
-            pending_receipts.len(),
-        )
-            .hash(hasher);
+        (submitted - durable, has_identity, written, pending_receipts.len()).hash(hasher);
         for (after, owed) in pending_receipts {
-            let PendingReceipt {
-                term,
-                leader,
-                matched,
-                receipts,
-                may_commit,
-                response_wanted,
-                sent_at,
-            } = owed;
+            let PendingReceipt { term, leader, matched, receipts, may_commit, response_wanted, sent_at } = owed;
             (self.distance(*after), term, leader, matched, receipts).hash(hasher);
             (may_commit, response_wanted, sent_at).hash(hasher);
         }
@@ -454,11 +388,7 @@ mod tests {
     use super::*;
 
     fn changes(cut: Option<u64>, first: u64) -> LogChanges {
-        LogChanges {
-            is_replaced: false,
-            truncate_after: cut.map(Index),
-            first: Index(first),
-        }
+        LogChanges { is_replaced: false, truncate_after: cut.map(Index), first: Index(first) }
     }
 
     #[test]

@@ -26,11 +26,7 @@ impl TimeScale {
     /// have the same effect, so their ages need not be told apart.
     pub fn new(now: Time, step: Duration, horizon: Duration) -> TimeScale {
         let step_ns = u64::try_from(step.as_nanos()).unwrap_or(u64::MAX).max(1);
-        TimeScale {
-            now,
-            step_ns,
-            horizon,
-        }
+        TimeScale { now, step_ns, horizon }
     }
 
     /// The longest timeout of the application that uses Raft. To the application, all older timestamps have the same
@@ -57,10 +53,7 @@ impl TimeScale {
 
 /// Hashes the order of the peers' timestamps, including ties, but not the timestamps themselves. Use this where only
 /// the order matters, such as which peer has responded last. Each item is `(timestamp, peer number)`.
-pub(crate) fn hash_order<T: Copy + Ord>(
-    times: impl Iterator<Item = (T, usize)>,
-    hasher: &mut impl Hasher,
-) {
+pub(crate) fn hash_order<T: Copy + Ord>(times: impl Iterator<Item = (T, usize)>, hasher: &mut impl Hasher) {
     let mut order: Vec<_> = times.collect();
     order.sort_unstable();
     let mut before = None;

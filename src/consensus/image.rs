@@ -18,11 +18,7 @@ pub struct StorageImage<C> {
 
 impl<C> Default for StorageImage<C> {
     fn default() -> Self {
-        StorageImage {
-            hard_state: None,
-            snapshot: None,
-            entries: Vec::new(),
-        }
+        StorageImage { hard_state: None, snapshot: None, entries: Vec::new() }
     }
 }
 
@@ -69,8 +65,7 @@ impl<C: Clone> StorageImage<C> {
             if !take() {
                 return;
             }
-            self.entries
-                .truncate(index.0.saturating_sub(base.0) as usize);
+            self.entries.truncate(index.0.saturating_sub(base.0) as usize);
         }
         for (entry, index) in write.entries.iter().zip(write.first.0..) {
             if !take() {
@@ -144,15 +139,7 @@ impl<C> StorageImage<C> {
 
 impl<C> From<Restored<C>> for StorageImage<C> {
     fn from(restored: Restored<C>) -> Self {
-        let Restored {
-            hard_state,
-            snapshot,
-            entries,
-        } = restored;
-        StorageImage {
-            hard_state: Some(hard_state),
-            snapshot,
-            entries,
-        }
+        let Restored { hard_state, snapshot, entries } = restored;
+        StorageImage { hard_state: Some(hard_state), snapshot, entries }
     }
 }

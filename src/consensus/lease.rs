@@ -67,12 +67,7 @@ impl Lease {
     }
 
     /// Hashes the lease for the model checker.
-    pub(super) fn fingerprint<C: Command>(
-        &self,
-        scale: TimeScale,
-        core: &Core<C>,
-        hasher: &mut impl Hasher,
-    ) {
+    pub(super) fn fingerprint<C: Command>(&self, scale: TimeScale, core: &Core<C>, hasher: &mut impl Hasher) {
         let Lease { start, is_given_up } = self;
         let until = start.map(|from| scale.until(from + duration(core)));
         (start.is_some(), is_given_up, until.unwrap_or(0)).hash(hasher);
@@ -94,9 +89,7 @@ pub(super) fn duration<C: Command>(core: &Core<C>) -> Duration {
 }
 
 fn duration_at<C: Command>(core: &Core<C>, index: Index) -> Duration {
-    core.log
-        .configuration_at(index)
-        .map_or(core.options.timing.lease, |it| it.lease)
+    core.log.configuration_at(index).map_or(core.options.timing.lease, |it| it.lease)
 }
 
 /// The earliest time at which a new leader may commit: when the leases of all earlier leaders have expired.
@@ -120,8 +113,5 @@ pub(super) fn earliest_commit_time<C: Command>(core: &Core<C>) -> Time {
     let held_since = log
         .held_since(log.last_index())
         .expect("the age of the last entry must be known: a deposed leader's lease may rest on it");
-    held_since
-        + core
-            .options
-            .commit_deferral(duration_at(core, log.last_index()))
+    held_since + core.options.commit_deferral(duration_at(core, log.last_index()))
 }

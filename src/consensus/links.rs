@@ -34,17 +34,10 @@ impl<C: Command> Consensus<C> {
     /// nothing, but the peer answers it. `None` if this replica may not send it yet.
     pub fn echo_request(&self, to: Id) -> Option<Message<C>> {
         let core = &self.core;
-        let request = Body::PreVote(VoteRequest {
-            last: core.log.last(),
-            leader_suspected: false,
-        });
-        let is_stored =
-            core.write_tracker.is_incarnation_durable() || core.awaited_write().is_none();
+        let request = Body::PreVote(VoteRequest { last: core.log.last(), leader_suspected: false });
+        let is_stored = core.write_tracker.is_incarnation_durable() || core.awaited_write().is_none();
         let is_allowed = core.term > Term(0) && is_stored;
-        is_allowed.then(|| Message {
-            term: Term(0),
-            ..core.envelope(to, request).message
-        })
+        is_allowed.then(|| Message { term: Term(0), ..core.envelope(to, request).message })
     }
 }
 
@@ -169,14 +162,10 @@ mod tests {
     /// Whether a replica that started empty may vote after these appends of term 2. Each has the terms of its entries,
     /// and the leader's commit index.
     fn votes_after(appends: &[(&[u64], u64)]) -> bool {
-        let mut new =
-            Consensus::<Item>::new(FOLLOWER, &[LEADER], Options::default(), 1, Time::ZERO);
+        let mut new = Consensus::<Item>::new(FOLLOWER, &[LEADER], Options::default(), 1, Time::ZERO);
         new.rely_on_links();
         for (terms, commit) in appends {
-            let entry = |term: &u64| Entry {
-                term: Term(*term),
-                payload: Payload::Noop,
-            };
+            let entry = |term: &u64| Entry { term: Term(*term), payload: Payload::Noop };
             let body = Body::Append(Append {
                 previous: new.log().last(),
                 entries: terms.iter().map(entry).collect(),
@@ -188,12 +177,7 @@ mod tests {
                 receipts: Vec::new(),
                 sent_at: Time::ZERO,
             });
-            let message = Message {
-                term: Term(2),
-                leader: LEADER,
-                incarnation: Incarnation(1),
-                body,
-            };
+            let message = Message { term: Term(2), leader: LEADER, incarnation: Incarnation(1), body };
             new.receive(Time::ZERO, LEADER, message);
         }
         !new.core.is_newcomer

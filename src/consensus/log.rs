@@ -105,10 +105,7 @@ impl<C> Log<C> {
     /// The term and index of the last entry. Both are 0 if there is no entry yet.
     pub fn last(&self) -> LogId {
         let last = self.entries.last();
-        last.map_or(self.base.id, |held| LogId {
-            term: held.entry.term,
-            index: self.last_index(),
-        })
+        last.map_or(self.base.id, |held| LogId { term: held.entry.term, index: self.last_index() })
     }
 
     /// The index of the last entry; 0 if there is none.
@@ -162,15 +159,12 @@ impl<C> Log<C> {
     /// The log index of the latest configuration; 0 if there is none. If the configuration came from a snapshot, this
     /// is the snapshot's last index.
     pub fn configuration_index(&self) -> Index {
-        self.configurations
-            .last()
-            .map_or(Index::ZERO, |(at, _)| *at)
+        self.configurations.last().map_or(Index::ZERO, |(at, _)| *at)
     }
 
     /// Whether the removal of the member `id` is committed.
     pub fn has_removed(&self, id: Id) -> bool {
-        self.configuration_at(self.commit)
-            .is_some_and(|it| it.removed.contains(&id))
+        self.configuration_at(self.commit).is_some_and(|it| it.removed.contains(&id))
     }
 
     /// The entries from `start` on, as many as fit into one append.
@@ -244,10 +238,7 @@ impl<C> Log<C> {
 
     fn held_from(&self, start: Index) -> impl Iterator<Item = &TimedEntry<C>> {
         let first = self.base.id.index.next();
-        assert!(
-            start >= first,
-            "entries from {start} on are wanted, but the log begins at {first}"
-        );
+        assert!(start >= first, "entries from {start} on are wanted, but the log begins at {first}");
         let skipped = (start.0 - first.0).min(self.entries.len() as u64) as usize;
         self.entries.iter_from(skipped)
     }
@@ -277,10 +268,7 @@ impl<C> Log<C> {
 impl<C: Command> Log<C> {
     /// An empty log that is kept on stable storage.
     pub(super) fn stored() -> Log<C> {
-        Log {
-            write_tracker: Some(LogWriteTracker::default()),
-            ..Log::default()
-        }
+        Log { write_tracker: Some(LogWriteTracker::default()), ..Log::default() }
     }
 
     /// Creates a log from stable storage: an optional snapshot, and the entries after it. Arrival times are not stored,
@@ -289,11 +277,7 @@ impl<C: Command> Log<C> {
     /// # Panics
     ///
     /// If terms decrease along the log.
-    pub(super) fn restored(
-        snapshot: Option<&Snapshot>,
-        entries: Vec<Entry<C>>,
-        now: Time,
-    ) -> Log<C> {
+    pub(super) fn restored(snapshot: Option<&Snapshot>, entries: Vec<Entry<C>>, now: Time) -> Log<C> {
         let mut log = Log::default();
         if let Some(snapshot) = snapshot {
             log.begin_after(now, snapshot);
@@ -323,11 +307,7 @@ impl<C: Command> Log<C> {
         }
         let bytes = entry.size_bound();
         self.bytes += bytes;
-        self.entries.push_back(TimedEntry {
-            entry,
-            held_since: now,
-            bytes,
-        });
+        self.entries.push_back(TimedEntry { entry, held_since: now, bytes });
         self.last()
     }
 
@@ -348,9 +328,7 @@ impl<C: Command> Log<C> {
             self.bytes -= held.bytes;
         }
         self.configurations.retain(|(at, _)| *at <= index);
-        let lowest = self
-            .truncated_after
-            .map_or(index, |before| before.min(index));
+        let lowest = self.truncated_after.map_or(index, |before| before.min(index));
         self.truncated_after = Some(lowest);
         if let Some(write_tracker) = &mut self.write_tracker {
             write_tracker.truncate_after(index);
@@ -372,16 +350,9 @@ impl<C: Command> Log<C> {
         let held = self.entries.pop_front();
         let held = held.expect("what is committed is in the log");
         self.bytes -= held.bytes;
-        self.base.id = LogId {
-            term: held.entry.term,
-            index: first,
-        };
+        self.base.id = LogId { term: held.entry.term, index: first };
         self.base.term_starts.note(self.base.id);
-        if self
-            .configurations
-            .get(1)
-            .is_some_and(|(at, _)| *at == first)
-        {
+        if self.configurations.get(1).is_some_and(|(at, _)| *at == first) {
             self.configurations.remove(0);
         }
         // The log remembers only one arrival time for all compacted entries: that of the newest one.
@@ -416,24 +387,15 @@ impl<C: Command> Log<C> {
         if let Some(write_tracker) = &mut write_tracker {
             write_tracker.replace(base.index);
         }
-        *self = Log {
-            replaced,
-            write_tracker,
-            ..Log::default()
-        };
+        *self = Log { replaced, write_tracker, ..Log::default() };
         self.begin_after(now, snapshot);
     }
 
     /// Makes an empty log start right after the snapshot's last entry.
     fn begin_after(&mut self, now: Time, snapshot: &Snapshot) {
         let base = snapshot.last;
-        self.base = Base {
-            id: base,
-            held_since: now,
-            term_starts: snapshot.term_starts.clone(),
-        };
-        self.configurations
-            .extend(snapshot.configuration.clone().map(|it| (base.index, it)));
+        self.base = Base { id: base, held_since: now, term_starts: snapshot.term_starts.clone() };
+        self.configurations.extend(snapshot.configuration.clone().map(|it| (base.index, it)));
         self.commit = base.index;
     }
 
@@ -487,12 +449,7 @@ impl<C> Log<C> {
 
 impl<C: Hash> Log<C> {
     /// Hashes the log for the model checker.
-    pub(super) fn fingerprint(
-        &self,
-        scale: TimeScale,
-        options: &Options,
-        hasher: &mut impl Hasher,
-    ) {
+    pub(super) fn fingerprint(&self, scale: TimeScale, options: &Options, hasher: &mut impl Hasher) {
         let Log {
             base,
             entries,
@@ -512,21 +469,14 @@ impl<C: Hash> Log<C> {
         let timing = &options.timing;
         // An entry's age is only ever compared with timeouts. Cap each age at the longest of these timeouts, so that
         // states which behave alike get the same hash.
-        let lease = configurations
-            .iter()
-            .map(|(_, it)| it.lease)
-            .fold(timing.lease, Ord::max);
+        let lease = configurations.iter().map(|(_, it)| it.lease).fold(timing.lease, Ord::max);
         let limit = options.commit_deferral(lease).max(timing.quorum_doubt);
         let limit = limit.max(timing.max_response_timeout());
         (base.id, &base.term_starts, configurations).hash(hasher);
         scale.age(base.held_since, limit).hash(hasher);
         let indices = (base.id.index.0 + 1..).map(Index);
         for (index, held) in indices.zip(entries.iter_from(0)) {
-            let TimedEntry {
-                entry,
-                held_since,
-                bytes: _,
-            } = held;
+            let TimedEntry { entry, held_since, bytes: _ } = held;
             // Do not hash the arrival times of entries before the commit index: consensus no longer needs them.
             let counts = index >= *commit;
             (entry, counts.then(|| scale.age(*held_since, limit))).hash(hasher);

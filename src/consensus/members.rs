@@ -27,11 +27,7 @@ impl Members {
             sorted.len() == peers.len() && !sorted.contains(&own),
             "the members of a cluster must differ: {own} with {peers:?}"
         );
-        assert!(
-            peers.len() < MAX_MEMBERS,
-            "a cluster has at most {MAX_MEMBERS} members, not {}",
-            peers.len() + 1
-        );
+        assert!(peers.len() < MAX_MEMBERS, "a cluster has at most {MAX_MEMBERS} members, not {}", peers.len() + 1);
         let mut voters = [peers, &[own]].concat();
         voters.sort_unstable();
         Members::of(own, sorted, voters)
@@ -43,16 +39,8 @@ impl Members {
     }
 
     /// Creates a membership from `all` members and the `voters` among them. Both must be in ascending order.
-    pub(super) fn of(
-        own: Id,
-        all: impl IntoIterator<Item = Id>,
-        voters: impl IntoIterator<Item = Id>,
-    ) -> Members {
-        Members {
-            own,
-            peers: all.into_iter().filter(|id| *id != own).collect(),
-            voters: voters.into_iter().collect(),
-        }
+    pub(super) fn of(own: Id, all: impl IntoIterator<Item = Id>, voters: impl IntoIterator<Item = Id>) -> Members {
+        Members { own, peers: all.into_iter().filter(|id| *id != own).collect(), voters: voters.into_iter().collect() }
     }
 
     /// The IDs of the members that count for quorums, in ascending order.
@@ -62,11 +50,7 @@ impl Members {
 
     /// The IDs of the voters except this replica, in ascending order.
     pub fn other_voters(&self) -> Vec<Id> {
-        self.voters
-            .iter()
-            .copied()
-            .filter(|id| *id != self.own)
-            .collect()
+        self.voters.iter().copied().filter(|id| *id != self.own).collect()
     }
 
     /// Whether `id` counts for quorums.
@@ -111,10 +95,7 @@ impl Members {
 
 /// Returns the nth largest of `values`, where n is `needed`. For example, `[5, 3, 9]` with `needed = 2` gives 5.
 /// Returns zero if there are too few values.
-pub(super) fn nth_largest<T: Copy + Ord + Default>(
-    needed: usize,
-    values: impl Iterator<Item = T> + Clone,
-) -> T {
+pub(super) fn nth_largest<T: Copy + Ord + Default>(needed: usize, values: impl Iterator<Item = T> + Clone) -> T {
     // A quadratic search avoids allocating a list to sort. There are few values, and the leader calls this often.
     let mut highest = T::default();
     for value in values.clone() {

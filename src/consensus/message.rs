@@ -91,11 +91,7 @@ pub struct AppendResponse {
 impl AppendResponse {
     /// The response that a busy follower repeats. It answers no append, so it has no time to echo.
     pub(super) fn keep_alive(receipt: Receipt) -> AppendResponse {
-        AppendResponse {
-            receipts: vec![receipt],
-            commit: Index::ZERO,
-            sent_at: Time::NEVER,
-        }
+        AppendResponse { receipts: vec![receipt], commit: Index::ZERO, sent_at: Time::NEVER }
     }
 
     /// Whether this only says that the follower is alive, but too busy to read.
@@ -230,22 +226,15 @@ impl<C> fmt::Display for Message<C> {
                 }
                 append.route.iter().try_for_each(|id| write!(f, " {id}"))
             }
-            Body::AppendResponse(response) if response.receipts.is_empty() => {
-                f.write_str(" outdated")
-            }
+            Body::AppendResponse(response) if response.receipts.is_empty() => f.write_str(" outdated"),
             Body::AppendResponse(response) => {
                 write!(f, " commit={}", response.commit)?;
                 write_receipts(f, &response.receipts)
             }
             Body::Snapshot(part) => {
-                let SnapshotPart {
-                    last, start, end, ..
-                } = part;
+                let SnapshotPart { last, start, end, .. } = part;
                 write!(f, " last={last} items={start}..{end}")?;
-                let flags = [
-                    (part.whole.is_some(), " whole"),
-                    (part.in_doubt, " in-doubt"),
-                ];
+                let flags = [(part.whole.is_some(), " whole"), (part.in_doubt, " in-doubt")];
                 write_flags(f, &flags)
             }
             Body::SnapshotResponse(SnapshotResponse { last, have, .. }) => {
@@ -262,14 +251,11 @@ impl<C> fmt::Display for Message<C> {
 
 fn write_flags(f: &mut fmt::Formatter<'_>, flags: &[(bool, &str)]) -> fmt::Result {
     let set = flags.iter().filter(|(is_set, _)| *is_set);
-    set.map(|(_, word)| word)
-        .try_for_each(|word| f.write_str(word))
+    set.map(|(_, word)| word).try_for_each(|word| f.write_str(word))
 }
 
 fn write_receipts(f: &mut fmt::Formatter<'_>, receipts: &[Receipt]) -> fmt::Result {
-    receipts
-        .iter()
-        .try_for_each(|receipt| write!(f, " {receipt}"))
+    receipts.iter().try_for_each(|receipt| write!(f, " {receipt}"))
 }
 
 impl fmt::Display for Receipt {
@@ -286,11 +272,7 @@ impl fmt::Display for Receipt {
 
 impl fmt::Display for VoteRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sign = if self.leader_suspected {
-            " suspicion"
-        } else {
-            ""
-        };
+        let sign = if self.leader_suspected { " suspicion" } else { "" };
         write!(f, "last={}{sign}", self.last)
     }
 }

@@ -67,12 +67,7 @@ impl<C: Command> Consensus<C> {
     /// # Panics
     ///
     /// If the options are inconsistent.
-    pub fn with_members(
-        initial_members: Members,
-        options: Options,
-        seed: u64,
-        now: Time,
-    ) -> Consensus<C> {
+    pub fn with_members(initial_members: Members, options: Options, seed: u64, now: Time) -> Consensus<C> {
         if let Err(constraint) = options.check() {
             panic!("the options do not fit together: {constraint}");
         }
@@ -111,11 +106,7 @@ impl<C: Command> Consensus<C> {
             restored.check_fixed(&initial_members)?;
         }
         let mut core = Core::restored(initial_members, options, restored, seed, now);
-        info!(
-            "starting again in term {} with a log through {}",
-            core.term,
-            core.log.last()
-        );
+        info!("starting again in term {} with a log through {}", core.term, core.log.last());
         let led = core.voted_for == Some(core.own_id()) && core.log.last().term == core.term;
         let role = match led && core.options.makes(Mistake::LeaseSurvivesRestart) {
             true => Role::Leader(Box::new(Leader::resume(&mut core))),
@@ -301,9 +292,7 @@ impl<C: Command> Consensus<C> {
     /// that the leader may have lost its quorum.
     pub(crate) fn send_heartbeats(&mut self, in_doubt: bool) {
         if let Role::Leader(leader) = &mut self.role {
-            leader
-                .replicator
-                .send_heartbeats(&mut self.core, false, in_doubt);
+            leader.replicator.send_heartbeats(&mut self.core, false, in_doubt);
         }
     }
 
@@ -351,10 +340,7 @@ impl<C: Command> Consensus<C> {
             warn!("ignoring a message from {from}, which is no member: {message}");
             return false;
         }
-        let furthest = core
-            .term
-            .0
-            .saturating_add(core.options.limits.max_term_jump);
+        let furthest = core.term.0.saturating_add(core.options.limits.max_term_jump);
         if message.term.0 > furthest {
             warn!("ignoring a message from {from} from an absurd term: {message}");
             return false;
@@ -364,8 +350,7 @@ impl<C: Command> Consensus<C> {
             warn!("ignoring a message on behalf of {origin}, which is no other member: {message}");
             return false;
         }
-        core.meet_before_votes(from, message.term)
-            || core.check_incarnation(from, message.incarnation)
+        core.meet_before_votes(from, message.term) || core.check_incarnation(from, message.incarnation)
     }
 
     fn on_message(&mut self, from: Id, message: Message<C>) {
@@ -392,18 +377,14 @@ impl<C: Command> Consensus<C> {
             }
             Body::SnapshotResponse(response) => {
                 if let Role::Leader(leader) = &mut self.role {
-                    leader
-                        .replicator
-                        .on_part_response(&self.core, from, response);
+                    leader.replicator.on_part_response(&self.core, from, response);
                 }
             }
             Body::PreVote(request) => self.on_pre_vote(from, request),
             Body::Vote(request) => self.on_vote(from, request),
             Body::PreVoteResponse(response) => {
                 let transition = match &mut self.role {
-                    Role::PreCandidate(candidate) => {
-                        candidate.on_response(&self.core, from, response)
-                    }
+                    Role::PreCandidate(candidate) => candidate.on_response(&self.core, from, response),
                     Role::Candidate(candidate) => {
                         candidate.on_pre_vote_response(from, response);
                         None
@@ -415,9 +396,7 @@ impl<C: Command> Consensus<C> {
             Body::VoteResponse(response) => {
                 let transition = match &mut self.role {
                     Role::Candidate(candidate) => candidate.on_response(&self.core, from, response),
-                    Role::PreCandidate(candidate) => {
-                        candidate.on_late_vote(&self.core, from, response)
-                    }
+                    Role::PreCandidate(candidate) => candidate.on_late_vote(&self.core, from, response),
                     Role::Leader(leader) => {
                         // The vote is no longer needed, but it shows that the follower is alive.
                         leader.replicator.note_present(from);
@@ -434,10 +413,7 @@ impl<C: Command> Consensus<C> {
     /// Rejects a message from an old term (Raft §5.1).
     fn reject_stale_term(&mut self, from: Id, body: &Body<C>) {
         let core = &mut self.core;
-        let is_request = matches!(
-            body,
-            Body::Append(_) | Body::Snapshot(_) | Body::PreVote(_) | Body::Vote(_)
-        );
+        let is_request = matches!(body, Body::Append(_) | Body::Snapshot(_) | Body::PreVote(_) | Body::Vote(_));
         if is_request && let Role::Leader(leader) = &mut self.role {
             return leader.replicator.note_seeks_leader(from);
         }
@@ -450,11 +426,8 @@ impl<C: Command> Consensus<C> {
         let refusal = core.vote_response(false);
         match body {
             Body::Append(Append { sent_at, .. }) | Body::Snapshot(SnapshotPart { sent_at, .. }) => {
-                let outdated = AppendResponse {
-                    receipts: Vec::new(),
-                    commit: core.log.commit_index(),
-                    sent_at: *sent_at,
-                };
+                let outdated =
+                    AppendResponse { receipts: Vec::new(), commit: core.log.commit_index(), sent_at: *sent_at };
                 core.send(from, Body::AppendResponse(outdated));
             }
             Body::PreVote(_) => core.send(from, Body::PreVoteResponse(refusal)),
@@ -543,10 +516,7 @@ impl<C: Command> Consensus<C> {
         let granted = voter::vote(core, from, request);
         core.send(from, Body::VoteResponse(core.vote_response(granted)));
         if granted {
-            assert!(
-                matches!(self.role, Role::PreCandidate(_)),
-                "a candidate has voted for itself"
-            );
+            assert!(matches!(self.role, Role::PreCandidate(_)), "a candidate has voted for itself");
             self.become_follower();
         }
     }
@@ -602,9 +572,7 @@ impl<C: Command> Consensus<C> {
     fn enter_role(&mut self, transition: Transition) -> Option<Transition> {
         let core = &mut self.core;
         match transition {
-            Transition::PreCandidate { .. } | Transition::Candidate { .. }
-                if !core.may_campaign() =>
-            {
+            Transition::PreCandidate { .. } | Transition::Candidate { .. } if !core.may_campaign() => {
                 core.leader = None;
                 self.role = Role::Follower(Follower::begin(core));
                 None
@@ -618,28 +586,21 @@ impl<C: Command> Consensus<C> {
             }
             // Skip the pre-vote in term 0: there is no leader yet that an election could disrupt. A server asks all
             // the same: while one member syncs its vote, the others would become candidates too, and split the votes.
-            Transition::PreCandidate {
-                leader_suspected, ..
-            } if core.term == Term(0) && !core.has_reliable_links => Some(Transition::Candidate {
-                leader_suspected,
-                voters: core.members.other_voters(),
-                last_log_ids: Default::default(),
-            }),
-            Transition::PreCandidate {
-                leader_suspected,
-                votes,
-            } => {
+            Transition::PreCandidate { leader_suspected, .. } if core.term == Term(0) && !core.has_reliable_links => {
+                Some(Transition::Candidate {
+                    leader_suspected,
+                    voters: core.members.other_voters(),
+                    last_log_ids: Default::default(),
+                })
+            }
+            Transition::PreCandidate { leader_suspected, votes } => {
                 core.leader = None;
                 let mut candidate = PreCandidate::begin(core, leader_suspected, votes);
                 let next = candidate.start_election_if_ready(core);
                 self.role = Role::PreCandidate(candidate);
                 next
             }
-            Transition::Candidate {
-                leader_suspected,
-                voters,
-                last_log_ids,
-            } => {
+            Transition::Candidate { leader_suspected, voters, last_log_ids } => {
                 let Some(term) = core.term.0.checked_add(1).map(Term) else {
                     warn!("the terms are used up: no further election is possible");
                     return None;
@@ -686,10 +647,7 @@ impl<C: Command> Consensus<C> {
     fn assert_invariants(&self) {
         let core = &self.core;
         assert!(core.log.commit_index() <= core.log.last_index());
-        assert!(
-            core.log.last().term <= core.term,
-            "an entry from the future"
-        );
+        assert!(core.log.last().term <= core.term, "an entry from the future");
         match &self.role {
             Role::Follower(_) => assert!(!core.is_leader(), "following oneself"),
             Role::PreCandidate(_) => assert_eq!(core.leader, None),

@@ -131,11 +131,7 @@ impl Default for Timing {
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits {
-            max_append_bytes: 60_000,
-            max_append_entries: 512,
-            max_term_jump: 1 << 20,
-        }
+        Limits { max_append_bytes: 60_000, max_append_entries: 512, max_term_jump: 1 << 20 }
     }
 }
 
@@ -190,17 +186,10 @@ impl Options {
     pub fn check(&self) -> Result<(), String> {
         let (timing, limits) = (&self.timing, &self.limits);
         let constraints = [
+            (timing.lease > Duration::ZERO && timing.lease <= MAX_LEASE, "lease must be above 0 and at most an hour"),
+            (timing.max_clock_drift_ppm < 500_000, "max_clock_drift_ppm must be below 500,000"),
             (
-                timing.lease > Duration::ZERO && timing.lease <= MAX_LEASE,
-                "lease must be above 0 and at most an hour",
-            ),
-            (
-                timing.max_clock_drift_ppm < 500_000,
-                "max_clock_drift_ppm must be below 500,000",
-            ),
-            (
-                Duration::ZERO < timing.heartbeat_interval
-                    && timing.election_timeout >= 2 * timing.heartbeat_interval,
+                Duration::ZERO < timing.heartbeat_interval && timing.election_timeout >= 2 * timing.heartbeat_interval,
                 "heartbeat_interval must be above 0 and election_timeout at least two of them",
             ),
             (
@@ -218,27 +207,19 @@ impl Options {
                 "suspicion_patience must be at most election_timeout",
             ),
             (
-                Duration::ZERO < timing.campaign_retry_min
-                    && timing.campaign_retry_min <= timing.campaign_retry_max,
+                Duration::ZERO < timing.campaign_retry_min && timing.campaign_retry_min <= timing.campaign_retry_max,
                 "campaign_retry_min must be above 0 and at most campaign_retry_max",
             ),
             (
-                Duration::ZERO < timing.first_election_timeout
-                    && Duration::ZERO < timing.leaderless_patience,
+                Duration::ZERO < timing.first_election_timeout && Duration::ZERO < timing.leaderless_patience,
                 "first_election_timeout and leaderless_patience must be above 0",
             ),
-            (
-                timing.objection_time <= timing.campaign_timeout,
-                "objection_time must be at most campaign_timeout",
-            ),
+            (timing.objection_time <= timing.campaign_timeout, "objection_time must be at most campaign_timeout"),
             (
                 Duration::ZERO < timing.retry_min && timing.retry_min <= timing.retry_max,
                 "retry_min must be above 0 and at most retry_max",
             ),
-            (
-                limits.max_append_entries >= 1,
-                "max_append_entries must be at least 1",
-            ),
+            (limits.max_append_entries >= 1, "max_append_entries must be at least 1"),
         ];
         match constraints.into_iter().find(|(holds, _)| !holds) {
             None => Ok(()),
@@ -268,10 +249,7 @@ mod tests {
     #[test]
     fn the_deferral_outlasts_the_lease_whatever_the_drift_within_bounds() {
         for ppm in [0, 1, 1_000, 50_000] {
-            let timing = Timing {
-                max_clock_drift_ppm: ppm,
-                ..Timing::default()
-            };
+            let timing = Timing { max_clock_drift_ppm: ppm, ..Timing::default() };
             let drift = f64::from(ppm) / 1e6;
             let lease_at_most = timing.lease.as_secs_f64() / (1.0 - drift);
             let wait_at_least = timing.commit_deferral(timing.lease).as_secs_f64() / (1.0 + drift);

@@ -17,11 +17,7 @@ pub(super) struct Queue<T> {
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Queue {
-            blocks: VecDeque::new(),
-            front_offset: 0,
-            len: 0,
-        }
+        Queue { blocks: VecDeque::new(), front_offset: 0, len: 0 }
     }
 }
 
@@ -49,10 +45,7 @@ impl<T> Queue<T> {
     }
 
     /// The items from position `start` on.
-    pub(super) fn iter_from(
-        &self,
-        start: usize,
-    ) -> impl ExactSizeIterator<Item = &T> + DoubleEndedIterator {
+    pub(super) fn iter_from(&self, start: usize) -> impl ExactSizeIterator<Item = &T> + DoubleEndedIterator {
         (start.min(self.len)..self.len).map(|at| {
             let (block, at) = self.locate(at);
             &self.blocks[block][at]
@@ -158,22 +151,7 @@ mod tests {
 
     #[test]
     fn blocks_that_are_just_full_or_just_empty_are_no_exception() {
-        compare(&[
-            (2, BLOCK_LEN),
-            (0, BLOCK_LEN - 1),
-            (2, 1),
-            (0, 1),
-            (0, 1),
-            (2, 3),
-        ]);
-        compare(&[
-            (2, 3),
-            (0, 2),
-            (1, 1),
-            (2, BLOCK_LEN),
-            (1, 1),
-            (2, 2),
-            (0, BLOCK_LEN),
-        ]);
+        compare(&[(2, BLOCK_LEN), (0, BLOCK_LEN - 1), (2, 1), (0, 1), (0, 1), (2, 3)]);
+        compare(&[(2, 3), (0, 2), (1, 1), (2, BLOCK_LEN), (1, 1), (2, 2), (0, BLOCK_LEN)]);
     }
 }

@@ -163,9 +163,7 @@ impl IncomingSnapshot {
         if part.end < part.start || part.end == part.start && part.whole.is_none() {
             return Err(format!("items {} to {}", part.start, part.end));
         }
-        part.configuration
-            .as_deref()
-            .map_or(Ok(()), Configuration::check)?;
+        part.configuration.as_deref().map_or(Ok(()), Configuration::check)?;
         self.configuration = part.configuration.as_deref().cloned();
         self.term_starts = match &part.whole {
             Some(firsts) => Some(TermStarts::new(firsts.clone(), self.last)?),

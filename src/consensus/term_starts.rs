@@ -20,21 +20,11 @@ impl TermStarts {
     /// A description of what is wrong with the list.
     pub fn new(firsts: Vec<LogId>, last: LogId) -> Result<TermStarts, String> {
         let ascends = |pair: &[LogId]| pair[0].term < pair[1].term && pair[0].index < pair[1].index;
-        let ends_so = firsts
-            .last()
-            .is_some_and(|first| first.term == last.term && first.index <= last.index);
-        let begins_so = firsts
-            .first()
-            .is_some_and(|first| first.index > Index::ZERO);
-        match firsts.windows(2).all(ascends)
-            && begins_so
-            && ends_so
-            && firsts.len() <= MAX_TERM_STARTS
-        {
+        let ends_so = firsts.last().is_some_and(|first| first.term == last.term && first.index <= last.index);
+        let begins_so = firsts.first().is_some_and(|first| first.index > Index::ZERO);
+        match firsts.windows(2).all(ascends) && begins_so && ends_so && firsts.len() <= MAX_TERM_STARTS {
             true => Ok(TermStarts(firsts)),
-            false => Err(format!(
-                "{firsts:?} are no first entries of terms up to {last}"
-            )),
+            false => Err(format!("{firsts:?} are no first entries of terms up to {last}")),
         }
     }
 
@@ -67,10 +57,7 @@ mod tests {
     use super::*;
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId {
-            term: Term(term),
-            index: Index(index),
-        }
+        LogId { term: Term(term), index: Index(index) }
     }
 
     #[test]
@@ -85,10 +72,7 @@ mod tests {
         assert_eq!(term_starts.term_at(Index(4)), Some(Term(2)));
         assert_eq!(term_starts.term_at(Index(5)), Some(Term(2)));
         assert_eq!(term_starts.term_at(Index(2 * terms + 1)), Some(Term(terms)));
-        assert_eq!(
-            TermStarts::new(term_starts.firsts().to_vec(), id(terms, 2 * terms + 1)),
-            Ok(term_starts)
-        );
+        assert_eq!(TermStarts::new(term_starts.firsts().to_vec(), id(terms, 2 * terms + 1)), Ok(term_starts));
     }
 
     #[test]

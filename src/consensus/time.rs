@@ -10,9 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// A point in time on one replica's monotonic clock, in nanoseconds since an arbitrary epoch. Times of different
 /// replicas must never be compared.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Time(u64);
 
 impl Time {

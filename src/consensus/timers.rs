@@ -73,8 +73,6 @@ impl Timers {
 
     /// Hashes the timers for the model checker.
     pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
-        self.0
-            .map(|end| end.map(|end| scale.until(end)))
-            .hash(hasher);
+        self.0.map(|end| end.map(|end| scale.until(end))).hash(hasher);
     }
 }

@@ -5,15 +5,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// A term: Raft's logical clock. Each term has at most one leader (Raft §5.1). Term 0 is before the first election.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Term(pub u64);
 
 /// The index of a log entry. The first entry has index 1; 0 is the position before it.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Index(pub u64);
 
 impl Index {
@@ -38,9 +34,7 @@ impl Index {
 /// are identical up to that entry.
 ///
 /// Log IDs are ordered as in Raft's up-to-date check (§5.4.1): first by term, then by index.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogId {
     /// The term in which the entry was created.
     pub term: Term,
@@ -49,9 +43,7 @@ pub struct LogId {
 
 /// A random ID that a replica chooses whenever it starts without stored state. If a peer's incarnation changes, that
 /// peer has lost its log and its votes.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u32);
 
 impl fmt::Display for Term {

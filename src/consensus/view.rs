@@ -117,8 +117,7 @@ impl<C: Command> Consensus<C> {
 
     /// Whether this replica is a leader that has waited too long for a quorum to respond, and so may be cut off.
     pub fn doubts_quorum(&self) -> bool {
-        self.replicator()
-            .is_some_and(|it| it.doubts_quorum(&self.core))
+        self.replicator().is_some_and(|it| it.doubts_quorum(&self.core))
     }
 
     /// The peers from which this replica has accepted a message, also before a restart.
@@ -133,10 +132,7 @@ impl<C: Command> Consensus<C> {
 
     /// Raft's `matchIndex` for each follower. Empty if this replica is not the leader.
     pub fn match_indices(&self) -> impl Iterator<Item = (Id, Index)> {
-        let followers = self
-            .replicator()
-            .into_iter()
-            .flat_map(Replicator::followers);
+        let followers = self.replicator().into_iter().flat_map(Replicator::followers);
         followers.map(|(id, progress)| (id, progress.matched))
     }
 
@@ -157,9 +153,7 @@ impl<C: Command> Consensus<C> {
     /// How long to wait for a response before an append is regarded as lost; zero if this replica does not lead.
     pub(crate) fn response_timeout(&self) -> Duration {
         let replicator = self.replicator();
-        replicator.map_or(Duration::ZERO, |it| {
-            it.response_timeout(&self.core.options.timing)
-        })
+        replicator.map_or(Duration::ZERO, |it| it.response_timeout(&self.core.options.timing))
     }
 
     /// Whether a follower lacks more entries than fit into one append.

@@ -68,49 +68,33 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, Str
             "-h" | "--help" => return Ok(Command::Help),
             "-V" | "--version" => return Ok(Command::Version),
             option if option.starts_with('-') => {
-                return Err(format!(
-                    "unknown option {option:?}; there are --help and --version"
-                ));
+                return Err(format!("unknown option {option:?}; there are --help and --version"));
             }
             _ => {}
         }
     }
     let [port, id, peers @ ..] = arguments.as_slice() else {
-        return Err(format!(
-            "expected <UDP port> <own ID> <peer ID> ..., found {} arguments",
-            arguments.len()
-        ));
+        return Err(format!("expected <UDP port> <own ID> <peer ID> ..., found {} arguments", arguments.len()));
     };
     let port = match port.parse() {
         Ok(0) | Err(_) => {
-            return Err(format!(
-                "UDP port {port:?}: expected a number from 1 to 65535"
-            ));
+            return Err(format!("UDP port {port:?}: expected a number from 1 to 65535"));
         }
         Ok(port) => port,
     };
     let id = parse_id("own ID", id)?;
     if peers.is_empty() || peers.len() > MAX_PEERS {
-        return Err(format!(
-            "expected 1 to {MAX_PEERS} peer IDs, found {}",
-            peers.len()
-        ));
+        return Err(format!("expected 1 to {MAX_PEERS} peer IDs, found {}", peers.len()));
     }
     let mut members = vec![id];
     for peer in peers {
         let peer = parse_id("peer ID", peer)?;
         if members.contains(&peer) {
-            return Err(format!(
-                "peer ID {peer}: expected IDs that differ from each other"
-            ));
+            return Err(format!("peer ID {peer}: expected IDs that differ from each other"));
         }
         members.push(peer);
     }
-    Ok(Command::Serve(Arguments {
-        port,
-        id,
-        peers: members.split_off(1),
-    }))
+    Ok(Command::Serve(Arguments { port, id, peers: members.split_off(1) }))
 }
 
 /// Parses the value of [`OPTIONS_VARIABLE`]. Without a value, all options have their defaults.
@@ -120,9 +104,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, Str
 /// One line with the variable, the option, its value and what was expected.
 pub fn parse_options(value: Option<OsString>) -> Result<Options, String> {
     let value = value.unwrap_or_default();
-    let text = value
-        .to_str()
-        .ok_or_else(|| format!("{OPTIONS_VARIABLE}: {value:?} is not UTF-8"))?;
+    let text = value.to_str().ok_or_else(|| format!("{OPTIONS_VARIABLE}: {value:?} is not UTF-8"))?;
     Options::from_text(text).map_err(|error| format!("{OPTIONS_VARIABLE}: {error}"))
 }
 
@@ -131,17 +113,13 @@ pub fn parse_options(value: Option<OsString>) -> Result<Options, String> {
 pub fn option_warnings(value: Option<OsString>) -> Vec<String> {
     let value = value.unwrap_or_default();
     let warnings = options::warnings(value.to_str().unwrap_or_default());
-    warnings
-        .map(|it| format!("{OPTIONS_VARIABLE}: {it}"))
-        .collect()
+    warnings.map(|it| format!("{OPTIONS_VARIABLE}: {it}")).collect()
 }
 
 fn parse_id(what: &str, text: &str) -> Result<Id, String> {
     match text.parse::<Id>() {
         Ok(id) if !id.is_unknown() => Ok(id),
-        _ => Err(format!(
-            "{what} {text:?}: expected four hexadecimal digits, not FFFF"
-        )),
+        _ => Err(format!("{what} {text:?}: expected four hexadecimal digits, not FFFF")),
     }
 }
 
@@ -157,11 +135,7 @@ mod tests {
     fn the_courses_command_line_is_read() {
         assert_eq!(
             parse_line("4711 0001 0002 0000"),
-            Ok(Command::Serve(Arguments {
-                port: 4711,
-                id: Id(1),
-                peers: vec![Id(2), Id(0)],
-            }))
+            Ok(Command::Serve(Arguments { port: 4711, id: Id(1), peers: vec![Id(2), Id(0)] }))
         );
         assert_eq!(parse_line("4711 --help"), Ok(Command::Help));
         assert_eq!(parse_line("-V"), Ok(Command::Version));
@@ -176,10 +150,7 @@ mod tests {
             ("0 0001 0002", "\"0\": expected a number from 1 to 65535"),
             ("65536 0001 0002", "\"65536\": expected a number"),
             ("port 0001 0002", "\"port\": expected a number"),
-            (
-                "4711 1 0002",
-                "own ID \"1\": expected four hexadecimal digits",
-            ),
+            ("4711 1 0002", "own ID \"1\": expected four hexadecimal digits"),
             ("4711 FFFF 0002", "own ID \"FFFF\": expected"),
             ("4711 0001 00G2", "peer ID \"00G2\": expected"),
             ("4711 0001 0002 0002", "0002: expected IDs that differ"),
@@ -198,9 +169,6 @@ mod tests {
         let lease = options.consensus.timing.lease;
         assert_eq!(lease, std::time::Duration::from_millis(250));
         let message = parse_options(Some("lease=soon".into())).expect_err("no time");
-        assert!(
-            message.starts_with("LEASEKV_OPTIONS: lease: \"soon\" is not a time"),
-            "{message}"
-        );
+        assert!(message.starts_with("LEASEKV_OPTIONS: lease: \"soon\" is not a time"), "{message}");
     }
 }

@@ -9,8 +9,7 @@ use serde::Deserialize;
 pub use super::incoming::Incoming;
 use super::quick;
 use super::wire::{
-    WireEntry, WireLogId, WireReceipt, read_entry, read_index, read_log_id, read_receipt,
-    read_term, read_time,
+    WireEntry, WireLogId, WireReceipt, read_entry, read_index, read_log_id, read_receipt, read_term, read_time,
 };
 use crate::consensus::message::{
     Append, AppendResponse, Receipt, SnapshotPart, SnapshotResponse, VoteRequest, VoteResponse,
@@ -27,10 +26,7 @@ pub enum DecodeError {
     /// The datagram is not a JSON object with the expected fields. Holds the parser's error.
     Json(serde_json::Error),
     /// A required key is missing.
-    Missing {
-        message_type: &'static str,
-        key: &'static str,
-    },
+    Missing { message_type: &'static str, key: &'static str },
     /// A number exceeds [`MAX_NUMBER`](super::MAX_NUMBER).
     Number,
     /// The client's request ID (`MID`) is longer than [`MAX_MID_BYTES`](super::MAX_MID_BYTES). Holds the actual length.
@@ -145,11 +141,7 @@ pub fn decode_any(text: &str) -> Result<Incoming, DecodeError> {
             let entries = required(datagram.entries.take(), "append", "entries")?;
             Ok(Body::Append(Append {
                 previous: datagram.log_id(datagram.previous, "append", "previous")?,
-                entries: entries
-                    .into_iter()
-                    .map(read_entry)
-                    .collect::<Option<_>>()
-                    .ok_or(DecodeError::Number)?,
+                entries: entries.into_iter().map(read_entry).collect::<Option<_>>().ok_or(DecodeError::Number)?,
                 commit: datagram.index(datagram.commit, "append", "commit")?,
                 response_wanted: datagram.response.unwrap_or(true),
                 deferred: datagram.deferred.unwrap_or(false),
@@ -192,29 +184,22 @@ pub fn decode_any(text: &str) -> Result<Incoming, DecodeError> {
                 sent_at: read_time(required(datagram.sent_ns, message_type, "sent_ns")?),
             }))
         }),
-        "pre_vote" => datagram.peer_message("pre_vote", |datagram| {
-            Ok(Body::PreVote(datagram.vote_request("pre_vote")?))
-        }),
-        "vote" => datagram.peer_message("vote", |datagram| {
-            Ok(Body::Vote(datagram.vote_request("vote")?))
-        }),
+        "pre_vote" => {
+            datagram.peer_message("pre_vote", |datagram| Ok(Body::PreVote(datagram.vote_request("pre_vote")?)))
+        }
+        "vote" => datagram.peer_message("vote", |datagram| Ok(Body::Vote(datagram.vote_request("vote")?))),
         "pre_vote_response" => datagram.peer_message("pre_vote_response", |datagram| {
             let response = datagram.vote_response("pre_vote_response")?;
             Ok(Body::PreVoteResponse(response))
         }),
-        "vote_response" => datagram.peer_message("vote_response", |datagram| {
-            Ok(Body::VoteResponse(datagram.vote_response("vote_response")?))
-        }),
+        "vote_response" => datagram
+            .peer_message("vote_response", |datagram| Ok(Body::VoteResponse(datagram.vote_response("vote_response")?))),
         "timeout_now" => datagram.peer_message("timeout_now", |_| Ok(Body::TimeoutNow)),
         unknown => Err(DecodeError::Type(unknown.to_owned())),
     }
 }
 
-fn required<T>(
-    field: Option<T>,
-    message_type: &'static str,
-    key: &'static str,
-) -> Result<T, DecodeError> {
+fn required<T>(field: Option<T>, message_type: &'static str, key: &'static str) -> Result<T, DecodeError> {
     field.ok_or(DecodeError::Missing { message_type, key })
 }
 
@@ -229,14 +214,7 @@ impl Datagram<'_> {
             return Err(DecodeError::Mid(mid.len()));
         }
         let operation = operation(&mut self)?;
-        Ok(Incoming::Request {
-            to: self.dst,
-            request: Request {
-                client: self.src,
-                mid,
-                operation,
-            },
-        })
+        Ok(Incoming::Request { to: self.dst, request: Request { client: self.src, mid, operation } })
     }
 
     fn peer_message(
@@ -256,25 +234,12 @@ impl Datagram<'_> {
             }),
         };
         let body = body(&mut self)?;
-        let message = Message {
-            term,
-            leader: self.leader.unwrap_or(Id::UNKNOWN),
-            incarnation: Incarnation(life),
-            body,
-        };
-        Ok(Incoming::Peer {
-            from: self.src,
-            to: self.dst,
-            peer_message: PeerMessage { message, report },
-        })
+        let message =
+            Message { term, leader: self.leader.unwrap_or(Id::UNKNOWN), incarnation: Incarnation(life), body };
+        Ok(Incoming::Peer { from: self.src, to: self.dst, peer_message: PeerMessage { message, report } })
     }
 
-    fn index(
-        &self,
-        field: Option<u64>,
-        message_type: &'static str,
-        key: &'static str,
-    ) -> Result<Index, DecodeError> {
+    fn index(&self, field: Option<u64>, message_type: &'static str, key: &'static str) -> Result<Index, DecodeError> {
         read_index(required(field, message_type, key)?).ok_or(DecodeError::Number)
     }
 
@@ -289,11 +254,7 @@ impl Datagram<'_> {
 
     fn receipts(&mut self) -> Result<Vec<Receipt>, DecodeError> {
         let receipts = self.receipts.take().unwrap_or_default();
-        receipts
-            .into_iter()
-            .map(read_receipt)
-            .collect::<Option<_>>()
-            .ok_or(DecodeError::Number)
+        receipts.into_iter().map(read_receipt).collect::<Option<_>>().ok_or(DecodeError::Number)
     }
 
     fn vote_request(&self, message_type: &'static str) -> Result<VoteRequest, DecodeError> {

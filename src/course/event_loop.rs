@@ -43,19 +43,16 @@ pub fn serve<M: StorageBackend>(
     let clock = Clock(Instant::now());
     let (id, peers, now) = (arguments.id, &arguments.peers, clock.now());
     let mut replica = match restored {
-        Some(restored) => Replica::restore(id, peers, options, restored, rand::random(), now)
-            .map_err(io::Error::other)?,
+        Some(restored) => {
+            Replica::restore(id, peers, options, restored, rand::random(), now).map_err(io::Error::other)?
+        }
         None => Replica::new(id, peers, options, rand::random(), now),
     };
     let mut datagram = Vec::with_capacity(1024);
     let mut reporter = StateReporter::if_enabled();
     encode_hello(&mut datagram, arguments.id);
     mailbox.send(&datagram, WhenFull::Queue, poll.registry());
-    info!(
-        "replica {} with peers {:?}",
-        arguments.id,
-        Peers(&arguments.peers)
-    );
+    info!("replica {} with peers {:?}", arguments.id, Peers(&arguments.peers));
     loop {
         for _ in 0..MAX_RECEIVED_AT_ONCE {
             let Some(bytes) = mailbox.receive() else {
@@ -139,11 +136,7 @@ fn decode_input(bytes: &[u8], arguments: &Arguments) -> Option<Input> {
             }
             (to, Input::Request(request))
         }
-        Incoming::Peer {
-            from,
-            to,
-            peer_message,
-        } => (to, Input::Peer { from, peer_message }),
+        Incoming::Peer { from, to, peer_message } => (to, Input::Peer { from, peer_message }),
     };
     if to != arguments.id && to != Id::BROADCAST {
         warn!("ignoring a datagram for {to}");
@@ -157,8 +150,6 @@ struct Peers<'a>(&'a [Id]);
 
 impl std::fmt::Debug for Peers<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list()
-            .entries(self.0.iter().map(|id| format_args!("{id}").to_string()))
-            .finish()
+        f.debug_list().entries(self.0.iter().map(|id| format_args!("{id}").to_string())).finish()
     }
 }

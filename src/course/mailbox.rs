@@ -169,10 +169,8 @@ impl Mailbox {
 
     fn note_refusal(&mut self) {
         let now = Instant::now();
-        let (first, _) = self
-            .refused
-            .filter(|(_, latest)| now.duration_since(*latest) < MAX_REFUSAL_GAP)
-            .unwrap_or((now, now));
+        let (first, _) =
+            self.refused.filter(|(_, latest)| now.duration_since(*latest) < MAX_REFUSAL_GAP).unwrap_or((now, now));
         self.refused = Some((first, now));
         self.gone = now.duration_since(first) >= GONE_AFTER;
     }

@@ -18,9 +18,7 @@ const MACOS_APPEND_BYTES: usize = 6_000;
 
 /// Runs the program according to its command line and environment.
 pub fn main() -> ExitCode {
-    let arguments = std::env::args_os()
-        .skip(1)
-        .map(|argument| argument.to_string_lossy().into_owned());
+    let arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
     match arguments::parse(arguments) {
         Ok(Command::Help) => print(HELP),
         Ok(Command::Version) => print(concat!("leasekv ", env!("CARGO_PKG_VERSION"), "\n")),
@@ -50,9 +48,7 @@ fn serve(arguments: &Arguments) -> ExitCode {
     let served = match directory {
         Some(path) => serve_from(Path::new(&path), arguments, options),
         None if options.consensus.storage == Storage::Stable => {
-            return usage_error(&format!(
-                "{OPTIONS_VARIABLE}: storage=disk needs a directory in {DIRECTORY_VARIABLE}"
-            ));
+            return usage_error(&format!("{OPTIONS_VARIABLE}: storage=disk needs a directory in {DIRECTORY_VARIABLE}"));
         }
         None => event_loop::serve(arguments, options, |_| Ok((NoStorage, None))),
     };
@@ -70,18 +66,14 @@ fn serve(arguments: &Arguments) -> ExitCode {
 fn serve_from(path: &Path, arguments: &Arguments, mut options: Options) -> io::Result<()> {
     options.consensus.storage = Storage::Stable;
     let open_options = options.clone();
-    event_loop::serve(arguments, options, |registry| {
-        directory::open(path, arguments, &open_options, registry)
-    })
+    event_loop::serve(arguments, options, |registry| directory::open(path, arguments, &open_options, registry))
 }
 
 /// Returns an error, because this program was built without the feature `disk`, which stable storage needs.
 #[cfg(not(feature = "disk"))]
 fn serve_from(path: &Path, _: &Arguments, _: Options) -> io::Result<()> {
     let path = path.display();
-    Err(io::Error::other(format!(
-        "{DIRECTORY_VARIABLE}={path}: this replica was built without the feature `disk`"
-    )))
+    Err(io::Error::other(format!("{DIRECTORY_VARIABLE}={path}: this replica was built without the feature `disk`")))
 }
 
 /// Reports an error in the command line or environment.

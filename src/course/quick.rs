@@ -9,9 +9,7 @@ use std::sync::Arc;
 
 use super::incoming::Incoming;
 use super::wire::{read_index, read_term, read_time};
-use crate::consensus::message::{
-    Append, AppendOutcome, AppendResponse, Receipt, VoteRequest, VoteResponse,
-};
+use crate::consensus::message::{Append, AppendOutcome, AppendResponse, Receipt, VoteRequest, VoteResponse};
 use crate::consensus::{Body, Entry, Incarnation, Index, LogId, Message, Payload};
 use crate::id::Id;
 use crate::kv::{AnswerReport, Command, Operation, Put, Request, TakeOver};
@@ -54,15 +52,8 @@ pub(super) fn read(text: &str) -> Option<Incoming> {
     let leader = reader.field("leader", Reader::id)?;
     let kind = reader.field("type", Reader::text)?;
     let incoming = match kind {
-        "get" | "put" => Incoming::Request {
-            to,
-            request: reader.request(from, kind)?,
-        },
-        _ => Incoming::Peer {
-            from,
-            to,
-            peer_message: reader.peer_message(leader, kind)?,
-        },
+        "get" | "put" => Incoming::Request { to, request: reader.request(from, kind)? },
+        _ => Incoming::Peer { from, to, peer_message: reader.peer_message(leader, kind)? },
     };
     reader.skip("}")?;
     (reader.at == text.len()).then_some(incoming)
@@ -101,11 +92,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `"key": value` without a leading comma. Consumes nothing if the key differs or the value is invalid.
-    fn first_field<T>(
-        &mut self,
-        key: &str,
-        read: impl FnOnce(&mut Self) -> Option<T>,
-    ) -> Option<T> {
+    fn first_field<T>(&mut self, key: &str, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let rest = self.rest().strip_prefix(b"\"")?;
         let rest = rest.strip_prefix(key.as_bytes())?;
         rest.strip_prefix(b"\":")?;
@@ -143,9 +130,7 @@ impl<'a> Reader<'a> {
         let mut number: u64 = 0;
         let mut length = 0;
         while let Some(digit) = digits.get(length).filter(|byte| byte.is_ascii_digit()) {
-            number = number
-                .checked_mul(10)?
-                .checked_add(u64::from(digit - b'0'))?;
+            number = number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
             length += 1;
         }
         let is_canonical = length == 1 || length > 1 && digits[0] != b'0';
@@ -203,16 +188,9 @@ impl<'a> Reader<'a> {
         let key = self.field("key", Reader::text)?.to_owned();
         let operation = match kind {
             "get" => Operation::Get { key },
-            _ => Operation::Put {
-                key,
-                value: self.field("value", Reader::text)?.to_owned(),
-            },
+            _ => Operation::Put { key, value: self.field("value", Reader::text)?.to_owned() },
         };
-        (mid.len() <= super::MAX_MID_BYTES).then(|| Request {
-            client,
-            mid: mid.to_owned(),
-            operation,
-        })
+        (mid.len() <= super::MAX_MID_BYTES).then(|| Request { client, mid: mid.to_owned(), operation })
     }
 
     fn peer_message(&mut self, leader: Id, kind: &str) -> Option<PeerMessage> {
@@ -235,12 +213,7 @@ impl<'a> Reader<'a> {
             "vote_response" => Body::VoteResponse(self.vote_response()?),
             _ => return None,
         };
-        let message = Message {
-            term,
-            leader,
-            incarnation,
-            body,
-        };
+        let message = Message { term, leader, incarnation, body };
         Some(PeerMessage { message, report })
     }
 
@@ -252,9 +225,7 @@ impl<'a> Reader<'a> {
             sent_at: read_time(self.field("sent_ns", Reader::number)?),
             deferred: self.field("deferred", Reader::flag).unwrap_or(false),
             in_doubt: self.field("in_doubt", Reader::flag).unwrap_or(false),
-            route: self
-                .field("route", |reader| reader.list(Reader::id))
-                .unwrap_or_default(),
+            route: self.field("route", |reader| reader.list(Reader::id)).unwrap_or_default(),
             receipts: self.receipts(),
             entries: self.field("entries", |reader| reader.list(Reader::entry))?,
         })
@@ -276,10 +247,7 @@ impl<'a> Reader<'a> {
     }
 
     fn vote_response(&mut self) -> Option<VoteResponse> {
-        Some(VoteResponse {
-            granted: self.field("granted", Reader::flag)?,
-            last: self.field("last", Reader::log_id)?,
-        })
+        Some(VoteResponse { granted: self.field("granted", Reader::flag)?, last: self.field("last", Reader::log_id)? })
     }
 
     fn receipts(&mut self) -> Vec<Receipt> {
@@ -305,11 +273,7 @@ impl<'a> Reader<'a> {
             })?,
         };
         self.skip_word("}]")?;
-        Some(Receipt {
-            follower,
-            incarnation,
-            outcome,
-        })
+        Some(Receipt { follower, incarnation, outcome })
     }
 
     fn entry(&mut self) -> Option<Entry<Command>> {

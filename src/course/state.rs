@@ -166,11 +166,7 @@ impl StateWatch {
         if self.log.len() == kept && kept == before && covered.is_none() {
             return None;
         }
-        Some(LogChange {
-            from: first + kept as u64,
-            entries: self.log.range(kept..).map(summarize).collect(),
-            covered,
-        })
+        Some(LogChange { from: first + kept as u64, entries: self.log.range(kept..).map(summarize).collect(), covered })
     }
 
     /// Mirrors the replica's log compaction in `self.log`, the copy of the log as last reported. `base` is the last
@@ -183,10 +179,7 @@ impl StateWatch {
         while last.index < base.index
             && let Some(entry) = self.log.pop_front()
         {
-            last = LogId {
-                term: entry.term,
-                index: last.index.next(),
-            };
+            last = LogId { term: entry.term, index: last.index.next() };
         }
         self.base = base;
         if last == base {
@@ -240,18 +233,12 @@ mod tests {
         let start = Time::from_epoch(Duration::ZERO);
         let mut replica = Replica::new(Id(0), &[Id(1), Id(2)], Options::default(), 1, start);
         let mut watch = StateWatch::default();
-        let first = watch
-            .next_change(&replica.view())
-            .expect("everything is new");
+        let first = watch.next_change(&replica.view()).expect("everything is new");
         assert_eq!(first.role.as_deref(), Some("follower"));
         assert_eq!((first.term, first.commit), (Some(0), Some(0)));
         assert_eq!(watch.next_change(&replica.view()), None);
 
-        let request = Request {
-            client: Id(0x15),
-            mid: "m".repeat(100),
-            operation: Operation::Get { key: "k".into() },
-        };
+        let request = Request { client: Id(0x15), mid: "m".repeat(100), operation: Operation::Get { key: "k".into() } };
         replica.receive(start, Input::Request(request));
         replica.advance(start);
         let change = watch.next_change(&replica.view()).expect("a request waits");

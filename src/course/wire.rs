@@ -51,25 +51,17 @@ pub(super) enum WirePayload<'a> {
 }
 
 pub(super) fn read_log_id((index, term): WireLogId) -> Option<LogId> {
-    Some(LogId {
-        term: read_term(term)?,
-        index: read_index(index)?,
-    })
+    Some(LogId { term: read_term(term)?, index: read_index(index)? })
 }
 
 pub(super) fn read_receipt((follower, life, outcome): WireReceipt) -> Option<Receipt> {
     let outcome = match outcome {
         WireOutcome::Matched(index) => AppendOutcome::Matched(read_index(index)?),
-        WireOutcome::Refused { previous, hint } => AppendOutcome::Refused {
-            previous: read_index(previous)?,
-            hint: read_log_id(hint)?,
-        },
+        WireOutcome::Refused { previous, hint } => {
+            AppendOutcome::Refused { previous: read_index(previous)?, hint: read_log_id(hint)? }
+        }
     };
-    Some(Receipt {
-        follower,
-        incarnation: Incarnation(life),
-        outcome,
-    })
+    Some(Receipt { follower, incarnation: Incarnation(life), outcome })
 }
 
 /// Encodes a time for a message, as nanoseconds since its clock's epoch.
@@ -96,13 +88,7 @@ pub(super) fn read_entry((term, payload): WireEntry<'_>) -> Option<Entry<Command
             let after = read_index(after)?;
             Payload::Command(Command::TakeOver(TakeOver { from, by, after }))
         }
-        WirePayload::Put {
-            key,
-            value,
-            client,
-            mid,
-            answerer,
-        } => Payload::Command(Command::Put(Arc::new(Put {
+        WirePayload::Put { key, value, client, mid, answerer } => Payload::Command(Command::Put(Arc::new(Put {
             key: key.into_owned(),
             value: value.into_owned(),
             client,
@@ -110,8 +96,5 @@ pub(super) fn read_entry((term, payload): WireEntry<'_>) -> Option<Entry<Command
             answerer,
         }))),
     };
-    Some(Entry {
-        term: read_term(term)?,
-        payload,
-    })
+    Some(Entry { term: read_term(term)?, payload })
 }

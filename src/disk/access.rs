@@ -27,11 +27,7 @@ pub(super) struct Handle<File> {
 
 impl<F: Files> Access<F> {
     pub(super) fn new(files: F, settings: Settings) -> Access<F> {
-        Access {
-            files,
-            settings,
-            failure: None,
-        }
+        Access { files, settings, failure: None }
     }
 
     pub(super) fn display_path(&self, name: &str) -> String {
@@ -50,12 +46,7 @@ impl<F: Files> Access<F> {
     }
 
     /// Reads `length` bytes of a file, starting at `offset`, or fewer if the file ends before.
-    pub(super) fn read_part(
-        &self,
-        name: &str,
-        offset: usize,
-        length: usize,
-    ) -> Result<Vec<u8>, Failure> {
+    pub(super) fn read_part(&self, name: &str, offset: usize, length: usize) -> Result<Vec<u8>, Failure> {
         let read = self.files.read_part(name, offset as u64, length);
         read.map_err(|error| self.to_failure("read it", name, &error))
     }
@@ -73,36 +64,21 @@ impl<F: Files> Access<F> {
         Ok(Handle { file, name })
     }
 
-    pub(super) fn write(
-        &mut self,
-        to: &mut Handle<F::File>,
-        offset: u64,
-        bytes: &[u8],
-    ) -> Result<(), Failure> {
-        self.modify("write to it", &to.name, |files| {
-            files.write(&mut to.file, offset, bytes)
-        })
+    pub(super) fn write(&mut self, to: &mut Handle<F::File>, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
+        self.modify("write to it", &to.name, |files| files.write(&mut to.file, offset, bytes))
     }
 
     /// Sets a file's length: cuts the file, or extends it with zeros.
-    pub(super) fn set_length(
-        &mut self,
-        of: &mut Handle<F::File>,
-        length: u64,
-    ) -> Result<(), Failure> {
-        self.modify("change its length", &of.name, |files| {
-            files.set_length(&mut of.file, length)
-        })
+    pub(super) fn set_length(&mut self, of: &mut Handle<F::File>, length: u64) -> Result<(), Failure> {
+        self.modify("change its length", &of.name, |files| files.set_length(&mut of.file, length))
     }
 
     /// Waits until a file's contents are durable.
     pub(super) fn sync(&mut self, it: &mut Handle<F::File>) -> Result<(), Failure> {
         let tries_again = self.settings.injects(Mistake::SyncRetried);
-        self.modify("sync it", &it.name, |files| {
-            match files.sync(&mut it.file) {
-                Err(_) if tries_again => files.sync(&mut it.file),
-                result => result,
-            }
+        self.modify("sync it", &it.name, |files| match files.sync(&mut it.file) {
+            Err(_) if tries_again => files.sync(&mut it.file),
+            result => result,
         })
     }
 
@@ -139,11 +115,6 @@ impl<F: Files> Access<F> {
     }
 
     fn to_failure(&self, operation: &'static str, name: &str, error: &io::Error) -> Failure {
-        Failure {
-            operation,
-            path: self.files.display_path(name),
-            kind: error.kind(),
-            message: error.to_string(),
-        }
+        Failure { operation, path: self.files.display_path(name), kind: error.kind(), message: error.to_string() }
     }
 }

@@ -31,10 +31,7 @@ impl Batch {
     pub const MAX_METADATA_BYTES: usize = 1 << 12;
 
     pub fn new() -> Batch {
-        Batch {
-            items: Vec::with_capacity(INITIAL_CAPACITY),
-            ..Batch::default()
-        }
+        Batch { items: Vec::with_capacity(INITIAL_CAPACITY), ..Batch::default() }
     }
 
     pub fn set_hard_state(&mut self, state: HardState) {
@@ -68,11 +65,7 @@ impl Batch {
     /// If `index` is 0, or leaves a gap after the previous entry of this batch.
     pub fn append_entry(&mut self, index: u64, term: u64, bytes: &[u8]) {
         let most = self.last_index.map_or(u64::MAX, |last| last + 1);
-        assert!(
-            (1..=most).contains(&index),
-            "entry {index} cannot follow entry {:?}",
-            self.last_index
-        );
+        assert!((1..=most).contains(&index), "entry {index} cannot follow entry {:?}", self.last_index);
         // Leave room for the metadata that follows, so that growing the buffer does not copy a large entry again.
         self.items.reserve(bytes.len() + SPARE_BYTES);
         Item::Entry { index, term, bytes }.write(&mut self.items);

@@ -126,11 +126,8 @@ impl<F: Files> Directory<F> {
         for name in &listing.temporary {
             access.remove(name)?;
         }
-        let recovered = RecoveredMetadata {
-            hard_state: log.hard_state,
-            metadata: log.metadata.clone(),
-            torn: log.torn,
-        };
+        let recovered =
+            RecoveredMetadata { hard_state: log.hard_state, metadata: log.metadata.clone(), torn: log.torn };
         let mut directory = Directory {
             access,
             owner,
@@ -162,10 +159,7 @@ impl<F: Files> Directory<F> {
     /// # Panics
     ///
     /// If a batch would leave a gap in the log indices, or if the batches do not fit into one frame (on-disk record).
-    pub fn write<'b>(
-        &mut self,
-        batches: impl IntoIterator<Item = &'b Batch>,
-    ) -> Result<(), Failure> {
+    pub fn write<'b>(&mut self, batches: impl IntoIterator<Item = &'b Batch>) -> Result<(), Failure> {
         if self.segment().bytes >= self.access.settings.segment_bytes {
             self.begin_segment()?;
         }
@@ -186,11 +180,7 @@ impl<F: Files> Directory<F> {
         for batch in batches {
             let most = self.last_index.max(self.bounds.snapshot_index) + 1;
             let first = batch.first_entry;
-            assert!(
-                first.is_none_or(|first| first <= most),
-                "entry {first:?} leaves a gap behind entry {}",
-                most - 1
-            );
+            assert!(first.is_none_or(|first| first <= most), "entry {first:?} leaves a gap behind entry {}", most - 1);
             self.buffer.extend_from_slice(&batch.items);
             self.hard_state = batch.hard_state.or(self.hard_state);
             self.metadata.extend(batch.metadata.iter().cloned());
@@ -200,8 +190,7 @@ impl<F: Files> Directory<F> {
         frame::seal(&mut self.buffer, owner, segment.bytes, self.next_frame);
         let length = self.buffer.len() as u64;
         self.preallocate(segment.bytes + length)?;
-        self.access
-            .write(&mut self.file, segment.bytes, &self.buffer)?;
+        self.access.write(&mut self.file, segment.bytes, &self.buffer)?;
         self.access.sync(&mut self.file)?;
         if is_first {
             self.access.sync_directory()?;
@@ -394,13 +383,11 @@ impl<F: Files> Directory<F> {
             self.snapshots.remove(0);
             return Ok(true);
         }
-        let Bounds {
-            snapshot_index,
-            log_from,
-        } = self.bounds;
-        let is_obsolete = self.segments.get(1).is_some_and(|next| {
-            (next.last_index <= snapshot_index || next.first_frame <= log_from) && next.bytes > 0
-        });
+        let Bounds { snapshot_index, log_from } = self.bounds;
+        let is_obsolete = self
+            .segments
+            .get(1)
+            .is_some_and(|next| (next.last_index <= snapshot_index || next.first_frame <= log_from) && next.bytes > 0);
         if is_obsolete {
             let name = names::segment(self.segments[0].number);
             self.access.remove(&name)?;
@@ -411,26 +398,13 @@ impl<F: Files> Directory<F> {
 }
 
 fn write_begin(segment: &Segment, previous_bytes: u64, to: &mut Vec<u8>) {
-    let item = Item::Begin {
-        segment: segment.number,
-        previous_bytes,
-        last_index: segment.last_index,
-    };
+    let item = Item::Begin { segment: segment.number, previous_bytes, last_index: segment.last_index };
     item.write(to);
 }
 
 /// Creates a new directory: first an empty log, then the header. So a directory with a header always has a log.
-fn create<F: Files>(
-    access: &mut Access<F>,
-    listing: &Listing,
-    owner: DirectoryOwner,
-) -> Result<(), OpenError> {
-    let segment = Segment {
-        number: 1,
-        first_frame: 1,
-        last_index: 0,
-        bytes: 0,
-    };
+fn create<F: Files>(access: &mut Access<F>, listing: &Listing, owner: DirectoryOwner) -> Result<(), OpenError> {
+    let segment = Segment { number: 1, first_frame: 1, last_index: 0, bytes: 0 };
     let name = names::segment(segment.number);
     let is_new = listing.snapshots.is_empty()
         && match listing.segments[..] {
@@ -445,8 +419,7 @@ fn create<F: Files>(
             found: "the file is missing, but there are a log or snapshots".to_owned(),
         }));
     }
-    let leftovers =
-        (listing.temporary.iter().cloned()).chain(listing.segments.first().map(|_| name.clone()));
+    let leftovers = (listing.temporary.iter().cloned()).chain(listing.segments.first().map(|_| name.clone()));
     for name in leftovers {
         access.remove(&name)?;
     }
@@ -467,12 +440,7 @@ fn check_owner<F: Files>(access: &Access<F>, owner: DirectoryOwner) -> Result<u3
     let (stored, format) = header::read(access)?;
     let foreign = |what, found: String, expected: String| {
         let path = access.display_path(names::HEADER);
-        Err(OpenError::Foreign {
-            path,
-            what,
-            found,
-            expected,
-        })
+        Err(OpenError::Foreign { path, what, found, expected })
     };
     if stored.cluster != owner.cluster {
         let shown = |cluster: u128| format!("{cluster:032X}");
@@ -490,10 +458,7 @@ fn check_owner<F: Files>(access: &Access<F>, owner: DirectoryOwner) -> Result<u3
 ///
 /// The log's last write is repeated before the sync. If the previous process's sync of that write failed, the kernel
 /// has marked the unwritten pages as clean, and a sync alone would skip them. All earlier writes are already durable.
-fn repair_and_sync<F: Files>(
-    access: &mut Access<F>,
-    log: &Log,
-) -> Result<Handle<F::File>, Failure> {
+fn repair_and_sync<F: Files>(access: &mut Access<F>, log: &Log) -> Result<Handle<F::File>, Failure> {
     let segment = log.segments.last().expect("there is one");
     let mut file = access.open(&names::segment(segment.number))?;
     if access.settings.injects(Mistake::StartNotSynced) {

@@ -15,11 +15,7 @@ pub struct Damage {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Damage {
-            path,
-            offset,
-            found,
-        } = self;
+        let Damage { path, offset, found } = self;
         write!(f, "{path}, byte {offset}: {found}")
     }
 }
@@ -36,10 +32,7 @@ pub struct TornTail {
 impl fmt::Display for TornTail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let TornTail { at, bytes } = self;
-        write!(
-            f,
-            "{at}; a crash has left this unfinished, {bytes} bytes are cut"
-        )
+        write!(f, "{at}; a crash has left this unfinished, {bytes} bytes are cut")
     }
 }
 
@@ -78,24 +71,12 @@ impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             OpenError::InUse { path } => {
-                write!(
-                    f,
-                    "{path}: another process uses this directory; stop it, or use another directory"
-                )
+                write!(f, "{path}: another process uses this directory; stop it, or use another directory")
             }
-            OpenError::Io {
-                operation,
-                path,
-                message,
-            } => {
+            OpenError::Io { operation, path, message } => {
                 write!(f, "{path}: cannot {operation}: {message}")
             }
-            OpenError::Foreign {
-                path,
-                what,
-                found,
-                expected,
-            } => write!(
+            OpenError::Foreign { path, what, found, expected } => write!(
                 f,
                 "{path}: the directory is of {what} {found}, and {what} {expected} was asked for; use this one's own directory"
             ),
@@ -118,17 +99,8 @@ impl From<Damage> for OpenError {
 
 impl From<Failure> for OpenError {
     fn from(failure: Failure) -> OpenError {
-        let Failure {
-            operation,
-            path,
-            message,
-            ..
-        } = failure;
-        OpenError::Io {
-            operation,
-            path,
-            message,
-        }
+        let Failure { operation, path, message, .. } = failure;
+        OpenError::Io { operation, path, message }
     }
 }
 
@@ -145,12 +117,7 @@ pub struct Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Failure {
-            operation,
-            path,
-            message,
-            ..
-        } = self;
+        let Failure { operation, path, message, .. } = self;
         write!(
             f,
             "{path}: cannot {operation}: {message}; nothing more is written, and what was not durable before may be lost"

@@ -85,10 +85,7 @@ pub(super) fn begin(buffer: &mut Vec<u8>) {
 /// If the body is longer than [`MAX_BODY_BYTES`].
 pub(super) fn seal(buffer: &mut Vec<u8>, owner: FrameOwner, offset: u64, number: u64) {
     let length = buffer.len() - HEADER_BYTES;
-    assert!(
-        length <= MAX_BODY_BYTES,
-        "a body of {length} bytes is too long"
-    );
+    assert!(length <= MAX_BODY_BYTES, "a body of {length} bytes is too long");
     let offset = usize::try_from(offset).expect("a file fits into memory");
     buffer.push(END);
     buffer[0] = BEGIN;
@@ -131,12 +128,7 @@ impl Header {
         let short = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("4 bytes"));
         let number = u64::from_le_bytes(header[5..13].try_into().expect("8 bytes"));
         let is_whole = short(21) == owner.checksum(offset, &header[..21]);
-        is_whole.then(|| Header {
-            length: short(1) as usize,
-            number,
-            blank: short(13),
-            body_sum: short(17),
-        })
+        is_whole.then(|| Header { length: short(1) as usize, number, blank: short(13), body_sum: short(17) })
     }
 }
 
@@ -206,20 +198,13 @@ pub(super) fn read_from_rest(
         return Err(header_fault(rest, offset));
     };
     let actual = header.number;
-    let damaged = |found: String| Fault {
-        found,
-        is_torn: false,
-    };
+    let damaged = |found: String| Fault { found, is_torn: false };
     if let Some(number) = number.filter(|&number| number != actual) {
-        return Err(damaged(format!(
-            "a whole frame {actual}, where frame {number} was expected"
-        )));
+        return Err(damaged(format!("a whole frame {actual}, where frame {number} was expected")));
     }
     if header.length > MAX_BODY_BYTES {
         let length = header.length;
-        return Err(damaged(format!(
-            "frame {actual} has a body of {length} bytes, more than {MAX_BODY_BYTES}"
-        )));
+        return Err(damaged(format!("frame {actual} has a body of {length} bytes, more than {MAX_BODY_BYTES}")));
     }
     let start = offset + HEADER_BYTES;
     let body = start..start + header.length;
@@ -238,15 +223,10 @@ pub(super) fn read_from_rest(
         let (found, is_torn) = match missing {
             _ if end == 0 => (format!("the end of frame {actual} was never written"), true),
             0 => {
-                let found = format!(
-                    "frame {actual} was changed after it was written: its checksum differs"
-                );
+                let found = format!("frame {actual} was changed after it was written: its checksum differs");
                 (found, false)
             }
-            _ => (
-                format!("{missing} sectors of frame {actual} were never written"),
-                true,
-            ),
+            _ => (format!("{missing} sectors of frame {actual} were never written"), true),
         };
         return Err(Fault { found, is_torn });
     }
@@ -256,11 +236,7 @@ pub(super) fn read_from_rest(
 
 /// A deliberately buggy version of [`read`] that skips the body's checksum. Used to verify that the tests would catch
 /// such a bug.
-pub(super) fn read_without_checksum(
-    bytes: &[u8],
-    owner: FrameOwner,
-    offset: usize,
-) -> Option<Frame> {
+pub(super) fn read_without_checksum(bytes: &[u8], owner: FrameOwner, offset: usize) -> Option<Frame> {
     let header = Header::read(&bytes[offset..], owner, offset)?;
     let start = offset + HEADER_BYTES;
     let body = start..start.saturating_add(header.length);
@@ -285,32 +261,22 @@ fn header_fault(rest: &[u8], offset: usize) -> Fault {
         let found = "the beginning of a frame was changed after it was written";
         (found, false)
     };
-    Fault {
-        found: found.to_owned(),
-        is_torn,
-    }
+    Fault { found: found.to_owned(), is_torn }
 }
 
 /// Searches after `offset` for a frame with a sequence number above `number`. Returns its offset and sequence number.
 ///
 /// A frame is written only after all earlier frames are synced. So if a later frame exists, the damage at `offset`
 /// cannot be a torn write.
-pub(super) fn find_later_frame(
-    bytes: &[u8],
-    owner: FrameOwner,
-    offset: usize,
-    number: u64,
-) -> Option<(usize, u64)> {
-    (offset + 1..bytes.len())
-        .filter(|&at| bytes[at] == BEGIN)
-        .find_map(|at| {
-            let header = Header::read(&bytes[at..], owner, at)?;
-            // Frames are numbered consecutively and have a minimum size. So the distance from `offset` limits how high
-            // this frame's number can be.
-            let most = number + ((at - offset) / OVERHEAD_BYTES) as u64;
-            let is_plausible = number < header.number && header.number <= most;
-            is_plausible.then_some((at, header.number))
-        })
+pub(super) fn find_later_frame(bytes: &[u8], owner: FrameOwner, offset: usize, number: u64) -> Option<(usize, u64)> {
+    (offset + 1..bytes.len()).filter(|&at| bytes[at] == BEGIN).find_map(|at| {
+        let header = Header::read(&bytes[at..], owner, at)?;
+        // Frames are numbered consecutively and have a minimum size. So the distance from `offset` limits how high
+        // this frame's number can be.
+        let most = number + ((at - offset) / OVERHEAD_BYTES) as u64;
+        let is_plausible = number < header.number && header.number <= most;
+        is_plausible.then_some((at, header.number))
+    })
 }
 
 #[cfg(test)]
@@ -339,17 +305,10 @@ mod tests {
     #[test]
     fn the_page_of_the_format_has_the_sizes_and_marks_of_a_frame() {
         let page = include_str!("../../docs/disk.md");
-        let table = page
-            .split("\n\n")
-            .find(|it| it.starts_with("| bytes |"))
-            .expect("the table");
-        let sizes = table
-            .lines()
-            .filter_map(|it| it.split(' ').nth(1)?.parse::<usize>().ok());
+        let table = page.split("\n\n").find(|it| it.starts_with("| bytes |")).expect("the table");
+        let sizes = table.lines().filter_map(|it| it.split(' ').nth(1)?.parse::<usize>().ok());
         assert_eq!(sizes.sum::<usize>(), OVERHEAD_BYTES);
-        let marks = table
-            .lines()
-            .filter_map(|it| it.strip_prefix("| 1 | `")?.bytes().next());
+        let marks = table.lines().filter_map(|it| it.strip_prefix("| 1 | `")?.bytes().next());
         assert_eq!(marks.collect::<Vec<_>>(), [BEGIN, BODY_FOLLOWS, END]);
         assert!(table.contains(&format!(" {} MiB at most", MAX_BODY_BYTES >> 20)));
     }
@@ -431,8 +390,7 @@ mod tests {
                 let ways = 1 << good.len().div_ceil(SECTOR_BYTES);
                 // Try every possible torn write. `length` is where the write stopped, and `way` is a bit mask of the
                 // sectors that reached the disk.
-                let torn = (offset..=good.len())
-                    .flat_map(|length| (0..ways).map(move |way| (length, way)));
+                let torn = (offset..=good.len()).flat_map(|length| (0..ways).map(move |way| (length, way)));
                 for (length, way) in torn {
                     let mut torn = good[..length].to_vec();
                     for at in (offset..length).filter(|at| way >> (at / SECTOR_BYTES) & 1 == 0) {

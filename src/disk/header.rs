@@ -39,29 +39,17 @@ pub struct DirectoryOwner {
 }
 
 /// Writes or replaces the header atomically: a crash leaves either the old header or the new one.
-pub(super) fn write<F: Files>(
-    access: &mut Access<F>,
-    owner: DirectoryOwner,
-    format: u32,
-) -> Result<(), Failure> {
+pub(super) fn write<F: Files>(access: &mut Access<F>, owner: DirectoryOwner, format: u32) -> Result<(), Failure> {
     let mut text = format!("{TITLE}{format}\n").into_bytes();
     let mut frame = Vec::new();
     frame::begin(&mut frame);
-    let item = Item::Owner {
-        cluster: owner.cluster,
-        replica: owner.replica.0,
-    };
+    let item = Item::Owner { cluster: owner.cluster, replica: owner.replica.0 };
     item.write(&mut frame);
     if let Some(seed) = owner.seed.filter(|_| format >= SEEDED_FORMAT) {
         let bytes = &seed.to_le_bytes();
         Item::Metadata { key: 0, bytes }.write(&mut frame);
     }
-    frame::seal(
-        &mut frame,
-        FrameOwner::Header,
-        text.len() as u64,
-        frame_number(format),
-    );
+    frame::seal(&mut frame, FrameOwner::Header, text.len() as u64, frame_number(format));
     text.append(&mut frame);
     let temporary = names::temporary(names::HEADER);
     let mut file = access.create(&temporary)?;
@@ -92,20 +80,9 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let (format, title) = found.ok_or_else(|| title_error(path.clone(), &bytes))?;
     // Report every error at the offset of the format version. The rest of the file is validated against that version,
     // so a corrupted version makes the rest look damaged too.
-    let damage = |found: String| {
-        OpenError::Damaged(Damage {
-            path: path.clone(),
-            offset: TITLE.len() as u64,
-            found,
-        })
-    };
+    let damage = |found: String| OpenError::Damaged(Damage { path: path.clone(), offset: TITLE.len() as u64, found });
     let start = title.len();
-    let frame = match frame::read(
-        &bytes,
-        FrameOwner::Header,
-        start,
-        Some(frame_number(format)),
-    ) {
+    let frame = match frame::read(&bytes, FrameOwner::Header, start, Some(frame_number(format))) {
         Ok(Some(frame)) => frame,
         Ok(None) => return Err(damage("nothing, or nothing but zeros".to_owned())),
         Err(fault) => return Err(damage(fault.found)),
@@ -121,14 +98,7 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     match (owner, rest) {
         (Ok(Some(Item::Owner { cluster, replica })), Ok(None)) if frame.end() == bytes.len() => {
             let replica = Id(replica);
-            Ok((
-                DirectoryOwner {
-                    cluster,
-                    replica,
-                    seed,
-                },
-                format,
-            ))
+            Ok((DirectoryOwner { cluster, replica, seed }, format))
         }
         _ => Err(damage("something besides a header".to_owned())),
     }
@@ -140,12 +110,9 @@ fn title_error(path: String, bytes: &[u8]) -> OpenError {
     let line = line.and_then(|line| std::str::from_utf8(line).ok());
     let version = line.and_then(|line| line.strip_prefix(TITLE)?.parse::<u32>().ok());
     match version {
-        Some(version) if !(FIRST_FORMAT..=LATEST_FORMAT).contains(&version) => OpenError::Foreign {
-            path,
-            what: "format",
-            found: version.to_string(),
-            expected: LATEST_FORMAT.to_string(),
-        },
+        Some(version) if !(FIRST_FORMAT..=LATEST_FORMAT).contains(&version) => {
+            OpenError::Foreign { path, what: "format", found: version.to_string(), expected: LATEST_FORMAT.to_string() }
+        }
         _ => OpenError::Damaged(Damage {
             path,
             offset: 0,

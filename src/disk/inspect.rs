@@ -131,9 +131,7 @@ pub fn inspect_in<F: Files>(files: F) -> Result<Contents, OpenError> {
     let mut entries: Vec<(u64, u64, usize)> = Vec::new();
     let mut visit = |found: RecoveredItem<'_>| {
         match found {
-            RecoveredItem::Entry(Entry { index, term, bytes }) => {
-                entries.push((index, term, bytes.len()))
-            }
+            RecoveredItem::Entry(Entry { index, term, bytes }) => entries.push((index, term, bytes.len())),
             RecoveredItem::TruncateAfter(last) => {
                 entries.truncate(entries.partition_point(|(index, ..)| *index <= last));
             }
@@ -142,9 +140,7 @@ pub fn inspect_in<F: Files>(files: F) -> Result<Contents, OpenError> {
         Ok(())
     };
     let (log, result) = log::read(&access, &listing.segments, bounds, &mut visit);
-    contents
-        .damage
-        .extend(result.err().map(|error| error.to_string()));
+    contents.damage.extend(result.err().map(|error| error.to_string()));
     contents.hard_state = log.hard_state;
     contents.torn = log.torn;
     if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
@@ -173,59 +169,30 @@ impl fmt::Display for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.path)?;
         match (self.owner, self.format) {
-            (
-                Some(DirectoryOwner {
-                    cluster, replica, ..
-                }),
-                Some(format),
-            ) => {
-                writeln!(
-                    f,
-                    "replica {replica} of cluster {cluster:032X}, format {format}"
-                )?;
+            (Some(DirectoryOwner { cluster, replica, .. }), Some(format)) => {
+                writeln!(f, "replica {replica} of cluster {cluster:032X}, format {format}")?;
             }
             _ => writeln!(f, "not known whose")?,
         }
         match self.hard_state {
             Some(state) => {
-                let vote = state
-                    .vote
-                    .map_or("nobody".to_owned(), |id| Id(id).to_string());
-                let HardState {
-                    term, incarnation, ..
-                } = state;
-                writeln!(
-                    f,
-                    "hard state: term {term}, voted for {vote}, incarnation {incarnation:08X}"
-                )?;
+                let vote = state.vote.map_or("nobody".to_owned(), |id| Id(id).to_string());
+                let HardState { term, incarnation, .. } = state;
+                writeln!(f, "hard state: term {term}, voted for {vote}, incarnation {incarnation:08X}")?;
             }
             None => writeln!(f, "hard state: none")?,
         }
         match &self.entries {
-            Some(EntriesSummary {
-                indices: (first, last),
-                terms: (least, most),
-                bytes,
-            }) => writeln!(
-                f,
-                "log: entries {first} to {last} of terms {least} to {most}, {bytes} bytes"
-            )?,
+            Some(EntriesSummary { indices: (first, last), terms: (least, most), bytes }) => {
+                writeln!(f, "log: entries {first} to {last} of terms {least} to {most}, {bytes} bytes")?
+            }
             None => writeln!(f, "log: no entries")?,
         }
         for segment in &self.segments {
-            let SegmentSummary {
-                name,
-                bytes,
-                first_frame,
-                next_frame,
-            } = segment;
+            let SegmentSummary { name, bytes, first_frame, next_frame } = segment;
             match next_frame - first_frame {
                 0 => writeln!(f, "  {name}: nothing yet")?,
-                _ => writeln!(
-                    f,
-                    "  {name}: frames {first_frame} to {}, {bytes} bytes",
-                    next_frame - 1
-                )?,
+                _ => writeln!(f, "  {name}: frames {first_frame} to {}, {bytes} bytes", next_frame - 1)?,
             }
         }
         if self.snapshots.is_empty() {
@@ -234,17 +201,8 @@ impl fmt::Display for Contents {
             writeln!(f, "snapshots:")?;
         }
         for snapshot in &self.snapshots {
-            let SnapshotSummary {
-                name,
-                index,
-                term,
-                bytes,
-                extra_bytes,
-            } = snapshot;
-            writeln!(
-                f,
-                "  {name}: through entry {index} of term {term}, {bytes} bytes and {extra_bytes} beside them"
-            )?;
+            let SnapshotSummary { name, index, term, bytes, extra_bytes } = snapshot;
+            writeln!(f, "  {name}: through entry {index} of term {term}, {bytes} bytes and {extra_bytes} beside them")?;
         }
         for name in &self.temporary {
             writeln!(f, "not finished: {name}")?;
@@ -258,8 +216,6 @@ impl fmt::Display for Contents {
         if self.damage.is_empty() {
             writeln!(f, "damage: none")?;
         }
-        self.damage
-            .iter()
-            .try_for_each(|it| writeln!(f, "damage: {it}"))
+        self.damage.iter().try_for_each(|it| writeln!(f, "damage: {it}"))
     }
 }

@@ -33,11 +33,7 @@ pub(super) enum Item<'a> {
     /// An instruction to discard all entries after this index.
     TruncateAfter(u64),
     /// An entry of the log. It replaces an existing entry at its index, and invalidates all later entries.
-    Entry {
-        index: u64,
-        term: u64,
-        bytes: &'a [u8],
-    },
+    Entry { index: u64, term: u64, bytes: &'a [u8] },
     /// The beginning of a snapshot. Always its first item.
     Snapshot {
         /// The index of the last entry that the snapshot covers.
@@ -80,11 +76,7 @@ impl Item<'_> {
                 to.extend_from_slice(&cluster.to_le_bytes());
                 write_number(u64::from(replica), to);
             }
-            Item::Begin {
-                segment,
-                previous_bytes,
-                last_index,
-            } => {
+            Item::Begin { segment, previous_bytes, last_index } => {
                 to.push(BEGIN);
                 write_number(segment, to);
                 write_number(previous_bytes, to);
@@ -177,11 +169,9 @@ impl<'a> Items<'a> {
                 cluster: u128::from_le_bytes(self.take(16)?.try_into().expect("16 bytes")),
                 replica: self.narrow_number()?,
             },
-            BEGIN => Item::Begin {
-                segment: self.number()?,
-                previous_bytes: self.number()?,
-                last_index: self.number()?,
-            },
+            BEGIN => {
+                Item::Begin { segment: self.number()?, previous_bytes: self.number()?, last_index: self.number()? }
+            }
             HARD_STATE => Item::HardState(HardState {
                 term: self.number()?,
                 vote: match self.narrow_number::<u32>()?.checked_sub(1) {
@@ -191,25 +181,11 @@ impl<'a> Items<'a> {
                 incarnation: self.narrow_number()?,
             }),
             TRUNCATE_AFTER => Item::TruncateAfter(self.number()?),
-            ENTRY => Item::Entry {
-                index: self.number()?,
-                term: self.number()?,
-                bytes: self.bytes()?,
-            },
-            SNAPSHOT => Item::Snapshot {
-                index: self.number()?,
-                term: self.number()?,
-                extra: self.bytes()?,
-            },
+            ENTRY => Item::Entry { index: self.number()?, term: self.number()?, bytes: self.bytes()? },
+            SNAPSHOT => Item::Snapshot { index: self.number()?, term: self.number()?, extra: self.bytes()? },
             PIECE => Item::Piece(self.bytes()?),
-            END => Item::End {
-                bytes: self.number()?,
-                log_from: self.number()?,
-            },
-            METADATA => Item::Metadata {
-                key: self.take(1)?[0],
-                bytes: self.bytes()?,
-            },
+            END => Item::End { bytes: self.number()?, log_from: self.number()? },
+            METADATA => Item::Metadata { key: self.take(1)?[0], bytes: self.bytes()? },
             _ => return Err(format!("an item of the unknown kind {kind}")),
         };
         Ok(Some(item))
@@ -261,43 +237,18 @@ mod tests {
     use super::*;
 
     fn all() -> Vec<Item<'static>> {
-        let state = HardState {
-            term: u64::MAX,
-            vote: Some(u16::MAX),
-            incarnation: u32::MAX,
-        };
+        let state = HardState { term: u64::MAX, vote: Some(u16::MAX), incarnation: u32::MAX };
         vec![
-            Item::Owner {
-                cluster: u128::MAX - 5,
-                replica: 0xABCD,
-            },
-            Item::Begin {
-                segment: 1,
-                previous_bytes: 127,
-                last_index: 128,
-            },
+            Item::Owner { cluster: u128::MAX - 5, replica: 0xABCD },
+            Item::Begin { segment: 1, previous_bytes: 127, last_index: 128 },
             Item::HardState(HardState::default()),
             Item::HardState(state),
             Item::TruncateAfter(300),
-            Item::Entry {
-                index: 1 << 63,
-                term: 16_383,
-                bytes: b"what it says",
-            },
-            Item::Snapshot {
-                index: 4,
-                term: 2,
-                extra: b"12 s",
-            },
+            Item::Entry { index: 1 << 63, term: 16_383, bytes: b"what it says" },
+            Item::Snapshot { index: 4, term: 2, extra: b"12 s" },
             Item::Piece(b""),
-            Item::End {
-                bytes: 16_384,
-                log_from: 0,
-            },
-            Item::Metadata {
-                key: 255,
-                bytes: b"who the others are",
-            },
+            Item::End { bytes: 16_384, log_from: 0 },
+            Item::Metadata { key: 255, bytes: b"who the others are" },
         ]
     }
 

@@ -68,13 +68,7 @@ pub(super) fn read<F: Files>(
     bounds: Bounds,
     visit: Visitor<'_>,
 ) -> (Log, Result<(), OpenError>) {
-    let mut reader = Reader {
-        access,
-        bounds,
-        visit,
-        log: Log::default(),
-        entries: None,
-    };
+    let mut reader = Reader { access, bounds, visit, log: Log::default(), entries: None };
     let result = reader.segments(numbers);
     let mut log = reader.log;
     log.last_index = log.last_index.max(bounds.snapshot_index);
@@ -98,17 +92,13 @@ impl<F: Files> Reader<'_, F> {
         };
         for (&number, expected) in numbers.iter().zip(numbers[0]..) {
             if number != expected {
-                let found = format!(
-                    "the file is missing, but {} is there",
-                    names::segment(number)
-                );
+                let found = format!("the file is missing, but {} is there", names::segment(number));
                 return Err(self.damage(expected, 0, found).into());
             }
             let file = self.access.read(&names::segment(number))?;
             let last_frame = self.segment(&file, number, number == last)?;
-            self.log.last_frame = last_frame
-                .filter(|_| number == last)
-                .map(|frame| (frame.start as u64, file[frame].to_vec()));
+            self.log.last_frame =
+                last_frame.filter(|_| number == last).map(|frame| (frame.start as u64, file[frame].to_vec()));
         }
         let Bounds { log_from, .. } = self.bounds;
         if self.log.next_frame < log_from {
@@ -124,12 +114,7 @@ impl<F: Files> Reader<'_, F> {
     }
 
     /// Reads a segment. Returns the position of its last frame, if it has any.
-    fn segment(
-        &mut self,
-        file: &[u8],
-        number: u64,
-        is_last: bool,
-    ) -> Result<Option<Range<usize>>, Damage> {
+    fn segment(&mut self, file: &[u8], number: u64, is_last: bool) -> Result<Option<Range<usize>>, Damage> {
         let is_first = self.log.segments.is_empty();
         self.log.segments.push(Segment {
             number,
@@ -169,18 +154,11 @@ impl<F: Files> Reader<'_, F> {
         }
     }
 
-    fn frame(
-        &self,
-        bytes: &[u8],
-        number: u64,
-        at: usize,
-        expected: Option<u64>,
-    ) -> Result<Option<Frame>, Fault> {
+    fn frame(&self, bytes: &[u8], number: u64, at: usize, expected: Option<u64>) -> Result<Option<Frame>, Fault> {
         let owner = FrameOwner::Segment(number);
         let read = frame::read(bytes, owner, at, expected);
         if read.is_err() && self.access.settings.injects(Mistake::TornTakenForWhole) {
-            return frame::read_without_checksum(bytes, owner, at)
-                .map_or(read, |frame| Ok(Some(frame)));
+            return frame::read_without_checksum(bytes, owner, at).map_or(read, |frame| Ok(Some(frame)));
         }
         read
     }
@@ -224,9 +202,7 @@ impl<F: Files> Reader<'_, F> {
             result = match items.next() {
                 Ok(None) if is_first => Err("an empty frame".to_owned()),
                 Ok(None) => break,
-                Ok(Some(Item::Begin { .. })) if !is_first => {
-                    Err("the beginning of a segment within it".to_owned())
-                }
+                Ok(Some(Item::Begin { .. })) if !is_first => Err("the beginning of a segment within it".to_owned()),
                 Ok(Some(item)) if is_first => self.begin(item, number, frame.number),
                 Ok(Some(item)) => self.item(item, frame.number),
                 Err(found) => Err(found),
@@ -236,12 +212,7 @@ impl<F: Files> Reader<'_, F> {
     }
 
     fn begin(&mut self, item: Item<'_>, number: u64, frame: u64) -> Result<(), String> {
-        let Item::Begin {
-            segment,
-            previous_bytes,
-            last_index,
-        } = item
-        else {
+        let Item::Begin { segment, previous_bytes, last_index } = item else {
             return Err("the segment does not begin with its beginning".to_owned());
         };
         if segment != number {
@@ -252,9 +223,7 @@ impl<F: Files> Reader<'_, F> {
             && before.bytes != previous_bytes
         {
             let is = before.bytes;
-            return Err(format!(
-                "the segment before this one had {previous_bytes} bytes, and now has {is}"
-            ));
+            return Err(format!("the segment before this one had {previous_bytes} bytes, and now has {is}"));
         }
         let current = self.log.segments.last_mut().expect("this one");
         current.first_frame = frame;
@@ -265,10 +234,7 @@ impl<F: Files> Reader<'_, F> {
 
     /// Replays one log record, such as an entry or a truncation. `frame` is the number of the frame that contains it.
     fn item(&mut self, item: Item<'_>, frame: u64) -> Result<(), String> {
-        let Bounds {
-            snapshot_index,
-            log_from,
-        } = self.bounds;
+        let Bounds { snapshot_index, log_from } = self.bounds;
         match item {
             Item::HardState(state) => self.log.hard_state = Some(state),
             Item::Metadata { key, bytes } => {
@@ -282,14 +248,10 @@ impl<F: Files> Reader<'_, F> {
             }
             Item::Entry { index, term, bytes } => {
                 let last = self.entries.map_or(snapshot_index, |(_, last)| last);
-                let follows = self
-                    .entries
-                    .is_some_and(|(first, _)| (first..=last.saturating_add(1)).contains(&index));
+                let follows = self.entries.is_some_and(|(first, _)| (first..=last.saturating_add(1)).contains(&index));
                 // Installing a snapshot can leave a gap in the log. Accept a gap only if the snapshot covers it.
                 if !follows && (index == 0 || index - 1 > snapshot_index) {
-                    return Err(format!(
-                        "entry {index}, but the last one before it is entry {last}"
-                    ));
+                    return Err(format!("entry {index}, but the last one before it is entry {last}"));
                 }
                 self.truncate_after(index - 1)?;
                 let first = self.entries.filter(|_| follows);
@@ -317,10 +279,6 @@ impl<F: Files> Reader<'_, F> {
     }
 
     fn damage(&self, number: u64, offset: usize, found: String) -> Damage {
-        Damage {
-            path: self.access.display_path(&names::segment(number)),
-            offset: offset as u64,
-            found,
-        }
+        Damage { path: self.access.display_path(&names::segment(number)), offset: offset as u64, found }
     }
 }

@@ -55,11 +55,7 @@ pub(super) fn kind(name: &str) -> Kind {
         _ => number(SEGMENT)
             .filter(|&number| segment(number) == name)
             .map(Kind::Segment)
-            .or_else(|| {
-                number(SNAPSHOT)
-                    .filter(|&index| snapshot(index) == name)
-                    .map(Kind::Snapshot)
-            }),
+            .or_else(|| number(SNAPSHOT).filter(|&index| snapshot(index) == name).map(Kind::Snapshot)),
     };
     read.unwrap_or(Kind::Other)
 }
@@ -90,14 +86,7 @@ mod tests {
 
     #[test]
     fn other_names_are_not_ours() {
-        for name in [
-            "",
-            "log-1",
-            "log-+00000000001",
-            "log-000000000001.tmp",
-            "lost+found",
-            ".tmp",
-        ] {
+        for name in ["", "log-1", "log-+00000000001", "log-000000000001.tmp", "lost+found", ".tmp"] {
             assert_eq!(kind(name), Kind::Other, "{name:?}");
         }
     }

@@ -27,14 +27,9 @@ impl RealFiles {
     pub fn lock(path: &Path) -> Result<RealFiles, OpenError> {
         let lock_path = path.join(names::LOCK).display().to_string();
         let io_error = |operation: &'static str, shown_path: String| {
-            move |error: io::Error| OpenError::Io {
-                operation,
-                path: shown_path,
-                message: error.to_string(),
-            }
+            move |error: io::Error| OpenError::Io { operation, path: shown_path, message: error.to_string() }
         };
-        create_dir_durably(path)
-            .map_err(io_error("make the directory", path.display().to_string()))?;
+        create_dir_durably(path).map_err(io_error("make the directory", path.display().to_string()))?;
         let file = OpenOptions::new()
             .write(true)
             .create(true)
@@ -42,10 +37,7 @@ impl RealFiles {
             .open(path.join(names::LOCK))
             .map_err(io_error("create it", lock_path.clone()))?;
         match file.try_lock() {
-            Ok(()) => Ok(RealFiles {
-                path: path.to_owned(),
-                _lock: Some(file),
-            }),
+            Ok(()) => Ok(RealFiles { path: path.to_owned(), _lock: Some(file) }),
             Err(TryLockError::WouldBlock) => Err(OpenError::InUse { path: lock_path }),
             Err(TryLockError::Error(error)) => Err(io_error("lock it", lock_path)(error)),
         }
@@ -53,10 +45,7 @@ impl RealFiles {
 
     /// Opens a directory for reading only, even if another process uses it.
     pub(super) fn unlocked(path: &Path) -> RealFiles {
-        RealFiles {
-            path: path.to_owned(),
-            _lock: None,
-        }
+        RealFiles { path: path.to_owned(), _lock: None }
     }
 }
 

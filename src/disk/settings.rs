@@ -27,11 +27,7 @@ impl Default for Settings {
 impl Settings {
     /// The default settings, except for [`Settings::segment_bytes`].
     pub fn with_segment_bytes(segment_bytes: u64) -> Settings {
-        Settings {
-            segment_bytes,
-            first_format: FIRST_FORMAT,
-            mistake: None,
-        }
+        Settings { segment_bytes, first_format: FIRST_FORMAT, mistake: None }
     }
 
     /// The number of bytes by which a segment's file grows at a time.

@@ -98,8 +98,7 @@ impl File {
         self.visible[offset..end].copy_from_slice(bytes);
         self.written = self.written.max(end);
         if offset < end {
-            self.dirty
-                .extend(offset / SECTOR_BYTES..=(end - 1) / SECTOR_BYTES);
+            self.dirty.extend(offset / SECTOR_BYTES..=(end - 1) / SECTOR_BYTES);
         }
     }
 
@@ -178,14 +177,7 @@ impl SimulatedDisk {
     /// sectors, file lengths and directory entries. All planned faults are cleared.
     pub fn lose_power(&self) {
         let mut disk = self.disk();
-        let Disk {
-            files,
-            names,
-            durable_names,
-            changes,
-            rng,
-            ..
-        } = &mut *disk;
+        let Disk { files, names, durable_names, changes, rng, .. } = &mut *disk;
         // The probability that an unsynced change survives. It varies, so that sometimes nothing survives and sometimes
         // nearly everything.
         let odds = [0.0, 0.5, 0.8, 0.95, 1.0][rng.random_range(0..5)];
@@ -198,10 +190,7 @@ impl SimulatedDisk {
         files.retain(|file, _| names.values().any(|kept| kept == file));
         for file in files.values_mut() {
             let lengths = [file.durable.len(), file.visible.len()];
-            let [least, most] = [
-                *lengths.iter().min().expect("two"),
-                *lengths.iter().max().expect("two"),
-            ];
+            let [least, most] = [*lengths.iter().min().expect("two"), *lengths.iter().max().expect("two")];
             let length = match rng.random_range(0..4) {
                 _ if file.dirty.is_empty() => file.durable.len(),
                 0..2 => file.visible.len(),
@@ -365,10 +354,7 @@ impl Files for SimulatedDisk {
     fn create(&mut self, name: &str) -> io::Result<SimulatedFile> {
         let mut disk = self.disk();
         if disk.names.contains_key(name) {
-            return Err(io::Error::new(
-                ErrorKind::AlreadyExists,
-                "the file exists (simulated)",
-            ));
+            return Err(io::Error::new(ErrorKind::AlreadyExists, "the file exists (simulated)"));
         }
         disk.last_file_id += 1;
         let file = disk.last_file_id;
@@ -419,12 +405,7 @@ impl Files for SimulatedDisk {
     fn sync(&mut self, file: &mut SimulatedFile) -> io::Result<()> {
         let mut disk = self.disk();
         let completion = disk.begin_call()?;
-        let Disk {
-            files,
-            rng,
-            is_stopped,
-            ..
-        } = &mut *disk;
+        let Disk { files, rng, is_stopped, .. } = &mut *disk;
         let it = files.get_mut(&file.0).expect("an open file is there");
         match completion {
             Completion::Full => it.flush_dirty(it.visible.len(), || true),

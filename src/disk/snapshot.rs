@@ -40,36 +40,18 @@ impl<File> SnapshotWriter<File> {
     /// # Panics
     ///
     /// If `meta.extra` is longer than [`MAX_EXTRA_BYTES`].
-    pub(super) fn begin<F: Files<File = File>>(
-        access: &mut Access<F>,
-        meta: &SnapshotMeta,
-    ) -> Result<Self, Failure> {
+    pub(super) fn begin<F: Files<File = File>>(access: &mut Access<F>, meta: &SnapshotMeta) -> Result<Self, Failure> {
         assert!(meta.extra.len() <= MAX_EXTRA_BYTES);
         let file = access.create(&temporary(meta.index))?;
-        let mut snapshot = SnapshotWriter {
-            file,
-            index: meta.index,
-            length: 0,
-            frames: 0,
-            bytes: 0,
-            synced: 0,
-            buffer: Vec::new(),
-        };
-        let item = Item::Snapshot {
-            index: meta.index,
-            term: meta.term,
-            extra: &meta.extra,
-        };
+        let mut snapshot =
+            SnapshotWriter { file, index: meta.index, length: 0, frames: 0, bytes: 0, synced: 0, buffer: Vec::new() };
+        let item = Item::Snapshot { index: meta.index, term: meta.term, extra: &meta.extra };
         snapshot.append(access, &item)?;
         Ok(snapshot)
     }
 
     /// Appends the next chunk of the snapshot's data to the file.
-    pub(super) fn add<F: Files<File = File>>(
-        &mut self,
-        access: &mut Access<F>,
-        piece: &[u8],
-    ) -> Result<(), Failure> {
+    pub(super) fn add<F: Files<File = File>>(&mut self, access: &mut Access<F>, piece: &[u8]) -> Result<(), Failure> {
         self.append(access, &Item::Piece(piece))?;
         self.bytes += piece.len() as u64;
         if self.length - self.synced >= SYNC_EVERY_BYTES {
@@ -80,11 +62,7 @@ impl<File> SnapshotWriter<File> {
     }
 
     /// Makes the snapshot durable and gives the file its final name.
-    pub(super) fn end<F: Files<File = File>>(
-        mut self,
-        access: &mut Access<F>,
-        log_from: u64,
-    ) -> Result<(), Failure> {
+    pub(super) fn end<F: Files<File = File>>(mut self, access: &mut Access<F>, log_from: u64) -> Result<(), Failure> {
         let bytes = self.bytes;
         self.append(access, &Item::End { bytes, log_from })?;
         let name = names::snapshot(self.index);
@@ -96,11 +74,7 @@ impl<File> SnapshotWriter<File> {
         access.rename(&temporary(self.index), &name)
     }
 
-    fn append<F: Files<File = File>>(
-        &mut self,
-        access: &mut Access<F>,
-        item: &Item<'_>,
-    ) -> Result<(), Failure> {
+    fn append<F: Files<File = File>>(&mut self, access: &mut Access<F>, item: &Item<'_>) -> Result<(), Failure> {
         frame::begin(&mut self.buffer);
         item.write(&mut self.buffer);
         self.frames += 1;
@@ -133,38 +107,17 @@ pub(super) struct SnapshotInfo {
 /// # Errors
 ///
 /// If the snapshot cannot be read or is damaged.
-pub(super) fn read<F: Files>(
-    access: &Access<F>,
-    index: u64,
-    visit: Visitor<'_>,
-) -> Result<SnapshotInfo, OpenError> {
+pub(super) fn read<F: Files>(access: &Access<F>, index: u64, visit: Visitor<'_>) -> Result<SnapshotInfo, OpenError> {
     let name = names::snapshot(index);
-    let mut reader = SnapshotReader {
-        access,
-        name: &name,
-        bytes: Vec::new(),
-        at: 0,
-        offset: 0,
-    };
+    let mut reader = SnapshotReader { access, name: &name, bytes: Vec::new(), at: 0, offset: 0 };
     let mut meta = None;
     let mut bytes = 0;
     for number in 1.. {
         let offset = reader.offset;
-        let damage = |found: String| Damage {
-            path: access.display_path(&name),
-            offset: offset as u64,
-            found,
-        };
+        let damage = |found: String| Damage { path: access.display_path(&name), offset: offset as u64, found };
         let item = reader.next_item(index, number)?.map_err(damage)?;
         match (item, &meta) {
-            (
-                Item::Snapshot {
-                    index: its,
-                    term,
-                    extra,
-                },
-                None,
-            ) if its == index => {
+            (Item::Snapshot { index: its, term, extra }, None) if its == index => {
                 let extra = extra.to_vec();
                 let meta = meta.insert(SnapshotMeta { index, term, extra });
                 visit(RecoveredItem::Snapshot(meta)).map_err(damage)?;
@@ -173,19 +126,9 @@ pub(super) fn read<F: Files>(
                 bytes += piece.len() as u64;
                 visit(RecoveredItem::Piece(piece)).map_err(damage)?;
             }
-            (
-                Item::End {
-                    bytes: its,
-                    log_from,
-                },
-                Some(_),
-            ) if its == bytes => {
+            (Item::End { bytes: its, log_from }, Some(_)) if its == bytes => {
                 return match reader.is_at_end()? {
-                    true => Ok(SnapshotInfo {
-                        meta: meta.expect("there is one"),
-                        bytes,
-                        log_from,
-                    }),
+                    true => Ok(SnapshotInfo { meta: meta.expect("there is one"), bytes, log_from }),
                     false => Err(damage("something behind the snapshot's end".to_owned()).into()),
                 };
             }
@@ -237,19 +180,15 @@ impl<F: Files> SnapshotReader<'_, F> {
             self.fill(length)?;
         }
         let rest = &self.bytes[self.at..];
-        Ok(
-            match frame::read_from_rest(rest, owner, offset, Some(number)) {
-                Ok(Some(frame)) => {
-                    self.at += frame.end() - offset;
-                    self.offset = frame.end();
-                    only_item(&rest[frame.body.start - offset..frame.body.end - offset])
-                }
-                Ok(None) => {
-                    Err("nothing, or nothing but zeros, before the snapshot's end".to_owned())
-                }
-                Err(fault) => Err(fault.found),
-            },
-        )
+        Ok(match frame::read_from_rest(rest, owner, offset, Some(number)) {
+            Ok(Some(frame)) => {
+                self.at += frame.end() - offset;
+                self.offset = frame.end();
+                only_item(&rest[frame.body.start - offset..frame.body.end - offset])
+            }
+            Ok(None) => Err("nothing, or nothing but zeros, before the snapshot's end".to_owned()),
+            Err(fault) => Err(fault.found),
+        })
     }
 
     /// Whether the end of the file is reached.

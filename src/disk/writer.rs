@@ -142,19 +142,12 @@ impl Writer {
         let shared = Arc::new(Shared::default());
         let thread_shared = Arc::clone(&shared);
         let run = move || {
-            let worker = Worker {
-                shared: thread_shared,
-                wake,
-            };
+            let worker = Worker { shared: thread_shared, wake };
             worker.work(directory);
         };
         let thread = thread::Builder::new().name("disk".to_owned()).spawn(run);
         let thread = Some(thread.expect("a thread can be started"));
-        Writer {
-            shared,
-            thread,
-            reported: 0,
-        }
+        Writer { shared, thread, reported: 0 }
     }
 
     /// Queues jobs for the writing thread. `number` is their sequence number: `Progress::durable` reaches it once they
@@ -169,8 +162,7 @@ impl Writer {
     pub fn submit(&self, number: u64, jobs: Vec<Job>) {
         assert!(matches!(jobs.last(), Some(Job::Write(_))));
         assert!(jobs.iter().all(|job| job.bytes() <= Batch::MAX_BYTES));
-        let is_full =
-            |it: &mut State| it.bytes >= MAX_WAITING_BYTES && it.progress.failure.is_none();
+        let is_full = |it: &mut State| it.bytes >= MAX_WAITING_BYTES && it.progress.failure.is_none();
         let mut state = self.shared.state();
         if is_full(&mut state) {
             log::warn!("pausing: {} MiB wait for the disk", state.bytes >> 20);
@@ -188,9 +180,7 @@ impl Writer {
                 state.compaction = None;
             }
             state.bytes += job.bytes();
-            state
-                .jobs
-                .push_back((if at == last { number } else { before }, job));
+            state.jobs.push_back((if at == last { number } else { before }, job));
         }
         self.shared.wake_thread(state);
     }
@@ -206,12 +196,8 @@ impl Writer {
     pub fn compact_with_ratio(&self, meta: SnapshotMeta, pieces: Box<dyn Pieces>, ratio: usize) {
         let mut state = self.shared.state();
         state.progress.is_compacting = true;
-        state.compaction = Some(Compaction {
-            meta,
-            pieces,
-            after: state.last_number,
-            ratio: ratio.max(SNAPSHOT_TO_LOG_RATIO),
-        });
+        state.compaction =
+            Some(Compaction { meta, pieces, after: state.last_number, ratio: ratio.max(SNAPSHOT_TO_LOG_RATIO) });
         self.shared.wake_thread(state);
     }
 
@@ -223,9 +209,7 @@ impl Writer {
     pub fn newly_durable(&mut self) -> Result<Option<u64>, Failure> {
         let progress = self.progress();
         let is_new = std::mem::replace(&mut self.reported, progress.durable) < progress.durable;
-        progress
-            .failure
-            .map_or(Ok(is_new.then_some(progress.durable)), Err)
+        progress.failure.map_or(Ok(is_new.then_some(progress.durable)), Err)
     }
 
     pub fn progress(&self) -> Progress {
@@ -293,8 +277,7 @@ struct Turn {
 
 impl Turn {
     fn has_room_for(&self, job: &Job) -> bool {
-        self.batches.is_empty()
-            || matches!(job, Job::Write(_)) && self.bytes + job.bytes() <= MAX_GROUP_COMMIT_BYTES
+        self.batches.is_empty() || matches!(job, Job::Write(_)) && self.bytes + job.bytes() <= MAX_GROUP_COMMIT_BYTES
     }
 }
 
@@ -315,9 +298,7 @@ impl State {
         // Do not start a compaction while a snapshot from the leader (`Job::InstallSnapshot`) is still queued. That job
         // would cancel the compaction, although the compaction's snapshot is the newer one.
         let is_replace = |(_, job): &(u64, Job)| matches!(job, Job::InstallSnapshot(..));
-        turn.compaction = self
-            .compaction
-            .take_if(|_| !self.jobs.iter().any(is_replace));
+        turn.compaction = self.compaction.take_if(|_| !self.jobs.iter().any(is_replace));
         turn
     }
 
@@ -335,8 +316,7 @@ impl<W: Fn()> Worker<W> {
         while let Some(turn) = self.wait(compaction.is_some() || !is_tidy) {
             let bytes = turn.bytes;
             let done = self.take_turn(turn, &mut directory, &mut compaction);
-            let done = done
-                .and_then(|()| self.continue_compaction(bytes, &mut directory, &mut compaction));
+            let done = done.and_then(|()| self.continue_compaction(bytes, &mut directory, &mut compaction));
             match done.and_then(|()| directory.remove_one_obsolete()) {
                 Ok(was_any) => is_tidy = !was_any,
                 Err(failure) => return self.fail(failure),
@@ -404,13 +384,7 @@ impl<W: Fn()> Worker<W> {
         directory: &mut Directory<F>,
         compaction: &mut Option<Compaction>,
     ) -> Result<(), Failure> {
-        let Some(Compaction {
-            pieces,
-            after,
-            ratio,
-            ..
-        }) = compaction
-        else {
+        let Some(Compaction { pieces, after, ratio, .. }) = compaction else {
             return Ok(());
         };
         let share = SNAPSHOT_BYTES_PER_TURN.max(ratio.saturating_mul(log_bytes));

@@ -77,17 +77,10 @@ impl ChunkMap {
             start -= if is_before { len } else { 0 };
             is_before
         };
-        let before = self
-            .groups
-            .iter()
-            .take_while(|group| is_before(group.inner.len));
+        let before = self.groups.iter().take_while(|group| is_before(group.inner.len));
         let mut groups = self.groups[before.count()..].iter();
-        let first = groups
-            .next()
-            .map_or(&[][..], |group| &group.inner.chunks[..]);
-        let before = first
-            .iter()
-            .take_while(|chunk| is_before(chunk.inner.len()));
+        let first = groups.next().map_or(&[][..], |group| &group.inner.chunks[..]);
+        let before = first.iter().take_while(|chunk| is_before(chunk.inner.len()));
         let chunks = first[before.count()..].iter();
         let chunks = chunks.chain(groups.flat_map(|group| &group.inner.chunks));
         let puts = chunks.flat_map(|chunk| chunk.inner.iter()).skip(start);
@@ -96,9 +89,7 @@ impl ChunkMap {
 
     /// The position of the group that contains a key, or would contain it.
     fn group_of(&self, hash: u64, key: &str) -> usize {
-        covering_node(&self.groups, hash, key, |group| {
-            &group.chunks[0].inner[0].inner
-        })
+        covering_node(&self.groups, hash, key, |group| &group.chunks[0].inner[0].inner)
     }
 
     /// Inserts a put, replacing the previous put to the same key.
@@ -118,11 +109,7 @@ impl ChunkMap {
             Some(before) => self.bytes -= bytes(&before),
             None => {
                 self.len += 1;
-                if let Some(Keyed {
-                    hash,
-                    inner: chunks,
-                }) = split(&mut group.chunks)
-                {
+                if let Some(Keyed { hash, inner: chunks }) = split(&mut group.chunks) {
                     let len = chunks.iter().map(|chunk| chunk.inner.len()).sum();
                     group.len -= len;
                     let inner = Arc::new(Group { chunks, len });
@@ -140,10 +127,7 @@ impl ChunkMap {
     /// A description of the problem if the key is out of order.
     pub(super) fn push_last(&mut self, put: Arc<Put>) -> Result<(), String> {
         let hash = hash_of(&put.key);
-        let last = self
-            .groups
-            .last()
-            .and_then(|group| group.inner.chunks.last());
+        let last = self.groups.last().and_then(|group| group.inner.chunks.last());
         if let Some(before) = last.and_then(|chunk| chunk.inner.last())
             && (before.hash, &before.inner.key) >= (hash, &put.key)
         {
@@ -172,11 +156,7 @@ impl ChunkMap {
     /// Frees a small part of the map, and returns whether more is left. Dropping a large map at once would stall the
     /// replica. After the first call, the map must not be read or written.
     pub(super) fn free_some(&mut self) -> bool {
-        match self
-            .groups
-            .last_mut()
-            .map(|group| Arc::get_mut(&mut group.inner))
-        {
+        match self.groups.last_mut().map(|group| Arc::get_mut(&mut group.inner)) {
             Some(Some(group)) if group.chunks.len() > CHUNKS_FREED_PER_STEP => {
                 let left = group.chunks.len() - CHUNKS_FREED_PER_STEP;
                 group.chunks.truncate(left);
@@ -204,10 +184,7 @@ impl Group {
         chunk.hash = chunk.hash.min(hash);
         let chunk = Arc::make_mut(&mut chunk.inner);
         match find(chunk, hash, &put.key) {
-            Ok(position) => Some(std::mem::replace(
-                &mut chunk[position].inner,
-                Arc::clone(put),
-            )),
+            Ok(position) => Some(std::mem::replace(&mut chunk[position].inner, Arc::clone(put))),
             Err(position) => {
                 let inner = Arc::clone(put);
                 chunk.insert(position, Keyed { hash, inner });
@@ -237,8 +214,7 @@ impl Group {
 
 /// The position of the tree node in `all` whose range covers `key`. Returns 0 if the key sorts before every node.
 fn covering_node<T>(all: &[Keyed<T>], hash: u64, key: &str, first: impl Fn(&T) -> &Put) -> usize {
-    let is_before =
-        |one: &Keyed<T>| one.hash < hash || one.hash == hash && *first(&one.inner).key <= *key;
+    let is_before = |one: &Keyed<T>| one.hash < hash || one.hash == hash && *first(&one.inner).key <= *key;
     all.partition_point(is_before).saturating_sub(1)
 }
 
@@ -290,11 +266,8 @@ mod tests {
     #[test]
     fn it_holds_what_a_plain_map_holds_and_so_do_its_copies() {
         const KEYS: usize = 40_000;
-        let orders: [fn(usize) -> usize; 3] = [
-            |step| step * 7_919 % KEYS,
-            |step| step % KEYS,
-            |step| KEYS - 1 - step % KEYS,
-        ];
+        let orders: [fn(usize) -> usize; 3] =
+            [|step| step * 7_919 % KEYS, |step| step % KEYS, |step| KEYS - 1 - step % KEYS];
         for (order, hash) in orders.into_iter().zip([hash_of, poor_hash, hash_of]) {
             let (mut chunks, mut plain) = (ChunkMap::default(), BTreeMap::new());
             let mut copies = Vec::new();
@@ -321,9 +294,7 @@ mod tests {
                     let found = chunks.find(*hash, key);
                     assert_eq!(found.map(|put| &put.value), Some(value));
                 }
-                let bytes = plain
-                    .iter()
-                    .map(|((_, key), value)| PAIR_OVERHEAD + key.len() + value.len());
+                let bytes = plain.iter().map(|((_, key), value)| PAIR_OVERHEAD + key.len() + value.len());
                 assert_eq!(chunks.bytes(), bytes.sum::<usize>());
                 while chunks.free_some() {}
             }

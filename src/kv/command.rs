@@ -127,9 +127,6 @@ mod tests {
     #[test]
     fn room_is_counted_for_each_escape_sequence() {
         assert_eq!(text_size_bound(["key", "größe", ""]), 3 + 7);
-        assert_eq!(
-            text_size_bound(["\"", "\\\n\r\t\u{8}\u{c}", "\u{1}"]),
-            2 + 12 + 6
-        );
+        assert_eq!(text_size_bound(["\"", "\\\n\r\t\u{8}\u{c}", "\u{1}"]), 2 + 12 + 6);
     }
 }

@@ -31,10 +31,7 @@ pub(super) enum Item<'a> {
 
 impl FrozenStore {
     pub(super) fn new(latest: &ChunkMap, request_hashes: impl Iterator<Item = u64>) -> FrozenStore {
-        FrozenStore {
-            request_hashes: request_hashes.collect(),
-            latest: latest.clone(),
-        }
+        FrozenStore { request_hashes: request_hashes.collect(), latest: latest.clone() }
     }
 }
 
@@ -49,11 +46,7 @@ impl SnapshotState for FrozenStore {
 
     fn encode_part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
         let start = usize::try_from(start).unwrap_or(usize::MAX);
-        let mut part = Part {
-            text: String::new(),
-            bytes: 0,
-            max_bytes,
-        };
+        let mut part = Part { text: String::new(), bytes: 0, max_bytes };
         let mut end = start;
         let mut item = String::new();
         let request_hashes = self.request_hashes.iter().skip(start);
@@ -65,14 +58,10 @@ impl SnapshotState for FrozenStore {
             }
             end += 1;
         }
-        for put in self
-            .latest
-            .iter_from(end.saturating_sub(self.request_hashes.len()))
-        {
+        for put in self.latest.iter_from(end.saturating_sub(self.request_hashes.len())) {
             let Put { key, value, .. } = &**put;
             item.clear();
-            write!(item, "p{}:{}:{key}{value}", key.len(), value.len())
-                .expect("texts take anything");
+            write!(item, "p{}:{}:{key}{value}", key.len(), value.len()).expect("texts take anything");
             if !part.add(&item) {
                 break;
             }

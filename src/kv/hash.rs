@@ -53,16 +53,10 @@ mod tests {
     /// Hashes are stored on disk and sent to other replicas, so they must never change.
     #[test]
     fn numbers_stay_the_same() {
-        let numbers = [(0, ""), (0, "k"), (7, "k"), (0, "a longer key, by far")]
-            .map(|(seed, text)| hash(seed, text));
+        let numbers = [(0, ""), (0, "k"), (7, "k"), (0, "a longer key, by far")].map(|(seed, text)| hash(seed, text));
         assert_eq!(
             numbers,
-            [
-                0x2a0a_6c02_af09_2f33,
-                0x5efa_df96_7934_f566,
-                0xfdbc_2b00_8d88_fc47,
-                0xdbd5_2160_2a2c_9157
-            ]
+            [0x2a0a_6c02_af09_2f33, 0x5efa_df96_7934_f566, 0xfdbc_2b00_8d88_fc47, 0xdbd5_2160_2a2c_9157]
         );
     }
 

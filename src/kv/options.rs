@@ -114,14 +114,10 @@ impl Options {
                 "client_hold must be above 0 and at most client_hold_max",
             ),
             (
-                timing.answerer_patience <= timing.answerer_doubt
-                    && timing.answerer_doubt <= timing.answerer_return,
+                timing.answerer_patience <= timing.answerer_doubt && timing.answerer_doubt <= timing.answerer_return,
                 "answerer_doubt must be at least answerer_patience, and answerer_return at least answerer_doubt",
             ),
-            (
-                limits.max_unsettled >= 2,
-                "max_unsettled must be at least 2",
-            ),
+            (limits.max_unsettled >= 2, "max_unsettled must be at least 2"),
         ];
         match constraints.into_iter().find(|(holds, _)| !holds) {
             None => Ok(()),

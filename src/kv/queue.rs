@@ -22,12 +22,7 @@ pub(super) struct Held<T> {
 
 impl<T> Held<T> {
     pub(super) fn new(request: Request, now: Time, wait: Duration, extra: T) -> Held<T> {
-        Held {
-            request,
-            since: now,
-            until: now + wait,
-            extra,
-        }
+        Held { request, since: now, until: now + wait, extra }
     }
 }
 
@@ -45,12 +40,7 @@ pub(super) struct Queue<T> {
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Queue {
-            by_arrival: BTreeMap::new(),
-            by_deadline: BTreeSet::new(),
-            bytes: 0,
-            arrivals: 0,
-        }
+        Queue { by_arrival: BTreeMap::new(), by_deadline: BTreeSet::new(), bytes: 0, arrivals: 0 }
     }
 }
 
@@ -90,25 +80,15 @@ impl<T> Queue<T> {
 
     /// Removes and returns the request with the earliest timeout, if it has timed out by `now`.
     pub(super) fn pop_expired(&mut self, now: Time) -> Option<Held<T>> {
-        let (_, key) = *self
-            .by_deadline
-            .first()
-            .filter(|(until, _)| *until <= now)?;
+        let (_, key) = *self.by_deadline.first().filter(|(until, _)| *until <= now)?;
         self.remove(key)
     }
 
     /// Removes and returns all requests for which `is_ready` returns `true`, in the order of arrival.
     pub(super) fn take_ready(&mut self, is_ready: impl Fn(&Held<T>) -> bool) -> Vec<Held<T>> {
-        let ready: Vec<ArrivalKey> = self
-            .by_arrival
-            .iter()
-            .filter(|(_, held)| is_ready(held))
-            .map(|(key, _)| *key)
-            .collect();
-        ready
-            .into_iter()
-            .filter_map(|key| self.remove(key))
-            .collect()
+        let ready: Vec<ArrivalKey> =
+            self.by_arrival.iter().filter(|(_, held)| is_ready(held)).map(|(key, _)| *key).collect();
+        ready.into_iter().filter_map(|key| self.remove(key)).collect()
     }
 
     /// Removes and returns all requests, in the order of arrival.
@@ -129,12 +109,7 @@ impl<T: Hash> Queue<T> {
     pub(super) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
         self.len().hash(hasher);
         for held in self.by_arrival.values() {
-            let Held {
-                request,
-                since,
-                until,
-                extra,
-            } = held;
+            let Held { request, since, until, extra } = held;
             (request, extra).hash(hasher);
             let age = scale.age(*since, timing.client_hold_max);
             (age, scale.until(*until)).hash(hasher);
@@ -164,9 +139,7 @@ mod tests {
             request: Request {
                 client: Id(0x15),
                 mid: mid.to_owned(),
-                operation: Operation::Get {
-                    key: "k".to_owned(),
-                },
+                operation: Operation::Get { key: "k".to_owned() },
             },
             since: at(0),
             until: at(until_ms),
@@ -178,13 +151,10 @@ mod tests {
     fn they_are_served_as_they_came_and_passed_on_as_their_waiting_ends() {
         let mut queue = Queue::default();
         for (mid, until_ms) in [("a", 30), ("b", 10), ("c", 20)] {
-            queue
-                .push(held(mid, until_ms), &Limits::default())
-                .expect("room");
+            queue.push(held(mid, until_ms), &Limits::default()).expect("room");
         }
         let now = Time::from_epoch(Duration::from_millis(20));
-        let mids =
-            |all: Vec<Held<()>>| all.into_iter().map(|it| it.request.mid).collect::<Vec<_>>();
+        let mids = |all: Vec<Held<()>>| all.into_iter().map(|it| it.request.mid).collect::<Vec<_>>();
         let ended = std::iter::from_fn(|| queue.pop_expired(now)).collect();
         assert_eq!(mids(ended), ["b", "c"]);
         queue.push(held("d", 5), &Limits::default()).expect("room");
@@ -194,20 +164,11 @@ mod tests {
 
     #[test]
     fn what_there_is_no_room_for_is_given_back() {
-        let few = Limits {
-            max_held_requests: 1,
-            ..Limits::default()
-        };
+        let few = Limits { max_held_requests: 1, ..Limits::default() };
         let mut queue = Queue::default();
         queue.push(held("a", 1), &few).expect("room");
         assert_eq!(queue.push(held("b", 1), &few).expect_err("full").mid, "b");
-        let small = Limits {
-            max_held_bytes: 3,
-            ..Limits::default()
-        };
-        assert_eq!(
-            queue.push(held("cc", 1), &small).expect_err("full").mid,
-            "cc"
-        );
+        let small = Limits { max_held_bytes: 3, ..Limits::default() };
+        assert_eq!(queue.push(held("cc", 1), &small).expect_err("full").mid, "cc");
     }
 }

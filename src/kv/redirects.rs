@@ -22,23 +22,17 @@ impl Redirects {
         if self.0.len() >= limit {
             self.0.clear();
         }
-        self.0
-            .insert(request.client, (now, hash(&request.operation)));
+        self.0.insert(request.client, (now, hash(&request.operation)));
     }
 
     /// Whether this request was already redirected to the current leader less than `window` ago. If so, the client
     /// probably could not reach the leader.
     ///
     /// The client's other requests do not count, because it may have sent them before it got the redirect.
-    pub(super) fn was_just_redirected(
-        &self,
-        now: Time,
-        request: &Request,
-        window: Duration,
-    ) -> bool {
-        self.0.get(&request.client).is_some_and(|(at, before)| {
-            *before == hash(&request.operation) && now.since(*at) < window
-        })
+    pub(super) fn was_just_redirected(&self, now: Time, request: &Request, window: Duration) -> bool {
+        self.0
+            .get(&request.client)
+            .is_some_and(|(at, before)| *before == hash(&request.operation) && now.since(*at) < window)
     }
 
     /// Forgets all redirects, because the leader has changed.

@@ -96,14 +96,7 @@ impl Service {
     /// # Panics
     ///
     /// For the same reasons as [`new`](Self::new).
-    pub fn restore(
-        id: Id,
-        options: Options,
-        store: Store,
-        log: &Log<Command>,
-        settled: Index,
-        now: Time,
-    ) -> Service {
+    pub fn restore(id: Id, options: Options, store: Store, log: &Log<Command>, settled: Index, now: Time) -> Service {
         let mut service = Service::new(id, options, now);
         let base = log.base().index;
         service.store = store;
@@ -183,9 +176,7 @@ impl Service {
     fn compact(&mut self, consensus: &mut Consensus<Command>) {
         let limits = &self.options.limits;
         let share = u64::from(limits.log_percent) * self.store.bytes() as u64 / 100;
-        let limit = limits
-            .log_floor
-            .max(usize::try_from(share).unwrap_or(usize::MAX));
+        let limit = limits.log_floor.max(usize::try_from(share).unwrap_or(usize::MAX));
         if self.compactor.is_due(consensus, limit)
             && self.applied > consensus.snapshot_last().index
             && self.next_snapshot.is_none()
@@ -193,12 +184,8 @@ impl Service {
             self.next_snapshot = Some((self.applied, self.compactor.copy(&self.store)));
         }
         let settled = self.replies.settled_through();
-        let may_cover =
-            |through: Index| through <= settled || self.options.makes(Mistake::SnapshotOfUnsettled);
-        if let Some((through, state)) = self
-            .next_snapshot
-            .take_if(|(through, _)| may_cover(*through))
-        {
+        let may_cover = |through: Index| through <= settled || self.options.makes(Mistake::SnapshotOfUnsettled);
+        if let Some((through, state)) = self.next_snapshot.take_if(|(through, _)| may_cover(*through)) {
             self.compactor.set_snapshot(consensus, through, state);
         }
         self.compactor.compact(consensus, limit);
@@ -230,15 +217,11 @@ impl Service {
                 }
             }
             Leadership::Following(leader) if !self.waiting.held.is_empty() => {
-                info!(
-                    "redirecting {} held requests to {leader}",
-                    self.waiting.held.len()
-                );
+                info!("redirecting {} held requests to {leader}", self.waiting.held.len());
             }
             Leadership::Following(_) | Leadership::Leaderless => {}
         }
-        if matches!(before, Leadership::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo)
-        {
+        if matches!(before, Leadership::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo) {
             self.redirect_proposed(consensus);
         }
         // Handle the waiting requests again as if they had just arrived. That is safe because none is in the log yet.
@@ -269,9 +252,7 @@ impl Service {
         }
         let log = consensus.log();
         let before = self.applied;
-        let end = log
-            .commit_index()
-            .min(Index(before.0 + MAX_APPLIED_PER_STEP));
+        let end = log.commit_index().min(Index(before.0 + MAX_APPLIED_PER_STEP));
         self.has_apply_backlog = end < log.commit_index();
         while self.applied < end {
             let index = self.applied.next();
@@ -313,15 +294,8 @@ impl Service {
     }
 
     /// Answers, holds or redirects a request.
-    fn handle_request(
-        &mut self,
-        consensus: &mut Consensus<Command>,
-        routes: &mut Routes,
-        request: Request,
-    ) {
-        if self.options.makes(Mistake::FollowerAnswersGets)
-            && matches!(request.operation, Operation::Get { .. })
-        {
+    fn handle_request(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes, request: Request) {
+        if self.options.makes(Mistake::FollowerAnswersGets) && matches!(request.operation, Operation::Get { .. }) {
             return self.answer_get(consensus, request);
         }
         match consensus.leader() {
@@ -360,16 +334,8 @@ impl Service {
     }
 
     /// Queues a request. If the queue is full, answers the request with `fail` and returns `false`.
-    fn enqueue(
-        &mut self,
-        consensus: &Consensus<Command>,
-        request: Request,
-        point: Option<ReadPoint>,
-    ) -> bool {
-        let Err(request) = self
-            .waiting
-            .add(consensus.now(), request, point, &self.options)
-        else {
+    fn enqueue(&mut self, consensus: &Consensus<Command>, request: Request, point: Option<ReadPoint>) -> bool {
+        let Err(request) = self.waiting.add(consensus.now(), request, point, &self.options) else {
             return true;
         };
         self.answer_request(consensus, *request, Outcome::Fail);
@@ -380,9 +346,7 @@ impl Service {
         let (replies, options) = (&self.replies, &self.options);
         let point = ReadPoint::new(&get, consensus, replies, options);
         let has_lease = consensus.lease_left().is_some();
-        if !self.has_apply_backlog
-            && point.is_reached(&get, self.applied, has_lease, replies, options)
-        {
+        if !self.has_apply_backlog && point.is_reached(&get, self.applied, has_lease, replies, options) {
             self.answer_get(consensus, get);
         } else if self.enqueue(consensus, get, Some(point)) {
             self.renew_lease_for_reads(consensus);
@@ -397,10 +361,10 @@ impl Service {
         }
         let (replies, options) = (&self.replies, &self.options);
         let has_lease = consensus.lease_left().is_some();
-        let ready = self.waiting.reads.take_ready(|held| {
-            held.extra
-                .is_reached(&held.request, self.applied, has_lease, replies, options)
-        });
+        let ready = self
+            .waiting
+            .reads
+            .take_ready(|held| held.extra.is_reached(&held.request, self.applied, has_lease, replies, options));
         for held in ready {
             self.answer_get(consensus, held.request);
         }
@@ -414,12 +378,7 @@ impl Service {
         }
     }
 
-    fn serve_put(
-        &mut self,
-        consensus: &mut Consensus<Command>,
-        routes: &mut Routes,
-        request: Request,
-    ) {
+    fn serve_put(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes, request: Request) {
         let Operation::Put { key, value } = &request.operation else {
             unreachable!("a put is served as a put");
         };
@@ -450,32 +409,14 @@ impl Service {
         }
     }
 
-    fn propose(
-        &mut self,
-        consensus: &mut Consensus<Command>,
-        routes: &mut Routes,
-        request: Request,
-    ) {
-        let Request {
-            client,
-            mid,
-            operation: Operation::Put { key, value },
-        } = request
-        else {
+    fn propose(&mut self, consensus: &mut Consensus<Command>, routes: &mut Routes, request: Request) {
+        let Request { client, mid, operation: Operation::Put { key, value } } = request else {
             unreachable!("only puts enter the log");
         };
         let last_on_route = routes.end_of_next_route(consensus);
         let answerer = self.replies.answerer(consensus, routes);
-        let put = Arc::new(Put {
-            key,
-            value,
-            client,
-            mid,
-            answerer: answerer.unwrap_or(last_on_route),
-        });
-        let at = consensus
-            .propose(Command::Put(Arc::clone(&put)))
-            .expect("only a leader takes puts in");
+        let put = Arc::new(Put { key, value, client, mid, answerer: answerer.unwrap_or(last_on_route) });
+        let at = consensus.propose(Command::Put(Arc::clone(&put))).expect("only a leader takes puts in");
         self.replies.sync_with_log(consensus, None);
         if self.options.makes(Mistake::AnswerBeforeQuorum) {
             return self.answer_put(consensus, &put);
@@ -487,9 +428,7 @@ impl Service {
     /// that entry is committed, the leader answers those puts itself.
     fn take_over(&mut self, consensus: &mut Consensus<Command>, routes: &Routes) {
         while let Some(take_over) = self.replies.due_take_over(consensus, routes, &self.options) {
-            consensus
-                .propose(Command::TakeOver(take_over))
-                .expect("only a leader takes over");
+            consensus.propose(Command::TakeOver(take_over)).expect("only a leader takes over");
             self.replies.sync_with_log(consensus, None);
         }
     }
@@ -516,8 +455,7 @@ impl Service {
         if !consensus.is_leader() {
             return next_deadline;
         }
-        let redirects_at =
-            next_deadline.and_then(|end| Some(end.max(routes.doubts_quorum_at(consensus)?)));
+        let redirects_at = next_deadline.and_then(|end| Some(end.max(routes.doubts_quorum_at(consensus)?)));
         let takes_over_at = self.replies.take_over_at(consensus, routes, &self.options);
         [redirects_at, takes_over_at].into_iter().flatten().min()
     }
@@ -536,33 +474,22 @@ impl Service {
     }
 
     /// Answers a request, naming the leader that this replica knows.
-    fn answer_request(
-        &mut self,
-        consensus: &Consensus<Command>,
-        request: Request,
-        outcome: Outcome,
-    ) {
+    fn answer_request(&mut self, consensus: &Consensus<Command>, request: Request, outcome: Outcome) {
         let leader = consensus.leader().unwrap_or(Id::UNKNOWN);
         self.answer(request.client, request.mid, leader, outcome);
     }
 
     fn answer(&mut self, client: Id, mid: String, leader: Id, outcome: Outcome) {
-        self.answers.push(Answer {
-            client,
-            mid,
-            leader,
-            outcome,
-        });
+        self.answers.push(Answer { client, mid, leader, outcome });
     }
 
     fn assert_invariants(&self, consensus: &Consensus<Command>) {
         assert!(self.applied <= consensus.log().commit_index());
         match self.leadership {
             Leadership::Leading(_) => {}
-            Leadership::Following(_) => assert!(
-                self.waiting.len() == 0,
-                "requests are held although there is a leader to send them to"
-            ),
+            Leadership::Following(_) => {
+                assert!(self.waiting.len() == 0, "requests are held although there is a leader to send them to")
+            }
             Leadership::Leaderless => {
                 assert!(self.waiting.reads.is_empty(), "gets wait at leaders only")
             }
@@ -613,20 +540,9 @@ impl Service {
             leadership,
             answers,
         } = self;
-        (
-            applied,
-            has_apply_backlog,
-            checked_commit,
-            leadership,
-            inbox,
-            answers,
-        )
-            .hash(hasher);
+        (applied, has_apply_backlog, checked_commit, leadership, inbox, answers).hash(hasher);
         store.fingerprint(hasher);
-        next_snapshot
-            .as_ref()
-            .map(|(through, _)| through)
-            .hash(hasher);
+        next_snapshot.as_ref().map(|(through, _)| through).hash(hasher);
         compactor.received().is_some().hash(hasher);
         if let Some(received) = compactor.received() {
             received.fingerprint(hasher);

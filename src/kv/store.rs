@@ -21,10 +21,7 @@ pub struct Store {
 impl Store {
     /// An empty store. To detect duplicates, it remembers the last `max_remembered_puts` puts.
     pub fn new(max_remembered_puts: usize) -> Store {
-        Store {
-            latest: ChunkMap::default(),
-            recent: RecentPuts::new(max_remembered_puts),
-        }
+        Store { latest: ChunkMap::default(), recent: RecentPuts::new(max_remembered_puts) }
     }
 
     /// The value of a key; `None` if the key was never set.
@@ -60,10 +57,7 @@ impl Store {
     /// # Errors
     ///
     /// If the snapshot cannot be parsed.
-    pub fn from_snapshot(
-        state: &dyn SnapshotState,
-        max_remembered_puts: usize,
-    ) -> Result<Store, String> {
+    pub fn from_snapshot(state: &dyn SnapshotState, max_remembered_puts: usize) -> Result<Store, String> {
         /// The snapshot is read in chunks of this many bytes. Any size works.
         const PART_BYTES: usize = 1 << 16;
         let mut store = Store::new(max_remembered_puts);
@@ -88,10 +82,7 @@ impl Store {
 
 impl Restorable for Store {
     fn snapshot_state(&self) -> Arc<dyn SnapshotState> {
-        Arc::new(FrozenStore::new(
-            &self.latest,
-            self.recent.order.iter().copied(),
-        ))
+        Arc::new(FrozenStore::new(&self.latest, self.recent.order.iter().copied()))
     }
 
     fn empty(&self) -> Store {
@@ -124,11 +115,7 @@ struct RecentPuts {
 
 impl RecentPuts {
     fn new(limit: usize) -> RecentPuts {
-        RecentPuts {
-            limit,
-            order: VecDeque::new(),
-            known: PrehashedSet::default(),
-        }
+        RecentPuts { limit, order: VecDeque::new(), known: PrehashedSet::default() }
     }
 
     /// Records a put's hash, and evicts the oldest hash if there are too many. Returns `false` for a duplicate.
@@ -179,17 +166,11 @@ mod tests {
         for number in 0..1_000 {
             let text = format!("key \u{1} größe {}", number * 7_919 % 1_000);
             all.push(text.clone());
-            store.apply(&Arc::new(Put {
-                key: text,
-                ..(*put(&number.to_string(), "\"one\"")).clone()
-            }));
+            store.apply(&Arc::new(Put { key: text, ..(*put(&number.to_string(), "\"one\"")).clone() }));
         }
         let frozen = store.snapshot_state();
         for key in &all {
-            let value = Arc::new(Put {
-                key: key.clone(),
-                ..(*put(key, "two")).clone()
-            });
+            let value = Arc::new(Put { key: key.clone(), ..(*put(key, "two")).clone() });
             store.apply(&value);
         }
         let mut copy = Store::new(3);

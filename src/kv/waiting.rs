@@ -29,12 +29,7 @@ pub(super) struct Waiting {
 
 impl Waiting {
     pub(super) fn new(now: Time) -> Waiting {
-        Waiting {
-            held: Queue::default(),
-            reads: Queue::default(),
-            leader_known_at: now,
-            redirect_counter: 0,
-        }
+        Waiting { held: Queue::default(), reads: Queue::default(), leader_known_at: now, redirect_counter: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -54,12 +49,9 @@ impl Waiting {
         options: &Options,
     ) -> Result<(), Box<Request>> {
         let (timing, limits) = (&options.timing, &options.limits);
-        let wait =
-            (now.since(self.leader_known_at) / 8).clamp(timing.client_hold, timing.client_hold_max);
+        let wait = (now.since(self.leader_known_at) / 8).clamp(timing.client_hold, timing.client_hold_max);
         match point {
-            Some(point) => self
-                .reads
-                .push(Held::new(request, now, wait, point), limits),
+            Some(point) => self.reads.push(Held::new(request, now, wait, point), limits),
             None => self.held.push(Held::new(request, now, wait, ()), limits),
         }
     }
@@ -81,11 +73,7 @@ impl Waiting {
     ///
     /// If there is no leader but a quorum is reachable, an election should succeed soon. In that case, timeouts are
     /// extended up to a limit.
-    pub(super) fn take_overdue(
-        &mut self,
-        consensus: &Consensus<Command>,
-        options: &Options,
-    ) -> Option<Request> {
+    pub(super) fn take_overdue(&mut self, consensus: &Consensus<Command>, options: &Options) -> Option<Request> {
         let now = consensus.now();
         while let Some(mut held) = self.held.pop_expired(now) {
             let longest = held.since + options.timing.client_hold_max;
@@ -104,9 +92,7 @@ impl Waiting {
     pub(super) fn next_redirect_target(&mut self, consensus: &Consensus<Command>) -> Id {
         let peers = consensus.members().peers();
         let unheard = peers.iter().copied();
-        let unheard: Vec<Id> = unheard
-            .filter(|peer| !heard_lately(consensus, *peer))
-            .collect();
+        let unheard: Vec<Id> = unheard.filter(|peer| !heard_lately(consensus, *peer)).collect();
         let candidates = if unheard.is_empty() { peers } else { &unheard };
         self.redirect_counter = self.redirect_counter.wrapping_add(1);
         match candidates.len() {
@@ -129,9 +115,7 @@ impl Waiting {
         // The time without a leader determines how long a new request may wait, between `client_hold` and
         // `client_hold_max`. If these two are equal, that time has no effect and need not be hashed.
         if timing.client_hold < timing.client_hold_max {
-            scale
-                .age(*leader_known_at, 8 * timing.client_hold_max)
-                .hash(hasher);
+            scale.age(*leader_known_at, 8 * timing.client_hold_max).hash(hasher);
         }
     }
 }

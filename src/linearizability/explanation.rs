@@ -45,8 +45,7 @@ impl<'a> Uses<'a> {
 
 /// Whether `one` had returned before `other` was invoked.
 fn is_before(one: &Operation, other: &Operation) -> bool {
-    one.returned_ns
-        .is_some_and(|returned| returned < other.invoked_ns)
+    one.returned_ns.is_some_and(|returned| returned < other.invoked_ns)
 }
 
 /// Explains the violation if a get returned a value that no put had written; otherwise `None`.
@@ -55,27 +54,19 @@ fn unwritten_value(
     names: &ValueLabels,
     by_value: &HashMap<&str, Uses<'_>>,
 ) -> Option<String> {
-    let mut gets = operations
-        .iter()
-        .filter(|operation| operation.kind == Kind::Get && !operation.value.is_empty());
+    let mut gets = operations.iter().filter(|operation| operation.kind == Kind::Get && !operation.value.is_empty());
     gets.find_map(|get| {
         let puts = &by_value[&*get.value].puts;
         let said = names.sentence(get);
         if puts.is_empty() {
             return Some(format!("{said}, which nothing ever put"));
         }
-        puts.iter()
-            .all(|put| is_before(get, put))
-            .then(|| format!("{said}, which was not put before the get was over"))
+        puts.iter().all(|put| is_before(get, put)).then(|| format!("{said}, which was not put before the get was over"))
     })
 }
 
 /// Explains the violation if a get returned a value that was overwritten before the get began; otherwise `None`.
-fn stale_read(
-    operations: &[Operation],
-    names: &ValueLabels,
-    by_value: &HashMap<&str, Uses<'_>>,
-) -> Option<String> {
+fn stale_read(operations: &[Operation], names: &ValueLabels, by_value: &HashMap<&str, Uses<'_>>) -> Option<String> {
     let gets = || operations.iter().filter(|o| o.kind == Kind::Get);
     let puts = || operations.iter().filter(|o| o.kind == Kind::Put);
     for get in gets() {
@@ -112,11 +103,7 @@ fn stale_read(
 
 /// Looks for an ordering cycle: A must have been written before B, but B also before A. Only values that were written
 /// once are considered. Returns the explanation, or `None` if there is no such pair.
-fn contradiction(
-    operations: &[Operation],
-    names: &ValueLabels,
-    by_value: &HashMap<&str, Uses<'_>>,
-) -> Option<String> {
+fn contradiction(operations: &[Operation], names: &ValueLabels, by_value: &HashMap<&str, Uses<'_>>) -> Option<String> {
     let mut values: Vec<&str> = operations.iter().map(|o| &*o.value).collect();
     values.sort_unstable();
     values.dedup();

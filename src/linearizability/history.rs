@@ -74,12 +74,7 @@ impl History {
         let mut reader = Reader::default();
         let mut lines = Lines::new(from);
         while let Some((line, text)) = lines.read().map_err(HistoryError::Unreadable)? {
-            reader
-                .line(text)
-                .map_err(|what| HistoryError::NotAHistory {
-                    line,
-                    what: on_one_line(&what),
-                })?;
+            reader.line(text).map_err(|what| HistoryError::NotAHistory { line, what: on_one_line(&what) })?;
         }
         Ok(reader.finish())
     }
@@ -119,9 +114,7 @@ struct Event<'a> {
 }
 
 /// Deserializes `null` as `Some(None)`. By default, serde gives `None` for both `null` and a missing field.
-fn perhaps_null<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<Option<Cow<'de, str>>>, D::Error> {
+fn perhaps_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<Cow<'de, str>>>, D::Error> {
     Option::<Text<'de>>::deserialize(deserializer).map(|value| Some(value.map(|Text(text)| text)))
 }
 
@@ -152,17 +145,13 @@ struct Reader {
 impl Reader {
     /// Parses one non-blank line of the history file, and records its event.
     fn line(&mut self, line: &[u8]) -> Result<(), String> {
-        let event: Event<'_> =
-            serde_json::from_slice(line).map_err(|error| describe_json_error(&error))?;
+        let event: Event<'_> = serde_json::from_slice(line).map_err(|error| describe_json_error(&error))?;
         if line[0] != b'{' {
             return Err("not a JSON object".to_owned());
         }
         if event.time_ns < self.now_ns {
             let before = self.now_ns;
-            return Err(format!(
-                "`time_ns` goes back from {before} to {}",
-                event.time_ns
-            ));
+            return Err(format!("`time_ns` goes back from {before} to {}", event.time_ns));
         }
         self.now_ns = event.time_ns;
         let (carries_value, event_name) = match (event.event, event.op) {
@@ -184,9 +173,7 @@ impl Reader {
         match event.event {
             EventName::Invoke => self.invoke(&event),
             EventName::Ok => self.close(&event, AttemptOutcome::Done),
-            EventName::Fail | EventName::Redirect => {
-                self.close(&event, AttemptOutcome::WithoutEffect)
-            }
+            EventName::Fail | EventName::Redirect => self.close(&event, AttemptOutcome::WithoutEffect),
         }
     }
 
@@ -200,13 +187,7 @@ impl Reader {
         }
         self.attempts.insert(mid.into(), self.operations.len());
         let key = self.intern(&event.key);
-        let value = self.intern(
-            event
-                .value
-                .as_ref()
-                .and_then(Option::as_deref)
-                .unwrap_or(""),
-        );
+        let value = self.intern(event.value.as_ref().and_then(Option::as_deref).unwrap_or(""));
         self.outcomes.push(AttemptOutcome::Open);
         self.operations.push(Operation {
             client: event.client,
@@ -269,9 +250,7 @@ impl Reader {
             AttemptOutcome::Done => true,
             AttemptOutcome::WithoutEffect => false,
         };
-        History {
-            operations: operations.filter(counts).map(|(one, _)| one).collect(),
-        }
+        History { operations: operations.filter(counts).map(|(one, _)| one).collect() }
     }
 }
 
@@ -312,16 +291,15 @@ fn on_one_line(text: &str) -> String {
 mod tests {
     use super::*;
 
-    const INVOKE: &str = r#"{"time_ns":5,"event":"invoke","op":"put","client":"0017","mid":"A","request":3,"key":"k","value":"v"}"#;
-    const OK: &str =
-        r#"{"time_ns":9,"event":"ok","op":"put","client":"0017","mid":"A","request":3,"key":"k"}"#;
+    const INVOKE: &str =
+        r#"{"time_ns":5,"event":"invoke","op":"put","client":"0017","mid":"A","request":3,"key":"k","value":"v"}"#;
+    const OK: &str = r#"{"time_ns":9,"event":"ok","op":"put","client":"0017","mid":"A","request":3,"key":"k"}"#;
     const GET: &str = r#"{"time_ns":9,"event":"invoke","op":"get","client":"0018","mid":"B","request":4,"key":"k"}"#;
-    const GOT: &str = r#"{"time_ns":10,"event":"ok","op":"get","client":"0018","mid":"B","request":4,"key":"k","value":"v"}"#;
+    const GOT: &str =
+        r#"{"time_ns":10,"event":"ok","op":"get","client":"0018","mid":"B","request":4,"key":"k","value":"v"}"#;
 
     fn read(lines: &[&str]) -> Result<Vec<Operation>, String> {
-        History::read(lines.join("\n").as_bytes())
-            .map(|history| history.operations)
-            .map_err(|error| error.to_string())
+        History::read(lines.join("\n").as_bytes()).map(|history| history.operations).map_err(|error| error.to_string())
     }
 
     #[track_caller]
@@ -350,10 +328,7 @@ mod tests {
             ..put.clone()
         };
         assert_eq!(read(&[INVOKE, OK, GET, GOT]), Ok(vec![put.clone(), get]));
-        let open = Operation {
-            returned_ns: None,
-            ..put
-        };
+        let open = Operation { returned_ns: None, ..put };
         assert_eq!(read(&[INVOKE, GET]), Ok(vec![open]));
         assert_eq!(read(&[]), Ok(vec![]));
     }
@@ -372,35 +347,17 @@ mod tests {
             assert!(INVOKE.contains(from));
             INVOKE.replace(from, to)
         };
-        assert_refused(
-            &[INVOKE, "hello"],
-            "line 2: not JSON: expected value (column 1)",
-        );
-        assert_refused(
-            &[INVOKE, "", "hello"],
-            "line 3: not JSON: expected value (column 1)",
-        );
-        assert_refused(
-            &[&INVOKE[..50]],
-            "line 1: not JSON: EOF while parsing a value (column 50)",
-        );
-        assert_refused(
-            &[r#"[5,"invoke","put","0017","A",3,"k","v"]"#],
-            "line 1: not a JSON object",
-        );
-        assert_refused(
-            &[&with(r#""op":"put","#, "")],
-            "line 1: missing field `op` (column 90)",
-        );
+        assert_refused(&[INVOKE, "hello"], "line 2: not JSON: expected value (column 1)");
+        assert_refused(&[INVOKE, "", "hello"], "line 3: not JSON: expected value (column 1)");
+        assert_refused(&[&INVOKE[..50]], "line 1: not JSON: EOF while parsing a value (column 50)");
+        assert_refused(&[r#"[5,"invoke","put","0017","A",3,"k","v"]"#], "line 1: not a JSON object");
+        assert_refused(&[&with(r#""op":"put","#, "")], "line 1: missing field `op` (column 90)");
         assert_refused(
             &[&with(r#""op""#, r#""ob""#)],
             "line 1: unknown field `ob`, expected one of `time_ns`, `event`, `op`, `client`, \
              `mid`, `request`, `key`, `value` (column 34)",
         );
-        assert_refused(
-            &[&with(":5", ":-5")],
-            "line 1: invalid value: integer `-5`, expected u64 (column 13)",
-        );
+        assert_refused(&[&with(":5", ":-5")], "line 1: invalid value: integer `-5`, expected u64 (column 13)");
         assert_refused(
             &[&with(r#""put""#, r#""append""#)],
             "line 1: unknown variant `append`, expected `get` or `put` (column 43)",
@@ -417,45 +374,20 @@ mod tests {
         assert_refused(&[INVOKE, INVOKE], "line 2: `mid` \"A\" was invoked before");
         assert_refused(&[INVOKE, OK, OK], "line 3: `mid` \"A\" was closed before");
         let closing = |from: &str, to: &str| [INVOKE.to_owned(), OK.replace(from, to)];
-        for (field, from, to) in [
-            ("client", "0017", "0018"),
-            ("request", ":3", ":4"),
-            ("key", r#""k""#, r#""l""#),
-        ] {
+        for (field, from, to) in [("client", "0017", "0018"), ("request", ":3", ":4"), ("key", r#""k""#, r#""l""#)] {
             let [invoke, ok] = closing(from, to);
-            assert_refused(
-                &[&invoke, &ok],
-                &format!("line 2: `{field}` is not that of the `invoke` of \"A\""),
-            );
+            assert_refused(&[&invoke, &ok], &format!("line 2: `{field}` is not that of the `invoke` of \"A\""));
         }
         let [invoke, ok] = closing("}", r#","value":"v"}"#);
         assert_refused(&[&invoke, &ok], "line 2: a put's `ok` has no `value`");
         let got = ok.replace("put", "get");
-        assert_refused(
-            &[&invoke, &got],
-            "line 2: `op` is not that of the `invoke` of \"A\"",
-        );
+        assert_refused(&[&invoke, &got], "line 2: `op` is not that of the `invoke` of \"A\"");
         let [invoke, early] = closing(":9", ":4");
-        assert_refused(
-            &[&invoke, &early],
-            "line 2: `time_ns` goes back from 5 to 4",
-        );
-        assert_refused(
-            &[GET, &GOT.replace(r#","value":"v""#, "")],
-            "line 2: a get's `ok` needs `value`",
-        );
-        assert_refused(
-            &[&INVOKE.replace(r#","value":"v""#, "")],
-            "line 1: a put's `invoke` needs `value`",
-        );
-        assert_refused(
-            &[&INVOKE.replace(r#""v""#, "null")],
-            "line 1: a put's `invoke` has `value` null",
-        );
-        assert_refused(
-            &[INVOKE, &OK.replace('}', r#","value":null}"#)],
-            "line 2: a put's `ok` has `value` null",
-        );
+        assert_refused(&[&invoke, &early], "line 2: `time_ns` goes back from 5 to 4");
+        assert_refused(&[GET, &GOT.replace(r#","value":"v""#, "")], "line 2: a get's `ok` needs `value`");
+        assert_refused(&[&INVOKE.replace(r#","value":"v""#, "")], "line 1: a put's `invoke` needs `value`");
+        assert_refused(&[&INVOKE.replace(r#""v""#, "null")], "line 1: a put's `invoke` has `value` null");
+        assert_refused(&[INVOKE, &OK.replace('}', r#","value":null}"#)], "line 2: a put's `ok` has `value` null");
     }
 
     #[test]

@@ -60,8 +60,7 @@ impl Minimiser<'_> {
         instants.dedup();
         // Binary search works because extending a prefix never repairs a violation: a put that starts later cannot
         // explain a value that a get has already returned.
-        let first =
-            instants.partition_point(|&instant| !self.is_violation(&self.prefix_until(instant)));
+        let first = instants.partition_point(|&instant| !self.is_violation(&self.prefix_until(instant)));
         let last = instants.get(first).or(instants.last());
         match last.map(|&instant| self.prefix_until(instant)) {
             Some(kept) if first < instants.len() => kept,
@@ -75,19 +74,14 @@ impl Minimiser<'_> {
             Some(returned) if !operation.is_put => returned <= instant_ns,
             _ => operation.invoked_ns <= instant_ns,
         };
-        (0..self.history.len())
-            .filter(|&index| is_in(&self.history[index]))
-            .collect()
+        (0..self.history.len()).filter(|&index| is_in(&self.history[index])).collect()
     }
 
     /// Removes as many operations from `kept` as it can without losing the violation, trying large groups first.
     /// Removes only puts if `puts` is `true`, and only gets otherwise.
     fn leave_out(&mut self, mut kept: Vec<usize>, puts: bool, latest_first: bool) -> Vec<usize> {
-        let mut candidates: Vec<usize> = kept
-            .iter()
-            .copied()
-            .filter(|&index| self.history[index].is_put == puts)
-            .collect();
+        let mut candidates: Vec<usize> =
+            kept.iter().copied().filter(|&index| self.history[index].is_put == puts).collect();
         candidates.sort_by_key(|&index| self.history[index].invoked_ns);
         if latest_first {
             candidates.reverse();
@@ -101,11 +95,8 @@ impl Minimiser<'_> {
                 }
                 let mut piece = piece.to_vec();
                 piece.sort_unstable();
-                let fewer: Vec<usize> = kept
-                    .iter()
-                    .copied()
-                    .filter(|index| piece.binary_search(index).is_err())
-                    .collect();
+                let fewer: Vec<usize> =
+                    kept.iter().copied().filter(|index| piece.binary_search(index).is_err()).collect();
                 if self.is_proof(&fewer) {
                     kept = fewer;
                 } else {
@@ -119,15 +110,12 @@ impl Minimiser<'_> {
     }
 
     fn is_proof(&mut self, kept: &[usize]) -> bool {
-        self.operations_left = self
-            .operations_left
-            .saturating_sub(self.prefix.len() as u64);
+        self.operations_left = self.operations_left.saturating_sub(self.prefix.len() as u64);
         self.has_all_source_puts(kept) && self.is_violation(kept)
     }
 
     fn is_violation(&mut self, kept: &[usize]) -> bool {
-        let operations: Vec<RegisterOperation> =
-            kept.iter().map(|&index| self.history[index]).collect();
+        let operations: Vec<RegisterOperation> = kept.iter().map(|&index| self.history[index]).collect();
         let decision = self.search.decide(&operations, self.states_left);
         self.states_left = self.states_left.saturating_sub(self.search.states_seen());
         decision == Decision::NotLinearizable
@@ -166,8 +154,7 @@ impl Minimiser<'_> {
             let returned = operation.returned_ns.unwrap_or(u64::MAX);
             !operation.is_put
                 || gets.get(&operation.value).is_none_or(|gets| {
-                    gets.iter()
-                        .all(|&(since, until)| operation.invoked_ns > until || returned < since)
+                    gets.iter().all(|&(since, until)| operation.invoked_ns > until || returned < since)
                 })
         })
     }
@@ -175,8 +162,7 @@ impl Minimiser<'_> {
     /// Makes the report easier to read: for each get in `kept`, adds the put that probably wrote its value, unless such
     /// a put is already there. These puts are not needed to prove the violation.
     fn add_source_puts(&self, kept: &mut Vec<usize>) {
-        let (puts, gets): (Vec<usize>, Vec<usize>) =
-            kept.iter().partition(|&&index| self.history[index].is_put);
+        let (puts, gets): (Vec<usize>, Vec<usize>) = kept.iter().partition(|&&index| self.history[index].is_put);
         let mut has_put: HashSet<u32> = puts.iter().map(|&put| self.history[put].value).collect();
         has_put.insert(INITIAL);
         for get in gets {

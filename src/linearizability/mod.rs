@@ -61,10 +61,8 @@ pub fn check_within(operations: &[Operation], max_states_per_key: u64) -> Outcom
     if let Some(members) = violated.first() {
         register.load(operations, members);
         let needed = minimise::minimise(&register.operations, &mut search);
-        let mut needed: Vec<Operation> = needed
-            .into_iter()
-            .map(|index| operations[register.origins[index]].clone())
-            .collect();
+        let mut needed: Vec<Operation> =
+            needed.into_iter().map(|index| operations[register.origins[index]].clone()).collect();
         needed.sort_by_key(|operation| (operation.invoked_ns, operation.returned_ns));
         return Outcome::Violation(Violation {
             key: key(members),
@@ -75,14 +73,8 @@ pub fn check_within(operations: &[Operation], max_states_per_key: u64) -> Outcom
         });
     }
     match undecided.first() {
-        Some(&(members, states)) => Outcome::GaveUp {
-            keys: undecided.len(),
-            key: key(members),
-            states,
-        },
-        None => Outcome::Linearizable {
-            keys: groups.ends.len(),
-        },
+        Some(&(members, states)) => Outcome::GaveUp { keys: undecided.len(), key: key(members), states },
+        None => Outcome::Linearizable { keys: groups.ends.len() },
     }
 }
 
@@ -158,9 +150,7 @@ impl<'a> Register<'a> {
                 is_put,
                 value: *self.numbers.entry(&operation.value).or_insert(unused),
                 invoked_ns: operation.invoked_ns,
-                returned_ns: operation
-                    .returned_ns
-                    .map(|returned| returned.max(operation.invoked_ns)),
+                returned_ns: operation.returned_ns.map(|returned| returned.max(operation.invoked_ns)),
             });
             self.origins.push(index);
         }

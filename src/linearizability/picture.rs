@@ -95,11 +95,7 @@ fn draw(violation: &Violation, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let operations = &violation.operations;
     let key = shorten(&violation.key, KEY_CHARACTERS);
     writeln!(f, "Key \"{key}\":")?;
-    writeln!(
-        f,
-        "{} operations that no order explains (drawn in the order of time, not to scale)\n",
-        operations.len()
-    )?;
+    writeln!(f, "{} operations that no order explains (drawn in the order of time, not to scale)\n", operations.len())?;
     let names = ValueLabels::of(operations);
     let drawn = &operations[..operations.len().min(MAX_LANES)];
     let rows: Vec<[String; 5]> = drawn.iter().map(|o| row(o, &names)).collect();
@@ -114,10 +110,7 @@ fn draw(violation: &Violation, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [client, request, operation, from, to] = cells;
         let [w0, w1, w2, w3, w4] = widths;
         line.clear();
-        write!(
-            line,
-            "{client:w0$}  {request:>w1$}  {operation:w2$}  {from:>w3$}  {to:>w4$}  {lane}"
-        )?;
+        write!(line, "{client:w0$}  {request:>w1$}  {operation:w2$}  {from:>w3$}  {to:>w4$}  {lane}")?;
         writeln!(f, "{}", line.trim_end())
     };
     write_row(header, "")?;
@@ -142,9 +135,7 @@ fn row(operation: &Operation, names: &ValueLabels) -> [String; 5] {
             Kind::Get => format!("get {value}"),
         },
         milliseconds(operation.invoked_ns),
-        operation
-            .returned_ns
-            .map_or_else(|| "never".to_owned(), milliseconds),
+        operation.returned_ns.map_or_else(|| "never".to_owned(), milliseconds),
     ]
 }
 

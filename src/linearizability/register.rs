@@ -190,15 +190,12 @@ impl Search {
             let end = match operation.returned_ns {
                 Some(returned) => (returned, EventKind::Return, index),
                 None => match value.last_get_ns {
-                    Some(last) if operation.is_put && last >= operation.invoked_ns => {
-                        (last, EventKind::Forget, index)
-                    }
+                    Some(last) if operation.is_put && last >= operation.invoked_ns => (last, EventKind::Forget, index),
                     // This put never returned, and no get can have read its value. Assume that it never happened.
                     _ => continue,
                 },
             };
-            self.events
-                .push((operation.invoked_ns, EventKind::Invoke, index));
+            self.events.push((operation.invoked_ns, EventKind::Invoke, index));
             self.events.push(end);
         }
         self.events.sort_unstable();
@@ -348,10 +345,7 @@ impl Search {
             return Ok(());
         };
         let current = state[0] as usize;
-        if current != value
-            && self.values[current].gets_to_come > 0
-            && !self.can_be_written_again(state, current, 0)
-        {
+        if current != value && self.values[current].gets_to_come > 0 && !self.can_be_written_again(state, current, 0) {
             return Ok(());
         }
         let mut next = std::mem::take(&mut self.next);
@@ -378,10 +372,7 @@ impl Search {
             for state in next[first..last].chunks_exact_mut(size) {
                 let (_, bits, settled) = parts(state, words);
                 clear(bits, put);
-                self.values[other]
-                    .gets
-                    .iter()
-                    .for_each(|&get| set(bits, get));
+                self.values[other].gets.iter().for_each(|&get| set(bits, get));
                 set(settled, put);
             }
         }
@@ -389,10 +380,7 @@ impl Search {
             let (current, bits, settled) = parts(state, words);
             *current = value as u64;
             clear(bits, put);
-            self.values[value]
-                .gets
-                .iter()
-                .for_each(|&get| set(bits, get));
+            self.values[value].gets.iter().for_each(|&get| set(bits, get));
             for (settled, puts) in settled.iter_mut().zip(&self.puts_in_flight) {
                 *settled |= puts;
             }
@@ -459,8 +447,7 @@ impl Search {
             kept.truncate(self.max_width);
         }
         self.states.clear();
-        kept.iter()
-            .for_each(|state| self.states.extend_from_slice(state));
+        kept.iter().for_each(|state| self.states.extend_from_slice(state));
         Ok(())
     }
 }

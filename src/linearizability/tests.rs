@@ -320,10 +320,9 @@ fn keys_are_independent_and_violated_ones_are_counted() {
         let is_violated = key % 10 == 7;
         let value = if is_violated { "x" } else { "a" };
         let picture = format!("put a |-|\nget {value}      |-|");
-        operations.extend(history(&picture).into_iter().map(|operation| Operation {
-            key: format!("key {key}").into(),
-            ..operation
-        }));
+        operations.extend(
+            history(&picture).into_iter().map(|operation| Operation { key: format!("key {key}").into(), ..operation }),
+        );
     }
     operations.reverse();
     let Outcome::Violation(violation) = check(&operations) else {

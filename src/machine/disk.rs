@@ -16,9 +16,7 @@ use crate::consensus::image::StorageImage;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::{Members, Restored, Write};
 use crate::disk::simulated::{Faults, SimulatedDisk};
-use crate::disk::{
-    Batch, Directory, DirectoryOwner, Failure, Job, OpenError, Settings, SnapshotMeta, ValidLog,
-};
+use crate::disk::{Batch, Directory, DirectoryOwner, Failure, Job, OpenError, Settings, SnapshotMeta, ValidLog};
 use crate::stored::codec::Storable;
 use crate::stored::jobs;
 use crate::stored::opening::{self, Recoverable, Recovered, RecoveryOptions};
@@ -117,12 +115,7 @@ pub enum StartOutcome<C, S> {
 impl<C: Storable> Disk<C> {
     /// Creates a disk with a new data directory. If `settings` is `None`, log segments are small, so that the run
     /// exercises segment rotation.
-    pub fn new(
-        members: Members,
-        faults: DiskFaults,
-        settings: Option<Settings>,
-        rng: &mut impl Rng,
-    ) -> Disk<C> {
+    pub fn new(members: Members, faults: DiskFaults, settings: Option<Settings>, rng: &mut impl Rng) -> Disk<C> {
         let files = SimulatedDisk::new(rng.random());
         let drawn = Settings::with_segment_bytes(rng.random_range(SEGMENT_BYTES));
         let settings = settings.unwrap_or(drawn);
@@ -145,9 +138,7 @@ impl<C: Storable> Disk<C> {
         disk
     }
 
-    fn open_directory(
-        &self,
-    ) -> Result<(Directory<SimulatedDisk>, crate::disk::RecoveredMetadata), OpenError> {
+    fn open_directory(&self) -> Result<(Directory<SimulatedDisk>, crate::disk::RecoveredMetadata), OpenError> {
         let (files, settings) = (self.files.clone(), self.settings.clone());
         Directory::open_in(files, self.owner(), settings, |_| Ok(()))
     }
@@ -183,8 +174,7 @@ impl<C: Storable> Disk<C> {
         snapshot: impl FnOnce() -> Option<Snapshot>,
         rng: &mut impl Rng,
     ) {
-        self.waiting
-            .extend(write.map(|(write, attachment)| DiskOp::Write(write, attachment)));
+        self.waiting.extend(write.map(|(write, attachment)| DiskOp::Write(write, attachment)));
         let is_copying = |work: &DiskOp<C>| matches!(work, DiskOp::Snapshot(_));
         let in_flight = self.in_flight.iter().flat_map(|(_, works)| works);
         if !in_flight.chain(&self.waiting).any(is_copying) {
@@ -202,12 +192,7 @@ impl<C: Storable> Disk<C> {
     }
 
     /// Queues caller-defined metadata for the next sync. Each value overwrites the one stored under the same key.
-    pub fn store_metadata(
-        &mut self,
-        now: Duration,
-        values: BTreeMap<u8, Vec<u8>>,
-        rng: &mut impl Rng,
-    ) {
+    pub fn store_metadata(&mut self, now: Duration, values: BTreeMap<u8, Vec<u8>>, rng: &mut impl Rng) {
         self.waiting.push(DiskOp::Metadata(values));
         self.start_sync(now, rng);
     }
@@ -242,11 +227,7 @@ impl<C: Storable> Disk<C> {
     /// # Errors
     ///
     /// If the disk has failed. The replica must then exit.
-    pub fn end_sync(
-        &mut self,
-        now: Duration,
-        rng: &mut impl Rng,
-    ) -> Result<Vec<DiskOp<C>>, Failure> {
+    pub fn end_sync(&mut self, now: Duration, rng: &mut impl Rng) -> Result<Vec<DiskOp<C>>, Failure> {
         let (_, ops) = self.in_flight.take().unwrap_or_default();
         let mut faults = Faults::default();
         let roll: f64 = rng.random();
@@ -277,10 +258,9 @@ impl<C: Storable> Disk<C> {
         for op in ops {
             let jobs = match op {
                 DiskOp::Write(write, attachment) => jobs::jobs(write, attachment),
-                DiskOp::Metadata(values) => values
-                    .iter()
-                    .map(|(number, value)| jobs::set_metadata(*number, value))
-                    .collect(),
+                DiskOp::Metadata(values) => {
+                    values.iter().map(|(number, value)| jobs::set_metadata(*number, value)).collect()
+                }
                 DiskOp::RaiseFormat(format) => vec![Job::RaiseFormat(*format)],
                 DiskOp::Snapshot(snapshot) => {
                     write_all(directory, &mut batches)?;
@@ -331,10 +311,7 @@ impl<C: Storable> Disk<C> {
         ops.append(&mut self.waiting);
         if self.directory.is_some() {
             let calls = 4 * ops.len().min(4) as u64 + 2;
-            self.files.set_faults(Faults {
-                stop_at: Some(rng.random_range(1..=calls)),
-                ..Faults::default()
-            });
+            self.files.set_faults(Faults { stop_at: Some(rng.random_range(1..=calls)), ..Faults::default() });
             // An error is expected here: the simulated crash may interrupt these writes.
             let _ = self.execute(&ops);
             self.maybe_durable = ops;
@@ -369,28 +346,16 @@ impl<C: Storable> Disk<C> {
 
     /// Replaces the directory by an old copy. The replica must not be running.
     pub fn restore(&mut self, copy: OldCopy<C>) {
-        OldCopy {
-            files: self.files,
-            durable: self.durable,
-            maybe_durable: self.maybe_durable,
-        } = copy;
+        OldCopy { files: self.files, durable: self.durable, maybe_durable: self.maybe_durable } = copy;
     }
 
     /// Recovers the replica's state from its data directory, and rebuilds the state machine in `store`, which must be
     /// empty. Sometimes simulates a crash during recovery, and then recovers again.
-    pub fn start<S: Recoverable<C>>(
-        &mut self,
-        now: Duration,
-        store: S,
-        rng: &mut impl Rng,
-    ) -> StartOutcome<C, S> {
+    pub fn start<S: Recoverable<C>>(&mut self, now: Duration, store: S, rng: &mut impl Rng) -> StartOutcome<C, S> {
         self.restart_at = None;
         self.format = 0;
         while rng.random_bool(RECOVERY_CRASH_PROBABILITY) {
-            self.files.set_faults(Faults {
-                stop_at: Some(rng.random_range(1..=6)),
-                ..Faults::default()
-            });
+            self.files.set_faults(Faults { stop_at: Some(rng.random_range(1..=6)), ..Faults::default() });
             let _ = self.open_directory();
             self.close_abruptly(rng);
         }
@@ -398,12 +363,8 @@ impl<C: Storable> Disk<C> {
         if may_be_misread {
             self.files.flip_a_read(rng.random_range(0..4));
         }
-        let starting = RecoveryOptions {
-            owner: self.owner(),
-            members: self.members.clone(),
-            store,
-            log_bytes: LOG_BYTES,
-        };
+        let starting =
+            RecoveryOptions { owner: self.owner(), members: self.members.clone(), store, log_bytes: LOG_BYTES };
         let opened = opening::read(self.files.clone(), self.settings.clone(), starting);
         let (directory, contents) = match opened {
             Ok(opened) => opened,
@@ -434,20 +395,12 @@ impl<C: Storable> Disk<C> {
     fn difference(&self, found: Option<&Restored<C>>) -> String {
         let durable = self.durable.restored();
         let shown = |it: Option<&Restored<C>>| match it {
-            Some(it) => format!(
-                "{:?}, a log from {} through {}",
-                it.hard_state,
-                it.base().index.next(),
-                it.last_index()
-            ),
+            Some(it) => {
+                format!("{:?}, a log from {} through {}", it.hard_state, it.base().index.next(), it.last_index())
+            }
             None => "nothing".to_owned(),
         };
-        format!(
-            "{} starts with {}, and {} was durable",
-            self.members.own_id(),
-            shown(found),
-            shown(durable.as_ref())
-        )
+        format!("{} starts with {}, and {} was durable", self.members.own_id(), shown(found), shown(durable.as_ref()))
     }
 }
 
@@ -455,10 +408,7 @@ fn draw(range: Millis, rng: &mut impl Rng) -> Duration {
     Duration::from_secs_f64(rng.random_range(range) / 1e3)
 }
 
-fn write_all(
-    directory: &mut Directory<SimulatedDisk>,
-    batches: &mut Vec<Batch>,
-) -> Result<(), Failure> {
+fn write_all(directory: &mut Directory<SimulatedDisk>, batches: &mut Vec<Batch>) -> Result<(), Failure> {
     if batches.is_empty() {
         return Ok(());
     }

@@ -45,9 +45,7 @@ impl Answers {
         match attempt.is_refused {
             true => broken(
                 "no commit after a redirect",
-                format!(
-                    "{id} commits {mid} at {index}, whose client was told that it had no effect"
-                ),
+                format!("{id} commits {mid} at {index}, whose client was told that it had no effect"),
             ),
             false => Ok(()),
         }
@@ -72,20 +70,16 @@ impl Answers {
         let attempt = self.attempt(mid);
         let bit = 1 << id.0;
         if attempt.answered_by & bit & !lost_state != 0 {
-            return broken(
-                "one answer an attempt",
-                format!("{id} answers {mid} a second time"),
-            );
+            return broken("one answer an attempt", format!("{id} answers {mid} a second time"));
         }
         attempt.answered_by |= bit;
         let was_stored = attempt.is_stored && bit & lost_state == 0;
         attempt.is_stored |= answer.outcome == Outcome::Stored;
         attempt.is_refused |= matches!(answer.outcome, Outcome::Redirect | Outcome::Fail);
         match (&answer.outcome, attempt.committed_at) {
-            (Outcome::Stored, None) => broken(
-                "no ok before the commit",
-                format!("{id} says ok to {mid}, which is not committed"),
-            ),
+            (Outcome::Stored, None) => {
+                broken("no ok before the commit", format!("{id} says ok to {mid}, which is not committed"))
+            }
             (Outcome::Stored, Some(at)) if was_stored && last_take_over <= at => broken(
                 "a second ok only after a take-over",
                 format!("{id} says ok to {mid} once more, and nobody has taken it over"),

@@ -111,12 +111,7 @@ impl Promises {
         // Within one step, a leader may answer a get and then step down. So `check_get` also needs the state from
         // before the step.
         let (leader_term, commit) = self.raft.last_seen(id);
-        let before = Before {
-            leader_term,
-            commit,
-            time: step.time,
-            lease_end: step.lease_end,
-        };
+        let before = Before { leader_term, commit, time: step.time, lease_end: step.lease_end };
         let (committed, (_, installs)) = (self.committed(), self.snapshot_counts());
         self.raft.check(&raft::Step {
             time: step.time,
@@ -139,8 +134,7 @@ impl Promises {
                     }
                 }
                 Output::Send { to, peer_message } => {
-                    self.raft
-                        .check_message(consensus, *to, &peer_message.message)?;
+                    self.raft.check_message(consensus, *to, &peer_message.message)?;
                 }
             }
         }
@@ -170,8 +164,7 @@ impl Promises {
         }
         if let Some(end) = before.lease_end.filter(|end| *end <= before.time) {
             let over = (before.time - end).as_secs_f64() * 1e3;
-            let what =
-                format!("{id} answers {mid} under a lease that has been over for {over:.3} ms");
+            let what = format!("{id} answers {mid} under a lease that has been over for {over:.3} ms");
             return broken("lease", what);
         }
         let term = before.leader_term.unwrap_or(view.term());
@@ -182,10 +175,7 @@ impl Promises {
         match is_leased && term < self.raft.last_commit_term() {
             true => broken(
                 "lease",
-                format!(
-                    "{id} answers {mid} under its lease of term {term}, but {}",
-                    self.raft.describe_last_commit()
-                ),
+                format!("{id} answers {mid} under its lease of term {term}, but {}", self.raft.describe_last_commit()),
             ),
             false => Ok(()),
         }

@@ -44,21 +44,15 @@ impl Promises {
             let Some(Command::Put(put)) = self.committed_command(index) else {
                 continue;
             };
-            let is_taken_over = (index.next().0..=self.raft.committed().0).any(|later| match self
-                .committed_command(Index(later))
-            {
-                Some(Command::TakeOver(TakeOver { from, after, .. })) => {
-                    *from == id && *after < index
-                }
-                _ => false,
-            });
+            let is_taken_over =
+                (index.next().0..=self.raft.committed().0).any(|later| match self.committed_command(Index(later)) {
+                    Some(Command::TakeOver(TakeOver { from, after, .. })) => *from == id && *after < index,
+                    _ => false,
+                });
             if put.answerer == id && !is_taken_over {
                 return broken(
                     "a snapshot covers what is answered",
-                    format!(
-                        "{id} has installed one through {base} without having answered {} at {index}",
-                        put.mid
-                    ),
+                    format!("{id} has installed one through {base} without having answered {} at {index}", put.mid),
                 );
             }
         }

@@ -102,22 +102,8 @@ impl Attempt {
     }
 
     /// Hashes the attempt for the model checker.
-    pub(crate) fn fingerprint(
-        &self,
-        scale: TimeScale,
-        timeout: Duration,
-        options: &Options,
-        hasher: &mut impl Hasher,
-    ) {
-        let Attempt {
-            began,
-            sent_at,
-            retry_at,
-            delay,
-            failures,
-            copies,
-            has_failed,
-        } = self;
+    pub(crate) fn fingerprint(&self, scale: TimeScale, timeout: Duration, options: &Options, hasher: &mut impl Hasher) {
+        let Attempt { began, sent_at, retry_at, delay, failures, copies, has_failed } = self;
         scale.age(*sent_at, timeout).hash(hasher);
         (scale.until(*retry_at), delay, failures, copies).hash(hasher);
         // Leave out fields that have no effect, so that the model checker has fewer distinct states to explore: `began`

@@ -44,11 +44,7 @@ fn rank(progress: &Progress, now: Time, delivery: DeliveryRate) -> Rank {
     let trusted = has_acknowledged(progress) && !gone;
     // The time of the last response should rank only the doubtful followers. So all healthy ones get the same time,
     // `now`, and take turns by when they were last sent a message.
-    let heard_at = if trusted {
-        now
-    } else {
-        progress.contact.heard_at
-    };
+    let heard_at = if trusted { now } else { progress.contact.heard_at };
     // Avoid a follower that was sent a message at this very instant, so that a burst of appends is spread out.
     let is_served = progress.contact.sent_at == now;
     (gone, is_served, Reverse(heard_at), progress.contact.sent_at)
@@ -82,12 +78,7 @@ pub(super) fn lagging_followers<'a>(
 ) -> Vec<Id> {
     let lacks = |progress: &Progress| progress.matched < last;
     let lives = |progress: &Progress| !seems_dead(progress, delivery);
-    let useful = followers
-        .clone()
-        .filter(|(_, progress)| !lacks(progress) || lives(progress));
+    let useful = followers.clone().filter(|(_, progress)| !lacks(progress) || lives(progress));
     let enough = useful.count() >= count;
-    followers
-        .filter(|(_, progress)| lacks(progress) && (lives(progress) || !enough))
-        .map(|(id, _)| id)
-        .collect()
+    followers.filter(|(_, progress)| lacks(progress) && (lives(progress) || !enough)).map(|(id, _)| id).collect()
 }

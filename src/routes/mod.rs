@@ -171,9 +171,7 @@ impl Routes {
         if std::mem::replace(&mut self.quorum_index, quorum_index) < quorum_index {
             let now = consensus.now();
             self.progress_at = now;
-            let attempt = self
-                .attempt
-                .replace(Attempt::new(now, consensus.response_timeout()));
+            let attempt = self.attempt.replace(Attempt::new(now, consensus.response_timeout()));
             if attempt.is_none_or(|attempt| !attempt.has_failed) {
                 self.delivery.note(true, self.options.remembered_attempts);
             }
@@ -185,12 +183,7 @@ impl Routes {
     /// - `awaited`: the follower that must answer the pending puts, and the index of the first such put. While this
     ///   follower seems alive, the leader sends it all new entries, and keeps asking how far it has applied the log.
     /// - `reads`: the number of reads that wait for a lease or a commit.
-    pub fn set_awaited<C: Command>(
-        &mut self,
-        consensus: &Consensus<C>,
-        awaited: Option<(Id, Index)>,
-        reads: usize,
-    ) {
+    pub fn set_awaited<C: Command>(&mut self, consensus: &Consensus<C>, awaited: Option<(Id, Index)>, reads: usize) {
         if reads > self.waiting_reads
             && let Some(attempt) = &mut self.attempt
         {
@@ -247,10 +240,7 @@ impl Routes {
             return consensus.doubts_quorum_at();
         }
         let attempt = self.attempt.as_ref().filter(|_| consensus.is_leader())?;
-        if !self
-            .delivery
-            .is_probably_dead(attempt.failures.saturating_sub(1))
-        {
+        if !self.delivery.is_probably_dead(attempt.failures.saturating_sub(1)) {
             return None;
         }
         let late = attempt.sent_at + consensus.response_timeout();
@@ -278,8 +268,7 @@ impl Routes {
 
     /// Whether the network was already lossy when the follower stopped responding.
     fn was_lossy(&self, id: Id, progress: &Progress) -> bool {
-        let is_same_wait =
-            |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.contact.awaiting_since;
+        let is_same_wait = |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.contact.awaiting_since;
         self.silent.iter().find(is_same_wait).is_some_and(|it| it.2)
     }
 
@@ -376,9 +365,7 @@ impl Routes {
         let is_due = |progress: &Progress| match progress.state {
             // If the follower rejected an append, resend at once only in urgent cases: some entries have not reached a
             // quorum, or the follower is far behind.
-            State::Probe { is_refused } => {
-                is_refused && (lacks_quorum || consensus.is_far_behind(progress))
-            }
+            State::Probe { is_refused } => is_refused && (lacks_quorum || consensus.is_far_behind(progress)),
             State::Replicate => progress.has_backlog && progress.contact.awaiting_since.is_none(),
             State::Snapshot(_) => false,
         };
@@ -458,8 +445,7 @@ impl Routes {
                 return;
             };
             let others = replicator.followers();
-            let others =
-                others.filter(|(_, progress)| progress.contact.awaiting_since != Some(now));
+            let others = others.filter(|(_, progress)| progress.contact.awaiting_since != Some(now));
             let others: Vec<Id> = others.map(|(id, _)| id).collect();
             for id in others {
                 self.send(consensus, &[id], false);
@@ -470,8 +456,7 @@ impl Routes {
     /// Whether some follower that seems alive has not yet been sent a message at the current instant.
     fn has_unserved<C: Command>(&self, consensus: &Consensus<C>) -> bool {
         let is_unserved = |progress: &Progress| {
-            progress.contact.sent_at != consensus.now()
-                && !choice::seems_dead(progress, self.delivery)
+            progress.contact.sent_at != consensus.now() && !choice::seems_dead(progress, self.delivery)
         };
         let replicator = consensus.replicator();
         replicator.is_some_and(|it| it.followers().any(|(_, progress)| is_unserved(progress)))
@@ -533,9 +518,7 @@ impl Routes {
     /// Whether the answerer of the pending puts had already gone silent, on a reliable network, when the current
     /// attempt began at `time`. It has then probably crashed, so the attempt's timeout must not count as message loss.
     fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
-        let silence = self
-            .awaited_answerer
-            .and_then(|(id, _)| self.silence(consensus, id));
+        let silence = self.awaited_answerer.and_then(|(id, _)| self.silence(consensus, id));
         silence.is_some_and(|it| !it.was_lossy && it.since.is_some_and(|since| since < time))
     }
 
@@ -558,12 +541,7 @@ impl Routes {
         }
     }
 
-    fn estimate<C: Command>(
-        &self,
-        consensus: &Consensus<C>,
-        model: &RetryModel,
-        method: RetryMethod,
-    ) -> RetryEstimate {
+    fn estimate<C: Command>(&self, consensus: &Consensus<C>, model: &RetryModel, method: RetryMethod) -> RetryEstimate {
         match method {
             RetryMethod::Route => model.estimate_route(),
             RetryMethod::Direct => model.estimate_direct(self.lagging_followers(consensus).len()),
@@ -590,12 +568,7 @@ impl Routes {
     }
 
     /// Hashes the state for the model checker.
-    pub fn fingerprint<C: Command>(
-        &self,
-        consensus: &Consensus<C>,
-        scale: TimeScale,
-        hasher: &mut impl Hasher,
-    ) {
+    pub fn fingerprint<C: Command>(&self, consensus: &Consensus<C>, scale: TimeScale, hasher: &mut impl Hasher) {
         let Routes {
             options,
             term,
@@ -623,14 +596,7 @@ impl Routes {
         let lossy = silent.iter().map(|(id, _, is_lossy)| (id, is_lossy));
         lossy.for_each(|it| it.hash(hasher));
         (term, scale.age(*progress_at, doubt), dispatched).hash(hasher);
-        (
-            is_announced,
-            delivery,
-            awaited_answerer,
-            waiting_reads,
-            next_end,
-        )
-            .hash(hasher);
+        (is_announced, delivery, awaited_answerer, waiting_reads, next_end).hash(hasher);
         // The intervals between entries only affect how long the leader postpones a retry to save messages. If messages
         // cost nothing, it never postpones, so the intervals need no hashing.
         if !options.message_price.is_zero() {
@@ -644,14 +610,8 @@ impl Routes {
         // Hash the order in which the followers were last sent a message, and the order in which they last responded.
         // Both affect which followers get the next append.
         let followers = replicator.followers();
-        hash_order(
-            followers.clone().map(|(_, it)| it.contact.sent_at).zip(0..),
-            hasher,
-        );
-        hash_order(
-            followers.map(|(_, it)| it.contact.heard_at).zip(0..),
-            hasher,
-        );
+        hash_order(followers.clone().map(|(_, it)| it.contact.sent_at).zip(0..), hasher);
+        hash_order(followers.map(|(_, it)| it.contact.heard_at).zip(0..), hasher);
     }
 }
 

@@ -85,8 +85,7 @@ impl RetryModel {
     fn leader_only_probability(&self) -> f64 {
         let arrival = self.arrival_probability;
         let acknowledged = power(arrival, self.route_len + 1);
-        power((1.0 - arrival) / (1.0 - acknowledged), self.failures)
-            * power(1.0 - arrival, self.copies)
+        power((1.0 - arrival) / (1.0 - acknowledged), self.failures) * power(1.0 - arrival, self.copies)
     }
 
     /// The cost and benefit of resending the entries along a chain: the leader sends one append, each follower relays
@@ -115,9 +114,7 @@ impl RetryModel {
     pub(crate) fn estimate_copy(&self) -> RetryEstimate {
         RetryEstimate {
             messages: 1.0,
-            gain_per_entry: SINGLE_COPY_COST
-                * self.leader_only_probability()
-                * self.arrival_probability,
+            gain_per_entry: SINGLE_COPY_COST * self.leader_only_probability() * self.arrival_probability,
             gain_per_read: 0.0,
         }
     }
@@ -125,8 +122,7 @@ impl RetryModel {
     /// Returns how long the requests' expected wait must be to justify the retransmission `estimate`. `price` is the
     /// latency that one message must save to be worth sending.
     pub(crate) fn break_even_wait(&self, estimate: RetryEstimate, price: Duration) -> Duration {
-        let saves = f64::from(self.entries) * estimate.gain_per_entry
-            + f64::from(self.reads) * estimate.gain_per_read;
+        let saves = f64::from(self.entries) * estimate.gain_per_entry + f64::from(self.reads) * estimate.gain_per_read;
         let seconds = price.as_secs_f64() * estimate.messages / saves.max(1e-9);
         Duration::from_secs_f64(seconds.min(1e6))
     }
@@ -135,10 +131,7 @@ impl RetryModel {
     pub(crate) fn expected_wait(&self, waited: Duration) -> Duration {
         let probability = self.delivery.silence_probability(self.failures);
         let dead = FAILURE_PRIOR / (FAILURE_PRIOR + (1.0 - FAILURE_PRIOR) * probability);
-        let gap = self
-            .entry_interval
-            .unwrap_or(self.retry_max)
-            .min(self.retry_max);
+        let gap = self.entry_interval.unwrap_or(self.retry_max).min(self.retry_max);
         let expected = gap.mul_f64(1.0 - dead) + self.retry_max.mul_f64(dead);
         expected.max(waited)
     }
@@ -175,10 +168,7 @@ mod tests {
     #[test]
     fn chances_are_those_of_a_route_of_three_hops() {
         let silence = silence(15);
-        let [unserved, alone] = [
-            silence.no_quorum_probability(),
-            silence.leader_only_probability(),
-        ];
+        let [unserved, alone] = [silence.no_quorum_probability(), silence.leader_only_probability()];
         // An append travels leader -> A -> B, and B's acknowledgement is the third hop. Each hop delivers 85 %.
         // P(A misses it) = 0.15, P(B misses it) = 1 - 0.85² = 0.2775, P(no acknowledgement) = 1 - 0.85³ = 0.386.
         // `unserved` is P(B misses it), and `alone` is P(A misses it), both given that no acknowledgement has arrived.
@@ -197,28 +187,17 @@ mod tests {
         };
         assert!(pays(silence.estimate_route(), 1) && !pays(silence.estimate_route(), 50));
         assert!(pays(silence.estimate_copy(), 50) && !pays(silence.estimate_copy(), 1_000));
-        let with_a_read = RetryModel {
-            reads: 1,
-            ..silence
-        };
-        assert!(
-            with_a_read.break_even_wait(silence.estimate_route(), Duration::from_millis(50))
-                <= wait
-        );
+        let with_a_read = RetryModel { reads: 1, ..silence };
+        assert!(with_a_read.break_even_wait(silence.estimate_route(), Duration::from_millis(50)) <= wait);
         // A retry that was too expensive above becomes worthwhile as time passes. The expected wait is at least the
         // time waited so far, and 1 s justifies the retry even at 50 ms per message.
         let long = silence.expected_wait(Duration::from_secs(1));
-        assert!(
-            silence.break_even_wait(silence.estimate_route(), Duration::from_millis(50)) < long
-        );
+        assert!(silence.break_even_wait(silence.estimate_route(), Duration::from_millis(50)) < long);
     }
 
     #[test]
     fn a_silence_that_can_hardly_be_chance_is_worth_a_message() {
-        let calm = RetryModel {
-            failures: 2,
-            ..silence(0)
-        };
+        let calm = RetryModel { failures: 2, ..silence(0) };
         let price = Duration::from_millis(30);
         let expected = calm.expected_wait(Duration::ZERO);
         assert!(expected > Duration::from_millis(300), "{expected:?}");

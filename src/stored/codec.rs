@@ -10,9 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::consensus::configuration::MemberConfig;
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::term_starts::TermStarts;
-use crate::consensus::{
-    Command, Configuration, HardState, Incarnation, Index, LogId, Payload, Term,
-};
+use crate::consensus::{Command, Configuration, HardState, Incarnation, Index, LogId, Payload, Term};
 use crate::id::Id;
 
 /// A command that can be stored on a disk.
@@ -52,9 +50,7 @@ struct StoredConfiguration {
 fn write_configuration(configuration: &Configuration, to: &mut Vec<u8>) {
     let members = configuration.seats.iter();
     let stored = StoredConfiguration {
-        seats: members
-            .map(|(id, it)| (*id, it.address.clone(), it.is_voter, it.ticket))
-            .collect(),
+        seats: members.map(|(id, it)| (*id, it.address.clone(), it.is_voter, it.ticket)).collect(),
         removed: configuration.removed.iter().copied().collect(),
         lease: configuration.lease,
     };
@@ -63,16 +59,7 @@ fn write_configuration(configuration: &Configuration, to: &mut Vec<u8>) {
 
 fn read_configuration(bytes: &[u8]) -> Result<Configuration, String> {
     let stored: StoredConfiguration = read(bytes)?;
-    let member = |(id, address, is_voter, ticket)| {
-        (
-            id,
-            MemberConfig {
-                address,
-                is_voter,
-                ticket,
-            },
-        )
-    };
+    let member = |(id, address, is_voter, ticket)| (id, MemberConfig { address, is_voter, ticket });
     let configuration = Configuration {
         seats: stored.seats.into_iter().map(member).collect(),
         removed: stored.removed.into_iter().collect(),
@@ -89,10 +76,7 @@ pub fn write_payload<C: Storable>(payload: &Payload<C>, to: &mut Vec<u8>) {
         Payload::Noop => {}
         Payload::Command(command) => {
             command.write(to);
-            assert!(
-                !to.is_empty() && !to.starts_with(CONFIGURATION),
-                "a command must differ from other payloads"
-            );
+            assert!(!to.is_empty() && !to.starts_with(CONFIGURATION), "a command must differ from other payloads");
         }
         Payload::Configuration(configuration) => {
             to.extend_from_slice(CONFIGURATION);
@@ -121,9 +105,7 @@ pub fn write_data_loss_guard(state: &HardState) -> Vec<u8> {
     let mut bytes = Vec::new();
     let guard = DataLossGuard {
         is_newcomer: state.is_newcomer,
-        known: known
-            .map(|(id, incarnation)| (id.0, incarnation.0))
-            .collect(),
+        known: known.map(|(id, incarnation)| (id.0, incarnation.0)).collect(),
     };
     write(&guard, &mut bytes);
     bytes
@@ -175,20 +157,11 @@ pub fn write_extra(snapshot: &Snapshot) -> Vec<u8> {
 /// # Errors
 ///
 /// If the bytes are invalid.
-pub fn read_extra(
-    bytes: &[u8],
-    last: LogId,
-) -> Result<(TermStarts, Option<Configuration>), String> {
+pub fn read_extra(bytes: &[u8], last: LogId) -> Result<(TermStarts, Option<Configuration>), String> {
     let (firsts, rest): (Vec<(u64, u64)>, _) = take(bytes)?;
     let configuration = (!rest.is_empty()).then(|| read_configuration(rest));
-    let firsts = firsts.into_iter().map(|(term, index)| LogId {
-        term: Term(term),
-        index: Index(index),
-    });
-    Ok((
-        TermStarts::new(firsts.collect(), last)?,
-        configuration.transpose()?,
-    ))
+    let firsts = firsts.into_iter().map(|(term, index)| LogId { term: Term(term), index: Index(index) });
+    Ok((TermStarts::new(firsts.collect(), last)?, configuration.transpose()?))
 }
 
 pub(super) fn write(what: &impl Serialize, to: &mut Vec<u8>) {
@@ -227,18 +200,12 @@ mod tests {
         let mut written = Vec::new();
         write_payload(&payload, &mut written);
         assert_eq!(written, ENTRY);
-        let last = LogId {
-            term: Term(1),
-            index: Index(5),
-        };
+        let last = LogId { term: Term(1), index: Index(5) };
         let spans = [1, 1, 1];
         assert_eq!(read_extra(&spans, last).expect("format 2").1, None);
         let extra = read_extra(&[&spans, &ENTRY[CONFIGURATION.len()..]].concat(), last);
         let read = extra.expect("format 4").1.expect("a configuration");
-        assert_eq!(
-            read.to_string(),
-            "voter 0001 at a:1, learner 0003 at b:1, lease 1000 ms"
-        );
+        assert_eq!(read.to_string(), "voter 0001 at a:1, learner 0003 at b:1, lease 1000 ms");
         assert_eq!(payload, Payload::Configuration(Box::new(read)));
     }
 

@@ -29,14 +29,7 @@ const PIECE_BYTES: usize = 128 << 10;
 /// Translates a change of the Raft state into jobs for the disk thread. `attachment` is application metadata to store
 /// with the change. The last job is always a `Job::Write`, and its completion makes the whole change durable.
 pub fn jobs<C: Storable>(write: &Write<C>, attachment: &[u8]) -> Vec<Job> {
-    let Write {
-        number: _,
-        snapshot,
-        truncate_after,
-        first,
-        entries,
-        hard_state,
-    } = write;
+    let Write { number: _, snapshot, truncate_after, first, entries, hard_state } = write;
     let replace = |snapshot| Job::InstallSnapshot(snapshot_meta(snapshot), pieces(snapshot));
     let mut jobs: Vec<Job> = snapshot.iter().map(replace).collect();
     let mut batch = Batch::new();
@@ -73,29 +66,20 @@ pub fn set_metadata(key: u8, bytes: &[u8]) -> Job {
 }
 
 fn stored_state(state: &HardState) -> StoredState {
-    StoredState {
-        term: state.term.0,
-        vote: state.voted_for.map(|id| id.0),
-        incarnation: state.incarnation.0,
-    }
+    StoredState { term: state.term.0, vote: state.voted_for.map(|id| id.0), incarnation: state.incarnation.0 }
 }
 
 /// The metadata that is stored with a snapshot, such as its last index and term.
 pub fn snapshot_meta(snapshot: &Snapshot) -> SnapshotMeta {
     let last = snapshot.last;
-    SnapshotMeta {
-        index: last.index.0,
-        term: last.term.0,
-        extra: codec::write_extra(snapshot),
-    }
+    SnapshotMeta { index: last.index.0, term: last.term.0, extra: codec::write_extra(snapshot) }
 }
 
 /// Encodes a snapshot lazily, piece by piece. A piece holds only whole items, such as key-value pairs.
 pub fn pieces(snapshot: &Snapshot) -> Box<dyn Pieces> {
     let (state, mut done) = (Arc::clone(&snapshot.state), 0);
     Box::new(std::iter::from_fn(move || {
-        let (items, end) =
-            (done < state.item_count()).then(|| state.encode_part(done, PIECE_BYTES))?;
+        let (items, end) = (done < state.item_count()).then(|| state.encode_part(done, PIECE_BYTES))?;
         done = end;
         Some(items)
     }))

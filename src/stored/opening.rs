@@ -10,14 +10,11 @@ use super::codec::{self, Storable};
 use super::jobs::{ATTACHMENT_KEY, DATA_LOSS_GUARD_KEY, FIRST_METADATA_KEY};
 use crate::consensus::snapshot::{Restorable, Snapshot};
 use crate::consensus::term_starts::{MAX_TERM_STARTS, TermStarts};
-use crate::consensus::{
-    Configuration, Entry, HardState, Incarnation, Index, LogId, Members, Payload, Restored, Term,
-};
+use crate::consensus::{Configuration, Entry, HardState, Incarnation, Index, LogId, Members, Payload, Restored, Term};
 use crate::disk::real::RealFiles;
 use crate::disk::recovered::LEGACY_PIECE_BYTES;
 use crate::disk::{
-    self, Directory, DirectoryOwner, Files, RecoveredItem, RecoveredMetadata, Settings, TornTail,
-    Writer,
+    self, Directory, DirectoryOwner, Files, RecoveredItem, RecoveredMetadata, Settings, TornTail, Writer,
 };
 use crate::id::Id;
 
@@ -192,14 +189,8 @@ pub fn directory_owner(id: Id, peers: &[Id]) -> DirectoryOwner {
     members.sort_unstable();
     // FNV-1a, written out here so that the hash is the same in all builds.
     let bytes = members.iter().flat_map(|member| member.0.to_be_bytes());
-    let cluster = bytes.fold(START, |hash, byte| {
-        (hash ^ u128::from(byte)).wrapping_mul(PRIME)
-    });
-    DirectoryOwner {
-        cluster,
-        replica: id,
-        seed: None,
-    }
+    let cluster = bytes.fold(START, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME));
+    DirectoryOwner { cluster, replica: id, seed: None }
 }
 
 /// The state of an unfinished recovery.
@@ -228,10 +219,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
     fn replay(&mut self, found: RecoveredItem<'_>) -> Result<(), String> {
         match found {
             RecoveredItem::Snapshot(about) => {
-                self.applied = LogId {
-                    term: Term(about.term),
-                    index: Index(about.index),
-                };
+                self.applied = LogId { term: Term(about.term), index: Index(about.index) };
                 let (spans, configuration) = codec::read_extra(&about.extra, self.applied)?;
                 self.configuration = configuration;
                 self.term_starts = spans.firsts().to_vec();
@@ -243,15 +231,12 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
                 let payload = codec::read_payload(bytes);
                 let payload = payload.map_err(|problem| format!("entry {index}: {problem}"))?;
                 let term = Term(term);
-                self.entries
-                    .push_back((Entry { term, payload }, bytes.len()));
+                self.entries.push_back((Entry { term, payload }, bytes.len()));
                 self.shrink_log_to(self.options.log_bytes)?;
             }
             RecoveredItem::TruncateAfter(index) => {
                 let kept = index.checked_sub(self.applied.index.0);
-                let kept = kept.ok_or_else(|| {
-                    format!("entries behind {index} are cut off, which were committed")
-                })?;
+                let kept = kept.ok_or_else(|| format!("entries behind {index} are cut off, which were committed"))?;
                 let gone = self.entries.drain(self.entries.len().min(kept as usize)..);
                 self.held_bytes -= gone.map(|(_, bytes)| bytes).sum::<usize>();
             }
@@ -260,9 +245,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
             RecoveredItem::Metadata(ATTACHMENT_KEY, []) if self.options.members.is_sole_voter() => {
                 self.commit = Some(Index(u64::MAX));
             }
-            RecoveredItem::Metadata(ATTACHMENT_KEY, attachment) => {
-                self.commit = S::commit_index(attachment)?
-            }
+            RecoveredItem::Metadata(ATTACHMENT_KEY, attachment) => self.commit = S::commit_index(attachment)?,
             RecoveredItem::Metadata(..) => {}
         }
         Ok(())
@@ -278,9 +261,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
         if may_go_on && !S::ends_with_whole_item(&self.partial_item) {
             return Ok(());
         }
-        self.options
-            .store
-            .load_part(&std::mem::take(&mut self.partial_item))
+        self.options.store.load_part(&std::mem::take(&mut self.partial_item))
     }
 
     /// Shrinks the in-memory log to the given size, as far as possible, by applying and dropping its oldest committed
@@ -302,11 +283,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
                 return Err(wrong(format!("it is of {term}, behind {}", self.applied)));
             }
             self.applied = LogId { term, index };
-            if self
-                .term_starts
-                .last()
-                .is_none_or(|first| first.term < term)
-            {
+            if self.term_starts.last().is_none_or(|first| first.term < term) {
                 if self.term_starts.len() == MAX_TERM_STARTS {
                     self.term_starts.remove(0);
                 }
@@ -323,15 +300,8 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
     }
 
     fn finish(self, stored: RecoveredMetadata) -> Result<Contents<C, S>, String> {
-        let RecoveredMetadata {
-            hard_state,
-            metadata: mut kept,
-            torn,
-        } = stored;
-        let (guard, attachment) = (
-            kept.remove(&DATA_LOSS_GUARD_KEY),
-            kept.remove(&ATTACHMENT_KEY),
-        );
+        let RecoveredMetadata { hard_state, metadata: mut kept, torn } = stored;
+        let (guard, attachment) = (kept.remove(&DATA_LOSS_GUARD_KEY), kept.remove(&ATTACHMENT_KEY));
         kept.retain(|&number, _| number >= FIRST_METADATA_KEY);
         let bytes = self.bytes;
         let recovered = match hard_state {
@@ -351,19 +321,10 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
                 Some(self.into_recovered(hard_state, attachment)?)
             }
         };
-        Ok(Contents {
-            recovered,
-            metadata: kept,
-            torn,
-            bytes,
-        })
+        Ok(Contents { recovered, metadata: kept, torn, bytes })
     }
 
-    fn into_recovered(
-        self,
-        hard_state: HardState,
-        attachment: Vec<u8>,
-    ) -> Result<Recovered<C, S>, String> {
+    fn into_recovered(self, hard_state: HardState, attachment: Vec<u8>) -> Result<Recovered<C, S>, String> {
         let last = self.applied;
         if !self.partial_item.is_empty() {
             return Err("the stored snapshot ends within an item".to_owned());

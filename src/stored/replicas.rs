@@ -19,18 +19,8 @@ use crate::replica::{Options, Replica, Restored, Write};
 /// The on-disk form of a command. Variants are encoded by position, so add new ones at the end.
 #[derive(Debug, Serialize, Deserialize)]
 enum Stored<'a> {
-    Put {
-        key: &'a str,
-        value: &'a str,
-        client: u16,
-        mid: &'a str,
-        answerer: u16,
-    },
-    TakeOver {
-        from: u16,
-        by: u16,
-        after: u64,
-    },
+    Put { key: &'a str, value: &'a str, client: u16, mid: &'a str, answerer: u16 },
+    TakeOver { from: u16, by: u16, after: u64 },
 }
 
 impl Storable for Command {
@@ -43,35 +33,25 @@ impl Storable for Command {
                 mid: &put.mid,
                 answerer: put.answerer.0,
             },
-            Command::TakeOver(TakeOver { from, by, after }) => Stored::TakeOver {
-                from: from.0,
-                by: by.0,
-                after: after.0,
-            },
+            Command::TakeOver(TakeOver { from, by, after }) => {
+                Stored::TakeOver { from: from.0, by: by.0, after: after.0 }
+            }
         };
         codec::write(&stored, to);
     }
 
     fn read(bytes: &[u8]) -> Result<Command, String> {
         Ok(match codec::read(bytes)? {
-            Stored::Put {
-                key,
-                value,
-                client,
-                mid,
-                answerer,
-            } => Command::Put(Arc::new(Put {
+            Stored::Put { key, value, client, mid, answerer } => Command::Put(Arc::new(Put {
                 key: key.to_owned(),
                 value: value.to_owned(),
                 client: Id(client),
                 mid: mid.to_owned(),
                 answerer: Id(answerer),
             })),
-            Stored::TakeOver { from, by, after } => Command::TakeOver(TakeOver {
-                from: Id(from),
-                by: Id(by),
-                after: Index(after),
-            }),
+            Stored::TakeOver { from, by, after } => {
+                Command::TakeOver(TakeOver { from: Id(from), by: Id(by), after: Index(after) })
+            }
         })
     }
 }
@@ -136,10 +116,7 @@ pub fn open(
     };
     let (writer, contents) = opening::open(path, recovery_options, wake)?;
     let recovered = contents.recovered.map(restored).transpose();
-    Ok((
-        writer,
-        recovered.map_err(|problem| format!("{}: {problem}", path.display()))?,
-    ))
+    Ok((writer, recovered.map_err(|problem| format!("{}: {problem}", path.display()))?))
 }
 
 pub fn empty_store(options: &Options) -> Store {
@@ -154,11 +131,7 @@ pub fn empty_store(options: &Options) -> Store {
 pub fn restored(recovered: Recovered<Command, Store>) -> Result<Restored, String> {
     let settled = codec::read_index(&recovered.attachment)
         .map_err(|problem| format!("the stored index through which puts are settled: {problem}"))?;
-    Ok(Restored {
-        consensus: recovered.consensus,
-        store: recovered.store,
-        settled,
-    })
+    Ok(Restored { consensus: recovered.consensus, store: recovered.store, settled })
 }
 
 #[cfg(test)]
@@ -175,11 +148,7 @@ mod tests {
             mid: "m1".to_owned(),
             answerer: Id(2),
         };
-        let take_over = TakeOver {
-            from: Id(1),
-            by: Id(0),
-            after: Index(u64::MAX),
-        };
+        let take_over = TakeOver { from: Id(1), by: Id(0), after: Index(u64::MAX) };
         vec![
             Payload::Noop,
             Payload::Command(Command::Put(Arc::new(put))),

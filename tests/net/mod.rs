@@ -64,10 +64,7 @@ impl Net {
             let mut bytes = [0; 65_536];
             let (length, from) = socket.recv_from(&mut bytes).expect("a hello");
             let hello: Value = serde_json::from_slice(&bytes[..length]).expect("JSON");
-            assert_eq!(
-                hello,
-                json!({"src": id, "dst": "FFFF", "leader": "FFFF", "type": "hello"})
-            );
+            assert_eq!(hello, json!({"src": id, "dst": "FFFF", "leader": "FFFF", "type": "hello"}));
             socket.set_nonblocking(true).expect("a mode");
             net.addresses.insert(id.clone(), (net.sockets.len(), from));
             net.sockets.push(socket);

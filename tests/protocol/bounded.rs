@@ -15,10 +15,7 @@ const HOP: Duration = Duration::from_micros(100);
 
 /// A cluster of three replicas, led by replica 0.
 fn cluster(options: &str) -> Cluster<Replica> {
-    let clock = Clock {
-        start: Duration::ZERO,
-        drift_ppm: 0,
-    };
+    let clock = Clock { start: Duration::ZERO, drift_ppm: 0 };
     let mut all = pinned::replica();
     all.set_from_text(options).expect("well-formed");
     let mut cluster = Cluster::new(&[clock; 3], &all, Box::new(|_, _| vec![HOP]));
@@ -40,10 +37,7 @@ fn put(cluster: &mut Cluster<Replica>, number: usize, keys: usize) {
     let request = Request {
         client: Id(0x15),
         mid: number.to_string(),
-        operation: Operation::Put {
-            key: format!("key {}", number % keys),
-            value: format!("value {number}"),
-        },
+        operation: Operation::Put { key: format!("key {}", number % keys), value: format!("value {number}") },
     };
     let ask = move |replica: &mut Replica, now| submit(replica, now, request);
     cluster.schedule(Duration::ZERO, Id(0), Event::Call(Box::new(ask)));

@@ -38,15 +38,9 @@ fn promises_hold_whatever_happens() {
     answered.assert_plausible(SEEDS as usize);
     // After a fault, two replicas may answer the same request. Allow that for less than 0.5 % of the requests. The
     // limit is generous, because the rate over a few seeds can be three times the long-run average.
-    assert!(
-        answered.duplicates * 200 < answered.ok,
-        "too many second answers: {answered:?}"
-    );
+    assert!(answered.duplicates * 200 < answered.ok, "too many second answers: {answered:?}");
     // Fewer than 1 in 20,000 requests may go unanswered. Requests to replicas that died do not count.
-    assert!(
-        answered.unanswered * 20_000 < answered.ok,
-        "too many were never answered: {answered:?}"
-    );
+    assert!(answered.unanswered * 20_000 < answered.ok, "too many were never answered: {answered:?}");
     println!("{answered:?}");
 }
 
@@ -199,9 +193,8 @@ impl Chaos {
         self.run_until(RUN + CALM);
         let alive: BTreeSet<Id> = self.cluster.living().into_iter().collect();
         let silent = self.attempts.values();
-        self.answered.unanswered = silent
-            .filter(|attempt| attempt.outcome.is_none() && alive.contains(&attempt.sent_to))
-            .count();
+        self.answered.unanswered =
+            silent.filter(|attempt| attempt.outcome.is_none() && alive.contains(&attempt.sent_to)).count();
     }
 
     fn run_until(&mut self, end: Duration) {
@@ -242,22 +235,14 @@ impl Chaos {
         let key = self.rng.random_range(0..CLIENTS).to_string();
         // A client never has two outstanding puts to the same key, because their order would be undefined.
         let is_open = self.attempts.values().any(|attempt| {
-            let is_put =
-                matches!(&attempt.operation, Operation::Put { key: other, .. } if *other == key);
+            let is_put = matches!(&attempt.operation, Operation::Put { key: other, .. } if *other == key);
             attempt.client == client && is_put && attempt.outcome.is_none()
         });
         let operation = match !is_open && self.rng.random_bool(0.6) {
-            true => Operation::Put {
-                key,
-                value: self.requests.to_string(),
-            },
+            true => Operation::Put { key, value: self.requests.to_string() },
             false => Operation::Get { key },
         };
-        let to = *self
-            .cluster
-            .living()
-            .choose(&mut self.rng)
-            .expect("a quorum lives");
+        let to = *self.cluster.living().choose(&mut self.rng).expect("a quorum lives");
         self.submit(client, self.requests, operation, to);
     }
 
@@ -273,11 +258,7 @@ impl Chaos {
             outcome: None,
         };
         self.attempts.insert(mid.clone(), attempt);
-        let request = Request {
-            client,
-            mid,
-            operation,
-        };
+        let request = Request { client, mid, operation };
         let call = move |replica: &mut Replica, now: Time| submit(replica, now, request);
         let event = Event::Call(Box::new(call));
         self.cluster.schedule(Duration::from_micros(50), to, event);
@@ -287,28 +268,15 @@ impl Chaos {
         let Step { id, outputs } = step;
         let node = &self.cluster.nodes[&id];
         let view = node.machine.view();
-        let lease_end = view
-            .lease_left()
-            .map(|left| node.clock.time_of_reading(view.now() + left));
+        let lease_end = view.lease_left().map(|left| node.clock.time_of_reading(view.now() + left));
         let seen: Vec<Output> = outputs
             .answers
             .iter()
             .cloned()
             .map(Output::Answer)
-            .chain(
-                outputs
-                    .peer_messages
-                    .iter()
-                    .cloned()
-                    .map(|(to, peer_message)| Output::Send { to, peer_message }),
-            )
+            .chain(outputs.peer_messages.iter().cloned().map(|(to, peer_message)| Output::Send { to, peer_message }))
             .collect();
-        let checked = self.promises.check(&Seen {
-            time: self.cluster.now,
-            view,
-            lease_end,
-            outputs: &seen,
-        });
+        let checked = self.promises.check(&Seen { time: self.cluster.now, view, lease_end, outputs: &seen });
         if let Err(broken) = checked {
             panic!("seed {}: {broken}", self.seed);
         }
@@ -319,12 +287,7 @@ impl Chaos {
     }
 
     fn on_answer(&mut self, answer: Answer) {
-        let Answer {
-            mid,
-            leader,
-            outcome,
-            ..
-        } = answer;
+        let Answer { mid, leader, outcome, .. } = answer;
         let attempt = self.attempts.get_mut(&mid).expect("it was asked");
         if attempt.outcome.is_some() {
             self.answered.duplicates += 1;
@@ -356,9 +319,7 @@ impl Chaos {
             let (kind, key, value) = match (&attempt.operation, &attempt.outcome) {
                 (_, Some((_, Outcome::Redirect | Outcome::Fail))) => continue,
                 (Operation::Put { key, value }, _) => (Kind::Put, key, value),
-                (Operation::Get { key }, Some((_, Outcome::Value(value)))) => {
-                    (Kind::Get, key, value)
-                }
+                (Operation::Get { key }, Some((_, Outcome::Value(value)))) => (Kind::Get, key, value),
                 (Operation::Get { .. }, _) => continue,
             };
             let nanos = |time: Duration| time.as_nanos() as u64;

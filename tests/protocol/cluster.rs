@@ -54,8 +54,7 @@ type Call<M> = Box<dyn FnOnce(&mut M, Time)>;
 
 /// A filter for arriving messages, called with `(time, sender, receiver, message)`. Returning `false` drops the
 /// message.
-pub(crate) type ArrivalFilter<'a, M> =
-    dyn FnMut(Duration, Id, Id, &<M as Machine>::PeerMessage) -> bool + 'a;
+pub(crate) type ArrivalFilter<'a, M> = dyn FnMut(Duration, Id, Id, &<M as Machine>::PeerMessage) -> bool + 'a;
 
 /// An event that is scheduled for delivery to a machine.
 pub(crate) enum Event<M: Machine> {
@@ -66,7 +65,9 @@ pub(crate) enum Event<M: Machine> {
     /// A function that a test calls on the machine.
     Call(Call<M>),
     /// The disk has finished syncing its oldest pending write. Ignored if the machine has restarted since the write.
-    Synced { life: u64 },
+    Synced {
+        life: u64,
+    },
 }
 
 /// The outputs that machine `id` produced in one round of processing its inputs and timers.
@@ -101,11 +102,7 @@ pub(crate) struct Cluster<M: Machine> {
 
 impl<M: Machine> Cluster<M> {
     /// Creates a cluster with one machine for each clock.
-    pub(crate) fn new(
-        clocks: &[Clock],
-        options: &M::Options,
-        network_model: NetworkModel,
-    ) -> Cluster<M> {
+    pub(crate) fn new(clocks: &[Clock], options: &M::Options, network_model: NetworkModel) -> Cluster<M> {
         let ids: Vec<Id> = (0..clocks.len() as u16).map(Id).collect();
         let mut cluster = Cluster {
             nodes: BTreeMap::new(),
@@ -120,14 +117,8 @@ impl<M: Machine> Cluster<M> {
         };
         for (&id, &clock) in ids.iter().zip(clocks) {
             let machine = cluster.start(id, &ids, clock, 1);
-            let node = Node {
-                machine,
-                disk: Disk::default(),
-                clock,
-                alive: true,
-                paused_until: Duration::ZERO,
-                starts: 1,
-            };
+            let node =
+                Node { machine, disk: Disk::default(), clock, alive: true, paused_until: Duration::ZERO, starts: 1 };
             cluster.nodes.insert(id, node);
         }
         cluster
@@ -184,8 +175,7 @@ impl<M: Machine> Cluster<M> {
     /// Resumes a machine's process. Everything that was due in the meantime arrives now, in the original order.
     pub(crate) fn resume(&mut self, id: Id) {
         self.node(id).paused_until = self.now;
-        let waits =
-            |&(at, _): &(Duration, u64), &mut (to, _): &mut (Id, Event<M>)| at == NEVER && to == id;
+        let waits = |&(at, _): &(Duration, u64), &mut (to, _): &mut (Id, Event<M>)| at == NEVER && to == id;
         let waiting: Vec<_> = self.events.extract_if(.., waits).collect();
         for (_, (to, event)) in waiting {
             self.schedule(Duration::ZERO, to, event);
@@ -258,11 +248,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Runs the next event or deadline, if it is due by `end`, and returns the outputs of the replica that handled it.
-    pub(crate) fn next(
-        &mut self,
-        end: Duration,
-        filter: &mut ArrivalFilter<'_, M>,
-    ) -> Option<Step<M>> {
+    pub(crate) fn next(&mut self, end: Duration, filter: &mut ArrivalFilter<'_, M>) -> Option<Step<M>> {
         loop {
             if let Some(id) = self.pending
                 && !self.arrives_now(id)
@@ -276,11 +262,7 @@ impl<M: Machine> Cluster<M> {
                 return None;
             };
             self.now = self.now.max(at);
-            let arrives = self
-                .events
-                .keys()
-                .next()
-                .is_some_and(|&(due, _)| due <= self.now);
+            let arrives = self.events.keys().next().is_some_and(|&(due, _)| due <= self.now);
             if !arrives {
                 let (_, id) = self.next_deadline().expect("something is due");
                 return Some(self.advance(id));
@@ -299,8 +281,7 @@ impl<M: Machine> Cluster<M> {
     fn deliver(&mut self, to: Id, event: Event<M>, filter: &mut ArrivalFilter<'_, M>) {
         let now = self.now;
         let node = &self.nodes[&to];
-        let is_cut =
-            matches!(&event, Event::Peer { from, .. } if self.cut_links.contains(&(*from, to)));
+        let is_cut = matches!(&event, Event::Peer { from, .. } if self.cut_links.contains(&(*from, to)));
         if !node.alive || is_cut {
             return;
         }

@@ -71,23 +71,16 @@ impl goldenscript::Runner for ConsensusScript {
                 }),
                 "suspect" => schedule_action(harness, id, |it| it.consensus.suspect_leader()),
                 "hand_over" => schedule_action(harness, id, |it| {
-                    assert!(
-                        it.consensus.transfer_leadership(),
-                        "nobody can take the office"
-                    );
+                    assert!(it.consensus.transfer_leadership(), "nobody can take the office");
                 }),
                 "hurry" => schedule_action(harness, id, |it| it.consensus.hurry_election()),
                 "allow_founding" => {
                     let is_allowed = positional(command, 1)?.parse()?;
-                    schedule_action(harness, id, move |it| {
-                        it.consensus.allow_bootstrap(is_allowed)
-                    });
+                    schedule_action(harness, id, move |it| it.consensus.allow_bootstrap(is_allowed));
                 }
                 "wish" => {
                     let (awaited, reads) = parse_wish(command)?;
-                    schedule_action(harness, id, move |it| {
-                        it.routes.set_awaited(&it.consensus, awaited, reads)
-                    });
+                    schedule_action(harness, id, move |it| it.routes.set_awaited(&it.consensus, awaited, reads));
                 }
                 other => return Err(format!("unknown command {other}").into()),
             }
@@ -97,11 +90,7 @@ impl goldenscript::Runner for ConsensusScript {
     }
 }
 
-fn schedule_action(
-    harness: &mut Harness<RaftNode>,
-    id: Id,
-    act: impl FnOnce(&mut RaftNode) + 'static,
-) {
+fn schedule_action(harness: &mut Harness<RaftNode>, id: Id, act: impl FnOnce(&mut RaftNode) + 'static) {
     harness.schedule_call(id, |it: &mut RaftNode, now| {
         it.consensus.set_clock(now);
         it.routes.sync_with_consensus(&it.consensus);

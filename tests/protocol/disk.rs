@@ -63,32 +63,11 @@ impl<C: Command> Disk<C> {
     /// Hashes the disk for the model checker. The sequence numbers and the timing of writes are left out, because they
     /// do not affect what is stored.
     pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let Disk {
-            image,
-            settled,
-            pending,
-            done_at: _,
-            write_time: _,
-        } = self;
+        let Disk { image, settled, pending, done_at: _, write_time: _ } = self;
         (image, settled, pending.len()).hash(hasher);
         for (write, settled) in pending {
-            let Write {
-                number: _,
-                snapshot,
-                truncate_after,
-                first,
-                entries,
-                hard_state,
-            } = write;
-            (
-                snapshot,
-                truncate_after,
-                first,
-                entries,
-                hard_state,
-                settled,
-            )
-                .hash(hasher);
+            let Write { number: _, snapshot, truncate_after, first, entries, hard_state } = write;
+            (snapshot, truncate_after, first, entries, hard_state, settled).hash(hasher);
         }
     }
 

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use goldenscript::{Argument, Command};
-use leasekv::consensus::message::{
-    Append, AppendOutcome, AppendResponse, Receipt, VoteRequest, VoteResponse,
-};
+use leasekv::consensus::message::{Append, AppendOutcome, AppendResponse, Receipt, VoteRequest, VoteResponse};
 use leasekv::consensus::{Body, Entry, Incarnation, Index, LogId, Message, Payload, Term, Time};
 use leasekv::id::Id;
 
@@ -25,10 +23,7 @@ pub(crate) fn forge_log<M: Subject>(
     for &term in terms {
         let term = Term(term);
         let leader = pretend_leader(&members, id, term);
-        let at = LogId {
-            term,
-            index: previous.index.next(),
-        };
+        let at = LogId { term, index: previous.index.next() };
         let payload = match previous.term < term {
             true => Payload::Noop,
             // A put names the replica that must answer the client. Make that choice depend only on the term, so that
@@ -45,12 +40,7 @@ pub(crate) fn forge_log<M: Subject>(
             deferred: true,
             ..empty_append(previous)
         };
-        let message = Message {
-            term,
-            leader,
-            incarnation: incarnation(harness, leader),
-            body: Body::Append(append),
-        };
+        let message = Message { term, leader, incarnation: incarnation(harness, leader), body: Body::Append(append) };
         harness.forge(leader, id, M::peer_message(message, None));
         harness.run(Duration::ZERO, format_answer);
         previous = at;
@@ -63,11 +53,7 @@ pub(crate) fn forge_log<M: Subject>(
 
 /// Picks a replica other than `id` to pose as the leader of `term` in a forged log.
 fn pretend_leader(members: &[Id], id: Id, term: Term) -> Id {
-    let others: Vec<Id> = members
-        .iter()
-        .copied()
-        .filter(|&other| other != id)
-        .collect();
+    let others: Vec<Id> = members.iter().copied().filter(|&other| other != id).collect();
     others[term.0 as usize % others.len()]
 }
 
@@ -94,23 +80,11 @@ fn empty_append<C>(previous: LogId) -> Append<C> {
     }
 }
 
-pub(crate) fn forge_message<M: Subject>(
-    harness: &Harness<M>,
-    command: &Command,
-) -> Result<M::PeerMessage> {
-    let arguments = ForgeArguments {
-        command,
-        sender: replica(command, 0)?,
-    };
+pub(crate) fn forge_message<M: Subject>(harness: &Harness<M>, command: &Command) -> Result<M::PeerMessage> {
+    let arguments = ForgeArguments { command, sender: replica(command, 0)? };
     let term = Term(arguments.number("term")?);
-    let (index, commit) = (
-        Index(arguments.number("index")?),
-        Index(arguments.number("commit")?),
-    );
-    let at = LogId {
-        term: Term(arguments.number("at")?),
-        index,
-    };
+    let (index, commit) = (Index(arguments.number("index")?), Index(arguments.number("commit")?));
+    let at = LogId { term: Term(arguments.number("at")?), index };
     let entry_term = match arguments.text("entry_term") {
         Some(term) => Term(term.parse()?),
         None => term,
@@ -127,14 +101,8 @@ pub(crate) fn forge_message<M: Subject>(
             sent_at: asker.clock.reading_at(harness.cluster.now),
         })
     };
-    let request = VoteRequest {
-        last: at,
-        leader_suspected: arguments.has("suspicion"),
-    };
-    let granted = VoteResponse {
-        granted: true,
-        last: at,
-    };
+    let request = VoteRequest { last: at, leader_suspected: arguments.has("suspicion") };
+    let granted = VoteResponse { granted: true, last: at };
     let body = match positional(command, 2)? {
         "append" => Body::Append(Append {
             entries: arguments.entries::<M>(entry_term, index),
@@ -147,10 +115,7 @@ pub(crate) fn forge_message<M: Subject>(
             ..empty_append(at)
         }),
         "matched" => response(AppendOutcome::Matched(index)),
-        "refused" => response(AppendOutcome::Refused {
-            previous: index,
-            hint: at,
-        }),
+        "refused" => response(AppendOutcome::Refused { previous: index, hint: at }),
         "pre_vote" => Body::PreVote(request),
         "pre_vote_granted" => Body::PreVoteResponse(granted),
         "vote" => Body::Vote(request),
@@ -165,10 +130,7 @@ pub(crate) fn forge_message<M: Subject>(
     };
     let report = match (arguments.text("applied"), arguments.text("settled")) {
         (None, None) => None,
-        _ => Some((
-            Index(arguments.number("applied")?),
-            Index(arguments.number("settled")?),
-        )),
+        _ => Some((Index(arguments.number("applied")?), Index(arguments.number("settled")?))),
     };
     Ok(M::peer_message(message, report))
 }
@@ -227,9 +189,5 @@ impl ForgeArguments<'_> {
 }
 
 fn receipt<M: Subject>(harness: &Harness<M>, follower: Id, outcome: AppendOutcome) -> Receipt {
-    Receipt {
-        follower,
-        incarnation: incarnation(harness, follower),
-        outcome,
-    }
+    Receipt { follower, incarnation: incarnation(harness, follower), outcome }
 }

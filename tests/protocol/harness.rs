@@ -95,21 +95,15 @@ impl RaftState {
 impl<M: Machine> Harness<M> {
     pub(crate) fn new(size: u16, options: &M::Options) -> Harness<M> {
         // Start the clocks far apart, to expose any code that compares times from different replicas.
-        let clock = |number: u16| Clock {
-            start: Duration::from_secs((u64::from(number) + 1) * 1000),
-            drift_ppm: 0,
-        };
+        let clock = |number: u16| Clock { start: Duration::from_secs((u64::from(number) + 1) * 1000), drift_ppm: 0 };
         let clocks: Vec<Clock> = (0..size).map(clock).collect();
         let delay_rules = Rc::new(RefCell::new(DelayRules::new()));
         let network_model = Rc::clone(&delay_rules);
-        let network_model =
-            Box::new(move |from, to| delivery_delays(&mut network_model.borrow_mut(), from, to));
+        let network_model = Box::new(move |from, to| delivery_delays(&mut network_model.borrow_mut(), from, to));
         let cluster = Cluster::new(&clocks, options, network_model);
         let last_states = cluster.nodes.iter();
         Harness {
-            last_states: last_states
-                .map(|(&id, node)| (id, RaftState::of(&node.machine)))
-                .collect(),
+            last_states: last_states.map(|(&id, node)| (id, RaftState::of(&node.machine))).collect(),
             cluster,
             losses: Rc::default(),
             delay_rules,
@@ -137,11 +131,7 @@ impl<M: Machine> Harness<M> {
     }
 
     /// Runs the cluster for `duration`, and writes state changes and answers to the transcript.
-    pub(crate) fn run(
-        &mut self,
-        duration: Duration,
-        format_answer: &mut dyn FnMut(&M::Answer) -> String,
-    ) {
+    pub(crate) fn run(&mut self, duration: Duration, format_answer: &mut dyn FnMut(&M::Answer) -> String) {
         let end = self.cluster.now + duration;
         loop {
             let (losses, shows) = (Rc::clone(&self.losses), self.shows_messages);
@@ -200,9 +190,7 @@ impl<M: Machine> Harness<M> {
 
     /// Delays or duplicates the next `count` messages on a link. Each is delivered once for every delay in `copies`.
     pub(crate) fn set_delays(&mut self, from: Id, to: Id, count: usize, copies: Vec<Duration>) {
-        self.delay_rules
-            .borrow_mut()
-            .insert((from, to), (count, copies));
+        self.delay_rules.borrow_mut().insert((from, to), (count, copies));
     }
 
     pub(crate) fn kill(&mut self, id: Id) {
@@ -262,10 +250,8 @@ impl<M: Machine> Harness<M> {
 
     /// Records how many messages of each type were sent since the last `count` command.
     pub(crate) fn count(&mut self) {
-        let counts: Vec<String> = std::mem::take(&mut self.counts)
-            .iter()
-            .map(|(kind, count)| format!("{kind}={count}"))
-            .collect();
+        let counts: Vec<String> =
+            std::mem::take(&mut self.counts).iter().map(|(kind, count)| format!("{kind}={count}")).collect();
         writeln!(self.transcript, "{}", counts.join(" ")).expect("memory");
     }
 
@@ -316,9 +302,7 @@ impl<M: Machine> Harness<M> {
 /// Describes a replica's state for the transcript. The remaining lease time is computed as of `now`.
 fn status<C: leasekv::consensus::Command>(id: Id, consensus: &Consensus<C>, now: Time) -> String {
     let log = consensus.log();
-    let leader = consensus
-        .leader()
-        .map_or("none".to_owned(), |id| id.to_string());
+    let leader = consensus.leader().map_or("none".to_owned(), |id| id.to_string());
     let mut text = format!(
         "{id} {:?} term={} leader={leader} log=[{}] commit={}",
         consensus.role(),
@@ -341,17 +325,9 @@ fn terms<C>(log: &Log<C>) -> String {
     let runs = terms.chunk_by(|one, other| one == other);
     let runs = runs.map(|run| match run.len() {
         many @ MANY.. => format!("{}×{many}", run[0]),
-        _ => run
-            .iter()
-            .map(Term::to_string)
-            .collect::<Vec<_>>()
-            .join(" "),
+        _ => run.iter().map(Term::to_string).collect::<Vec<_>>().join(" "),
     });
     let covered = Some(log.base()).filter(|base| base.index > Index::ZERO);
     let covered = covered.map(|base| format!("through {base} in a snapshot"));
-    covered
-        .into_iter()
-        .chain(runs)
-        .collect::<Vec<_>>()
-        .join(" ")
+    covered.into_iter().chain(runs).collect::<Vec<_>>().join(" ")
 }

@@ -29,11 +29,7 @@ impl Subject for Replica {
     }
 
     fn peer_message(message: Message<kv::Command>, report: Option<(Index, Index)>) -> PeerMessage {
-        let report = report.map(|(applied, settled)| AnswerReport {
-            applied,
-            settled,
-            forgotten: Index::ZERO,
-        });
+        let report = report.map(|(applied, settled)| AnswerReport { applied, settled, forgotten: Index::ZERO });
         PeerMessage { message, report }
     }
 
@@ -42,27 +38,16 @@ impl Subject for Replica {
     /// - `stranger`: a put whose client is to be answered by a replica outside the cluster.
     /// - Any other word: a put with that word as its value. The client is to be answered by the replica in `answerer`.
     fn command(name: &str, _: LogId, answerer: Id) -> kv::Command {
-        let parts: Vec<u64> = name
-            .split(':')
-            .filter_map(|part| part.parse().ok())
-            .collect();
+        let parts: Vec<u64> = name.split(':').filter_map(|part| part.parse().ok()).collect();
         if let [from, by, after] = parts[..] {
-            return kv::Command::TakeOver(TakeOver {
-                from: Id(from as u16),
-                by: Id(by as u16),
-                after: Index(after),
-            });
+            return kv::Command::TakeOver(TakeOver { from: Id(from as u16), by: Id(by as u16), after: Index(after) });
         }
         kv::Command::Put(Arc::new(Put {
             key: "k".to_owned(),
             value: name.to_owned(),
             client: Id(0x20),
             mid: name.to_owned(),
-            answerer: if name == "stranger" {
-                Id(0x77)
-            } else {
-                answerer
-            },
+            answerer: if name == "stranger" { Id(0x77) } else { answerer },
         }))
     }
 
@@ -84,11 +69,7 @@ impl goldenscript::Runner for KvScript {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _: &goldenscript::Context) -> Result<String> {
-        let KvScript {
-            common,
-            request_count,
-            outcomes,
-        } = self;
+        let KvScript { common, request_count, outcomes } = self;
         if command.name == "cluster" {
             *request_count = 0;
             outcomes.clear();
@@ -115,14 +96,8 @@ impl goldenscript::Runner for KvScript {
                         if let Operation::Put { value, .. } = &mut operation {
                             value.push_str(&"~".repeat(pad));
                         }
-                        let request = Request {
-                            client,
-                            mid,
-                            operation,
-                        };
-                        harness.schedule_call(to, |replica: &mut Replica, now| {
-                            submit(replica, now, request)
-                        });
+                        let request = Request { client, mid, operation };
+                        harness.schedule_call(to, |replica: &mut Replica, now| submit(replica, now, request));
                     }
                     harness.run(std::time::Duration::ZERO, &mut format_answer);
                 }
@@ -143,10 +118,7 @@ fn operations(command: &Command) -> Result<Vec<Operation>> {
         .iter()
         .filter_map(|argument| match argument {
             Argument::KeyValue(key, value) if !["client", "mid", "pad"].contains(&key.as_str()) => {
-                Some(Operation::Put {
-                    key: key.clone(),
-                    value: value.clone(),
-                })
+                Some(Operation::Put { key: key.clone(), value: value.clone() })
             }
             _ => None,
         })

@@ -58,8 +58,7 @@ impl Outputs<Replica> {
     pub(crate) fn into_list(self) -> Vec<Output> {
         let answers = self.answers.into_iter().map(Output::Answer);
         let peer_messages = self.peer_messages.into_iter();
-        let peer_messages =
-            peer_messages.map(|(to, peer_message)| Output::Send { to, peer_message });
+        let peer_messages = peer_messages.map(|(to, peer_message)| Output::Send { to, peer_message });
         answers.chain(peer_messages).collect()
     }
 }
@@ -114,10 +113,7 @@ impl Machine for Replica {
                 Output::Answer(answer) => answers.push(answer),
             }
         }
-        Outputs {
-            peer_messages,
-            answers,
-        }
+        Outputs { peer_messages, answers }
     }
 
     fn deadline(&self) -> Time {
@@ -173,10 +169,7 @@ impl Machine for RaftNode {
 
     fn new(id: Id, peers: &[Id], options: &Self::Options, seed: u64, now: Time) -> Self {
         let (consensus, routes) = options.clone();
-        RaftNode {
-            consensus: Consensus::new(id, peers, consensus, seed, now),
-            routes: Routes::new(routes),
-        }
+        RaftNode { consensus: Consensus::new(id, peers, consensus, seed, now), routes: Routes::new(routes) }
     }
 
     fn restore(
@@ -188,22 +181,12 @@ impl Machine for RaftNode {
         now: Time,
     ) -> Self {
         let (consensus, routes) = options.clone();
-        let consensus = Consensus::restore(
-            leasekv::consensus::Members::new(id, peers),
-            consensus,
-            restored,
-            seed,
-            now,
-        );
-        RaftNode {
-            consensus: consensus.expect("it has written that itself"),
-            routes: Routes::new(routes),
-        }
+        let consensus = Consensus::restore(leasekv::consensus::Members::new(id, peers), consensus, restored, seed, now);
+        RaftNode { consensus: consensus.expect("it has written that itself"), routes: Routes::new(routes) }
     }
 
     fn receive(&mut self, now: Time, from: Id, peer_message: Message<Word>) {
-        let responds_to = routes::echoed_sent_at(&peer_message)
-            .filter(|_| peer_message.term == self.consensus.term());
+        let responds_to = routes::echoed_sent_at(&peer_message).filter(|_| peer_message.term == self.consensus.term());
         if self.consensus.receive(now, from, peer_message)
             && let Some(sent_at) = responds_to
         {
@@ -227,17 +210,12 @@ impl Machine for RaftNode {
         self.consensus.advance(now);
         self.routes.flush(&mut self.consensus, now);
         let peer_messages = self.consensus.drain_outbox();
-        Outputs {
-            peer_messages: peer_messages.map(|it| (it.to, it.message)).collect(),
-            answers: Vec::new(),
-        }
+        Outputs { peer_messages: peer_messages.map(|it| (it.to, it.message)).collect(), answers: Vec::new() }
     }
 
     fn deadline(&self) -> Time {
         let deadline = self.consensus.deadline();
-        self.routes
-            .deadline()
-            .map_or(deadline, |at| at.min(deadline))
+        self.routes.deadline().map_or(deadline, |at| at.min(deadline))
     }
 
     fn consensus(&self) -> &Consensus<Word> {

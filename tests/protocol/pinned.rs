@@ -32,11 +32,7 @@ pub(crate) fn consensus() -> Options {
             retry_max: ms(1_000),
             quorum_doubt: ms(30),
         },
-        limits: Limits {
-            max_append_bytes: 60_000,
-            max_append_entries: 512,
-            max_term_jump: 1 << 20,
-        },
+        limits: Limits { max_append_bytes: 60_000, max_append_entries: 512, max_term_jump: 1 << 20 },
         ..Options::default()
     }
 }
@@ -44,12 +40,7 @@ pub(crate) fn consensus() -> Options {
 pub(crate) fn replica() -> replica::Options {
     let mut options = replica::Options {
         consensus: consensus(),
-        routes: routes::Options {
-            plan: Plan::Route,
-            message_price: ms(1),
-            burst_routes: 1,
-            remembered_attempts: 128,
-        },
+        routes: routes::Options { plan: Plan::Route, message_price: ms(1), burst_routes: 1, remembered_attempts: 128 },
         ..Default::default()
     };
     options.kv.timing = kv::options::Timing {

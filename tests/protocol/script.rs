@@ -80,10 +80,7 @@ pub(crate) trait Subject: Machine {
     ///
     /// `report` holds two indices that the sender reports: how far it has applied the log, and how far the puts in the
     /// log have been answered.
-    fn peer_message(
-        message: Message<Self::Command>,
-        report: Option<(Index, Index)>,
-    ) -> Self::PeerMessage;
+    fn peer_message(message: Message<Self::Command>, report: Option<(Index, Index)>) -> Self::PeerMessage;
 
     /// Creates a dummy command for a log entry that a script injects. If the command is a put, `answerer` is the
     /// replica that must answer the client.
@@ -106,9 +103,7 @@ impl<M: Subject> Default for CommonRunner<M> {
 
 impl<M: Subject> CommonRunner<M> {
     pub(crate) fn harness(&mut self) -> Result<&mut Harness<M>> {
-        self.harness
-            .as_mut()
-            .ok_or_else(|| "start with `cluster N`".into())
+        self.harness.as_mut().ok_or_else(|| "start with `cluster N`".into())
     }
 
     /// Runs a command that is common to all kinds of scripts. Returns `false` for any other command.
@@ -183,9 +178,8 @@ impl<M: Subject> CommonRunner<M> {
             "count" => harness.count(),
             "status" => harness.status(M::state),
             "log" => {
-                let terms: Vec<u64> = (1..command.args.len())
-                    .map(|position| number(command, position))
-                    .collect::<Result<_>>()?;
+                let terms: Vec<u64> =
+                    (1..command.args.len()).map(|position| number(command, position)).collect::<Result<_>>()?;
                 let id = replica(command, 0)?;
                 harness.quietly(|story| forge_log(story, id, &terms, format_answer));
             }
@@ -226,9 +220,7 @@ pub(crate) fn replica(command: &Command, position: usize) -> Result<Id> {
 }
 
 fn replicas(command: &Command, from: usize) -> Result<Vec<Id>> {
-    (from..command.args.len())
-        .map(|position| replica(command, position))
-        .collect()
+    (from..command.args.len()).map(|position| replica(command, position)).collect()
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration> {

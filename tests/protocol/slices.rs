@@ -19,11 +19,7 @@ const PUTS: u64 = 3_000;
 const MAX_APPLIED_PER_STEP: u64 = 1_500;
 
 fn request(number: u64, operation: Operation) -> Request {
-    Request {
-        client: Id(0x100),
-        mid: number.to_string(),
-        operation,
-    }
+    Request { client: Id(0x100), mid: number.to_string(), operation }
 }
 
 /// A replica without peers, whose writes are durable immediately.
@@ -56,19 +52,13 @@ impl SingleReplica {
 /// A replica that has just restarted, with a long log on its disk.
 fn restarted_with_long_log(options: &Options) -> SingleReplica {
     let now = Time::from_epoch(Duration::from_secs(1));
-    let mut alone = SingleReplica {
-        replica: <Replica as Machine>::new(Id(0), &[], options, 7, now),
-        disk: Disk::default(),
-        now,
-    };
+    let mut alone =
+        SingleReplica { replica: <Replica as Machine>::new(Id(0), &[], options, 7, now), disk: Disk::default(), now };
     while !alone.replica.view().consensus().is_leader() {
         alone.run_to_deadline();
     }
     for number in 0..PUTS {
-        let operation = Operation::Put {
-            key: format!("key {}", number % 10),
-            value: number.to_string(),
-        };
+        let operation = Operation::Put { key: format!("key {}", number % 10), value: number.to_string() };
         submit(&mut alone.replica, alone.now, request(number, operation));
         alone.run_until_synced();
     }
@@ -96,16 +86,10 @@ fn a_long_log_is_applied_in_slices() {
         let answers = alone.run_to_deadline();
         let view = alone.replica.view();
         let applied = view.service().applied();
-        assert!(
-            applied.0 - before.0 <= MAX_APPLIED_PER_STEP,
-            "{before} to {applied}"
-        );
+        assert!(applied.0 - before.0 <= MAX_APPLIED_PER_STEP, "{before} to {applied}");
         if applied > before && applied < view.commit_index() {
             slices += 1;
-            assert!(
-                Machine::deadline(&alone.replica) <= alone.now,
-                "the rest is due at once"
-            );
+            assert!(Machine::deadline(&alone.replica) <= alone.now, "the rest is due at once");
         }
         for answer in answers {
             let number: u64 = answer.mid.parse().expect("a number");

@@ -33,16 +33,8 @@ fn append_with(entries: Vec<Entry<Command>>) -> PeerMessage {
         receipts: Vec::new(),
         sent_at: Time::ZERO,
     };
-    let message = Message {
-        term: Term(1),
-        leader: Id(0),
-        incarnation: Incarnation(7),
-        body: Body::Append(append),
-    };
-    PeerMessage {
-        message,
-        report: None,
-    }
+    let message = Message { term: Term(1), leader: Id(0), incarnation: Incarnation(7), body: Body::Append(append) };
+    PeerMessage { message, report: None }
 }
 
 /// Texts that a test inserts into valid datagrams, in order to damage them.
@@ -217,17 +209,11 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
     // Unlike in standard Raft, followers relay an append along a chain. The append lists the followers still to visit
     // and the replies collected so far. For the worst case, put all followers into both lists.
     let others = 1..MAX_MEMBERS as u16;
-    let log_id = LogId {
-        term: Term(MAX_NUMBER),
-        index: Index(MAX_NUMBER),
-    };
+    let log_id = LogId { term: Term(MAX_NUMBER), index: Index(MAX_NUMBER) };
     let receipt = |follower| Receipt {
         follower: Id(follower),
         incarnation: Incarnation(u32::MAX),
-        outcome: AppendOutcome::Refused {
-            previous: Index(MAX_NUMBER),
-            hint: log_id,
-        },
+        outcome: AppendOutcome::Refused { previous: Index(MAX_NUMBER), hint: log_id },
     };
     let append = Append {
         previous: log_id,
@@ -257,19 +243,9 @@ fn the_largest_append_fits_into_a_datagram_whatever_its_route_carries() {
     encode_peer_message(&mut datagram, Id(1), Id(2), &peer_message);
     // The overhead of a log entry in bytes, measured on a put whose strings are all empty.
     let frame = {
-        let put = Put {
-            key: String::new(),
-            value: String::new(),
-            client: Id(0),
-            mid: String::new(),
-            answerer: Id(0),
-        };
+        let put = Put { key: String::new(), value: String::new(), client: Id(0), mid: String::new(), answerer: Id(0) };
         let payload = Payload::Command(Command::Put(Arc::new(put)));
-        Entry {
-            term: Term(1),
-            payload,
-        }
-        .size_bound()
+        Entry { term: Term(1), payload }.size_bound()
     };
     // `most` is the number of bytes that remain in this datagram for the strings of a put. Options that allow one byte
     // more, in a put or in an append, must be rejected.
@@ -290,54 +266,21 @@ fn what_cannot_be_read_is_named() {
         (r"{", "not a message"),
         (r"[]", "not a message"),
         (r#"{"src":"0001","dst":"0002"}"#, "type"),
-        (
-            r#"{"src":"1","dst":"0002","type":"get"}"#,
-            "four hexadecimal digits",
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"get","MID":"m"}"#,
-            r#"get needs "key""#,
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"put","MID":"m","key":"k"}"#,
-            r#"put needs "value""#,
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"get","key":"k"}"#,
-            r#"get needs "MID""#,
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"get","MID":"m","key":7}"#,
-            "not a message",
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"vote","last":[1,1]}"#,
-            r#"vote needs "term""#,
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"vote","term":1,"last":[1,1]}"#,
-            r#"vote needs "life""#,
-        ),
+        (r#"{"src":"1","dst":"0002","type":"get"}"#, "four hexadecimal digits"),
+        (r#"{"src":"0001","dst":"0002","type":"get","MID":"m"}"#, r#"get needs "key""#),
+        (r#"{"src":"0001","dst":"0002","type":"put","MID":"m","key":"k"}"#, r#"put needs "value""#),
+        (r#"{"src":"0001","dst":"0002","type":"get","key":"k"}"#, r#"get needs "MID""#),
+        (r#"{"src":"0001","dst":"0002","type":"get","MID":"m","key":7}"#, "not a message"),
+        (r#"{"src":"0001","dst":"0002","type":"vote","last":[1,1]}"#, r#"vote needs "term""#),
+        (r#"{"src":"0001","dst":"0002","type":"vote","term":1,"last":[1,1]}"#, r#"vote needs "life""#),
         (
             r#"{"src":"0001","dst":"0002","type":"vote","term":1,"life":1,"applied":1,"last":[1,1]}"#,
             r#"vote needs "settled""#,
         ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"vote","term":1,"life":4294967296,"last":[1,1]}"#,
-            "not a message",
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"vote","term":9007199254740992,"last":[1,1]}"#,
-            "beyond",
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"vote","term":-1,"last":[1,1]}"#,
-            "not a message",
-        ),
-        (
-            r#"{"src":"0001","dst":"0002","type":"gossip"}"#,
-            r#"unknown type "gossip""#,
-        ),
+        (r#"{"src":"0001","dst":"0002","type":"vote","term":1,"life":4294967296,"last":[1,1]}"#, "not a message"),
+        (r#"{"src":"0001","dst":"0002","type":"vote","term":9007199254740992,"last":[1,1]}"#, "beyond"),
+        (r#"{"src":"0001","dst":"0002","type":"vote","term":-1,"last":[1,1]}"#, "not a message"),
+        (r#"{"src":"0001","dst":"0002","type":"gossip"}"#, r#"unknown type "gossip""#),
     ] {
         let error = decode(text.as_bytes()).expect_err(text).to_string();
         assert!(error.contains(expected), "{text}: {error}");
@@ -386,12 +329,8 @@ fn a_message_takes_no_memory_but_what_is_kept_of_it() {
     }]);
     // Besides the strings, decoding an append allocates two vectors and one `Arc` for the put.
     let of_append = texts + 3;
-    let answer = Answer {
-        client: Id(0x20),
-        mid: "m".to_owned(),
-        leader: Id(0),
-        outcome: Outcome::Value("v".to_owned()),
-    };
+    let answer =
+        Answer { client: Id(0x20), mid: "m".to_owned(), leader: Id(0), outcome: Outcome::Value("v".to_owned()) };
 
     let put = put.to_string().into_bytes();
     assert_eq!(allocations(|| drop(decode(&put))), texts);
@@ -405,15 +344,8 @@ fn a_message_takes_no_memory_but_what_is_kept_of_it() {
 
 #[test]
 fn a_key_without_a_value_is_refused() {
-    let take_over = TakeOver {
-        from: Id(2),
-        by: Id(1),
-        after: Index(1),
-    };
-    let entry = Entry {
-        term: Term(1),
-        payload: Payload::Command(Command::TakeOver(take_over)),
-    };
+    let take_over = TakeOver { from: Id(2), by: Id(1), after: Index(1) };
+    let entry = Entry { term: Term(1), payload: Payload::Command(Command::TakeOver(take_over)) };
     let mut datagram = Vec::new();
     encode_peer_message(&mut datagram, Id(1), Id(2), &append_with(vec![entry]));
     assert!(decode(&datagram).is_ok());

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasekv::consensus::message::{
-    Append, AppendOutcome, AppendResponse, Receipt, SnapshotPart, SnapshotResponse, VoteRequest,
-    VoteResponse,
+    Append, AppendOutcome, AppendResponse, Receipt, SnapshotPart, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use leasekv::consensus::{Body, Entry, Incarnation, Index, LogId, Message, Payload, Term, Time};
 use leasekv::course::MAX_NUMBER;
@@ -37,19 +36,9 @@ fn log_id() -> impl Strategy<Value = LogId> {
 
 fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
-        (id(), id(), index()).prop_map(|(from, by, after)| Command::TakeOver(TakeOver {
-            from,
-            by,
-            after
-        })),
+        (id(), id(), index()).prop_map(|(from, by, after)| Command::TakeOver(TakeOver { from, by, after })),
         (any::<[String; 3]>(), id(), id()).prop_map(|([key, value, mid], client, answerer)| {
-            Command::Put(Arc::new(Put {
-                key,
-                value,
-                client,
-                mid,
-                answerer,
-            }))
+            Command::Put(Arc::new(Put { key, value, client, mid, answerer }))
         }),
     ]
 }
@@ -64,10 +53,7 @@ fn time() -> impl Strategy<Value = Time> {
 }
 
 fn vote_request() -> impl Strategy<Value = VoteRequest> {
-    (log_id(), any::<bool>()).prop_map(|(last, leader_suspected)| VoteRequest {
-        last,
-        leader_suspected,
-    })
+    (log_id(), any::<bool>()).prop_map(|(last, leader_suspected)| VoteRequest { last, leader_suspected })
 }
 
 fn vote_response() -> impl Strategy<Value = VoteResponse> {
@@ -96,31 +82,15 @@ fn append() -> impl Strategy<Value = Append<Command>> {
         prop::collection::vec(receipt(), 0..4),
         time(),
     );
-    parts.prop_map(
-        |(previous, entries, commit, flags, route, receipts, sent_at)| {
-            let [response_wanted, deferred, in_doubt] = flags;
-            Append {
-                previous,
-                entries,
-                commit,
-                response_wanted,
-                deferred,
-                in_doubt,
-                route,
-                receipts,
-                sent_at,
-            }
-        },
-    )
+    parts.prop_map(|(previous, entries, commit, flags, route, receipts, sent_at)| {
+        let [response_wanted, deferred, in_doubt] = flags;
+        Append { previous, entries, commit, response_wanted, deferred, in_doubt, route, receipts, sent_at }
+    })
 }
 
 fn append_response() -> impl Strategy<Value = AppendResponse> {
     let receipts = prop::collection::vec(receipt(), 0..4);
-    (receipts, index(), time()).prop_map(|(receipts, commit, sent_at)| AppendResponse {
-        receipts,
-        commit,
-        sent_at,
-    })
+    (receipts, index(), time()).prop_map(|(receipts, commit, sent_at)| AppendResponse { receipts, commit, sent_at })
 }
 
 fn snapshot_part() -> impl Strategy<Value = SnapshotPart> {
@@ -142,11 +112,7 @@ fn snapshot_part() -> impl Strategy<Value = SnapshotPart> {
 }
 
 fn snapshot_response() -> impl Strategy<Value = SnapshotResponse> {
-    (log_id(), index(), time()).prop_map(|(last, have, sent_at)| SnapshotResponse {
-        last,
-        have: have.0,
-        sent_at,
-    })
+    (log_id(), index(), time()).prop_map(|(last, have, sent_at)| SnapshotResponse { last, have: have.0, sent_at })
 }
 
 fn body() -> impl Strategy<Value = Body<Command>> {
@@ -164,23 +130,18 @@ fn body() -> impl Strategy<Value = Body<Command>> {
 }
 
 pub(crate) fn peer_message() -> impl Strategy<Value = PeerMessage> {
-    let message =
-        (term(), id(), incarnation(), body()).prop_map(|(term, leader, incarnation, body)| {
-            Message {
-                term,
-                leader,
-                incarnation,
-                body,
-            }
-        });
-    let report =
-        (index(), index(), index()).prop_map(|(applied, settled, forgotten)| AnswerReport {
-            applied,
-            settled,
-            forgotten,
-        });
-    (message, prop::option::of(report))
-        .prop_map(|(message, report)| PeerMessage { message, report })
+    let message = (term(), id(), incarnation(), body()).prop_map(|(term, leader, incarnation, body)| Message {
+        term,
+        leader,
+        incarnation,
+        body,
+    });
+    let report = (index(), index(), index()).prop_map(|(applied, settled, forgotten)| AnswerReport {
+        applied,
+        settled,
+        forgotten,
+    });
+    (message, prop::option::of(report)).prop_map(|(message, report)| PeerMessage { message, report })
 }
 
 /// JSON that resembles a message: the right keys with any values.
@@ -241,9 +202,6 @@ pub(crate) fn message_like_json() -> impl Strategy<Value = Value> {
         Just(json!([[1, "noop"], [2, {"take_over": {}}], [3, {"put": 7}]])),
         Just(json!([["0001", 7, {"matched": 3}], ["0002", 8, {"refused": []}]])),
     ];
-    prop::collection::hash_map(prop::sample::select(&KEYS[..]), value, 0..23).prop_map(|map| {
-        map.into_iter()
-            .map(|(key, value)| (key.to_owned(), value))
-            .collect()
-    })
+    prop::collection::hash_map(prop::sample::select(&KEYS[..]), value, 0..23)
+        .prop_map(|map| map.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
 }

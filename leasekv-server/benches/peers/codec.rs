@@ -61,12 +61,7 @@ impl BlockingClient {
         socket.set_read_timeout(Some(timeout))?;
         let mut output = Vec::new();
         codec.open(&mut output);
-        Ok(BlockingClient {
-            socket,
-            codec,
-            input: Vec::new(),
-            output,
-        })
+        Ok(BlockingClient { socket, codec, input: Vec::new(), output })
     }
 
     /// Sets a key to [`VALUE`], and waits for the response.

@@ -30,14 +30,8 @@ impl Codec for Add {
     fn put(&mut self, element: &[u8], to: &mut Vec<u8>) {
         let (key, score) = (&element[14..], &element[8..14]);
         let (command, arguments): (&[u8], &[&[u8]]) = match self {
-            Add::Hash => (
-                b"*4\r\n$4\r\nHSET",
-                &[b"$2", key, b"$16", element, b"$256", &VALUE],
-            ),
-            Add::SortedSet => (
-                b"*4\r\n$4\r\nZADD",
-                &[b"$2", key, b"$6", score, b"$16", element],
-            ),
+            Add::Hash => (b"*4\r\n$4\r\nHSET", &[b"$2", key, b"$16", element, b"$256", &VALUE]),
+            Add::SortedSet => (b"*4\r\n$4\r\nZADD", &[b"$2", key, b"$6", score, b"$16", element]),
             Add::List => (b"*3\r\n$5\r\nLPUSH", &[b"$2", key, b"$256", &VALUE]),
             Add::Set => (b"*3\r\n$4\r\nSADD", &[b"$2", key, b"$16", element]),
         };
@@ -57,19 +51,8 @@ impl Codec for Add {
 }
 
 pub(crate) fn measure(duration: Duration, table: &mut Table) {
-    let load = Load {
-        is_put: true,
-        connections: 64,
-        pipeline: 16,
-        keys: ELEMENTS,
-        until: Until::Elapsed(duration),
-    };
-    for (name, add) in [
-        ("HSET", Add::Hash),
-        ("ZADD", Add::SortedSet),
-        ("LPUSH", Add::List),
-        ("SADD", Add::Set),
-    ] {
+    let load = Load { is_put: true, connections: 64, pipeline: 16, keys: ELEMENTS, until: Until::Elapsed(duration) };
+    for (name, add) in [("HSET", Add::Hash), ("ZADD", Add::SortedSet), ("LPUSH", Add::List), ("SADD", Add::Set)] {
         let mut rounds = vec![(Kind::Leasekv, Vec::new()), (Kind::RedisSynced, Vec::new())];
         rounds.retain(|(kind, _)| kind.is_installed());
         for _ in 0..ROUNDS {
@@ -77,17 +60,12 @@ pub(crate) fn measure(duration: Duration, table: &mut Table) {
                 measured.push(System::start(*kind).load_with(&load, || Box::new(add)));
             }
         }
-        let medians = rounds
-            .iter()
-            .map(|(kind, all)| (*kind, Measurement::median(all)));
+        let medians = rounds.iter().map(|(kind, all)| (*kind, Measurement::median(all)));
         let all: Vec<_> = medians.collect();
         let what = format!("{name}/s, 64 connections, pipelines of 16");
         let rates = figures(&all, |it| it.per_second);
         table.ratio_at_least(&what, &rates, &[(Kind::RedisSynced, 0.5)]);
         table.plain("  p99 of a pipeline, ms", &figures(&all, |it| it.p99_ms));
-        table.plain(
-            "  processor time a command, µs",
-            &figures(&all, |it| it.cpu_us),
-        );
+        table.plain("  processor time a command, µs", &figures(&all, |it| it.cpu_us));
     }
 }

@@ -53,37 +53,23 @@ pub(crate) fn measure(systems: &mut [System], seconds: Duration, table: &mut Tab
 
     fill(systems, MAX_KEYS);
     wait_until_idle();
-    let sizes: Vec<(Kind, f64)> = systems
-        .iter()
-        .map(|system| (system.kind, system.memory(0) as f64 / f64::from(1 << 20)))
-        .collect();
+    let sizes: Vec<(Kind, f64)> =
+        systems.iter().map(|system| (system.kind, system.memory(0) as f64 / f64::from(1 << 20))).collect();
     let others = [(Kind::RedisLogged, 1.2)];
     table.ratio_at_most("memory with 10 million keys, MiB", &sizes, &others);
     let many = rates(systems, MAX_KEYS);
     table.plain("puts/s in pipelines, 10 million keys", &many);
-    let shares: Vec<(Kind, f64)> = many
-        .iter()
-        .zip(&few)
-        .map(|((kind, many), (_, few))| (*kind, many / few))
-        .collect();
+    let shares: Vec<(Kind, f64)> = many.iter().zip(&few).map(|((kind, many), (_, few))| (*kind, many / few)).collect();
     table.value_at_least("  over those with 1 million", &shares, 0.7);
 
-    let system = systems
-        .iter_mut()
-        .find(|system| system.kind == Kind::LeasekvAlone);
+    let system = systems.iter_mut().find(|system| system.kind == Kind::LeasekvAlone);
     if let Some(system) = system {
         measure_snapshot_latency(system, table);
     }
 }
 
 fn puts(keys: u64, until: Until) -> Load {
-    Load {
-        is_put: true,
-        connections: 64,
-        pipeline: 16,
-        keys,
-        until,
-    }
+    Load { is_put: true, connections: 64, pipeline: 16, keys, until }
 }
 
 /// Waits until background work is done and the disk is synced, so that leftover writes do not slow down the next

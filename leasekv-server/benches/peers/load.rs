@@ -177,8 +177,7 @@ pub(crate) fn run(
             socket.set_nonblocking(true)?;
             let mut socket = TcpStream::from_std(socket);
             let both = Interest::READABLE | Interest::WRITABLE;
-            poll.registry()
-                .register(&mut socket, Token(position), both)?;
+            poll.registry().register(&mut socket, Token(position), both)?;
             Ok(socket)
         });
         let mut connection = Connection {
@@ -235,9 +234,7 @@ pub(crate) fn run(
     times_us.sort_unstable();
     let quantile = |at: f64| {
         let position = (times_us.len().saturating_sub(1) as f64 * at) as usize;
-        times_us
-            .get(position)
-            .map_or(f64::NAN, |us| f64::from(*us) / 1_000.0)
+        times_us.get(position).map_or(f64::NAN, |us| f64::from(*us) / 1_000.0)
     };
     Ok(Measurement {
         per_second: answers as f64 / counted_from.elapsed().as_secs_f64(),

@@ -36,9 +36,7 @@ use load::{Load, Measurement, Until};
 use systems::{Kind, System};
 use table::Table;
 
-const PARTS: [&str; 7] = [
-    "puts", "gets", "pipeline", "outage", "memory", "large", "requests",
-];
+const PARTS: [&str; 7] = ["puts", "gets", "pipeline", "outage", "memory", "large", "requests"];
 /// The number of measurements of each system.
 const ROUNDS: usize = 5;
 /// The number of keys in each benchmark, except for the `memory` and `large` benchmarks.
@@ -90,10 +88,7 @@ fn main() {
         large::measure(&mut start(SYSTEMS), duration, &mut table);
         tables.push(table);
     }
-    tables.push(requests::measure(
-        |part| names("requests") || names(part),
-        duration,
-    ));
+    tables.push(requests::measure(|part| names("requests") || names(part), duration));
     for table in tables.iter().filter(|table| !table.is_empty()) {
         println!("{table}");
     }
@@ -105,11 +100,7 @@ fn start(kinds: &[Kind]) -> Vec<System> {
     let is_installed = |kind: &&Kind| {
         let is_installed = kind.is_installed();
         if !is_installed {
-            println!(
-                "{}: left out, {} is not installed",
-                kind.name(),
-                kind.program()
-            );
+            println!("{}: left out, {} is not installed", kind.name(), kind.program());
         }
         is_installed
     };
@@ -127,8 +118,7 @@ fn load_average() -> String {
 
 /// Puts the same load on these systems in several rounds. Returns the medians of each system's results.
 fn compare(systems: &mut [System], kinds: &[Kind], load: &Load) -> Vec<(Kind, Measurement)> {
-    let mut all: Vec<(Kind, Vec<Measurement>)> =
-        kinds.iter().map(|kind| (*kind, Vec::new())).collect();
+    let mut all: Vec<(Kind, Vec<Measurement>)> = kinds.iter().map(|kind| (*kind, Vec::new())).collect();
     for _ in 0..ROUNDS {
         for (kind, measured) in &mut all {
             let system = systems.iter_mut().find(|system| system.kind == *kind);
@@ -138,26 +128,17 @@ fn compare(systems: &mut [System], kinds: &[Kind], load: &Load) -> Vec<(Kind, Me
         }
     }
     let all = all.into_iter().filter(|(_, measured)| !measured.is_empty());
-    all.map(|(kind, measured)| (kind, Measurement::median(&measured)))
-        .collect()
+    all.map(|(kind, measured)| (kind, Measurement::median(&measured))).collect()
 }
 
 /// Selects one of the measured figures of each system.
 fn figures(all: &[(Kind, Measurement)], figure: impl Fn(&Measurement) -> f64) -> Vec<(Kind, f64)> {
-    all.iter()
-        .map(|(kind, measured)| (*kind, figure(measured)))
-        .collect()
+    all.iter().map(|(kind, measured)| (*kind, figure(measured))).collect()
 }
 
 fn puts(systems: &mut [System], duration: Duration, table: &mut Table) {
     for (connections, wanted) in [(1, 2.5), (64, 6.0), (256, 7.0)] {
-        let load = Load {
-            is_put: true,
-            connections,
-            pipeline: 1,
-            keys: KEYS,
-            until: Until::Elapsed(duration),
-        };
+        let load = Load { is_put: true, connections, pipeline: 1, keys: KEYS, until: Until::Elapsed(duration) };
         let all = compare(systems, &[Kind::Leasekv, Kind::Etcd], &load);
         let what = match connections {
             1 => "1 connection".to_owned(),
@@ -177,13 +158,7 @@ fn gets(systems: &mut [System], duration: Duration, table: &mut Table) {
     for system in systems.iter_mut().filter(|it| kinds.contains(&it.kind)) {
         system.fill(KEYS);
     }
-    let load = Load {
-        is_put: false,
-        connections: 64,
-        pipeline: 1,
-        keys: KEYS,
-        until: Until::Elapsed(duration),
-    };
+    let load = Load { is_put: false, connections: 64, pipeline: 1, keys: KEYS, until: Until::Elapsed(duration) };
     let all = compare(systems, &kinds, &load);
     let wanted = [(Kind::Etcd, 6.0), (Kind::Redis, 0.9)];
     let rates = figures(&all, |it| it.per_second);
@@ -193,13 +168,7 @@ fn gets(systems: &mut [System], duration: Duration, table: &mut Table) {
 }
 
 fn pipelines(systems: &mut [System], duration: Duration, table: &mut Table) {
-    let load = Load {
-        is_put: true,
-        connections: 64,
-        pipeline: 16,
-        keys: KEYS,
-        until: Until::Elapsed(duration),
-    };
+    let load = Load { is_put: true, connections: 64, pipeline: 16, keys: KEYS, until: Until::Elapsed(duration) };
     let all = compare(systems, &[Kind::Leasekv, Kind::RedisSynced], &load);
     let rates = figures(&all, |it| it.per_second);
     let what = "puts/s, 64 connections, pipelines of 16";

@@ -27,11 +27,7 @@ pub(crate) fn measure(systems: &mut [System], table: &mut Table) {
             (kind, size as f64 / f64::from(1 << 20))
         })
         .collect();
-    table.ratio_at_most(
-        "memory of a server with 1,000,000 keys, MiB",
-        &sizes,
-        &[(Kind::Redis, 1.3)],
-    );
+    table.ratio_at_most("memory of a server with 1,000,000 keys, MiB", &sizes, &[(Kind::Redis, 1.3)]);
 }
 
 fn max_memory(system: &System) -> u64 {

@@ -35,19 +35,11 @@ fn compare(systems: &mut [System], fault: Fault, name: &str, wanted_ms: f64, tab
             outages.push(outage(system, fault).as_secs_f64() * 1_000.0);
         }
     }
-    let medians: Vec<(Kind, f64)> = all
-        .iter()
-        .map(|(kind, outages)| (*kind, median(outages.iter().copied())))
-        .collect();
-    let longest: Vec<(Kind, f64)> = all
-        .iter()
-        .map(|(kind, outages)| (*kind, outages.iter().copied().fold(0.0, f64::max)))
-        .collect();
-    table.value_at_most(
-        &format!("outage after {name} of the leader, median, ms"),
-        &medians,
-        wanted_ms,
-    );
+    let medians: Vec<(Kind, f64)> =
+        all.iter().map(|(kind, outages)| (*kind, median(outages.iter().copied()))).collect();
+    let longest: Vec<(Kind, f64)> =
+        all.iter().map(|(kind, outages)| (*kind, outages.iter().copied().fold(0.0, f64::max))).collect();
+    table.value_at_most(&format!("outage after {name} of the leader, median, ms"), &medians, wanted_ms);
     table.value_at_most(&format!("  the longest of {KILLS}, ms"), &longest, 1_000.0);
 }
 
@@ -75,16 +67,8 @@ fn outage(system: &mut System, fault: Fault) -> Duration {
         let killed_at = Instant::now();
         fault(system, leader);
         *shared.dead_at.lock().expect("nobody panics") = Some(Instant::now());
-        while shared
-            .acknowledged_at
-            .lock()
-            .expect("nobody panics")
-            .is_none()
-        {
-            assert!(
-                killed_at.elapsed() < Duration::from_secs(60),
-                "no new leader"
-            );
+        while shared.acknowledged_at.lock().expect("nobody panics").is_none() {
+            assert!(killed_at.elapsed() < Duration::from_secs(60), "no new leader");
             thread::sleep(Duration::from_millis(1));
         }
         shared.is_over.store(true, Ordering::Relaxed);

@@ -44,9 +44,7 @@ fn medians<const N: usize>(
     rounds: usize,
     mut measure: impl FnMut(&mut System) -> [f64; N],
 ) -> [Vec<(Kind, f64)>; N] {
-    let all: Vec<Vec<[f64; N]>> = (0..rounds)
-        .map(|_| systems.iter_mut().map(&mut measure).collect())
-        .collect();
+    let all: Vec<Vec<[f64; N]>> = (0..rounds).map(|_| systems.iter_mut().map(&mut measure).collect()).collect();
     std::array::from_fn(|figure| {
         let of = |position: usize| median(all.iter().map(|round| round[position][figure]));
         let kinds = systems.iter().map(|system| system.kind).enumerate();
@@ -59,10 +57,7 @@ fn medians<const N: usize>(
 fn run_jobs(system: &System, task: &str, jobs: u32) -> [f64; 2] {
     let port = system.addresses[system.leader()].port();
     let output = Command::new("node")
-        .arg(concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/benches/peers/queues.js"
-        ))
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/benches/peers/queues.js"))
         .args([task, &port.to_string(), &jobs.to_string()])
         .stderr(Stdio::inherit())
         .output();
@@ -130,13 +125,8 @@ impl Codec for Mixed {
 fn mixed(peer: Kind, duration: Duration, table: &mut Table) {
     let mut systems = start(&[Kind::Leasekv, peer]);
     for pipeline in [1, 16] {
-        let load = Load {
-            is_put: true,
-            connections: CONNECTIONS,
-            pipeline,
-            keys: KEYS,
-            until: Until::Elapsed(duration / 2),
-        };
+        let load =
+            Load { is_put: true, connections: CONNECTIONS, pipeline, keys: KEYS, until: Until::Elapsed(duration / 2) };
         let [rates, shares] = medians(&mut systems, ROUNDS, |system| {
             let plain = system.load(&load).per_second;
             let mixed = system.load_with(&load, || Box::new(Mixed));
@@ -155,11 +145,7 @@ fn long_queues(peer: Kind, _: Duration, table: &mut Table) {
         ("due", JOBS, "due jobs of 700 bytes that a script moves"),
         ("drain", JOBS, "BullMQ jobs that drain() removes"),
         ("getJobs", JOBS, "BullMQ jobs that getJobs() returns"),
-        (
-            "removeOnComplete",
-            JOBS,
-            "BullMQ jobs that removeOnComplete removes",
-        ),
+        ("removeOnComplete", JOBS, "BullMQ jobs that removeOnComplete removes"),
         ("flow", 700, "children of a BullMQ flow that complete"),
     ] {
         let mut systems = start(&[Kind::Leasekv, peer]);
@@ -177,13 +163,7 @@ fn long_queues(peer: Kind, _: Duration, table: &mut Table) {
 /// Sets each of a million keys twice. The amount of work is fixed, so that it always includes the same snapshots.
 fn processor(peer: Kind, _: Duration, table: &mut Table) {
     const PASSES: u64 = 2;
-    let load = Load {
-        is_put: true,
-        connections: CONNECTIONS,
-        pipeline: 16,
-        keys: 1_000_000,
-        until: Until::EachKey,
-    };
+    let load = Load { is_put: true, connections: CONNECTIONS, pipeline: 16, keys: 1_000_000, until: Until::EachKey };
     let [times] = medians(&mut start(&[Kind::Leasekv, peer]), 1, |system| {
         let before = system.processor_time();
         for _ in 0..PASSES {

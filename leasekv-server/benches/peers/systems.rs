@@ -21,9 +21,8 @@ use crate::resp::Resp;
 /// The timeout for an election, a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The leasekv-server to measure: the program in the variable `BENCH_SERVER`, or else the one that Cargo has built.
-static SERVER: LazyLock<String> = LazyLock::new(|| {
-    std::env::var("BENCH_SERVER").unwrap_or(env!("CARGO_BIN_EXE_leasekv-server").to_owned())
-});
+static SERVER: LazyLock<String> =
+    LazyLock::new(|| std::env::var("BENCH_SERVER").unwrap_or(env!("CARGO_BIN_EXE_leasekv-server").to_owned()));
 
 /// A system to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,9 +122,7 @@ impl System {
     fn spawn(&self, position: usize) -> Child {
         let named = |addresses: &[SocketAddr], scheme: &str| {
             let named = addresses.iter().zip(1..);
-            let named: Vec<String> = named
-                .map(|(address, id)| format!("{id}={scheme}{address}"))
-                .collect();
+            let named: Vec<String> = named.map(|(address, id)| format!("{id}={scheme}{address}")).collect();
             named.join(",")
         };
         let (address, peer_address) = (self.addresses[position], self.peer_addresses[position]);
@@ -142,10 +139,7 @@ impl System {
                     .arg(&data);
             }
             Kind::Etcd => {
-                let (address, peer_address) = (
-                    format!("http://{address}"),
-                    format!("http://{peer_address}"),
-                );
+                let (address, peer_address) = (format!("http://{address}"), format!("http://{peer_address}"));
                 command
                     .args(["--name", &id, "--initial-cluster"])
                     .arg(named(&self.peer_addresses, "http://"))
@@ -172,10 +166,7 @@ impl System {
                     .arg(&data);
             }
         }
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().expect("it is installed")
     }
 
@@ -194,19 +185,13 @@ impl System {
 
     fn leads(&self, position: usize) -> bool {
         let (request, leader_marker) = match self.kind {
-            Kind::Leasekv | Kind::LeasekvAlone => {
-                ("INFO replication\r\nQUIT\r\n", "raft_role:leader")
-            }
-            Kind::Etcd => (
-                "GET /metrics HTTP/1.0\r\n\r\n",
-                "\netcd_server_is_leader 1\n",
-            ),
+            Kind::Leasekv | Kind::LeasekvAlone => ("INFO replication\r\nQUIT\r\n", "raft_role:leader"),
+            Kind::Etcd => ("GET /metrics HTTP/1.0\r\n\r\n", "\netcd_server_is_leader 1\n"),
             Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced => {
                 ("INFO replication\r\nQUIT\r\n", "role:master")
             }
         };
-        self.ask(position, request)
-            .is_ok_and(|answer| answer.contains(leader_marker))
+        self.ask(position, request).is_ok_and(|answer| answer.contains(leader_marker))
     }
 
     /// The term of leasekv's leader, which grows with each election. It is 0 for Redis and Valkey.
@@ -239,11 +224,7 @@ impl System {
     }
 
     /// Benchmarks the leader like [`System::load`], but with custom requests, encoded by the codecs from `new_codec`.
-    pub(crate) fn load_with(
-        &mut self,
-        load: &Load,
-        new_codec: impl Fn() -> Box<dyn Codec>,
-    ) -> Measurement {
+    pub(crate) fn load_with(&mut self, load: &Load, new_codec: impl Fn() -> Box<dyn Codec>) -> Measurement {
         for _ in 0..5 {
             let address = self.addresses[self.leader()];
             let before = self.processor_time();
@@ -266,13 +247,7 @@ impl System {
 
     pub(crate) fn fill(&mut self, keys: u64) {
         let pipeline = if self.kind == Kind::Etcd { 1 } else { 16 };
-        self.load(&Load {
-            is_put: true,
-            connections: 64,
-            pipeline,
-            keys,
-            until: Until::EachKey,
-        });
+        self.load(&Load { is_put: true, connections: 64, pipeline, keys, until: Until::EachKey });
     }
 
     /// The total processor time of all servers.
@@ -284,10 +259,7 @@ impl System {
             // Read the user time and the kernel time. Count the fields from the `)` that ends the program's name,
             // because the name may contain spaces.
             let fields = stat.rsplit(')').next().unwrap_or_default().split(' ');
-            let ticks = fields
-                .skip(12)
-                .take(2)
-                .filter_map(|it| it.parse::<u64>().ok());
+            let ticks = fields.skip(12).take(2).filter_map(|it| it.parse::<u64>().ok());
             ticks.sum::<u64>()
         });
         Duration::from_millis(ticks.sum::<u64>() * 1_000 / TICKS_PER_SECOND)

@@ -42,23 +42,13 @@ impl Table {
 
     /// Adds a row of results. For each `(system, factor)` in `wanted`, leasekv's result should be at least `factor`
     /// times that system's result.
-    pub(crate) fn ratio_at_least(
-        &mut self,
-        what: &str,
-        figures: &[(Kind, f64)],
-        wanted: &[(Kind, f64)],
-    ) {
+    pub(crate) fn ratio_at_least(&mut self, what: &str, figures: &[(Kind, f64)], wanted: &[(Kind, f64)]) {
         self.ratio_row(what, figures, wanted, "at least");
     }
 
     /// Adds a row of results. For each `(system, factor)` in `wanted`, leasekv's result should be at most `factor`
     /// times that system's result.
-    pub(crate) fn ratio_at_most(
-        &mut self,
-        what: &str,
-        figures: &[(Kind, f64)],
-        wanted: &[(Kind, f64)],
-    ) {
+    pub(crate) fn ratio_at_most(&mut self, what: &str, figures: &[(Kind, f64)], wanted: &[(Kind, f64)]) {
         self.ratio_row(what, figures, wanted, "at most");
     }
 

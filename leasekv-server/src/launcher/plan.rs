@@ -42,17 +42,14 @@ impl Plan {
     ///
     /// An error message: an option is unknown, or its value or a port cannot be used.
     pub fn read(arguments: Vec<String>) -> Result<Plan, String> {
-        let given =
-            GivenOptions::default().parse_arguments(arguments.into_iter(), LAUNCHER_OPTIONS)?;
+        let given = GivenOptions::default().parse_arguments(arguments.into_iter(), LAUNCHER_OPTIONS)?;
         let number = |name: &str, range: std::ops::RangeInclusive<u16>| {
             let Some(value) = given.get(name) else {
                 return Ok(None);
             };
             let number = value.parse().ok().filter(|number| range.contains(number));
             let (first, last) = (range.start(), range.end());
-            number
-                .map(Some)
-                .ok_or_else(|| format!("--{name} {value}: expected {first} to {last}"))
+            number.map(Some).ok_or_else(|| format!("--{name} {value}: expected {first} to {last}"))
         };
         let count = number("replicas", 1..=9)?.unwrap_or(3);
         let addresses = match number("port", 1..=65_000)? {
@@ -65,9 +62,7 @@ impl Plan {
                 addresses
             }
             None => {
-                let mut groups = (7_001..60_000)
-                    .step_by(10)
-                    .map(|port| addresses(port, count));
+                let mut groups = (7_001..60_000).step_by(10).map(|port| addresses(port, count));
                 let free = groups.find(|group| group.iter().all(|address| is_free(*address)));
                 free.ok_or("no free ports from 7001 on")?
             }
@@ -84,9 +79,7 @@ impl Plan {
 
 fn addresses(port: u16, count: u16) -> Vec<SocketAddr> {
     let ports = port..port + count;
-    ports
-        .map(|port| (Ipv4Addr::LOCALHOST, port).into())
-        .collect()
+    ports.map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect()
 }
 
 fn is_free(address: SocketAddr) -> bool {
@@ -112,10 +105,7 @@ mod tests {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let port = taken.local_addr().expect("it has one").port().min(65_000);
         let problem = plan(&format!("--replicas 1 --port {port}")).expect_err("in use");
-        assert!(
-            problem.contains(&format!("127.0.0.1:{port} is in use")),
-            "{problem}"
-        );
+        assert!(problem.contains(&format!("127.0.0.1:{port} is in use")), "{problem}");
         let problem = plan("--replicas 10").expect_err("too many");
         assert_eq!(problem, "--replicas 10: expected 1 to 9");
     }

@@ -31,17 +31,10 @@ impl Server {
     /// # Errors
     ///
     /// If a directory or a file cannot be created, or the program cannot be started.
-    pub fn start(
-        program: &Path,
-        number: usize,
-        addresses: &[SocketAddr],
-        directory: &Path,
-    ) -> io::Result<Server> {
+    pub fn start(program: &Path, number: usize, addresses: &[SocketAddr], directory: &Path) -> io::Result<Server> {
         let address = addresses[number - 1];
         let peers = addresses.iter().zip(1..);
-        let peers: Vec<String> = peers
-            .map(|(address, id)| format!("{id}={address}"))
-            .collect();
+        let peers: Vec<String> = peers.map(|(address, id)| format!("{id}={address}")).collect();
         let data = directory.join(number.to_string());
         fs::create_dir_all(&data)?;
         let log = directory.join(format!("{number}.log"));
@@ -61,12 +54,7 @@ impl Server {
         if cfg!(target_os = "linux") {
             command.arg("--end-with-parent");
         }
-        Ok(Server {
-            number,
-            address,
-            log,
-            child: command.spawn()?,
-        })
+        Ok(Server { number, address, log, child: command.spawn()? })
     }
 
     pub fn pid(&self) -> u32 {

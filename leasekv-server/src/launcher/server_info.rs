@@ -25,9 +25,7 @@ impl ServerInfo {
         let mut reader = BufReader::new(stream);
         let mut head = String::new();
         reader.read_line(&mut head)?;
-        let length = head
-            .strip_prefix('$')
-            .and_then(|length| length.trim().parse().ok());
+        let length = head.strip_prefix('$').and_then(|length| length.trim().parse().ok());
         let length: u64 = length.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, head))?;
         let mut text = String::new();
         reader.take(length).read_to_string(&mut text)?;
@@ -36,11 +34,7 @@ impl ServerInfo {
 
     fn parse(text: &str) -> ServerInfo {
         let pairs = text.lines().filter_map(|line| line.split_once(':'));
-        ServerInfo(
-            pairs
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
-        )
+        ServerInfo(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
     /// The value of a field; `-` if there is no such field.

@@ -19,10 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs `./run cluster` with these arguments, and returns its exit status.
 pub fn main(arguments: Vec<String>) -> ExitCode {
-    if arguments
-        .iter()
-        .any(|argument| argument == "--help" || argument == "-h")
-    {
+    if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
         print(&plan::help());
         return ExitCode::SUCCESS;
     }
@@ -64,9 +61,7 @@ fn run(plan: &Plan) -> Result<(), String> {
     watch(&mut servers, &stop);
     processes::stop_all(&mut servers);
     if plan.is_kept {
-        print(&format!(
-            "\nAll servers have stopped. Their data is in {directory}.\n"
-        ));
+        print(&format!("\nAll servers have stopped. Their data is in {directory}.\n"));
         return Ok(());
     }
     let removed = fs::remove_dir_all(&plan.directory);
@@ -78,9 +73,8 @@ fn run(plan: &Plan) -> Result<(), String> {
 /// Waits up to five seconds until all servers know the leader. Before that, their status is not worth showing.
 fn await_leader(servers: &[Server], stop: &AtomicBool) {
     let until = Instant::now() + Duration::from_secs(5);
-    let knows = |server: &Server| {
-        ServerInfo::fetch(server.address).is_ok_and(|seen| !seen.text("leader").starts_with('-'))
-    };
+    let knows =
+        |server: &Server| ServerInfo::fetch(server.address).is_ok_and(|seen| !seen.text("leader").starts_with('-'));
     while !servers.iter().all(knows) && Instant::now() < until && !stop.load(Ordering::Relaxed) {
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -109,17 +103,11 @@ fn watch(servers: &mut [Server], stop: &AtomicBool) {
                 // A counter's rate can only be computed if the previous poll succeeded. After a failed poll, the term
                 // reads as 0.
                 let is_known = last.number("term") > 0;
-                if is_known {
-                    (more as f64 / seconds).round()
-                } else {
-                    0.0
-                }
+                if is_known { (more as f64 / seconds).round() } else { 0.0 }
             };
             let (commits, requests) = (rate("commit_index"), rate("total_commands_processed"));
             let lease = info.number("lease_ms");
-            let line = format!(
-                "{state}  lease {lease:>3} ms  {commits:>6} commits/s  {requests:>7} requests/s"
-            );
+            let line = format!("{state}  lease {lease:>3} ms  {commits:>6} commits/s  {requests:>7} requests/s");
             match is_terminal {
                 true => text += &format!("{line}\x1b[K\n"),
                 false if state != *last_state => text += &format!("{state}\n"),

@@ -131,10 +131,7 @@ impl Batch {
 
     /// Returns the batch's metadata records in order.
     fn records(&self) -> impl Iterator<Item = Record> {
-        self.split()
-            .expect("it was checked on arrival")
-            .0
-            .into_iter()
+        self.split().expect("it was checked on arrival").0.into_iter()
     }
 
     /// Applies this batch's timestamp and metadata records to `clock`. Keys expire by that clock, which only log
@@ -187,20 +184,13 @@ impl Batch {
     pub(super) fn with_outcome(&self, parts: Vec<Vec<u8>>) -> VecDeque<Batch> {
         let last = parts.len() as u64 - 1;
         let batches = (0..).zip(parts).map(|(earlier, part)| {
-            let mut records = if earlier == 0 {
-                self.requests.to_vec()
-            } else {
-                Vec::new()
-            };
+            let mut records = if earlier == 0 { self.requests.to_vec() } else { Vec::new() };
             if earlier < last {
                 Record::Part(earlier).pack(&mut records);
             } else if earlier > 0 {
                 Record::LastPart(earlier).pack(&mut records);
             }
-            Batch {
-                at_ms: self.at_ms,
-                requests: [records, part].concat().into(),
-            }
+            Batch { at_ms: self.at_ms, requests: [records, part].concat().into() }
         });
         batches.collect()
     }
@@ -247,8 +237,8 @@ impl consensus::Command for Batch {
         while !rest.is_empty() {
             let (args, after) = unpack(rest)?;
             let (_, args) = split_prefix(&args);
-            let spec = find_write(args[0])
-                .ok_or_else(|| format!("{:?} is no write", String::from_utf8_lossy(args[0])))?;
+            let spec =
+                find_write(args[0]).ok_or_else(|| format!("{:?} is no write", String::from_utf8_lossy(args[0])))?;
             if spec.command == Command::Exec {
                 transaction::check(args)?;
             }
@@ -265,13 +255,8 @@ impl Storable for Batch {
     }
 
     fn read(bytes: &[u8]) -> Result<Batch, String> {
-        let (at_ms, requests) = bytes
-            .split_first_chunk()
-            .ok_or_else(|| format!("a batch of {} bytes", bytes.len()))?;
-        Ok(Batch {
-            at_ms: u64::from_le_bytes(*at_ms),
-            requests: requests.into(),
-        })
+        let (at_ms, requests) = bytes.split_first_chunk().ok_or_else(|| format!("a batch of {} bytes", bytes.len()))?;
+        Ok(Batch { at_ms: u64::from_le_bytes(*at_ms), requests: requests.into() })
     }
 }
 
@@ -285,10 +270,7 @@ mod tests {
         let mut bytes = Vec::new();
         records.iter().for_each(|record| record.pack(&mut bytes));
         requests.iter().for_each(|words| pack(words, &mut bytes));
-        Batch {
-            at_ms: 5_000,
-            requests: bytes.into(),
-        }
+        Batch { at_ms: 5_000, requests: bytes.into() }
     }
 
     fn check(batch: &Batch) -> Result<(), String> {
@@ -305,10 +287,7 @@ mod tests {
         assert_eq!(requests, [set, set]);
         let mut clock = Clock::default();
         batch.update_clock(&mut clock);
-        assert_eq!(
-            (clock.version(), clock.ms(), clock.unix_ms()),
-            (2, 5_000, 8_000)
-        );
+        assert_eq!((clock.version(), clock.ms(), clock.unix_ms()), (2, 5_000, 8_000));
     }
 
     #[test]
@@ -330,11 +309,7 @@ mod tests {
         let addressed = batch(&[Record::WallClock(8_000)], &[set, set]);
         assert_eq!(check(&addressed), Ok(()));
         assert_eq!(addressed.requests().count(), 2);
-        for wrong in [
-            &[&b"#7"[..], b"get", b"a"][..],
-            &[b"#7"],
-            &[b"#16", b"del", b"a"],
-        ] {
+        for wrong in [&[&b"#7"[..], b"get", b"a"][..], &[b"#7"], &[b"#16", b"del", b"a"]] {
             assert!(check(&batch(&[], &[wrong])).is_err(), "{wrong:?}");
         }
     }
@@ -361,14 +336,8 @@ mod tests {
             "this has version 6 of the log's contents, and this program reads versions up to 5: a newer one is needed"
         );
         let unknown = batch(&[], &[&[b"#lease", b"12345678"]]);
-        assert_eq!(
-            check(&unknown).expect_err("a later record"),
-            "unknown record \"#lease\""
-        );
+        assert_eq!(check(&unknown).expect_err("a later record"), "unknown record \"#lease\"");
         let misplaced = batch(&[], &[&[b"del", b"a"], &[WALL_CLOCK, b"12345678"]]);
-        assert_eq!(
-            check(&misplaced).expect_err("no command"),
-            "\"#day\" is no write"
-        );
+        assert_eq!(check(&misplaced).expect_err("no command"), "\"#day\" is no write");
     }
 }

@@ -55,8 +55,7 @@ impl Blocked {
     pub(super) fn assign_position(&mut self, request: &Request) {
         self.last_position += 1;
         self.woken.remove(&request.connection);
-        self.positions
-            .insert(request.connection, (self.last_position, request.arrived_at));
+        self.positions.insert(request.connection, (self.last_position, request.arrived_at));
     }
 
     /// Cancels a connection's wait. Returns its waiting request, if any.
@@ -73,42 +72,21 @@ impl Blocked {
 
     /// Handles the reply to a command such as `BLPOP`. If the command found no data and has not been
     /// cancelled, puts the request in the wait queue and returns `true`.
-    pub(super) fn note_run(
-        &mut self,
-        request: Request,
-        wait: BlockingRequest,
-        reply: Shape,
-    ) -> bool {
+    pub(super) fn note_run(&mut self, request: Request, wait: BlockingRequest, reply: Shape) -> bool {
         // A key of another type is an error only when the request arrives. Later it is just a key without data.
         let woken = self.woken.remove(&request.connection);
         let is_empty = reply == Shape::Null
-            || woken.is_some()
-                && !has_destination(request.spec)
-                && wait.group.is_empty()
-                && reply == Shape::WrongType;
+            || woken.is_some() && !has_destination(request.spec) && wait.group.is_empty() && reply == Shape::WrongType;
         let wait = woken.unwrap_or(wait);
         // This command may have left data in its keys, so recheck the other requests that are blocked on them.
         self.note_changes(wait.keys.iter().copied().map(Some));
-        let Some(&(position, since)) = self.positions.get(&request.connection).filter(|_| is_empty)
-        else {
+        let Some(&(position, since)) = self.positions.get(&request.connection).filter(|_| is_empty) else {
             return false;
         };
-        let until = if wait.timeout.is_zero() {
-            Time::NEVER
-        } else {
-            since + wait.timeout
-        };
-        self.by_key
-            .extend(wait.keys.iter().map(|key| (*key, position)));
+        let until = if wait.timeout.is_zero() { Time::NEVER } else { since + wait.timeout };
+        self.by_key.extend(wait.keys.iter().map(|key| (*key, position)));
         self.by_timeout.insert((until, position));
-        self.waiters.insert(
-            position,
-            Waiter {
-                request,
-                wait,
-                until,
-            },
-        );
+        self.waiters.insert(position, Waiter { request, wait, until });
         true
     }
 
@@ -155,9 +133,7 @@ impl Blocked {
                 // Skip this request if:
                 // - it waits on several keys, and was already checked under another key, or
                 // - an identical request has just found no data (common among the idle workers of a job queue).
-                if wait.keys.len() > 1 && !examined.insert(*position)
-                    || unserved == Some(&wait.request)
-                {
+                if wait.keys.len() > 1 && !examined.insert(*position) || unserved == Some(&wait.request) {
                     continue;
                 }
                 let (args, _) = unpack(&wait.request).expect("it was packed here");
@@ -177,14 +153,9 @@ impl Blocked {
         }
         for (position, (request, error)) in failed {
             self.remove(position);
-            replies.add(request.connection, request.protocol, |reply| {
-                reply.error(&error)
-            });
+            replies.add(request.connection, request.protocol, |reply| reply.error(&error));
         }
-        ready
-            .into_iter()
-            .filter_map(|(position, narrowed)| self.wake(position, narrowed))
-            .collect()
+        ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed)).collect()
     }
 
     /// Removes and returns all requests, oldest first.

@@ -38,10 +38,7 @@ impl CommitLatency {
         // A commit that has waited for a long command says nothing about disks and the network.
         let busy_at = consensus.busy_at().max(consensus.follower_busy_at());
         self.timed.take_if(|(_, since)| *since < busy_at);
-        if let Some((_, since)) = self
-            .timed
-            .take_if(|(index, _)| *index <= log.commit_index())
-        {
+        if let Some((_, since)) = self.timed.take_if(|(index, _)| *index <= log.commit_index()) {
             // Cap the sample, so that a single stall does not inflate the average for long.
             let time = now.since(since).min(OUTLIER_MARGIN + 4 * self.commit_time);
             self.commit_time = (self.commit_time * (SMOOTHING - 1) + time) / SMOOTHING;
@@ -55,12 +52,7 @@ impl CommitLatency {
     /// Chooses a lease duration for the measured commit latency. `present` is the current duration.
     ///
     /// To avoid flapping, a shorter duration is chosen only if it would be long enough even at twice the latency.
-    pub(super) fn choose_lease(
-        &self,
-        present: Duration,
-        shortest: Duration,
-        longest: Duration,
-    ) -> Duration {
+    pub(super) fn choose_lease(&self, present: Duration, shortest: Duration, longest: Duration) -> Duration {
         let suiting = |time| {
             let mut leases = [shortest, 2 * shortest].into_iter();
             let lease = leases.find(|lease| *lease >= COMMITS_PER_LEASE * time);
@@ -79,10 +71,7 @@ mod tests {
         let longest = Duration::from_millis(350);
         let mut lease = longest;
         let leases = [1, 19, 21, 19, 1_000, 30, 19, 9].map(|ms| {
-            let pace = CommitLatency {
-                commit_time: Duration::from_millis(ms),
-                timed: None,
-            };
+            let pace = CommitLatency { commit_time: Duration::from_millis(ms), timed: None };
             lease = pace.choose_lease(lease, Duration::from_millis(80), longest);
             lease.as_millis()
         });

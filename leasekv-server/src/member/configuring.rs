@@ -27,9 +27,8 @@ impl Member {
             return waiting("a majority has to store the last change");
         }
         let Some(present) = self.consensus.log().configuration() else {
-            if let Some(old) = peers
-                .below_version(MEMBERSHIP_VERSION)
-                .filter(|_| self.log_time.version() < MEMBERSHIP_VERSION)
+            if let Some(old) =
+                peers.below_version(MEMBERSHIP_VERSION).filter(|_| self.log_time.version() < MEMBERSHIP_VERSION)
             {
                 return Err(GoalError::Refused(format!(
                     "member {old} runs an older release, or with --hold-version: upgrade it first"
@@ -77,9 +76,7 @@ impl Member {
         self.update_leadership();
         let present = self.consensus.log().configuration();
         let Some(present) = present.filter(|_| self.may_configure()) else {
-            return Err(GoalError::Waiting(
-                "a leader with a majority is needed".to_owned(),
-            ));
+            return Err(GoalError::Waiting("a leader with a majority is needed".to_owned()));
         };
         let change = Change::Move(id, address.to_owned());
         if present.with_change(&change).map_err(GoalError::Refused)? == *present {
@@ -91,9 +88,7 @@ impl Member {
         if self.health(id, peers) == Health::Lost {
             self.change(&change);
         }
-        Err(GoalError::Waiting(format!(
-            "member {id} has another address"
-        )))
+        Err(GoalError::Waiting(format!("member {id} has another address")))
     }
 
     /// How long a follower may take to acknowledge an entry and still count as healthy.
@@ -105,19 +100,14 @@ impl Member {
     pub fn health(&self, id: Id, peers: &Peers) -> Health {
         let (consensus, log) = (&self.consensus, self.consensus.log());
         let is_recent = |index| {
-            let age = log
-                .held_since(index)
-                .map(|since| consensus.now().since(since));
+            let age = log.held_since(index).map(|since| consensus.now().since(since));
             index >= log.base().index && age.is_some_and(|age| age < self.health_timeout())
         };
         if id == self.id() {
             Health::Current
         } else if !peers.is_reachable(id) || consensus.is_silent(id, self.health_timeout()) {
             Health::Lost
-        } else if consensus
-            .match_indices()
-            .any(|(other, index)| other == id && is_recent(index))
-        {
+        } else if consensus.match_indices().any(|(other, index)| other == id && is_recent(index)) {
             Health::Current
         } else {
             Health::Behind
@@ -130,24 +120,17 @@ impl Member {
         if self.version() < MEMBERSHIP_VERSION || !self.may_configure() {
             return;
         }
-        let (present, longest) = (
-            self.consensus.lease_duration(),
-            self.options.consensus.timing.lease,
-        );
+        let (present, longest) = (self.consensus.lease_duration(), self.options.consensus.timing.lease);
         let lease = match self.consensus.members().is_sole_voter() {
             // With a single voter there is no failover that a long lease could delay. Use the longest lease, because
             // each renewal costs a disk sync.
             true => longest,
-            false => {
-                self.commit_latency
-                    .choose_lease(present, self.options.shortest_lease, longest)
-            }
+            false => self.commit_latency.choose_lease(present, self.options.shortest_lease, longest),
         };
         if self.consensus.log().configuration().is_none() {
             let initial_members = self.consensus.members().voters().iter();
             let addresses = initial_members.map(|id| (*id, self.addresses[id].clone()));
-            self.consensus
-                .propose_configuration(Configuration::initial(addresses, lease));
+            self.consensus.propose_configuration(Configuration::initial(addresses, lease));
         } else if lease != present {
             self.change(&Change::Lease(lease));
         }
@@ -157,14 +140,8 @@ impl Member {
     /// leader writes that address into the cluster's configuration.
     pub(super) fn update_addresses(&mut self, peers: &Peers) {
         for (id, address, works) in peers.announced() {
-            self.addresses
-                .entry(id)
-                .or_insert_with(|| address.to_owned());
-            let member = self
-                .consensus
-                .log()
-                .configuration()
-                .and_then(|it| it.seats.get(&id));
+            self.addresses.entry(id).or_insert_with(|| address.to_owned());
+            let member = self.consensus.log().configuration().and_then(|it| it.seats.get(&id));
             if works && member.is_some_and(|seat| seat.address != address) && self.may_configure() {
                 self.change(&Change::Move(id, address.to_owned()));
             }
@@ -176,12 +153,7 @@ impl Member {
     }
 
     fn change(&mut self, change: &Change) {
-        if let Some(Ok(next)) = self
-            .consensus
-            .log()
-            .configuration()
-            .map(|it| it.with_change(change))
-        {
+        if let Some(Ok(next)) = self.consensus.log().configuration().map(|it| it.with_change(change)) {
             info!("changing the configuration: {next}");
             self.consensus.propose_configuration(next);
         }
@@ -189,14 +161,7 @@ impl Member {
 
     /// The address of a member, as "host:port"; `None` if it is unknown.
     pub fn address(&self, id: Id) -> Option<&str> {
-        let member = self
-            .consensus
-            .log()
-            .configuration()
-            .and_then(|it| it.seats.get(&id));
-        member
-            .map(|seat| &seat.address)
-            .or_else(|| self.addresses.get(&id))
-            .map(String::as_str)
+        let member = self.consensus.log().configuration().and_then(|it| it.seats.get(&id));
+        member.map(|seat| &seat.address).or_else(|| self.addresses.get(&id)).map(String::as_str)
     }
 }

@@ -34,8 +34,7 @@ impl Freshness {
 
     /// Whether an idle leader is due to renew its lease. The renewal shows whether this member still leads.
     pub(super) fn must_renew(&self, now: Time) -> bool {
-        self.fresh_at
-            .is_some_and(|at| now.since(at) >= IDLE_RENEWAL)
+        self.fresh_at.is_some_and(|at| now.since(at) >= IDLE_RENEWAL)
     }
 
     /// How stale this member's data may be; `None` if the member has not caught up since it started.

@@ -64,11 +64,7 @@ impl Goal {
     ///
     /// A new configuration is returned only if a majority of its voters have caught up with the leader. Otherwise,
     /// switching to it would stall writes.
-    pub(super) fn step(
-        &self,
-        present: &Configuration,
-        health: impl Fn(Id) -> Health,
-    ) -> Result<Step, GoalError> {
+    pub(super) fn step(&self, present: &Configuration, health: impl Fn(Id) -> Health) -> Result<Step, GoalError> {
         if let Some(id) = self.reached(present) {
             return Ok(Step::Reached(id));
         }
@@ -84,9 +80,7 @@ impl Goal {
             return Ok(Step::Configure(next));
         }
         if members.is_quorum(|id| health(id) != Health::Lost) {
-            return Err(GoalError::Waiting(
-                "a majority has to store the latest writes".to_owned(),
-            ));
+            return Err(GoalError::Waiting("a majority has to store the latest writes".to_owned()));
         }
         let lost = next.voters().filter(|id| health(*id) == Health::Lost);
         let lost: Vec<String> = lost.map(|id| id.to_string()).collect();
@@ -110,20 +104,13 @@ impl Goal {
             Goal::Add(id) => is_voter(present, id).then_some(id),
             Goal::Remove(id) => is_removed(id).then_some(id),
             Goal::Replace { old, new } => {
-                let has_joined = present
-                    .seats
-                    .get(&new)
-                    .is_some_and(|it| it.ticket.is_some());
+                let has_joined = present.seats.get(&new).is_some_and(|it| it.ticket.is_some());
                 (is_removed(old) && is_voter(present, new) && has_joined).then_some(new)
             }
         }
     }
 
-    fn change(
-        &self,
-        present: &Configuration,
-        health: impl Fn(Id) -> Health,
-    ) -> Result<Change, GoalError> {
+    fn change(&self, present: &Configuration, health: impl Fn(Id) -> Health) -> Result<Change, GoalError> {
         let promote = |id| {
             let change = Change::Promote(id);
             present.with_change(&change).map_err(GoalError::Refused)?;
@@ -134,25 +121,15 @@ impl Goal {
             }
         };
         match *self {
-            Goal::Join {
-                id,
-                ref address,
-                ticket,
-            } => {
+            Goal::Join { id, ref address, ticket } => {
                 if let Some(id) = id.filter(|id| present.has_used(*id)) {
                     return Err(GoalError::Refused(format!(
                         "the ID {id} belongs to a present or removed member; start without --id to get a new one"
                     )));
                 }
-                for (&other, member) in present
-                    .seats
-                    .iter()
-                    .filter(|(_, member)| member.address == *address)
-                {
+                for (&other, member) in present.seats.iter().filter(|(_, member)| member.address == *address) {
                     if health(other) != Health::Lost {
-                        return Err(GoalError::Waiting(format!(
-                            "member {other} still responds at {address}"
-                        )));
+                        return Err(GoalError::Waiting(format!("member {other} still responds at {address}")));
                     }
                     // A dead learner with the new server's address is left over from a failed join. Remove it first.
                     if !member.is_voter {
@@ -160,33 +137,20 @@ impl Goal {
                     }
                 }
                 let id = id.unwrap_or_else(|| present.unused_id());
-                Ok(Change::Join {
-                    id,
-                    address: address.clone(),
-                    ticket,
-                })
+                Ok(Change::Join { id, address: address.clone(), ticket })
             }
             Goal::Add(id) => promote(id),
             Goal::Remove(id) => Ok(Change::Remove(id)),
-            Goal::Replace { old, new } if old == new => Err(GoalError::Refused(format!(
-                "member {old} cannot replace itself"
-            ))),
+            Goal::Replace { old, new } if old == new => {
+                Err(GoalError::Refused(format!("member {old} cannot replace itself")))
+            }
             Goal::Replace { old, .. } if !present.has_used(old) => {
                 Err(GoalError::Refused(format!("there is no member {old}")))
             }
-            Goal::Replace { new, .. }
-                if present
-                    .seats
-                    .get(&new)
-                    .is_some_and(|member| member.ticket.is_none()) =>
-            {
-                Err(GoalError::Refused(format!(
-                    "member {new} is not new: it is one of the cluster's first members"
-                )))
+            Goal::Replace { new, .. } if present.seats.get(&new).is_some_and(|member| member.ticket.is_none()) => {
+                Err(GoalError::Refused(format!("member {new} is not new: it is one of the cluster's first members")))
             }
-            Goal::Replace { old, new }
-                if is_voter(present, new) && !is_half_replaced(present, old, new) =>
-            {
+            Goal::Replace { old, new } if is_voter(present, new) && !is_half_replaced(present, old, new) => {
                 Err(GoalError::Refused(format!(
                     "member {new} is not new: it has a vote already. The order is `member replace OLD NEW`; to remove member {old} without a replacement, use `member remove`"
                 )))
@@ -232,17 +196,10 @@ mod tests {
 
     use super::*;
 
-    const REPLACE: Goal = Goal::Replace {
-        old: Id(2),
-        new: Id(4),
-    };
+    const REPLACE: Goal = Goal::Replace { old: Id(2), new: Id(4) };
 
     fn join(ticket: u64) -> Goal {
-        Goal::Join {
-            id: None,
-            address: "new:1".to_owned(),
-            ticket,
-        }
+        Goal::Join { id: None, address: "new:1".to_owned(), ticket }
     }
 
     fn three_and_a_learner() -> Configuration {
@@ -253,11 +210,7 @@ mod tests {
     }
 
     /// Applies configuration changes until `goal` is reached, and returns the number of voters after each change.
-    fn reach(
-        present: &mut Configuration,
-        goal: &Goal,
-        lost: &[u16],
-    ) -> Result<Vec<usize>, GoalError> {
+    fn reach(present: &mut Configuration, goal: &Goal, lost: &[u16]) -> Result<Vec<usize>, GoalError> {
         let health = |id: Id| match lost.contains(&id.0) {
             true => Health::Lost,
             false => Health::Current,
@@ -272,40 +225,23 @@ mod tests {
 
     #[test]
     fn a_lost_member_is_removed_first_and_a_living_one_last() {
-        assert_eq!(
-            reach(&mut three_and_a_learner(), &REPLACE, &[2]),
-            Ok(vec![2, 3])
-        );
-        assert_eq!(
-            reach(&mut three_and_a_learner(), &REPLACE, &[]),
-            Ok(vec![4, 3])
-        );
+        assert_eq!(reach(&mut three_and_a_learner(), &REPLACE, &[2]), Ok(vec![2, 3]));
+        assert_eq!(reach(&mut three_and_a_learner(), &REPLACE, &[]), Ok(vec![4, 3]));
     }
 
     #[test]
     fn no_member_is_removed_before_its_replacement_has_caught_up() {
         let mut present = three_and_a_learner();
-        assert!(matches!(
-            reach(&mut present, &REPLACE, &[2, 4]),
-            Err(GoalError::Waiting(_))
-        ));
+        assert!(matches!(reach(&mut present, &REPLACE, &[2, 4]), Err(GoalError::Waiting(_))));
         assert_eq!(present, three_and_a_learner());
     }
 
     #[test]
     fn a_voter_is_new_only_in_a_replacement_that_has_begun() {
-        let replace = |old, new| Goal::Replace {
-            old: Id(old),
-            new: Id(new),
-        };
-        let mut present =
-            Configuration::initial([(Id(1), "old:1".to_owned())], Duration::from_secs(1));
+        let replace = |old, new| Goal::Replace { old: Id(old), new: Id(new) };
+        let mut present = Configuration::initial([(Id(1), "old:1".to_owned())], Duration::from_secs(1));
         let grow = |present: &mut Configuration, id: u16, has_vote: bool| {
-            let join = Goal::Join {
-                id: None,
-                address: format!("new:{id}"),
-                ticket: id.into(),
-            };
+            let join = Goal::Join { id: None, address: format!("new:{id}"), ticket: id.into() };
             reach(present, &join, &[]).expect("it joins");
             if has_vote {
                 reach(present, &Goal::Add(Id(id)), &[]).expect("it has caught up");

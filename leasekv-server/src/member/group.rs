@@ -74,10 +74,7 @@ impl Group {
 
     /// Returns each request with its arguments, in order. Pass the encoded write requests as `writes`: take them from
     /// the log entry if the group has been proposed, and from `self.writes` otherwise.
-    pub(super) fn each<'g>(
-        &'g self,
-        mut writes: &'g [u8],
-    ) -> impl Iterator<Item = (&'g Request, Args<'g>)> {
+    pub(super) fn each<'g>(&'g self, mut writes: &'g [u8]) -> impl Iterator<Item = (&'g Request, Args<'g>)> {
         let mut reads = &*self.reads;
         self.requests.iter().map(move |request| {
             let from = match request.is_write() {

@@ -26,8 +26,7 @@ impl Reading {
     /// Extrapolates this reading to `now`, by adding the time since it was taken.
     fn ms_at(self, now: Time) -> u64 {
         let passed = now.since(self.at).as_millis();
-        self.ms
-            .saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
+        self.ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 }
 
@@ -58,11 +57,7 @@ pub(super) struct LogTime {
 
 impl LogTime {
     pub(super) fn new(consensus: &Consensus<Batch>, new_cluster_id: u64) -> LogTime {
-        LogTime {
-            restored: consensus.log().last(),
-            new_cluster_id,
-            ..LogTime::default()
-        }
+        LogTime { restored: consensus.log().last(), new_cluster_id, ..LogTime::default() }
     }
 
     /// The current version of the log format. A leader switches to a new version when it appends the upgrade entry, a
@@ -91,8 +86,7 @@ impl LogTime {
     /// time is the last wall-clock reading that a leader has logged (`Record::WallClock`), plus the time since then.
     fn is_wall_clock_off(&self, now: Time, tolerated_ms: u64) -> bool {
         let replicated_ms = self.clock.to_unix_ms(self.ms_at(now));
-        self.version() > FIRST_VERSION
-            && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
+        self.version() > FIRST_VERSION && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
     }
 
     /// From now on, estimates the cluster-wide time as the timestamp of `entry` (in `clock`) plus the time since the
@@ -100,10 +94,7 @@ impl LogTime {
     /// wall clock instead.
     fn anchor_at(&mut self, clock: Clock, entry: LogId, held_since: Time) {
         self.clock = clock;
-        self.anchor = (entry > self.restored).then_some(Reading {
-            ms: clock.ms(),
-            at: held_since,
-        });
+        self.anchor = (entry > self.restored).then_some(Reading { ms: clock.ms(), at: held_since });
     }
 
     /// Builds a timestamped log entry from `writes`. If needed, the entry starts with records that:
@@ -112,21 +103,12 @@ impl LogTime {
     /// - hold this machine's wall-clock time, if the Unix time according to the log differs from it.
     ///
     /// `record` is a further record for the entry.
-    pub(super) fn stamp(
-        &mut self,
-        now: Time,
-        version: u32,
-        record: Option<Record>,
-        writes: &[u8],
-    ) -> Batch {
+    pub(super) fn stamp(&mut self, now: Time, version: u32, record: Option<Record>, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
             self.clock.advance_to(self.ms_at(now));
             self.clock.upgrade_to(version);
-            self.anchor = Some(Reading {
-                ms: self.clock.ms(),
-                at: now,
-            });
+            self.anchor = Some(Reading { ms: self.clock.ms(), at: now });
             Record::Version(version).pack(&mut requests);
             if version >= OUTCOME_VERSION && self.clock.cluster_id().is_none() {
                 Record::ClusterId(self.new_cluster_id).pack(&mut requests);
@@ -150,8 +132,7 @@ impl LogTime {
     /// Records that `peer` has disconnected. If it restarts, it loses track of the cluster-wide time, and needs the
     /// timestamp of a new log entry.
     pub(super) fn note_disconnect(&mut self, consensus: &Consensus<Batch>, peer: Id) {
-        self.restored_by_peers
-            .insert(peer, consensus.log().last_index());
+        self.restored_by_peers.insert(peer, consensus.log().last_index());
     }
 
     /// Whether some follower may have lost track of the cluster-wide time in a restart, and still needs the timestamp
@@ -165,18 +146,9 @@ impl LogTime {
     /// unapplied entries, so that its timestamps continue from the last one in the log.
     ///
     /// `clock` is the keyspace's expiry clock as of `applied`, the last applied index.
-    pub(super) fn update(
-        &mut self,
-        consensus: &Consensus<Batch>,
-        applied: Index,
-        clock: Clock,
-        wall_ms: u64,
-    ) {
+    pub(super) fn update(&mut self, consensus: &Consensus<Batch>, applied: Index, clock: Clock, wall_ms: u64) {
         let now = consensus.now();
-        self.wall_clock = Reading {
-            ms: wall_ms,
-            at: now,
-        };
+        self.wall_clock = Reading { ms: wall_ms, at: now };
         let term = consensus.is_leader().then(|| consensus.term());
         if term.is_some() && self.term == term {
             return;
@@ -190,10 +162,7 @@ impl LogTime {
             let mut index = applied;
             for entry in log.entries_from(index.next()) {
                 index = index.next();
-                let id = LogId {
-                    term: entry.term,
-                    index,
-                };
+                let id = LogId { term: entry.term, index };
                 if let Some(batch) = entry.command() {
                     let mut clock = self.clock;
                     batch.update_clock(&mut clock);
@@ -208,12 +177,7 @@ impl LogTime {
 
     /// Updates a follower's estimate of the cluster-wide time from the timestamp of `entry`, which was just applied.
     /// Does nothing on a leader, which is the source of the timestamps.
-    pub(super) fn note_applied(
-        &mut self,
-        consensus: &Consensus<Batch>,
-        entry: LogId,
-        clock: Clock,
-    ) {
+    pub(super) fn note_applied(&mut self, consensus: &Consensus<Batch>, entry: LogId, clock: Clock) {
         if self.term.is_none() {
             let held_since = consensus.log().held_since(entry.index);
             self.anchor_at(clock, entry, held_since.unwrap_or(consensus.now()));

@@ -67,9 +67,7 @@ use ::log::info;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION};
 use crate::redis::transaction::commands;
-use crate::redis::{
-    Command, DiskRoom, Error, Frozen, Keyspace, Kind, RequestLimits, Spec, slot, unpack,
-};
+use crate::redis::{Command, DiskRoom, Error, Frozen, Keyspace, Kind, RequestLimits, Spec, slot, unpack};
 use commit_latency::CommitLatency;
 use freshness::Freshness;
 use group::Group;
@@ -243,24 +241,16 @@ impl Member {
         let (mut consensus, keyspace) = match recovered {
             Some(recovered) => {
                 let restored = recovered.consensus;
-                let consensus =
-                    Consensus::restore(members, consensus_options, restored, seed, now)?;
+                let consensus = Consensus::restore(members, consensus_options, restored, seed, now)?;
                 (consensus, recovered.store)
             }
-            None => (
-                Consensus::with_members(members, consensus_options, seed, now),
-                Keyspace::new(keyspace_seed),
-            ),
+            None => (Consensus::with_members(members, consensus_options, seed, now), Keyspace::new(keyspace_seed)),
         };
         consensus.rely_on_links();
-        let versions = consensus
-            .log()
-            .entries()
-            .filter_map(|(_, entry)| entry.command()?.version());
+        let versions = consensus.log().entries().filter_map(|(_, entry)| entry.command()?.version());
         let stored_version = versions.fold(FIRST_VERSION, u32::max);
-        let stored_cluster_id = (consensus.log().entries())
-            .filter_map(|(_, entry)| entry.command()?.cluster_id())
-            .next_back();
+        let stored_cluster_id =
+            (consensus.log().entries()).filter_map(|(_, entry)| entry.command()?.cluster_id()).next_back();
         Ok(Member {
             store: Store::new(keyspace, consensus.log().base().index),
             log_time: LogTime::new(&consensus, seed),
@@ -348,11 +338,7 @@ impl Member {
         self.consensus.set_clock(now);
         self.log_time.note_disconnect(&self.consensus, peer);
         if self.consensus.leader() == Some(peer) {
-            self.lost_leader = Some(LostLeader {
-                id: peer,
-                since: now,
-                link: peers::LinkState::Unreachable,
-            });
+            self.lost_leader = Some(LostLeader { id: peer, since: now, link: peers::LinkState::Unreachable });
         }
     }
 
@@ -482,18 +468,9 @@ impl Member {
             if request.is_write() {
                 let next = self.consensus.log().last_index().next();
                 let keys = self.store.keyspace.key_ids(request.spec, &args);
-                self.requests
-                    .blocked
-                    .popping
-                    .extend(keys.map(|key| (key, next)));
+                self.requests.blocked.popping.extend(keys.map(|key| (key, next)));
             }
-            self.serve(
-                Request {
-                    arrived_at: self.consensus.now(),
-                    ..request
-                },
-                &args,
-            );
+            self.serve(Request { arrived_at: self.consensus.now(), ..request }, &args);
         }
     }
 
@@ -501,9 +478,8 @@ impl Member {
     /// until there is a working leader.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
         // A read must not be answered before earlier requests of its connection.
-        let may_read = !request.is_write()
-            && !self.requests.has_any_of(request.connection)
-            && !self.awaits_pop(&request, args);
+        let may_read =
+            !request.is_write() && !self.requests.has_any_of(request.connection) && !self.awaits_pop(&request, args);
         // A leader passes `SCRIPT` on to the other members by a log entry.
         let is_script = request.spec.command == Command::Script;
         let entry_bytes = self.options.entry_bytes;
@@ -521,9 +497,7 @@ impl Member {
                 }
             }
             Leadership::Leading(_) => self.requests.gather(request, args, entry_bytes),
-            Leadership::Following(_) | Leadership::Leaderless
-                if may_read && request.is_readonly =>
-            {
+            Leadership::Following(_) | Leadership::Leaderless if may_read && request.is_readonly => {
                 match self.is_fresh(self.consensus.now()) {
                     true => self.read(&request, args),
                     false => self.refuse(&request, &LOADING),
@@ -531,9 +505,7 @@ impl Member {
             }
             Leadership::Following(leader) => {
                 let moved = self.moved(leader, request.spec, args);
-                self.requests
-                    .replies
-                    .redirect(request.connection, request.protocol, &moved);
+                self.requests.replies.redirect(request.connection, request.protocol, &moved);
             }
             Leadership::Doubting(_) | Leadership::Leaderless => {
                 self.requests.hold(request, args, &self.options);
@@ -548,11 +520,7 @@ impl Member {
         let popping = &self.requests.blocked.popping;
         !popping.is_empty()
             && self.requests.waiting_for_log() > 0
-            && self
-                .store
-                .keyspace
-                .key_ids(read.spec, args)
-                .any(|key| popping.contains_key(&key))
+            && self.store.keyspace.key_ids(read.spec, args).any(|key| popping.contains_key(&key))
     }
 
     /// Returns a `MOVED` error that sends the client to the leader; `None` if this member leads or knows no leader.
@@ -577,17 +545,13 @@ impl Member {
             _ => slot_of(spec, args),
         };
         let address = self.address(leader);
-        address.map_or(Error::CLUSTER_DOWN, |address| {
-            Error::moved(slot.unwrap_or(0), address)
-        })
+        address.map_or(Error::CLUSTER_DOWN, |address| Error::moved(slot.unwrap_or(0), address))
     }
 
     /// Whether this member may answer reads from its keyspace: it has a lease, and all committed entries are applied.
     /// After long reads, the event loop must have its turn first.
     fn can_read_locally(&self) -> bool {
-        self.consensus.lease_left().is_some()
-            && !self.is_behind()
-            && self.reading_time < WORK_PER_TURN
+        self.consensus.lease_left().is_some() && !self.is_behind() && self.reading_time < WORK_PER_TURN
     }
 
     fn read(&mut self, request: &Request, args: &[&[u8]]) {
@@ -595,21 +559,17 @@ impl Member {
         let (keyspace, now_ms) = (&self.store.keyspace, self.log_ms());
         let stopwatch = &keyspace.limits().stopwatch;
         let started = request.spec.is_costly(args).then(|| stopwatch.read());
-        self.requests
-            .run(request, self.options.max_reply_bytes, |reply| {
-                keyspace.read(request.spec, args, now_ms, reply);
-            });
-        self.reading_time +=
-            started.map_or(Duration::ZERO, |at| stopwatch.read().saturating_sub(at));
+        self.requests.run(request, self.options.max_reply_bytes, |reply| {
+            keyspace.read(request.spec, args, now_ms, reply);
+        });
+        self.reading_time += started.map_or(Duration::ZERO, |at| stopwatch.read().saturating_sub(at));
         self.requests.block_if_empty(request, args, keyspace);
     }
 
     fn refuse(&mut self, request: &Request, error: &Error) {
-        self.requests
-            .replies
-            .add(request.connection, request.protocol, |reply| {
-                reply.error(error);
-            });
+        self.requests.replies.add(request.connection, request.protocol, |reply| {
+            reply.error(error);
+        });
     }
 
     /// Handles expired timers, applies committed entries, and proposes the queued writes.
@@ -626,19 +586,14 @@ impl Member {
         self.lost_leader = (self.lost_leader).and_then(|it| it.advance(&mut self.consensus));
         self.consensus.advance(self.consensus.now());
         if self.max_memory != self.store.keyspace.limits().max_memory {
-            self.set_limits(RequestLimits {
-                max_memory: self.max_memory,
-                ..self.store.keyspace.limits().clone()
-            });
+            self.set_limits(RequestLimits { max_memory: self.max_memory, ..self.store.keyspace.limits().clone() });
         }
         if std::mem::take(&mut self.reading_time) >= WORK_PER_TURN {
             self.requests.note_progress(self.consensus.now());
         }
         let keys_clock = self.store.keyspace.clock();
-        self.log_time
-            .update(&self.consensus, self.store.applied, keys_clock, wall_ms);
-        self.store
-            .compact(&mut self.consensus, self.options.log_bytes);
+        self.log_time.update(&self.consensus, self.store.applied, keys_clock, wall_ms);
+        self.store.compact(&mut self.consensus, self.options.log_bytes);
         let applied = self.store.applied;
         self.store.install_snapshot(&mut self.consensus);
         if self.store.applied != applied {
@@ -646,19 +601,11 @@ impl Member {
         }
         self.update_leadership();
         self.apply(&clock);
-        self.requests
-            .blocked
-            .popping
-            .retain(|_, index| *index > self.store.applied);
-        let ready = self
-            .requests
-            .blocked
-            .take_ready(&self.store.keyspace, &mut self.requests.replies);
+        self.requests.blocked.popping.retain(|_, index| *index > self.store.applied);
+        let ready = self.requests.blocked.take_ready(&self.store.keyspace, &mut self.requests.replies);
         self.wake(ready);
-        self.requests
-            .note_progress(self.consensus.follower_busy_at());
-        self.requests
-            .handle_timeouts(self.consensus.now(), &self.options);
+        self.requests.note_progress(self.consensus.follower_busy_at());
+        self.requests.handle_timeouts(self.consensus.now(), &self.options);
         self.maintain_configuration();
         self.propose(&clock);
         self.hand_over();
@@ -677,9 +624,7 @@ impl Member {
         let leadership = match consensus.leader() {
             None => Leadership::Leaderless,
             Some(leader) if !consensus.is_leader() => Leadership::Following(leader),
-            Some(_) if consensus.doubts_quorum() || self.resigns_at.is_some() => {
-                Leadership::Doubting(term)
-            }
+            Some(_) if consensus.doubts_quorum() || self.resigns_at.is_some() => Leadership::Doubting(term),
             Some(_) => Leadership::Leading(term),
         };
         let before = std::mem::replace(&mut self.leadership, leadership);
@@ -713,10 +658,7 @@ impl Member {
             let index = self.store.applied.next();
             let entry = self.consensus.log().entry(index);
             let entry = entry.expect("what is committed is in the log");
-            let id = LogId {
-                term: entry.term,
-                index,
-            };
+            let id = LogId { term: entry.term, index };
             let group = self.requests.take_proposed(id);
             if let Some(batch) = entry.command() {
                 bytes += batch.requests.len();
@@ -725,19 +667,13 @@ impl Member {
                 }
                 let (version, now_ms) = (self.version(), self.log_ms());
                 match group {
-                    Some(Group {
-                        tried: Some(tried), ..
-                    }) => {
+                    Some(Group { tried: Some(tried), .. }) => {
                         run_without_replies(&mut self.store.keyspace, batch);
                         self.requests.answer_tried(tried);
                     }
-                    Some(group) => self.store.run(
-                        batch,
-                        &group,
-                        now_ms,
-                        self.options.max_reply_bytes,
-                        &mut self.requests,
-                    ),
+                    Some(group) => {
+                        self.store.run(batch, &group, now_ms, self.options.max_reply_bytes, &mut self.requests)
+                    }
                     None => {
                         run_without_replies(&mut self.store.keyspace, batch);
                         // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their
@@ -747,9 +683,7 @@ impl Member {
                         }
                     }
                 }
-                self.requests
-                    .blocked
-                    .note_changes(self.store.keyspace.changed_keys());
+                self.requests.blocked.note_changes(self.store.keyspace.changed_keys());
                 if let Some(observer) = &mut self.observer {
                     observer.after(index);
                 }
@@ -784,11 +718,7 @@ impl Member {
     /// cluster simply steps down if the transfer takes too long.
     fn hand_over(&mut self) {
         let now = self.consensus.now();
-        if self
-            .steps_down_at
-            .take_if(|at| *at <= now || !self.consensus.is_leader())
-            .is_some()
-        {
+        if self.steps_down_at.take_if(|at| *at <= now || !self.consensus.is_leader()).is_some() {
             // A leader that has asked nobody to take over still has its lease, and can go on.
             if self.transfer.take().is_none_or(|it| it.has_asked) {
                 self.consensus.step_down();
@@ -811,9 +741,7 @@ impl Member {
     /// Whether this leader has finished its work before a leadership transfer: it has answered all requests in its log,
     /// and has logged the current time for the next leader.
     fn can_hand_over(&self) -> bool {
-        self.leadership.term().is_some()
-            && self.requests.proposed().len() == 0
-            && !self.must_inform_successor()
+        self.leadership.term().is_some() && self.requests.proposed().len() == 0 && !self.must_inform_successor()
     }
 
     /// Whether this leader must log the current time before it hands over the leadership. The next leader estimates the
@@ -833,10 +761,7 @@ impl Member {
             self.requests.proposed().len() == 0 || self.leadership.term().is_some(),
             "only a leader's requests are in the log"
         );
-        let is_known = matches!(
-            self.leadership,
-            Leadership::Leading(_) | Leadership::Following(_)
-        );
+        let is_known = matches!(self.leadership, Leadership::Leading(_) | Leadership::Following(_));
         assert!(
             self.requests.held() == 0 || !is_known,
             "no request is held while it is known which member serves clients"
@@ -883,10 +808,7 @@ impl Member {
     /// [`advance`](Self::advance).
     pub fn take_write(&mut self) -> Option<Write<Batch>> {
         let write = self.consensus.take_write()?;
-        let versions = write
-            .entries
-            .iter()
-            .filter_map(|entry| entry.command()?.version());
+        let versions = write.entries.iter().filter_map(|entry| entry.command()?.version());
         self.stored_version = versions.fold(self.stored_version, u32::max);
         if self.store.keyspace.clock().cluster_id().is_none() {
             let mut entries = write.entries.iter().rev();
@@ -973,8 +895,7 @@ impl Member {
 
     /// Whether this member's keys are recent enough for `READONLY` connections.
     pub fn is_fresh(&self, now: Time) -> bool {
-        self.staleness(now)
-            .is_some_and(|age| age <= freshness::MAX_AGE)
+        self.staleness(now).is_some_and(|age| age <= freshness::MAX_AGE)
     }
 
     pub fn stats(&self) -> MemberStats {

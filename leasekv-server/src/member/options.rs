@@ -89,10 +89,7 @@ fn consensus_options() -> consensus::Options {
             quorum_doubt: Duration::from_millis(500),
             ..Timing::default()
         },
-        limits: LogLimits {
-            max_append_bytes: 4 << 20,
-            ..LogLimits::default()
-        },
+        limits: LogLimits { max_append_bytes: 4 << 20, ..LogLimits::default() },
         ..consensus::Options::default()
     }
 }

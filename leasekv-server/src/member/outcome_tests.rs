@@ -11,9 +11,7 @@ use super::{Batch, run_without_replies};
 use crate::redis::database::split_prefix;
 use crate::redis::script::sha1;
 use crate::redis::transaction::{EXEC_WRITES, SCRIPT_READ};
-use crate::redis::{
-    Keyspace, Protocol, Reply, RequestLimits, Stopwatch, find, find_write, look_up, pack,
-};
+use crate::redis::{Keyspace, Protocol, Reply, RequestLimits, Stopwatch, find, find_write, look_up, pack};
 
 type Words = Vec<Vec<u8>>;
 
@@ -28,10 +26,7 @@ fn eval(script: &str) -> Words {
 fn packed(commands: &[Words]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for command in commands {
-        pack(
-            &command.iter().map(Vec::as_slice).collect::<Vec<_>>(),
-            &mut bytes,
-        );
+        pack(&command.iter().map(Vec::as_slice).collect::<Vec<_>>(), &mut bytes);
     }
     bytes
 }
@@ -52,9 +47,7 @@ fn limited(max_memory: Option<usize>) -> Keyspace {
         time: Duration::from_millis(100),
         max_memory,
         outcome_bytes: 100_000,
-        stopwatch: Stopwatch::new(move || {
-            Duration::from_millis(readings.fetch_add(1, Ordering::Relaxed))
-        }),
+        stopwatch: Stopwatch::new(move || Duration::from_millis(readings.fetch_add(1, Ordering::Relaxed))),
     });
     keyspace
 }
@@ -68,10 +61,7 @@ struct Tried {
 
 /// Tries requests 10 ms after the last entry.
 fn try_out(keyspace: &mut Keyspace, requests: &[Words], part_bytes: usize) -> Tried {
-    let first = Batch {
-        at_ms: keyspace.time_ms() + 10,
-        requests: [].into(),
-    };
+    let first = Batch { at_ms: keyspace.time_ms() + 10, requests: [].into() };
     let mut clock = keyspace.clock();
     first.update_clock(&mut clock);
     let (mut replies, mut state) = (Vec::new(), Vec::new());
@@ -86,29 +76,17 @@ fn try_out(keyspace: &mut Keyspace, requests: &[Words], part_bytes: usize) -> Tr
             };
             let mut bytes = Vec::new();
             trial.request(spec, &args, &mut Reply::new(Protocol::Resp2, &mut bytes));
-            replies.push(
-                String::from_utf8_lossy(&bytes)
-                    .replace("\r\n", " ")
-                    .trim_end()
-                    .to_owned(),
-            );
+            replies.push(String::from_utf8_lossy(&bytes).replace("\r\n", " ").trim_end().to_owned());
         }
         state = snapshot(trial.keyspace());
     });
-    Tried {
-        replies,
-        state,
-        entries: first.with_outcome(parts).into(),
-    }
+    Tried { replies, state, entries: first.with_outcome(parts).into() }
 }
 
 /// Tries requests, applies their outcome, and returns their replies.
 fn commit(keyspace: &mut Keyspace, requests: &[Words]) -> Vec<String> {
     let tried = try_out(keyspace, requests, 1 << 20);
-    tried
-        .entries
-        .iter()
-        .for_each(|entry| run_without_replies(keyspace, entry));
+    tried.entries.iter().for_each(|entry| run_without_replies(keyspace, entry));
     tried.replies
 }
 
@@ -161,52 +139,27 @@ fn random_script(rng: &mut Xoshiro256PlusPlus) -> Words {
     let mut text = String::new();
     for _ in 0..rng.random_range(1..6) {
         let command = match rng.random_ratio(1, 8) {
-            true => words(
-                ["select 0", "select 2", "flushall"]
-                    .choose(rng)
-                    .expect("there are some"),
-            ),
+            true => words(["select 0", "select 2", "flushall"].choose(rng).expect("there are some")),
             false => random_command(rng),
         };
-        let quoted: Vec<_> = command
-            .iter()
-            .map(|it| format!("'{}'", it.escape_ascii()))
-            .collect();
+        let quoted: Vec<_> = command.iter().map(|it| format!("'{}'", it.escape_ascii())).collect();
         text += &format!("redis.pcall({}) ", quoted.join(","));
     }
-    let endings = [
-        "",
-        "",
-        "error('late')",
-        "for i = 1, 200 do redis.call('incr', 'spin') end",
-    ];
+    let endings = ["", "", "error('late')", "for i = 1, 200 do redis.call('incr', 'spin') end"];
     eval(&(text + endings.choose(rng).expect("there are some")))
 }
 
 fn random_request(rng: &mut Xoshiro256PlusPlus) -> Words {
-    let watch = words(&format!(
-        "watch k{} 0000000{}",
-        rng.random_range(0..3),
-        rng.random_range(0..2)
-    ));
+    let watch = words(&format!("watch k{} 0000000{}", rng.random_range(0..3), rng.random_range(0..2)));
     match rng.random_range(0..10) {
         0 | 1 => random_script(rng),
-        2 => exec(
-            &[random_command(rng), random_script(rng), random_command(rng)],
-            &[watch][..rng.random_range(0..2)],
-        ),
+        2 => exec(&[random_command(rng), random_script(rng), random_command(rng)], &[watch][..rng.random_range(0..2)]),
         3 => watch,
-        4 => [
-            words(&format!("once t{}", rng.random_range(0..30))),
-            random_script(rng),
-        ]
-        .concat(),
+        4 => [words(&format!("once t{}", rng.random_range(0..30))), random_script(rng)].concat(),
         5 => [words("#3"), random_command(rng)].concat(),
-        6 if rng.random_ratio(1, 3) => words(
-            ["script flush", "script load return"]
-                .choose(rng)
-                .expect("there are some"),
-        ),
+        6 if rng.random_ratio(1, 3) => {
+            words(["script flush", "script load return"].choose(rng).expect("there are some"))
+        }
         _ => random_command(rng),
     }
 }
@@ -219,24 +172,15 @@ fn a_trial_changes_nothing_and_its_outcome_gives_its_state() {
         let mut leader = limited((seed % 2 == 0).then_some(6_000));
         let mut follower = Keyspace::latest(1);
         for _ in 0..30 {
-            let requests: Vec<_> = (0..rng.random_range(1..8))
-                .map(|_| random_request(&mut rng))
-                .collect();
-            let (before, bytes, expiry) =
-                (snapshot(&leader), leader.bytes(), leader.next_expiry_ms());
+            let requests: Vec<_> = (0..rng.random_range(1..8)).map(|_| random_request(&mut rng)).collect();
+            let (before, bytes, expiry) = (snapshot(&leader), leader.bytes(), leader.next_expiry_ms());
             let tried = try_out(&mut leader, &requests, rng.random_range(10..2_000));
             assert!(snapshot(&leader) == before, "seed {seed}");
-            assert_eq!(
-                (leader.bytes(), leader.next_expiry_ms()),
-                (bytes, expiry),
-                "seed {seed}"
-            );
+            assert_eq!((leader.bytes(), leader.next_expiry_ms()), (bytes, expiry), "seed {seed}");
             for entry in &tried.entries {
                 // The follower gets each state as a snapshot, also between two parts.
                 let mut restored = Keyspace::new(0);
-                restored
-                    .load_chunk(&snapshot(&follower))
-                    .expect("a snapshot");
+                restored.load_chunk(&snapshot(&follower)).expect("a snapshot");
                 follower = restored;
                 run_without_replies(&mut follower, entry);
                 run_without_replies(&mut leader, entry);
@@ -249,34 +193,19 @@ fn a_trial_changes_nothing_and_its_outcome_gives_its_state() {
             split += usize::from(tried.entries.len() > 1);
         }
     }
-    assert!(
-        stopped > 50 && refused > 50 && split > 50,
-        "{stopped}, {refused}, {split}"
-    );
+    assert!(stopped > 50 && refused > 50 && split > 50, "{stopped}, {refused}, {split}");
 }
 
 #[test]
 fn an_unfinished_outcome_has_no_effect_and_the_next_entry_discards_it() {
     let mut keyspace = limited(None);
-    let tried = try_out(
-        &mut keyspace,
-        &[eval("for i = 1, 9 do redis.call('incr', 'n') end")],
-        20,
-    );
+    let tried = try_out(&mut keyspace, &[eval("for i = 1, 9 do redis.call('incr', 'n') end")], 20);
     let (last, earlier) = tried.entries.split_last().expect("there are some");
-    earlier
-        .iter()
-        .for_each(|entry| run_without_replies(&mut keyspace, entry));
+    earlier.iter().for_each(|entry| run_without_replies(&mut keyspace, entry));
     assert_eq!((keyspace.len(), keyspace.has_parts()), (0, true));
     assert_eq!(one(&mut keyspace, words("incr n")), ":1");
     run_without_replies(&mut keyspace, last);
-    assert_eq!(
-        (
-            one(&mut keyspace, words("get n")).as_str(),
-            keyspace.has_parts()
-        ),
-        ("$1 1", false)
-    );
+    assert_eq!((one(&mut keyspace, words("get n")).as_str(), keyspace.has_parts()), ("$1 1", false));
 }
 
 #[test]
@@ -284,24 +213,13 @@ fn a_request_that_reaches_a_limit_changes_nothing_and_names_the_option() {
     let set = words("set first 1");
     let cases = [
         (
-            eval(
-                "redis.call('set', 'first', 1) while true do pcall(function() while true do end end) end",
-            ),
+            eval("redis.call('set', 'first', 1) while true do pcall(function() while true do end end) end"),
             "--max-request-time",
         ),
         (exec(&vec![set.clone(); 200], &[]), "--max-request-time"),
-        (
-            exec(&[set.clone(), words("setrange large 2000000 x")], &[]),
-            "--max-memory",
-        ),
-        (
-            eval("redis.call('set', 'first', 1) return #string.rep('x', 2e8)"),
-            "--max-memory",
-        ),
-        (
-            eval("for i = 1, 20 do redis.call('set', 'first', string.rep('x', 9000)) end"),
-            "--max-outcome",
-        ),
+        (exec(&[set.clone(), words("setrange large 2000000 x")], &[]), "--max-memory"),
+        (eval("redis.call('set', 'first', 1) return #string.rep('x', 2e8)"), "--max-memory"),
+        (eval("for i = 1, 20 do redis.call('set', 'first', string.rep('x', 9000)) end"), "--max-outcome"),
     ];
     for (request, option) in cases {
         let mut keyspace = limited(Some(1 << 20));
@@ -317,10 +235,7 @@ fn a_request_that_reaches_a_limit_changes_nothing_and_names_the_option() {
 #[test]
 fn claiming_one_entry_many_times_reaches_the_limit_for_replies() {
     let mut keyspace = limited(Some(8 << 20));
-    keyspace.set_limits(RequestLimits {
-        outcome_bytes: 8 << 20,
-        ..keyspace.limits().clone()
-    });
+    keyspace.set_limits(RequestLimits { outcome_bytes: 8 << 20, ..keyspace.limits().clone() });
     let add = format!("xadd s 1-0 field {}", "x".repeat(1 << 20));
     commit(&mut keyspace, &[words(&add), words("xgroup create s g 0")]);
     let claim = format!("xclaim s g c 0{} force", " 1-0".repeat(60));
@@ -332,12 +247,8 @@ fn claiming_one_entry_many_times_reaches_the_limit_for_replies() {
 #[test]
 fn the_copies_of_messages_for_subscribers_count_as_memory() {
     let mut keyspace = Keyspace::latest(1);
-    keyspace.set_limits(RequestLimits {
-        max_memory: Some(1 << 20),
-        ..RequestLimits::default()
-    });
-    let script =
-        "local text = ('x'):rep(1e6) for i = 1, 60 do redis.call('publish', 'c', text) end";
+    keyspace.set_limits(RequestLimits { max_memory: Some(1 << 20), ..RequestLimits::default() });
+    let script = "local text = ('x'):rep(1e6) for i = 1, 60 do redis.call('publish', 'c', text) end";
     let reply = one(&mut keyspace, eval(script));
     assert!(reply.starts_with("-OOM"), "{reply}");
 }
@@ -358,10 +269,7 @@ fn estimates_know_of_kept_replies_and_of_moved_elements() {
 #[test]
 fn an_ordinary_error_keeps_earlier_writes() {
     let mut keyspace = limited(None);
-    let reply = one(
-        &mut keyspace,
-        eval("redis.call('set', 'a', 'x') redis.call('incr', 'a')"),
-    );
+    let reply = one(&mut keyspace, eval("redis.call('set', 'a', 'x') redis.call('incr', 'a')"));
     assert!(reply.starts_with("-ERR value is not an integer"), "{reply}");
     assert_eq!(one(&mut keyspace, words("get a")), "$1 x");
 }
@@ -370,10 +278,7 @@ fn an_ordinary_error_keeps_earlier_writes() {
 fn reads_have_the_time_limit_too() {
     let mut keyspace = limited(None);
     let members: Vec<_> = (0..1_000).map(|number| number.to_string()).collect();
-    one(
-        &mut keyspace,
-        words(&format!("sadd s {}", members.join(" "))),
-    );
+    one(&mut keyspace, words(&format!("sadd s {}", members.join(" "))));
     let (name, pattern) = ("a".repeat(30_000), format!("*[{}]b", "a".repeat(30_000)));
     one(&mut keyspace, words(&format!("sadd {name} {name}")));
     let endless = vec!["eval_ro".into(), "while true do end".into(), "0".into()];
@@ -388,11 +293,7 @@ fn reads_have_the_time_limit_too() {
         let mut bytes = Vec::new();
         let spec = find(args[0]).expect("a command");
         keyspace.read(spec, &args, 0, &mut Reply::new(Protocol::Resp2, &mut bytes));
-        assert!(
-            bytes.starts_with(b"-ERR the request has reached the time limit"),
-            "{}",
-            bytes.escape_ascii()
-        );
+        assert!(bytes.starts_with(b"-ERR the request has reached the time limit"), "{}", bytes.escape_ascii());
     }
 }
 
@@ -400,58 +301,34 @@ fn reads_have_the_time_limit_too() {
 fn a_full_queue_can_be_emptied_and_a_known_token_is_answered() {
     let mut keyspace = limited(Some(10_000));
     let job = "j".repeat(4_000);
-    commit(
-        &mut keyspace,
-        &[
-            words("once t incr n"),
-            words(&format!("rpush queue {job} {job} {job} {job}")),
-        ],
-    );
-    assert_eq!(
-        one(&mut keyspace, words("set new 1")),
-        "-OOM command not allowed when used memory > 'maxmemory'."
-    );
+    commit(&mut keyspace, &[words("once t incr n"), words(&format!("rpush queue {job} {job} {job} {job}"))]);
+    assert_eq!(one(&mut keyspace, words("set new 1")), "-OOM command not allowed when used memory > 'maxmemory'.");
     assert!(one(&mut keyspace, eval("redis.call('set', 'new', 1)")).starts_with("-OOM"));
     assert_eq!(one(&mut keyspace, words("once t incr n")), ":1");
     assert!(one(&mut keyspace, words("lmove queue active left left")).starts_with("$4000"));
-    let reserve = "return redis.call('zadd', 'reserved', 1, redis.call('lindex', 'queue', 0)) + #redis.call('lpop', 'queue')";
+    let reserve =
+        "return redis.call('zadd', 'reserved', 1, redis.call('lindex', 'queue', 0)) + #redis.call('lpop', 'queue')";
     assert_eq!(one(&mut keyspace, eval(reserve)), ":4001");
-    assert_eq!(
-        one(
-            &mut keyspace,
-            exec(&[words("set done 1"), words("del active")], &[])
-        ),
-        "*2 +OK :1"
-    );
+    assert_eq!(one(&mut keyspace, exec(&[words("set done 1"), words("del active")], &[])), "*2 +OK :1");
 }
 
 #[test]
 fn loaded_scripts_outlast_any_number_of_evaluated_ones() {
     let mut leader = Keyspace::latest(1);
-    let mut requests = vec![vec![
-        "script".into(),
-        "load".into(),
-        "return 'loaded'".into(),
-    ]];
+    let mut requests = vec![vec!["script".into(), "load".into(), "return 'loaded'".into()]];
     requests.extend((0..2_100).map(|number| eval(&format!("return {number}"))));
     let mut follower = Keyspace::latest(1);
     for entry in try_out(&mut leader, &requests, 1 << 20).entries {
         run_without_replies(&mut follower, &entry);
     }
     let is_known = |text: &str| follower.script_text(&sha1(text.as_bytes())).is_some();
-    assert_eq!(
-        ["return 'loaded'", "return 2099", "return 99"].map(is_known),
-        [true, true, false]
-    );
+    assert_eq!(["return 'loaded'", "return 2099", "return 99"].map(is_known), [true, true, false]);
 }
 
 #[test]
 fn clients_and_scripts_cannot_name_internal_writes() {
     let mut keyspace = limited(None);
-    let forged = [
-        words("once t !token u +OK"),
-        eval("return redis.call('!token', 'u', '+OK')"),
-    ];
+    let forged = [words("once t !token u +OK"), eval("return redis.call('!token', 'u', '+OK')")];
     for reply in commit(&mut keyspace, &forged) {
         assert!(reply.to_lowercase().starts_with("-err unknown"), "{reply}");
     }

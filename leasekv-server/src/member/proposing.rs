@@ -24,12 +24,9 @@ impl Member {
     pub(super) fn propose(&mut self, clock: &impl Fn() -> Time) {
         while self.propose_part() || self.can_propose() && self.propose_next(clock) {}
         if std::mem::take(&mut self.has_new_link) && self.must_follow_old_entries() {
-            let batch = self
-                .log_time
-                .stamp(self.consensus.now(), FIRST_VERSION, None, &[]);
+            let batch = self.log_time.stamp(self.consensus.now(), FIRST_VERSION, None, &[]);
             let id = self.consensus.propose(batch).expect("this member leads");
-            self.requests
-                .note_proposed(id, VecDeque::new(), Group::default());
+            self.requests.note_proposed(id, VecDeque::new(), Group::default());
         }
     }
 
@@ -44,10 +41,7 @@ impl Member {
         may_append
             && self.store.keyspace.next_expiry_ms().is_some()
             && log.held_since(log.last_index()).is_some_and(is_old)
-            && self
-                .consensus
-                .match_indices()
-                .any(|(_, matched)| matched < log.last_index())
+            && self.consensus.match_indices().any(|(_, matched)| matched < log.last_index())
     }
 
     /// Appends the next part of a large outcome, if there is one and few parts are in flight. Returns whether it has.
@@ -144,9 +138,7 @@ impl Member {
             true => self.options.max_full_in_flight,
             false => self.options.max_in_flight,
         };
-        may_lead_on
-            && self.requests.unfinished().is_none()
-            && self.requests.proposed().len() < max_in_flight
+        may_lead_on && self.requests.unfinished().is_none() && self.requests.proposed().len() < max_in_flight
     }
 
     /// Whether the log may be switched to a newer format, but this leader must first commit an entry of its term.
@@ -215,9 +207,7 @@ impl Member {
         let is_leading = matches!(self.leadership, Leadership::Leading(_));
         // Queued requests may wait for their trial. No entry can pass them, and theirs will have the time.
         let is_idle = self.requests.proposed().len() == 0 && self.requests.gathered().is_empty();
-        let at_ms = self
-            .next_timestamp_ms()
-            .filter(|_| is_leading && !self.awaits_format_upgrade() && is_idle)?;
+        let at_ms = self.next_timestamp_ms().filter(|_| is_leading && !self.awaits_format_upgrade() && is_idle)?;
         let left = Duration::from_millis(at_ms.saturating_sub(self.log_ms()));
         Some(self.consensus.now() + left)
     }

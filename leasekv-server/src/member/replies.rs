@@ -66,12 +66,7 @@ pub(super) struct Replies {
 
 impl Replies {
     /// Adds the reply that `write` encodes.
-    pub(super) fn add(
-        &mut self,
-        to: ConnectionId,
-        protocol: Protocol,
-        write: impl FnOnce(&mut Reply<'_>),
-    ) {
+    pub(super) fn add(&mut self, to: ConnectionId, protocol: Protocol, write: impl FnOnce(&mut Reply<'_>)) {
         let start = self.shared.len();
         write(&mut Reply::new(protocol, &mut self.shared));
         let length = self.shared.len() - start;
@@ -118,17 +113,14 @@ impl Replies {
     pub(super) fn redirect(&mut self, to: ConnectionId, protocol: Protocol, moved: &Error) {
         let start = self.shared.len();
         Reply::new(protocol, &mut self.shared).error(moved);
-        self.slots
-            .push((to, Slot::Redirect(self.shared.len() - start)));
+        self.slots.push((to, Slot::Redirect(self.shared.len() - start)));
     }
 
     /// Takes back the most recent reply if `is_withheld` returns `true` for it, and returns whether it has. This lets a
     /// blocking command such as `BLPOP` wait instead of replying nil.
     pub(super) fn withhold(&mut self, is_withheld: impl FnOnce(&[u8]) -> bool) -> bool {
         let (shared, long, reply) = match self.slots.last() {
-            Some(&(_, Slot::Reply(length))) => {
-                (length, 0, &self.shared[self.shared.len() - length..])
-            }
+            Some(&(_, Slot::Reply(length))) => (length, 0, &self.shared[self.shared.len() - length..]),
             Some((_, Slot::LongReply(reply))) => (0, reply.len(), &reply[..]),
             _ => return false,
         };
@@ -228,15 +220,6 @@ mod tests {
             add(&mut replies, 1 << 20, to, length);
         }
         assert_eq!(replies.bytes(), (2 << 20) + 10);
-        assert_eq!(
-            lengths(&mut replies),
-            [
-                (1, Some(2 << 20)),
-                (2, None),
-                (3, Some(5)),
-                (4, Some(5)),
-                (4, None)
-            ]
-        );
+        assert_eq!(lengths(&mut replies), [(1, Some(2 << 20)), (2, None), (3, Some(5)), (4, Some(5)), (4, None)]);
     }
 }

@@ -179,24 +179,16 @@ impl Requests {
     pub(super) fn answer_tried(&mut self, tried: TriedReplies) {
         self.replies.append(tried.replies);
         for (request, wait, bytes) in tried.blocking {
-            (self.replies).add(request.connection, request.protocol, |reply| {
-                reply.encoded(&bytes)
-            });
+            (self.replies).add(request.connection, request.protocol, |reply| reply.encoded(&bytes));
             self.block_if_null(&request, wait);
         }
     }
 
     /// Runs a request and adds its reply, unless the replies take more than `max_bytes` already. In that case the
     /// connection may be closed instead, and a write runs all the same.
-    pub(super) fn run(
-        &mut self,
-        request: &Request,
-        max_bytes: usize,
-        run: impl FnOnce(&mut Reply<'_>),
-    ) {
+    pub(super) fn run(&mut self, request: &Request, max_bytes: usize, run: impl FnOnce(&mut Reply<'_>)) {
         if !self.replies.is_flooded(request.connection) {
-            self.replies
-                .add_within(max_bytes, request.connection, request.protocol, run);
+            self.replies.add_within(max_bytes, request.connection, request.protocol, run);
         } else if request.is_write() {
             run(&mut Reply::new(request.protocol, &mut Vec::new()));
         }
@@ -204,12 +196,7 @@ impl Requests {
 
     /// If a blocking request such as `BLPOP` has just run and found nothing, withdraws that reply and lets the request
     /// wait for data.
-    pub(super) fn block_if_empty(
-        &mut self,
-        request: &Request,
-        args: &[&[u8]],
-        keyspace: &Keyspace,
-    ) {
+    pub(super) fn block_if_empty(&mut self, request: &Request, args: &[&[u8]], keyspace: &Keyspace) {
         if request.spec.may_block()
             && !self.replies.is_flooded(request.connection)
             && let Some(wait) = keyspace.blocking_request(request.spec, args)
@@ -219,16 +206,12 @@ impl Requests {
     }
 
     fn block_if_null(&mut self, request: &Request, wait: BlockingRequest) {
-        self.replies
-            .withhold(|reply| self.blocked.note_run(*request, wait, Shape::of(reply)));
+        self.replies.withhold(|reply| self.blocked.note_run(*request, wait, Shape::of(reply)));
     }
 
     /// Answers a blocking request that has timed out or was cancelled.
     pub(super) fn time_out(&mut self, request: Request) {
-        self.replies
-            .add(request.connection, request.protocol, |reply| {
-                reply.null_array()
-            });
+        self.replies.add(request.connection, request.protocol, |reply| reply.null_array());
     }
 
     /// Makes each write of `group` fail if it needs a newer log format than `version`.
@@ -238,14 +221,9 @@ impl Requests {
     /// `ONCE` in the log, and replies with an error if the wrapped command is too new. The write thus keeps its
     /// position among its connection's replies.
     pub(super) fn refuse_too_new_writes(group: &mut Group, version: u32) {
-        let is_too_new = |request: &Request, args: &[&[u8]]| {
-            request.is_write() && request.spec.version_for(args) > version
-        };
-        if version == LATEST_VERSION
-            || !group
-                .each(&group.writes)
-                .any(|(request, args)| is_too_new(request, &args))
-        {
+        let is_too_new =
+            |request: &Request, args: &[&[u8]]| request.is_write() && request.spec.version_for(args) > version;
+        if version == LATEST_VERSION || !group.each(&group.writes).any(|(request, args)| is_too_new(request, &args)) {
             return;
         }
         let gathered = take(group);
@@ -268,19 +246,10 @@ impl Requests {
     }
 
     /// Records that the first entry of `group` was proposed as `entry`. `unsent` are its further entries.
-    pub(super) fn note_proposed(
-        &mut self,
-        entry: LogId,
-        unsent: VecDeque<Batch>,
-        mut group: Group,
-    ) {
+    pub(super) fn note_proposed(&mut self, entry: LogId, unsent: VecDeque<Batch>, mut group: Group) {
         group.writes = Vec::new();
         self.needs_entry = false;
-        self.proposed.push_back(Proposal {
-            last: entry,
-            unsent,
-            group,
-        });
+        self.proposed.push_back(Proposal { last: entry, unsent, group });
     }
 
     /// The last proposed entry of an outcome that has further parts; `None` if there is no such outcome.
@@ -316,8 +285,8 @@ impl Requests {
     /// Holds a request until a leader is available. If too many requests are held, the oldest one is refused.
     pub(super) fn hold(&mut self, request: Request, args: &[&[u8]], options: &Options) {
         let (request, args) = packed(request, args);
-        let is_full = self.held.len() >= options.max_held_requests
-            || self.held_bytes + args.len() > options.max_held_bytes;
+        let is_full =
+            self.held.len() >= options.max_held_requests || self.held_bytes + args.len() > options.max_held_bytes;
         *self.waiting.entry(request.connection).or_default() += 1;
         self.held_bytes += args.len();
         self.held.push_back((request, args));
@@ -386,9 +355,7 @@ impl Requests {
         }
         while self.gathered.front().is_some_and(|it| is_late(self, it)) {
             let late = self.next_group();
-            late.requests
-                .iter()
-                .for_each(|request| self.refuse(request));
+            late.requests.iter().for_each(|request| self.refuse(request));
         }
         let is_late = |(first, _): &Packed| first.arrived_at + options.leader_wait_timeout <= now;
         while self.held.front().is_some_and(is_late) {
@@ -402,11 +369,7 @@ impl Requests {
         let proposed = groups.find_map(|group| self.commit_deadline(group, options.commit_timeout));
         let held = self.held.front();
         let held = held.map(|(first, _)| first.arrived_at + options.leader_wait_timeout);
-        proposed
-            .into_iter()
-            .chain(held)
-            .chain(self.blocked.next_timeout())
-            .min()
+        proposed.into_iter().chain(held).chain(self.blocked.next_timeout()).min()
     }
 
     fn refuse_oldest_held(&mut self) {
@@ -429,10 +392,9 @@ impl Requests {
             return self.close(&BTreeSet::from([request.connection]));
         }
         self.forget([request]);
-        self.replies
-            .add(request.connection, request.protocol, |reply| {
-                reply.error(&Error::CLUSTER_DOWN);
-            });
+        self.replies.add(request.connection, request.protocol, |reply| {
+            reply.error(&Error::CLUSTER_DOWN);
+        });
     }
 
     /// Closes the connections, and drops those of their requests that have not been proposed yet.
@@ -451,8 +413,7 @@ impl Requests {
             }
         }
         self.gathered.retain(|group| !group.is_empty());
-        self.held
-            .retain(|(request, _)| !connections.contains(&request.connection));
+        self.held.retain(|(request, _)| !connections.contains(&request.connection));
         self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
     }
 
@@ -476,10 +437,7 @@ mod tests {
     use crate::redis::unpack;
     use leasekv::consensus::{Index, Term};
 
-    const ENTRY: LogId = LogId {
-        term: Term(1),
-        index: Index(1),
-    };
+    const ENTRY: LogId = LogId { term: Term(1), index: Index(1) };
 
     fn args(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()
@@ -531,20 +489,14 @@ mod tests {
             let (args, _) = unpack(args).expect("a request");
             (request.connection.0, args.concat())
         });
-        assert_eq!(
-            again.collect::<Vec<_>>(),
-            [(1, b"geta".to_vec()), (3, b"seta2".to_vec())]
-        );
+        assert_eq!(again.collect::<Vec<_>>(), [(1, b"geta".to_vec()), (3, b"seta2".to_vec())]);
         assert_eq!(replies(&mut requests), [(2, "closed".to_owned())]);
         assert!(requests.waiting.is_empty());
     }
 
     #[test]
     fn a_held_request_is_refused_when_there_are_too_many_or_no_leader_comes() {
-        let options = Options {
-            max_held_requests: 2,
-            ..Options::default()
-        };
+        let options = Options { max_held_requests: 2, ..Options::default() };
         let mut requests = Requests::default();
         for connection in 1..=3 {
             let line = "set a 1";
@@ -575,10 +527,7 @@ mod tests {
         assert_eq!(replies(&mut requests), []);
         requests.handle_timeouts(progress + options.commit_timeout, &options);
         let refusal = "-CLUSTERDOWN The cluster is down\r\n".to_owned();
-        assert_eq!(
-            replies(&mut requests),
-            [(1, "closed".to_owned()), (2, refusal)]
-        );
+        assert_eq!(replies(&mut requests), [(1, "closed".to_owned()), (2, refusal)]);
     }
 
     #[test]

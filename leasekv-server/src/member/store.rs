@@ -39,11 +39,7 @@ pub(super) struct Store {
 impl Store {
     /// Creates the store at startup. `applied` is the index of the last log entry applied to `keyspace`.
     pub(super) fn new(keyspace: Keyspace, applied: Index) -> Store {
-        Store {
-            keyspace,
-            applied,
-            compactor: Compactor::default(),
-        }
+        Store { keyspace, applied, compactor: Compactor::default() }
     }
 
     /// Applies `batch`, the writes of one log entry, and adds the clients' replies to `all`.
@@ -62,17 +58,13 @@ impl Store {
         self.keyspace.parts_mut().clear();
         let requests = group.each(batch.writes());
         let requests = requests.map(|(request, args)| (request.spec, args, request));
-        run_each(
-            &mut self.keyspace,
-            requests,
-            |keyspace, spec, args, request| {
-                all.run(request, max_reply_bytes, |reply| match spec.kind {
-                    Kind::Write => keyspace.write(spec, args, reply),
-                    Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
-                });
-                all.block_if_empty(request, args, keyspace);
-            },
-        );
+        run_each(&mut self.keyspace, requests, |keyspace, spec, args, request| {
+            all.run(request, max_reply_bytes, |reply| match spec.kind {
+                Kind::Write => keyspace.write(spec, args, reply),
+                Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
+            });
+            all.block_if_empty(request, args, keyspace);
+        });
     }
 
     /// Keeps the in-memory log short: frees a little of the old entries, old snapshots and deleted collections. Takes a
@@ -152,8 +144,7 @@ fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>) {
 }
 
 fn run_writes<'r>(keyspace: &mut Keyspace, writes: impl Iterator<Item = Args<'r>>) {
-    let requests =
-        writes.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args, ())));
+    let requests = writes.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args, ())));
     let mut discarded = Vec::new();
     run_each(keyspace, requests, |keyspace, spec, args, ()| {
         discarded.clear();
@@ -177,8 +168,7 @@ fn run_each<'r, W>(
     mut run: impl FnMut(&mut Keyspace, &'static Spec, &Args<'r>, W),
 ) {
     loop {
-        let some: SmallVec<[_; FETCHED_AT_ONCE]> =
-            requests.by_ref().take(FETCHED_AT_ONCE).collect();
+        let some: SmallVec<[_; FETCHED_AT_ONCE]> = requests.by_ref().take(FETCHED_AT_ONCE).collect();
         if some.is_empty() {
             return;
         }

@@ -26,9 +26,7 @@ impl Member {
         let with_health = |health| voters.iter().find(|id| self.health(**id, peers) == health);
         match with_health(Health::Current).or(with_health(Health::Behind)) {
             Some(&id) => self.check_successor(id, peers).map(|()| id),
-            None => Err(GoalError::Refused(
-                "no other member with a vote responds".to_owned(),
-            )),
+            None => Err(GoalError::Refused("no other member with a vote responds".to_owned())),
         }
     }
 
@@ -44,9 +42,7 @@ impl Member {
         }
         self.check_successor(to, peers)?;
         self.begin_transfer(Some(to));
-        Err(GoalError::Waiting(format!(
-            "the leader hands over to member {to}"
-        )))
+        Err(GoalError::Waiting(format!("the leader hands over to member {to}")))
     }
 
     /// Whether this member is handing over the leadership, for whatever reason.
@@ -61,26 +57,18 @@ impl Member {
             let now = self.consensus.now();
             self.resigns_at = Some(now);
             self.steps_down_at = Some(now + 2 * self.health_timeout());
-            self.transfer = Some(Transfer {
-                to,
-                has_asked: false,
-            });
+            self.transfer = Some(Transfer { to, has_asked: false });
         }
     }
 
     fn check_transfer(&self) -> Result<(), GoalError> {
         let consensus = &self.consensus;
         if consensus.members().is_sole_voter() {
-            Err(GoalError::Refused(format!(
-                "member {} is the only one with a vote, so no other can lead",
-                self.id()
-            )))
+            Err(GoalError::Refused(format!("member {} is the only one with a vote, so no other can lead", self.id())))
         } else if !consensus.is_leader() || !consensus.is_up_to_date() || self.is_handing_over() {
             Err(GoalError::Waiting("a leader has to be elected".to_owned()))
         } else if consensus.doubts_quorum() {
-            Err(GoalError::Waiting(
-                "a leader with a majority is needed".to_owned(),
-            ))
+            Err(GoalError::Waiting("a leader with a majority is needed".to_owned()))
         } else {
             Ok(())
         }

@@ -22,15 +22,12 @@ impl Member {
 
     /// Whether `group` may enter the log only after a trial: it has a costly request, or its writes may find no space.
     pub(super) fn needs_trial(&self, group: &Group) -> bool {
-        let may_fill = |max| {
-            self.store.keyspace.key_bytes() + self.requests.proposed_growth() + group.growth > max
-        };
+        let may_fill = |max| self.store.keyspace.key_bytes() + self.requests.proposed_growth() + group.growth > max;
         let may_fill_disk = || {
             let growth = self.requests.proposed_growth() + group.growth;
             self.lacks_disk || !self.disk_room().is_ample_for(growth)
         };
-        let may_lack_space =
-            || group.growth > 0 && (may_fill_disk() || self.max_memory.is_some_and(may_fill));
+        let may_lack_space = || group.growth > 0 && (may_fill_disk() || self.max_memory.is_some_and(may_fill));
         self.has_trials() && (group.is_costly || may_lack_space())
     }
 

@@ -102,10 +102,7 @@ fn movable_key_specs(spec: &Spec, reply: &mut Reply) {
         Some(at) => write_key_spec(
             flags,
             ("index", at as i8),
-            (
-                "keynum",
-                &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)],
-            ),
+            ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
             reply,
         ),
         // XREAD and XREADGROUP end with `STREAMS key1 key2 id1 id2`, so clients must search for the word STREAMS.
@@ -121,20 +118,12 @@ fn movable_key_specs(spec: &Spec, reply: &mut Reply) {
 }
 
 /// Writes the fields `flags`, `begin_search` and `find_keys` of a key specification.
-fn write_key_spec(
-    flags: &str,
-    (how, first): (&str, i8),
-    find: (&str, &[(&str, i8)]),
-    reply: &mut Reply,
-) {
+fn write_key_spec(flags: &str, (how, first): (&str, i8), find: (&str, &[(&str, i8)]), reply: &mut Reply) {
     reply.map(3);
     reply.bulk(b"flags");
     reply.set(words(flags).count());
     words(flags).for_each(|flag| reply.simple(flag));
-    let begin = (
-        how,
-        &[(if how == "keyword" { "startfrom" } else { how }, first)][..],
-    );
+    let begin = (how, &[(if how == "keyword" { "startfrom" } else { how }, first)][..]);
     for (name, (kind, numbers)) in [("begin_search", begin), ("find_keys", find)] {
         reply.bulk(name.as_bytes());
         reply.map(2);
@@ -167,11 +156,7 @@ fn doc(spec: &Spec, reply: &mut Reply) {
     let subcommands = spec.subcommands().count();
     reply.bulk(spec.name.as_bytes());
     reply.map(3 + usize::from(!arguments.is_empty()) + usize::from(subcommands > 0));
-    for (name, text) in [
-        ("summary", spec.summary),
-        ("since", spec.since),
-        ("group", spec.group),
-    ] {
+    for (name, text) in [("summary", spec.summary), ("since", spec.since), ("group", spec.group)] {
         reply.bulk(name.as_bytes());
         reply.bulk(text.as_bytes());
     }
@@ -179,9 +164,7 @@ fn doc(spec: &Spec, reply: &mut Reply) {
         reply.bulk(b"arguments");
         reply.array(arguments.len());
         for argument in arguments {
-            let optional = argument
-                .strip_prefix('[')
-                .and_then(|inner| inner.strip_suffix(']'));
+            let optional = argument.strip_prefix('[').and_then(|inner| inner.strip_suffix(']'));
             reply.map(2 + usize::from(optional.is_some()));
             reply.bulk(b"name");
             reply.bulk(optional.unwrap_or(argument).as_bytes());
@@ -215,21 +198,13 @@ fn arguments(syntax: &str) -> Vec<&str> {
 fn list(filter: &[&[u8]], reply: &mut Reply) {
     let is_wanted: Box<dyn Fn(&&Spec) -> bool> = match *filter {
         [] => Box::new(|_| true),
-        [filter, by, pattern]
-            if filter.eq_ignore_ascii_case(b"filterby") && by.eq_ignore_ascii_case(b"pattern") =>
-        {
+        [filter, by, pattern] if filter.eq_ignore_ascii_case(b"filterby") && by.eq_ignore_ascii_case(b"pattern") => {
             Box::new(|spec| matches(&pattern.to_ascii_lowercase(), spec.name.as_bytes()))
         }
-        [filter, by, name]
-            if filter.eq_ignore_ascii_case(b"filterby") && by.eq_ignore_ascii_case(b"aclcat") =>
-        {
-            Box::new(|spec| {
-                words(spec.categories).any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
-            })
+        [filter, by, name] if filter.eq_ignore_ascii_case(b"filterby") && by.eq_ignore_ascii_case(b"aclcat") => {
+            Box::new(|spec| words(spec.categories).any(|it| name.eq_ignore_ascii_case(it.as_bytes())))
         }
-        [filter, by, _]
-            if filter.eq_ignore_ascii_case(b"filterby") && by.eq_ignore_ascii_case(b"module") =>
-        {
+        [filter, by, _] if filter.eq_ignore_ascii_case(b"filterby") && by.eq_ignore_ascii_case(b"module") => {
             Box::new(|_| false)
         }
         _ => return reply.error(&Error::SYNTAX),
@@ -242,10 +217,7 @@ fn list(filter: &[&[u8]], reply: &mut Reply) {
 
 fn keys<'a>(args: &'a [&'a [u8]]) -> Result<Vec<&'a [u8]>, Error> {
     let error = |text| Error::constant(text);
-    let spec = look_up(args)
-        .ok()
-        .or(find(args[0]))
-        .ok_or(error("ERR Invalid command specified"))?;
+    let spec = look_up(args).ok().or(find(args[0])).ok_or(error("ERR Invalid command specified"))?;
     if spec.keys.0 == 0 && !spec.has_movable_keys() {
         return Err(error("ERR The command has no key arguments"));
     }

@@ -35,12 +35,10 @@ impl Channels {
     pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
         let named = self.by_name.get(channel).into_iter().flatten();
         let matching = self.by_pattern.iter();
-        let matching =
-            matching.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
-        named.map(|number| (*number, None)).chain(
-            matching
-                .flat_map(|(pattern, all)| all.iter().map(|number| (*number, Some(&**pattern)))),
-        )
+        let matching = matching.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
+        named
+            .map(|number| (*number, None))
+            .chain(matching.flat_map(|(pattern, all)| all.iter().map(|number| (*number, Some(&**pattern)))))
     }
 
     /// Keeps a message for delivery, and returns the number of its receivers.
@@ -81,13 +79,8 @@ mod tests {
     #[test]
     fn a_pattern_that_takes_quadratic_time_loses_its_subscribers() {
         let mut channels = Channels::default();
-        for (subscriber, pattern) in [
-            (1, "*a".to_owned()),
-            (2, format!("*{}b", "a".repeat(4_000))),
-        ] {
-            channels
-                .by_pattern
-                .insert(pattern.as_bytes().into(), BTreeSet::from([subscriber]));
+        for (subscriber, pattern) in [(1, "*a".to_owned()), (2, format!("*{}b", "a".repeat(4_000)))] {
+            channels.by_pattern.insert(pattern.as_bytes().into(), BTreeSet::from([subscriber]));
         }
         assert_eq!(channels.publish(&[b'a'; 100_000], b"text"), 1);
         assert_eq!(channels.too_slow, BTreeSet::from([2]));

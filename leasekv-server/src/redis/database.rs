@@ -12,10 +12,8 @@ use super::packed::Args;
 pub const DATABASES: usize = 16;
 
 /// The prefixes that tag a request with its database, as in `#1 GET key`. Database 0 has no prefix.
-const PREFIXES: [&str; DATABASES] = [
-    "", "#1", "#2", "#3", "#4", "#5", "#6", "#7", "#8", "#9", "#10", "#11", "#12", "#13", "#14",
-    "#15",
-];
+const PREFIXES: [&str; DATABASES] =
+    ["", "#1", "#2", "#3", "#4", "#5", "#6", "#7", "#8", "#9", "#10", "#11", "#12", "#13", "#14", "#15"];
 
 /// Reads the argument of `SELECT`.
 ///
@@ -23,9 +21,8 @@ const PREFIXES: [&str; DATABASES] = [
 ///
 /// If it is not the number of a database.
 pub fn parse_number(arg: &[u8]) -> Result<usize, Error> {
-    let number = i32::try_from(integer(arg).ok_or(Error::NOT_INTEGER)?).map_err(|_| {
-        Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647")
-    })?;
+    let number = i32::try_from(integer(arg).ok_or(Error::NOT_INTEGER)?)
+        .map_err(|_| Error::constant("ERR value is out of range, value must between -2147483648 and 2147483647"))?;
     let database = usize::try_from(number).ok().filter(|it| *it < DATABASES);
     database.ok_or(Error::constant("ERR DB index is out of range"))
 }

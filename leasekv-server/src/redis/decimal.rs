@@ -24,10 +24,7 @@ pub(super) const TOO_LARGE: Error = Error::constant("ERR increment would produce
 /// Adds two decimal numbers, such as `10.5` and `3e-2`. Both operands and the sum are rounded to 64 significant bits.
 /// The sum is then formatted with at most 17 decimal places.
 pub(super) fn sum(a: &[u8], b: &[u8]) -> Result<String, Error> {
-    let (a, b) = (
-        Fraction::parse(a).ok_or(INVALID)?,
-        Fraction::parse(b).ok_or(INVALID)?,
-    );
+    let (a, b) = (Fraction::parse(a).ok_or(INVALID)?, Fraction::parse(b).ok_or(INVALID)?);
     let sum = a.plus(&b);
     match [a, b, sum.clone()].iter().any(Fraction::is_too_large) {
         true => Err(TOO_LARGE),
@@ -87,8 +84,7 @@ impl Fraction {
     }
 
     fn plus(&self, other: &Fraction) -> Fraction {
-        let scaled =
-            |a: &Fraction, b: &Fraction| &a.numerator * BigInt::from(b.denominator.clone());
+        let scaled = |a: &Fraction, b: &Fraction| &a.numerator * BigInt::from(b.denominator.clone());
         let numerator = scaled(self, other) + scaled(other, self);
         Fraction::rounded(numerator, &self.denominator * &other.denominator)
     }
@@ -146,18 +142,11 @@ mod tests {
     fn numbers_out_of_range_are_refused() {
         let (large, invalid) = (TOO_LARGE.to_string(), INVALID.to_string());
         assert_eq!(sum_of("1.5e308", "0").len(), 309);
-        for (a, b) in [
-            ("1e308", "1e308"),
-            ("2e308", "-2e308"),
-            ("1", "-inf"),
-            ("1e999999", "0"),
-        ] {
+        for (a, b) in [("1e308", "1e308"), ("2e308", "-2e308"), ("1", "-inf"), ("1e999999", "0")] {
             assert_eq!(sum_of(a, b), large, "{a} {b}");
         }
         let long = "0".repeat(MAX_TEXT_BYTES + 1);
-        for text in [
-            "", ".", "+", "--1", "1e", "1e1.5", "1_0", " 1", "1 ", "nan", "0x1", "é", &long,
-        ] {
+        for text in ["", ".", "+", "--1", "1e", "1e1.5", "1_0", " 1", "1 ", "nan", "0x1", "é", &long] {
             assert_eq!(sum_of(text, "1"), invalid, "{text:?}");
         }
     }

@@ -16,8 +16,7 @@ impl Error {
     /// The error for an argument or a stored value that is not a signed 64-bit integer.
     pub const NOT_INTEGER: Error = Error::constant("ERR value is not an integer or out of range");
     /// The error for a key that holds the wrong type, such as `LPUSH` on a string.
-    pub const WRONG_TYPE: Error =
-        Error::constant("WRONGTYPE Operation against a key holding the wrong kind of value");
+    pub const WRONG_TYPE: Error = Error::constant("WRONGTYPE Operation against a key holding the wrong kind of value");
 
     /// The error for a client that has not sent the password yet.
     pub const NO_AUTH: Error = Error::constant("NOAUTH Authentication required.");
@@ -25,11 +24,9 @@ impl Error {
     pub const CLUSTER_DOWN: Error = Error::constant("CLUSTERDOWN The cluster is down");
 
     /// The error for a write that is refused because the keys take too much memory.
-    pub const MEMORY_FULL: Error =
-        Error::constant("OOM command not allowed when used memory > 'maxmemory'.");
+    pub const MEMORY_FULL: Error = Error::constant("OOM command not allowed when used memory > 'maxmemory'.");
     /// The error for a write that is refused for lack of disk space.
-    pub const DISK_FULL: Error =
-        Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
+    pub const DISK_FULL: Error = Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
 
     /// Creates an error from a constant text, which must not have line ends.
     pub const fn constant(text: &'static str) -> Error {
@@ -80,9 +77,7 @@ impl Error {
 
     /// Creates the error for too few or too many arguments. For a subcommand, `name` has the form `client|setname`.
     pub fn wrong_arity(name: &str) -> Error {
-        Error::new(format!(
-            "ERR wrong number of arguments for '{name}' command"
-        ))
+        Error::new(format!("ERR wrong number of arguments for '{name}' command"))
     }
 
     /// Like [`wrong_arity`](Self::wrong_arity), with the command's name from its request.
@@ -100,16 +95,9 @@ impl Error {
 
     /// Creates an error from a template, replacing each `%` by the next of `words`.
     pub fn from_template(text: &str, words: &[&[u8]]) -> Error {
-        let words = words
-            .iter()
-            .map(|word| truncated(word, 8 * MAX_QUOTED_BYTES))
-            .chain([&b""[..]]);
+        let words = words.iter().map(|word| truncated(word, 8 * MAX_QUOTED_BYTES)).chain([&b""[..]]);
         Error::new(
-            text.split('%')
-                .zip(words)
-                .flat_map(|(part, word)| [part.as_bytes(), word])
-                .collect::<Vec<_>>()
-                .concat(),
+            text.split('%').zip(words).flat_map(|(part, word)| [part.as_bytes(), word]).collect::<Vec<_>>().concat(),
         )
     }
 

@@ -118,10 +118,7 @@ mod tests {
             ("\\", "\\"),
         ];
         for (pattern, text) in yes {
-            assert!(
-                matches(pattern.as_bytes(), text.as_bytes()),
-                "{pattern} {text}"
-            );
+            assert!(matches(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}");
         }
         let no = [
             ("", "a"),
@@ -134,10 +131,7 @@ mod tests {
             ("abc", "ab"),
         ];
         for (pattern, text) in no {
-            assert!(
-                !matches(pattern.as_bytes(), text.as_bytes()),
-                "{pattern} {text}"
-            );
+            assert!(!matches(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}");
         }
     }
 

@@ -50,9 +50,7 @@ fn double_quoted<'a>(mut rest: &'a [u8], words: &mut Vec<u8>) -> Option<&'a [u8]
         let (byte, after) = match rest {
             [] => return None,
             [b'"', after @ ..] => return Some(after),
-            [b'\\', b'x', high, low, after @ ..]
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
+            [b'\\', b'x', high, low, after @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
                 (hex(*high) << 4 | hex(*low), after)
             }
             [b'\\', escaped, after @ ..] => {
@@ -110,10 +108,7 @@ mod tests {
     fn words_are_split_as_redis_does() {
         let is = |line, expected: &[&str]| assert_eq!(words(line).expect(line), expected, "{line}");
         is("  set a\tb ", &["set", "a", "b"]);
-        is(
-            r#"a"b c" 'd\'e' "\x41\n\q" '' "#,
-            &["ab c", "d'e", "A\nq", ""],
-        );
+        is(r#"a"b c" 'd\'e' "\x41\n\q" '' "#, &["ab c", "d'e", "A\nq", ""]);
         is(r#""\xg1""#, &["xg1"]);
         is("", &[]);
         for line in ["\"a", "'a", "\"a\"b", "'a''b'", "\"a\\\""] {

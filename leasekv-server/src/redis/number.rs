@@ -29,11 +29,8 @@ pub(super) fn integer(text: &[u8]) -> Option<i64> {
 /// or `1e-999`.
 pub(super) fn float(text: &[u8]) -> Option<f64> {
     let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
-    let mut mantissa = text
-        .iter()
-        .take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
-    let is_out_of_range =
-        (number.is_infinite() || number == 0.0) && mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
+    let mut mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    let is_out_of_range = (number.is_infinite() || number == 0.0) && mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
     (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
@@ -54,8 +51,7 @@ mod tests {
         for value in [0, 7, -7, 10, i64::MAX, i64::MIN] {
             assert_eq!(integer(value.to_string().as_bytes()), Some(value));
         }
-        let wrong =
-            "|-|-0|+1|01| 1|1 |1a|9223372036854775808|-9223372036854775809|99999999999999999999";
+        let wrong = "|-|-0|+1|01| 1|1 |1a|9223372036854775808|-9223372036854775809|99999999999999999999";
         for text in wrong.split('|') {
             assert_eq!(integer(text.as_bytes()), None, "{text:?}");
         }

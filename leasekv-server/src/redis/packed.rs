@@ -85,11 +85,7 @@ mod tests {
     #[test]
     fn requests_come_back_and_no_part_of_one_is_taken_for_a_whole_one() {
         let long = vec![b'x'; 300];
-        let requests: [&[&[u8]]; 3] = [
-            &[b"GET", b"a"],
-            &[b"set", b"", &long],
-            &[&b"\0\xff"[..]; 20],
-        ];
+        let requests: [&[&[u8]]; 3] = [&[b"GET", b"a"], &[b"set", b"", &long], &[&b"\0\xff"[..]; 20]];
         let mut bytes = Vec::new();
         for request in requests {
             pack(request, &mut bytes);
@@ -109,10 +105,7 @@ mod tests {
     #[test]
     fn a_count_without_arguments_reserves_nothing() {
         let error = unpack(&[0xff, 0xff, 0xff, 0xff, 0x0f, 1]).expect_err("no request");
-        assert_eq!(
-            error,
-            "no packed request: 6 bytes that begin with [ff, ff, ff, ff, 0f, 01]"
-        );
+        assert_eq!(error, "no packed request: 6 bytes that begin with [ff, ff, ff, ff, 0f, 01]");
         assert!(unpack(&[0]).is_err(), "no arguments");
     }
 

@@ -31,11 +31,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits {
-            request_bytes: 16 * 1024 * 1024,
-            args: 1_048_576,
-            is_authenticated: true,
-        }
+        Limits { request_bytes: 16 * 1024 * 1024, args: 1_048_576, is_authenticated: true }
     }
 }
 
@@ -80,12 +76,7 @@ impl Parser {
     /// # Errors
     /// If the client has violated the protocol. The connection should be closed, because the beginning of the next
     /// request is unknown.
-    pub fn next<'a>(
-        &'a mut self,
-        input: &'a [u8],
-        at: &mut usize,
-        limits: &Limits,
-    ) -> Result<Option<Args<'a>>, Error> {
+    pub fn next<'a>(&'a mut self, input: &'a [u8], at: &mut usize, limits: &Limits) -> Result<Option<Args<'a>>, Error> {
         loop {
             let rest = &input[*at..];
             let (bytes, is_inline) = match self.request(rest, limits)? {
@@ -121,8 +112,7 @@ impl Parser {
             let Some((line, after)) = header(rest, 0, "mbulk count")? else {
                 return Ok(Parsed::Incomplete);
             };
-            let count =
-                integer(&line[1..]).ok_or_else(|| protocol_error("invalid multibulk length"))?;
+            let count = integer(&line[1..]).ok_or_else(|| protocol_error("invalid multibulk length"))?;
             self.remaining_args = usize::try_from(count).unwrap_or(0);
             if self.remaining_args > limits.args {
                 return Err(protocol_error("invalid multibulk length"));
@@ -146,10 +136,7 @@ impl Parser {
             };
             let end = self.position + bulk;
             if end + 2 > limits.request_bytes {
-                return Err(protocol_error(&format!(
-                    "request larger than {} bytes",
-                    limits.request_bytes
-                )));
+                return Err(protocol_error(&format!("request larger than {} bytes", limits.request_bytes)));
             }
             if rest.len() < end + 2 {
                 self.bulk_len = Some(bulk);
@@ -179,10 +166,7 @@ impl Parser {
         }
         // A web page can make a browser send HTTP requests to this server. The lines of such a request must not be run
         // as commands.
-        let name = self
-            .arg_ranges
-            .first()
-            .map_or(&b""[..], |name| &self.inline[name.clone()]);
+        let name = self.arg_ranges.first().map_or(&b""[..], |name| &self.inline[name.clone()]);
         if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
             return Err(protocol_error("this is no HTTP server"));
         }
@@ -205,9 +189,7 @@ fn header<'a>(rest: &'a [u8], from: usize, what: &str) -> Result<Option<(&'a [u8
     let line = &rest[from..];
     match find(line, b'\r') {
         Some(end) if end + 2 <= line.len() => Ok(Some((&line[..end], from + end + 2))),
-        None if line.len() > MAX_LINE_BYTES => {
-            Err(protocol_error(&format!("too big {what} string")))
-        }
+        None if line.len() > MAX_LINE_BYTES => Err(protocol_error(&format!("too big {what} string"))),
         _ => Ok(None),
     }
 }
@@ -223,9 +205,7 @@ fn bulk_length(line: &[u8], limits: &Limits) -> Result<usize, Error> {
     let bulk = integer(digits).and_then(|bulk| usize::try_from(bulk).ok());
     match bulk {
         Some(bulk) if bulk <= limits.request_bytes => match limits.is_authenticated {
-            false if bulk > UNAUTHENTICATED_LIMITS.1 => {
-                Err(protocol_error("unauthenticated bulk length"))
-            }
+            false if bulk > UNAUTHENTICATED_LIMITS.1 => Err(protocol_error("unauthenticated bulk length")),
             _ => Ok(bulk),
         },
         _ => Err(protocol_error("invalid bulk length")),
@@ -237,11 +217,7 @@ mod tests {
     use super::*;
 
     /// Feeds `stream` to a parser, `piece` bytes at a time. Returns the parsed requests and the first error, if any.
-    fn requests(
-        stream: &[u8],
-        piece: usize,
-        limits: &Limits,
-    ) -> (Vec<Vec<Vec<u8>>>, Option<String>) {
+    fn requests(stream: &[u8], piece: usize, limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Option<String>) {
         let mut parser = Parser::new();
         let (mut input, mut requests) = (Vec::new(), Vec::new());
         for piece in stream.chunks(piece) {
@@ -291,52 +267,21 @@ mod tests {
 
     #[test]
     fn at_each_limit_there_is_an_error() {
-        let limits = Limits {
-            request_bytes: 100,
-            args: 20,
-            is_authenticated: true,
-        };
+        let limits = Limits { request_bytes: 100, args: 20, is_authenticated: true };
         let error = |stream: &str| fault(stream.as_bytes(), &limits);
-        assert_eq!(
-            error("*21\r\n"),
-            "ERR Protocol error: invalid multibulk length"
-        );
-        assert_eq!(
-            error("*1\r\n$101\r\n"),
-            "ERR Protocol error: invalid bulk length"
-        );
-        assert_eq!(
-            error("*1\r\n$95\r\n"),
-            "ERR Protocol error: request larger than 100 bytes"
-        );
-        assert_eq!(
-            error(&"x".repeat(70_000)),
-            "ERR Protocol error: too big inline request"
-        );
-        assert_eq!(
-            error(&format!("*{}", "1".repeat(70_000))),
-            "ERR Protocol error: too big mbulk count string"
-        );
-        let unknown = Limits {
-            is_authenticated: false,
-            ..Limits::default()
-        };
-        assert_eq!(
-            fault(b"*11\r\n", &unknown),
-            "ERR Protocol error: unauthenticated multibulk length"
-        );
-        assert_eq!(
-            fault(b"*1\r\n$16385\r\n", &unknown),
-            "ERR Protocol error: unauthenticated bulk length"
-        );
+        assert_eq!(error("*21\r\n"), "ERR Protocol error: invalid multibulk length");
+        assert_eq!(error("*1\r\n$101\r\n"), "ERR Protocol error: invalid bulk length");
+        assert_eq!(error("*1\r\n$95\r\n"), "ERR Protocol error: request larger than 100 bytes");
+        assert_eq!(error(&"x".repeat(70_000)), "ERR Protocol error: too big inline request");
+        assert_eq!(error(&format!("*{}", "1".repeat(70_000))), "ERR Protocol error: too big mbulk count string");
+        let unknown = Limits { is_authenticated: false, ..Limits::default() };
+        assert_eq!(fault(b"*11\r\n", &unknown), "ERR Protocol error: unauthenticated multibulk length");
+        assert_eq!(fault(b"*1\r\n$16385\r\n", &unknown), "ERR Protocol error: unauthenticated bulk length");
     }
 
     #[test]
     fn what_a_browser_sends_is_refused() {
-        let error = fault(
-            b"POST / HTTP/1.1\r\nHost: a\r\n\r\nFLUSHALL\r\n",
-            &Limits::default(),
-        );
+        let error = fault(b"POST / HTTP/1.1\r\nHost: a\r\n\r\nFLUSHALL\r\n", &Limits::default());
         assert_eq!(error, "ERR Protocol error: this is no HTTP server");
     }
 }

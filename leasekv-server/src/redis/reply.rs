@@ -56,13 +56,7 @@ pub struct Reply<'a> {
 impl<'a> Reply<'a> {
     /// Creates an encoder that appends to `to`.
     pub fn new(protocol: Protocol, to: &'a mut Vec<u8>) -> Reply<'a> {
-        Reply {
-            protocol,
-            is_stored: false,
-            approx_bytes: 0,
-            guard: None,
-            to,
-        }
+        Reply { protocol, is_stored: false, approx_bytes: 0, guard: None, to }
     }
 
     /// Creates an encoder for a reply that is saved in case the client retries its request.
@@ -70,13 +64,7 @@ impl<'a> Reply<'a> {
     /// The retry may use either protocol version. So the encoder writes an internal superset of RESP3, which
     /// [`replay`](Self::replay) can convert to both.
     pub(super) fn for_storage(to: &'a mut Vec<u8>) -> Reply<'a> {
-        Reply {
-            protocol: Protocol::Resp3,
-            is_stored: true,
-            approx_bytes: 0,
-            guard: None,
-            to,
-        }
+        Reply { protocol: Protocol::Resp3, is_stored: true, approx_bytes: 0, guard: None, to }
     }
 
     pub fn protocol(&self) -> Protocol {
@@ -359,14 +347,8 @@ mod tests {
             String::from_utf8(bytes).expect("a text")
         };
         let same = "$4\r\na\r\n\0\r\n:-9223372036854775808\r\n";
-        assert_eq!(
-            all(Protocol::Resp2),
-            format!("$-1\r\n*2\r\n{same}*1\r\n$3\r\na:1\r\n-ERR a  b\r\n")
-        );
-        assert_eq!(
-            all(Protocol::Resp3),
-            format!("_\r\n%1\r\n{same}~1\r\n=7\r\ntxt:a:1\r\n-ERR a  b\r\n")
-        );
+        assert_eq!(all(Protocol::Resp2), format!("$-1\r\n*2\r\n{same}*1\r\n$3\r\na:1\r\n-ERR a  b\r\n"));
+        assert_eq!(all(Protocol::Resp3), format!("_\r\n%1\r\n{same}~1\r\n=7\r\ntxt:a:1\r\n-ERR a  b\r\n"));
     }
 
     #[test]

@@ -78,12 +78,8 @@ pub struct DiskRoom {
 }
 
 impl DiskRoom {
-    pub const UNLIMITED: DiskRoom = DiskRoom {
-        for_growth: usize::MAX,
-        for_others: usize::MAX,
-        small_bytes: usize::MAX,
-        free_bytes: usize::MAX,
-    };
+    pub const UNLIMITED: DiskRoom =
+        DiskRoom { for_growth: usize::MAX, for_others: usize::MAX, small_bytes: usize::MAX, free_bytes: usize::MAX };
 
     /// The room that is left once `bytes` are used.
     pub fn without(self, bytes: usize) -> DiskRoom {
@@ -135,9 +131,7 @@ impl RequestLimits {
     /// It is three times the memory for keys, because a script that moves a full queue has each job in a Lua table, in
     /// its outcome, and in its reply.
     pub fn working_bytes(&self) -> usize {
-        let wanted = self
-            .max_memory
-            .map_or(usize::MAX, |max| max.saturating_mul(3));
+        let wanted = self.max_memory.map_or(usize::MAX, |max| max.saturating_mul(3));
         wanted.clamp(MIN_WORKING_BYTES, MAX_WORKING_BYTES)
     }
 
@@ -188,11 +182,7 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn new(limits: &Arc<RequestLimits>) -> Guard {
-        Guard {
-            limits: Arc::clone(limits),
-            started: Cell::new(None),
-            reached: Cell::new(None),
-        }
+        Guard { limits: Arc::clone(limits), started: Cell::new(None), reached: Cell::new(None) }
     }
 
     pub(super) fn limits(&self) -> &RequestLimits {

@@ -33,10 +33,6 @@ mod tests {
         assert_eq!(slot(b"foo"), 12_182);
         assert_eq!(slot(b"{foo}.a"), slot(b"foo"));
         assert_eq!(slot(b"b{foo}{bar}"), slot(b"foo"));
-        assert_eq!(
-            slot(b"{}foo"),
-            crc16(b"{}foo") % SLOTS,
-            "an empty tag is none"
-        );
+        assert_eq!(slot(b"{}foo"), crc16(b"{}foo") % SLOTS, "an empty tag is none");
     }
 }

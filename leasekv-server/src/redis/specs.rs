@@ -3,8 +3,8 @@
 use super::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION, TYPES_VERSION};
 use super::keyspace::streams::{entries, groups, info, reading};
 use super::keyspace::{
-    ReadHandler, WriteHandler, combining, expiry, hashes, lists, names, ranges, scans, sets,
-    sorted_sets, strings, tables,
+    ReadHandler, WriteHandler, combining, expiry, hashes, lists, names, ranges, scans, sets, sorted_sets, strings,
+    tables,
 };
 use super::table::Command::*;
 use super::table::Kind::{Connection, Read, Write};
@@ -18,29 +18,17 @@ const fn special(command: Command, kind: Kind) -> Spec {
         Connection => FIRST_VERSION,
         Read | Write => TYPES_VERSION,
     };
-    Spec {
-        command,
-        kind,
-        version,
-        tips: "",
-        ..EXEC
-    }
+    Spec { command, kind, version, tips: "", ..EXEC }
 }
 
 /// A template for the `Spec` of a read command. `function` implements the command.
 const fn read(function: ReadHandler) -> Spec {
-    Spec {
-        handler: Handler::Read(function),
-        ..special(Plain, Read)
-    }
+    Spec { handler: Handler::Read(function), ..special(Plain, Read) }
 }
 
 /// A template for the `Spec` of a write command. `function` implements the command.
 const fn write(function: WriteHandler) -> Spec {
-    Spec {
-        handler: Handler::Write(function),
-        ..special(Plain, Write)
-    }
+    Spec { handler: Handler::Write(function), ..special(Plain, Write) }
 }
 
 /// The `EXEC` command that a client sends to run its transaction.
@@ -83,43 +71,20 @@ const WATCH: Spec = Spec {
 
 /// The internal form of `WATCH`, which goes through the Raft log like a write: `watch KEY ... ID`. The ID is random,
 /// and lets the client's transaction refer to this watch later.
-pub static WATCH_WRITE: Spec = Spec {
-    kind: Write,
-    arity: -3,
-    keys: (1, -2, 1),
-    ..WATCH
-};
+pub static WATCH_WRITE: Spec = Spec { kind: Write, arity: -3, keys: (1, -2, 1), ..WATCH };
 
 /// A [transaction](super::transaction) with writes or watched keys.
-pub static EXEC_WRITES: Spec = Spec {
-    kind: Write,
-    arity: -2,
-    ..EXEC
-};
+pub static EXEC_WRITES: Spec = Spec { kind: Write, arity: -2, ..EXEC };
 /// A [transaction](super::transaction) that only reads.
-pub static EXEC_READS: Spec = Spec {
-    kind: Read,
-    arity: 2,
-    ..EXEC
-};
+pub static EXEC_READS: Spec = Spec { kind: Read, arity: 2, ..EXEC };
 
 /// `SCRIPT` with its subcommand, as the leader handles it: in the order of the connection's reads and writes.
-pub static SCRIPT_READ: Spec = Spec {
-    name: "script",
-    arity: -2,
-    version: FIRST_VERSION,
-    ..special(Script, Read)
-};
+pub static SCRIPT_READ: Spec = Spec { name: "script", arity: -2, version: FIRST_VERSION, ..special(Script, Read) };
 
 /// A template for a write that only a trial can put into the log. It is not in [`SPECS`], so no client or script can
 /// name it.
 const fn internal(name: &'static str, command: Command, arity: i8) -> Spec {
-    Spec {
-        name,
-        arity,
-        version: OUTCOME_VERSION,
-        ..special(command, Write)
-    }
+    Spec { name, arity, version: OUTCOME_VERSION, ..special(command, Write) }
 }
 
 /// `!token TOKEN REPLY` stores the reply to a `ONCE` request.

@@ -185,16 +185,12 @@ pub struct Spec {
 /// # Panics
 /// If `args` is empty.
 pub fn look_up(args: &[&[u8]]) -> Result<&'static Spec, Error> {
-    let spec = find(args[0])
-        .filter(|spec| !spec.is_subcommand())
-        .ok_or_else(|| Error::unknown_command(args))?;
+    let spec = find(args[0]).filter(|spec| !spec.is_subcommand()).ok_or_else(|| Error::unknown_command(args))?;
     let spec = match args.get(1) {
-        Some(second) if spec.has_subcommands() => (spec.subcommands().find(|sub| {
-            sub.subcommand_name()
-                .as_bytes()
-                .eq_ignore_ascii_case(second)
-        }))
-        .ok_or_else(|| Error::unknown_subcommand(args))?,
+        Some(second) if spec.has_subcommands() => {
+            (spec.subcommands().find(|sub| sub.subcommand_name().as_bytes().eq_ignore_ascii_case(second)))
+                .ok_or_else(|| Error::unknown_subcommand(args))?
+        }
         _ => spec,
     };
     spec.check_arity(args)?;
@@ -304,8 +300,7 @@ impl Spec {
             _ => args.get(first as usize..end),
         };
         let keys = keys.unwrap_or_default().iter().copied();
-        keys.step_by(step.max(1) as usize)
-            .chain(spec.movable_keys(args).unwrap_or_default().iter().copied())
+        keys.step_by(step.max(1) as usize).chain(spec.movable_keys(args).unwrap_or_default().iter().copied())
     }
 
     /// Returns the keys of a command like EVAL or XREAD, where the keys' positions depend on other arguments.
@@ -329,10 +324,7 @@ impl Spec {
     pub fn returns_values(&self, args: &[&[u8]]) -> bool {
         let (spec, args) = self.inner(args);
         match spec.command {
-            Command::Set => args
-                .iter()
-                .skip(3)
-                .any(|it| it.eq_ignore_ascii_case(b"get")),
+            Command::Set => args.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"get")),
             Command::Getdel | Command::Getex | Command::Getset => true,
             Command::Exec | Command::Eval | Command::Evalsha => true,
             _ => spec.needs_types_version(),
@@ -413,19 +405,14 @@ impl Spec {
     /// in it.
     pub fn version_for(&self, args: &[&[u8]]) -> u32 {
         match self.command {
-            Command::Exec => commands(split_prefix(args).1)
-                .map(|(spec, _)| spec.version)
-                .fold(self.version, u32::max),
+            Command::Exec => commands(split_prefix(args).1).map(|(spec, _)| spec.version).fold(self.version, u32::max),
             _ => self.version,
         }
     }
 
     /// The error reply for when this command needs a newer log format than the cluster uses.
     pub(super) fn too_new_error(&self) -> Error {
-        Error::new(format!(
-            "ERR '{}' needs an upgrade of all members, and none may run with --hold-version",
-            self.name
-        ))
+        Error::new(format!("ERR '{}' needs an upgrade of all members, and none may run with --hold-version", self.name))
     }
 
     /// Whether the command needs log format version 3 or later, as the commands for hashes, sets and streams do.
@@ -443,8 +430,7 @@ impl Spec {
     }
 
     fn has_subcommands(&self) -> bool {
-        self.command == Command::Container
-            || self.kind == Kind::Connection && self.subcommands().next().is_some()
+        self.command == Command::Container || self.kind == Kind::Connection && self.subcommands().next().is_some()
     }
 
     pub(super) fn is_subcommand(&self) -> bool {
@@ -459,9 +445,7 @@ impl Spec {
 /// Whether a script's source or arguments mention a command that can grow the keyspace, such as SET.
 fn may_need_memory(script: &[u8], args: &[&[u8]]) -> bool {
     let words = script.split(|byte| !byte.is_ascii_alphanumeric());
-    words
-        .chain(args.iter().copied())
-        .any(|word| find(word).is_some_and(|spec| spec.flags.contains("denyoom")))
+    words.chain(args.iter().copied()).any(|word| find(word).is_some_and(|spec| spec.flags.contains("denyoom")))
 }
 
 #[cfg(test)]
@@ -487,36 +471,17 @@ mod tests {
 
     #[test]
     fn requests_are_looked_up_with_redis_words_for_what_is_wrong() {
-        let name = |line| {
-            look_up(&args(line))
-                .map(|spec| spec.name)
-                .map_err(|error| error.to_string())
-        };
+        let name = |line| look_up(&args(line)).map(|spec| spec.name).map_err(|error| error.to_string());
         assert_eq!(name("Get a"), Ok("get"));
         assert_eq!(name("CLIENT SetName a"), Ok("client|setname"));
         assert!(name("client|id x").is_err());
         assert_eq!(name("command"), Ok("command"));
         let error = |text: &str| Err(text.to_owned());
-        assert_eq!(
-            name("get"),
-            error("ERR wrong number of arguments for 'get' command")
-        );
-        assert_eq!(
-            name("client"),
-            error("ERR wrong number of arguments for 'client' command")
-        );
-        assert_eq!(
-            name("client id a"),
-            error("ERR wrong number of arguments for 'client|id' command")
-        );
-        assert_eq!(
-            name("client x a"),
-            error("ERR unknown subcommand 'x'. Try CLIENT HELP.")
-        );
-        assert_eq!(
-            name("x a b"),
-            error("ERR unknown command 'x', with args beginning with: 'a' 'b' ")
-        );
+        assert_eq!(name("get"), error("ERR wrong number of arguments for 'get' command"));
+        assert_eq!(name("client"), error("ERR wrong number of arguments for 'client' command"));
+        assert_eq!(name("client id a"), error("ERR wrong number of arguments for 'client|id' command"));
+        assert_eq!(name("client x a"), error("ERR unknown subcommand 'x'. Try CLIENT HELP."));
+        assert_eq!(name("x a b"), error("ERR unknown command 'x', with args beginning with: 'a' 'b' "));
     }
 
     #[test]
@@ -526,9 +491,7 @@ mod tests {
             find(args[0]).expect("a command").needs_memory(&args)
         };
         assert!(needs_memory("return redis.call('SET',KEYS[1],1)"));
-        assert!(!needs_memory(
-            "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) end"
-        ));
+        assert!(!needs_memory("if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) end"));
     }
 
     #[test]
@@ -536,9 +499,7 @@ mod tests {
         let keys = |line| {
             let args = args(line);
             let keys = find(args[0]).expect("a command").keys(&args);
-            keys.map(String::from_utf8_lossy)
-                .collect::<Vec<_>>()
-                .join(" ")
+            keys.map(String::from_utf8_lossy).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(keys("get a"), "a");
         assert_eq!(keys("mset a 1 b 2"), "a b");
@@ -546,18 +507,9 @@ mod tests {
         assert_eq!(keys("once t mset a 1 b 2"), "a b");
         assert_eq!(keys("eval x 2 a b c"), "a b");
         assert_eq!(keys("once t evalsha x 1 a b"), "a");
-        for none in [
-            "dbsize",
-            "get",
-            "del",
-            "once",
-            "once t",
-            "eval",
-            "eval x",
-            "eval x 0 a",
-            "eval x 2 a",
-            "eval x y a",
-        ] {
+        for none in
+            ["dbsize", "get", "del", "once", "once t", "eval", "eval x", "eval x 0 a", "eval x 2 a", "eval x y a"]
+        {
             assert_eq!(keys(none), "", "{none}");
         }
     }

@@ -14,9 +14,7 @@ use super::table::{Spec, find};
 pub use super::specs::{EXEC_READS, EXEC_WRITES, SCRIPT_READ, WATCH_WRITE};
 
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.
-pub fn commands<'a>(
-    args: &[&'a [u8]],
-) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {
+pub fn commands<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {
     requests(args.get(1)).map_while(|args| Some((find(split_prefix(&args).1[0])?, args)))
 }
 

@@ -26,10 +26,7 @@ pub(super) struct Leaf<T> {
 
 impl<T> Default for Leaf<T> {
     fn default() -> Leaf<T> {
-        Leaf {
-            slots: Arc::default(),
-            len: 0,
-        }
+        Leaf { slots: Arc::default(), len: 0 }
     }
 }
 
@@ -119,9 +116,7 @@ impl<T: Item> Leaf<T> {
     fn resize(&mut self, slots: usize) {
         let len = self.len();
         let mut entries = self.take().into_iter();
-        self.slots = (0..slots)
-            .map(|_| entries.next().unwrap_or_default())
-            .collect();
+        self.slots = (0..slots).map(|_| entries.next().unwrap_or_default()).collect();
         self.len = len as u32;
     }
 

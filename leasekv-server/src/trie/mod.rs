@@ -116,9 +116,7 @@ impl<T: Item> Trie<T> {
     /// items together lets those waits overlap.
     pub fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
         let leaves: Vec<(u64, Found<T>)> = hashes.map(|hash| (hash, self.leaf(hash))).collect();
-        let read = leaves
-            .iter()
-            .map(|(hash, found)| found.leaf.touch_near(*hash, used_bits(found.level)));
+        let read = leaves.iter().map(|(hash, found)| found.leaf.touch_near(*hash, used_bits(found.level)));
         let read = read.fold(0, |all, read| all ^ read);
         let items = leaves.iter().map(|(hash, found)| {
             let first = found.leaf.lower_bound(*hash, used_bits(found.level));
@@ -138,14 +136,9 @@ impl<T: Item> Trie<T> {
     pub fn find_by(&self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<Position> {
         let Found { leaf, level } = self.leaf(hash);
         let first = leaf.lower_bound(hash, used_bits(level));
-        let alike = leaf.entries()[first..]
-            .iter()
-            .take_while(|entry| entry.hash == hash);
+        let alike = leaf.entries()[first..].iter().take_while(|entry| entry.hash == hash);
         let number = alike.map(|entry| &entry.item).position(is_wanted)?;
-        Some(Position {
-            hash,
-            at: Ok(first + number),
-        })
+        Some(Position { hash, at: Ok(first + number) })
     }
 
     /// Iterates over the items that have this hash.
@@ -300,10 +293,7 @@ impl<T: Item> Node<T> {
             }
             node
         });
-        *self = Node::Branch(Branch {
-            nodes: nodes.collect(),
-            len: len as u32,
-        });
+        *self = Node::Branch(Branch { nodes: nodes.collect(), len: len as u32 });
     }
 
     fn remove(&mut self, hash: u64, at: usize, level: u32) -> T {

@@ -34,12 +34,7 @@ fn spread(number: u64) -> u64 {
 
 /// The hash functions to test with. The first distributes evenly, and the second has many collisions. The third varies
 /// only the low bits, and the fourth only the high bits.
-const HASHES: [fn(u64) -> u64; 4] = [
-    spread,
-    |number| spread(number % 97),
-    |number| number,
-    |number| number << 50 | 1,
-];
+const HASHES: [fn(u64) -> u64; 4] = [spread, |number| spread(number % 97), |number| number, |number| number << 50 | 1];
 
 fn put(trie: &mut Trie<Pair>, model: &mut Model, hash: u64, key: &[u8], number: u64) {
     let position = trie.find(hash, key);
@@ -61,41 +56,23 @@ fn remove(trie: &mut Trie<Pair>, model: &mut Model, hash: u64, key: &[u8]) {
 /// Asserts that the trie is well-formed, and that it has the same items as the reference map `model`.
 fn check(trie: &Trie<Pair>, model: &Model) {
     check_node(&trie.root, 0, 0);
-    assert_eq!(
-        (trie.len(), trie.is_empty()),
-        (model.len(), model.is_empty())
-    );
-    let all: Vec<(u64, &Pair)> = model
-        .iter()
-        .map(|((hash, _), pair)| (*hash, pair))
-        .collect();
+    assert_eq!((trie.len(), trie.is_empty()), (model.len(), model.is_empty()));
+    let all: Vec<(u64, &Pair)> = model.iter().map(|((hash, _), pair)| (*hash, pair)).collect();
     let len = all.len();
     for start in [0, 1, len / 3, len / 2, len.saturating_sub(1), len, len + 1] {
         let rest = all.get(start..).unwrap_or_default();
-        assert!(
-            trie.iter_from_index(start).eq(rest.iter().copied()),
-            "from {start}"
-        );
+        assert!(trie.iter_from_index(start).eq(rest.iter().copied()), "from {start}");
         let hash = rest.first().map_or(u64::MAX, |&(hash, _)| hash);
         let first = all.partition_point(|&(other, _)| other < hash);
-        assert!(
-            trie.iter_from_hash(hash).eq(all[first..].iter().copied()),
-            "from {hash:x}"
-        );
+        assert!(trie.iter_from_hash(hash).eq(all[first..].iter().copied()), "from {hash:x}");
     }
     trie.prefetch(all.iter().step_by(97).map(|&(hash, _)| hash));
     for &(hash, pair) in all.iter().step_by(7) {
         let position = trie.find(hash, pair.key());
         assert_eq!(trie.get(&position), Some(pair));
-        let found = trie
-            .find_by(hash, |other| other == pair)
-            .expect("it is there");
+        let found = trie.find_by(hash, |other| other == pair).expect("it is there");
         assert_eq!(trie.get(&found), Some(pair));
-        assert_eq!(
-            trie.find_by(hash, |_| false)
-                .map(|position| position.hash()),
-            None
-        );
+        assert_eq!(trie.find_by(hash, |_| false).map(|position| position.hash()), None);
     }
 }
 
@@ -103,18 +80,13 @@ fn check_node(node: &Node<Pair>, level: u32, path: u64) {
     match node {
         Node::Leaf(leaf) => {
             let hashes = || leaf.entries().iter().map(|entry| entry.hash);
-            assert!(
-                leaf.len() <= MAX_LEAF || level == MAX_LEVELS || hashes().min() == hashes().max()
-            );
+            assert!(leaf.len() <= MAX_LEAF || level == MAX_LEVELS || hashes().min() == hashes().max());
             let shared = u64::MAX.checked_shr(used_bits(level)).unwrap_or(0);
             assert!(hashes().all(|hash| hash & !shared == path));
         }
         Node::Branch(branch) => {
             assert!(node.len() > MIN_BRANCH);
-            assert_eq!(
-                node.len(),
-                branch.nodes.iter().map(Node::len).sum::<usize>()
-            );
+            assert_eq!(node.len(), branch.nodes.iter().map(Node::len).sum::<usize>());
             for (slot, node) in branch.nodes.iter().enumerate() {
                 let bits = (slot as u64) << (u64::BITS - used_bits(level + 1));
                 check_node(node, level + 1, path | bits);
@@ -189,9 +161,7 @@ fn memory_shrinks_with_the_number_of_items() {
     fn slots(node: &Node<Pair>) -> usize {
         match node {
             Node::Leaf(leaf) => leaf.slots(),
-            Node::Branch(branch) => {
-                branch.nodes.len() + branch.nodes.iter().map(slots).sum::<usize>()
-            }
+            Node::Branch(branch) => branch.nodes.len() + branch.nodes.iter().map(slots).sum::<usize>(),
         }
     }
     let (mut trie, mut model) = (Trie::default(), Model::new());
@@ -204,11 +174,7 @@ fn memory_shrinks_with_the_number_of_items() {
             }
         }
         let slots = slots(&trie.root);
-        assert!(
-            slots <= trie.len() * 5 + 2 * (1 << WIDE_BITS),
-            "{slots} slots for {} items",
-            trie.len()
-        );
+        assert!(slots <= trie.len() * 5 + 2 * (1 << WIDE_BITS), "{slots} slots for {} items", trie.len());
     };
     for end in 1..30 {
         check((end - 1) * 3_000..end * 3_000, true);
@@ -227,9 +193,7 @@ fn a_write_after_a_copy_copies_little() {
             Node::Leaf(leaf) if leaf.is_shared() => 0,
             Node::Leaf(leaf) => leaf.slots(),
             Node::Branch(branch) if Arc::strong_count(&branch.nodes) > 1 => 0,
-            Node::Branch(branch) => {
-                branch.nodes.len() + branch.nodes.iter().map(own_slots).sum::<usize>()
-            }
+            Node::Branch(branch) => branch.nodes.len() + branch.nodes.iter().map(own_slots).sum::<usize>(),
         }
     }
     let (mut trie, mut model) = (Trie::default(), Model::new());

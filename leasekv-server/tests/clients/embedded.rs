@@ -30,12 +30,7 @@ pub(crate) fn work<S: Store>(log: &Log, open: impl Fn() -> S + Sync) {
 fn run_worker(worker: usize, log: &Log, mut store: impl Store) {
     let mut number = 0;
     let mut submit = |key: String, value: Option<String>| {
-        let request = Request {
-            worker,
-            number,
-            key: &key,
-            value: value.as_deref(),
-        };
+        let request = Request { worker, number, key: &key, value: value.as_deref() };
         log.invoke(request);
         let found = match &value {
             Some(value) => {
@@ -51,10 +46,7 @@ fn run_worker(worker: usize, log: &Log, mut store: impl Store) {
         if log.is_over() {
             break;
         }
-        submit(
-            format!("{worker}.{}", turn % KEYS),
-            Some(format!("{worker}.{turn}")),
-        );
+        submit(format!("{worker}.{}", turn % KEYS), Some(format!("{worker}.{turn}")));
         submit(format!("{}.{}", turn % WORKERS, turn % KEYS), None);
     }
     for key in 0..WORKERS * KEYS {
@@ -108,9 +100,7 @@ pub(crate) struct RedisCli {
 
 impl RedisCli {
     pub(crate) fn new(servers: &[SocketAddr]) -> RedisCli {
-        RedisCli {
-            servers: servers.to_vec(),
-        }
+        RedisCli { servers: servers.to_vec() }
     }
 
     fn submit(&mut self, words: &[&str]) -> String {

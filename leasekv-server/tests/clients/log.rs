@@ -34,11 +34,7 @@ pub(crate) struct Request<'a> {
 
 impl Log {
     pub(crate) fn new() -> Log {
-        Log {
-            started: Instant::now(),
-            lines: Mutex::default(),
-            is_over: AtomicBool::new(false),
-        }
+        Log { started: Instant::now(), lines: Mutex::default(), is_over: AtomicBool::new(false) }
     }
 
     /// Whether the test is ending. The workers then read all keys one last time, and stop.
@@ -82,12 +78,7 @@ impl Log {
     }
 
     fn record(&self, event: &str, request: Request<'_>, value: Option<Value>) {
-        let Request {
-            worker,
-            number,
-            key,
-            value: put,
-        } = request;
+        let Request { worker, number, key, value: put } = request;
         let mut line = json!({
             "event": event, "op": if put.is_some() { "put" } else { "get" },
             "client": format!("{worker:04x}"), "mid": format!("{worker}.{number}"), "request": number, "key": key,

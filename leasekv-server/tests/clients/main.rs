@@ -28,12 +28,7 @@ mod certificates;
 #[allow(dead_code, reason = "the server's tests use the rest")]
 mod client;
 #[path = "../server/cluster.rs"]
-#[allow(
-    dead_code,
-    unused_imports,
-    unused_macros,
-    reason = "the server's tests use the rest"
-)]
+#[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
 mod cluster;
 
 mod embedded;
@@ -74,13 +69,9 @@ fn main() {
         failover_trial("redis_rs", true, |servers, log| {
             embedded::work(log, || embedded::RedisRs::new(servers));
         }),
-        failover_trial(
-            "redis_cli",
-            succeeds("redis-cli", &["--version"]),
-            |servers, log| {
-                embedded::work(log, || embedded::RedisCli::new(servers));
-            },
-        ),
+        failover_trial("redis_cli", succeeds("redis-cli", &["--version"]), |servers, log| {
+            embedded::work(log, || embedded::RedisCli::new(servers));
+        }),
         failover_trial("redis_py", has_python, |servers, log| {
             script::run("python3", "redis_py.py", "cluster", servers, log);
         }),
@@ -146,10 +137,7 @@ fn dead_follower_trial(program: &'static str, script: &'static str, is_installed
         cluster.kill((leader + 2) % 3);
         for position in positions {
             cluster::wait_until("the dead one is noticed", || {
-                let nodes = cluster
-                    .client(position)
-                    .submit(&["CLUSTER", "NODES"])
-                    .text();
+                let nodes = cluster.client(position).submit(&["CLUSTER", "NODES"]).text();
                 (nodes.matches("fail").count() == 1).then_some(())
             });
         }
@@ -228,9 +216,7 @@ fn run(mut command: Command) -> Result<(), Failed> {
 }
 
 fn path_of(script: &str) -> PathBuf {
-    [env!("CARGO_MANIFEST_DIR"), "tests/clients", script]
-        .iter()
-        .collect()
+    [env!("CARGO_MANIFEST_DIR"), "tests/clients", script].iter().collect()
 }
 
 fn outlives_leaders(work: Workload) {

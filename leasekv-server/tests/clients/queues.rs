@@ -48,48 +48,19 @@ enum Restart {
 }
 
 const LIBRARIES: [Library; 8] = [
-    Library {
-        max_repeated: 1,
-        restart: Restart::IfEnded,
-        ..exactly_once("arq", "arq_jobs.py", "arq:queue")
-    },
+    Library { max_repeated: 1, restart: Restart::IfEnded, ..exactly_once("arq", "arq_jobs.py", "arq:queue") },
     exactly_once("bullmq", "bullmq.js", "bull:example:active"),
     exactly_once("bull", "bull.js", "bull:example:active"),
     exactly_once("bee-queue", "bee_queue.js", "bq:example:active"),
-    Library {
-        max_lost: 1,
-        max_repeated: 1,
-        ..exactly_once("celery", "celery_jobs.py", "celery")
-    },
-    Library {
-        restart: Restart::ToFreeJobs,
-        ..exactly_once("dramatiq", "dramatiq_jobs.py", "dramatiq:default.msgs")
-    },
-    Library {
-        max_lost: 1,
-        restart: Restart::IfEnded,
-        ..exactly_once("rq", "rq_jobs.py", "rq:queue:default")
-    },
-    Library {
-        max_lost: 1,
-        ..exactly_once("huey", "huey_jobs.py", "huey.redis.example")
-    },
+    Library { max_lost: 1, max_repeated: 1, ..exactly_once("celery", "celery_jobs.py", "celery") },
+    Library { restart: Restart::ToFreeJobs, ..exactly_once("dramatiq", "dramatiq_jobs.py", "dramatiq:default.msgs") },
+    Library { max_lost: 1, restart: Restart::IfEnded, ..exactly_once("rq", "rq_jobs.py", "rq:queue:default") },
+    Library { max_lost: 1, ..exactly_once("huey", "huey_jobs.py", "huey.redis.example") },
 ];
 
 /// Describes a library that runs each job exactly once, and whose worker never needs a restart.
-const fn exactly_once(
-    package: &'static str,
-    example: &'static str,
-    pending_key: &'static str,
-) -> Library {
-    Library {
-        package,
-        example,
-        pending_key,
-        max_lost: 0,
-        max_repeated: 0,
-        restart: Restart::Never,
-    }
+const fn exactly_once(package: &'static str, example: &'static str, pending_key: &'static str) -> Library {
+    Library { package, example, pending_key, max_lost: 0, max_repeated: 0, restart: Restart::Never }
 }
 
 pub(crate) fn trials() -> [Trial; LIBRARIES.len()] {
@@ -119,17 +90,13 @@ fn jobs_outlive_leaders(library: Library) {
     cluster.restart(leader);
     queue.add(JOBS);
     queue.start_worker();
-    let before = queue.wait("the waiting jobs have run", |jobs| {
-        jobs.missing().is_empty()
-    });
+    let before = queue.wait("the waiting jobs have run", |jobs| jobs.missing().is_empty());
     assert_eq!(before.repeats(), 0);
 
     // Kill the leader while the producer and the worker are both busy.
     let leader = cluster.leader();
     queue.request(6 * JOBS);
-    queue.wait("jobs flow", |jobs| {
-        jobs.runs.len() >= before.runs.len() + JOBS / 2
-    });
+    queue.wait("jobs flow", |jobs| jobs.runs.len() >= before.runs.len() + JOBS / 2);
     cluster.kill(leader);
     let last = queue.add(JOBS);
     queue.wait("the last job has run", |jobs| jobs.runs.contains_key(&last));
@@ -161,8 +128,7 @@ impl Library {
     /// let each library have its own versions of its dependencies.
     fn python_path(&self) -> OsString {
         let shared = env::var_os("PYTHONPATH").unwrap_or_default();
-        let paths = env::split_paths(&shared)
-            .flat_map(|path| [path.join(format!("for-{}", self.package)), path]);
+        let paths = env::split_paths(&shared).flat_map(|path| [path.join(format!("for-{}", self.package)), path]);
         env::join_paths(paths.chain([path_of("")])).expect("paths without colons")
     }
 
@@ -253,11 +219,7 @@ impl Queue {
         let output = TempDir::new().expect("a directory");
         let [stdout, stderr] = ["stdout", "stderr"].map(|name| {
             let path = output.path().join(name);
-            File::options()
-                .create(true)
-                .append(true)
-                .open(path)
-                .expect("a file")
+            File::options().create(true).append(true).open(path).expect("a file")
         });
         let mut command = library.interpreter();
         command.arg(path_of("queues").join(library.example));
@@ -265,14 +227,7 @@ impl Queue {
         command.stdin(Stdio::piped()).stdout(stdout).stderr(stderr);
         let producer = command.process_group(0).env("ROLE", "producer").spawn();
         let producer = Process(producer.expect("it is installed"));
-        Queue {
-            library,
-            command,
-            producer,
-            worker: None,
-            requested: 0,
-            output,
-        }
+        Queue { library, command, producer, worker: None, requested: 0, output }
     }
 
     fn start_worker(&mut self) {
@@ -301,9 +256,7 @@ impl Queue {
             let first = self.requested + 1;
             self.request(count);
             let last = self.requested;
-            let jobs = self.wait("the producer answers", |jobs| {
-                jobs.added.len() + jobs.failed.len() == last
-            });
+            let jobs = self.wait("the producer answers", |jobs| jobs.added.len() + jobs.failed.len() == last);
             (jobs.added.range(first..).count() == count).then_some(last)
         })
     }
@@ -314,10 +267,7 @@ impl Queue {
         wait_until(what, || {
             assert!(!self.producer.has_ended(), "the producer has ended");
             if self.worker.as_mut().is_some_and(Process::has_ended) {
-                assert!(
-                    self.library.restart == Restart::IfEnded,
-                    "the worker has ended"
-                );
+                assert!(self.library.restart == Restart::IfEnded, "the worker has ended");
                 self.start_worker();
             }
             Some(Jobs::parse(&self.read("stdout"))).filter(&holds)
@@ -333,10 +283,7 @@ impl Drop for Queue {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let (example, jobs) = (self.library.example, Jobs::parse(&self.read("stdout")));
-            eprintln!(
-                "--- {example}: {:?} are missing in {jobs:?}",
-                jobs.missing()
-            );
+            eprintln!("--- {example}: {:?} are missing in {jobs:?}", jobs.missing());
             eprintln!("{}", self.read("stderr"));
         }
     }

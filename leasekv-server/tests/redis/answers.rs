@@ -6,9 +6,7 @@ use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use leasekv_server::redis::transaction::EXEC_WRITES;
-use leasekv_server::redis::{
-    Command, Keyspace, Kind, Protocol, Reply, answer_command, look_up, pack,
-};
+use leasekv_server::redis::{Command, Keyspace, Kind, Protocol, Reply, answer_command, look_up, pack};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -115,59 +113,21 @@ const TEMPLATES: [&str; 82] = [
 fn words(kind: char) -> &'static [&'static str] {
     match kind {
         'K' => &["a", "b", "c", "{a}d", "a\r\n", "", "\0"],
-        'V' => &[
-            "", "x", "0", "10", "string", "list", "a\0b\r\n", " 1", "01", "+1", "-0", "1.5", "OK",
-        ],
-        'N' => &[
-            "0",
-            "1",
-            "-1",
-            "2",
-            "-3",
-            "9223372036854775807",
-            "-9223372036854775808",
-            "9223372036854775808",
-            "x",
-            "",
-        ],
-        'F' => &[
-            "0.1", "-0.25", "1e3", "5.0e-3", "1e-20", "3.", ".5", "+2", "3.0", "inf", "-inf",
-            "nan", "x", "", " 1",
-        ],
-        'S' => &[
-            "100",
-            "5000",
-            "0",
-            "-1",
-            "9223372036854775",
-            "9223372036854776",
-            "-9223372036854776",
-            "x",
-        ],
+        'V' => &["", "x", "0", "10", "string", "list", "a\0b\r\n", " 1", "01", "+1", "-0", "1.5", "OK"],
+        'N' => {
+            &["0", "1", "-1", "2", "-3", "9223372036854775807", "-9223372036854775808", "9223372036854775808", "x", ""]
+        }
+        'F' => {
+            &["0.1", "-0.25", "1e3", "5.0e-3", "1e-20", "3.", ".5", "+2", "3.0", "inf", "-inf", "nan", "x", "", " 1"]
+        }
+        'S' => &["100", "5000", "0", "-1", "9223372036854775", "9223372036854776", "-9223372036854776", "x"],
         'M' => &["100000", "5000000", "0", "-1", "9223372036854775807", "x"],
-        'A' => &[
-            "4102444800",
-            "4102444801",
-            "0",
-            "-5",
-            "1",
-            "9223372036854775",
-            "9223372036854776",
-            "x",
-        ],
-        'B' => &[
-            "4102444800000",
-            "4102444800001",
-            "0",
-            "-5",
-            "1",
-            "9223372036854775807",
-            "x",
-        ],
+        'A' => &["4102444800", "4102444801", "0", "-5", "1", "9223372036854775", "9223372036854776", "x"],
+        'B' => &["4102444800000", "4102444800001", "0", "-5", "1", "9223372036854775807", "x"],
         'P' => &["*", "a*", "?", "[a-b]", "[^a]*", "\\{*", "*\n", ""],
         'O' => &[
-            "nx", "XX", "gt", "Lt", "get", "keepttl", "ex", "PX", "exat", "sync", "async", "match",
-            "type", "persist", "zqxj",
+            "nx", "XX", "gt", "Lt", "get", "keepttl", "ex", "PX", "exat", "sync", "async", "match", "type", "persist",
+            "zqxj",
         ],
         _ => &[],
     }
@@ -208,10 +168,7 @@ pub(crate) struct Both {
 
 impl Both {
     pub(crate) fn new(redis: &Redis, protocol: Protocol) -> Both {
-        let mut both = Both {
-            redis: redis.connect(),
-            protocol,
-        };
+        let mut both = Both { redis: redis.connect(), protocol };
         if protocol == Protocol::Resp3 {
             both.theirs(&[vec![b"HELLO".to_vec(), b"3".to_vec()]]);
         }
@@ -222,9 +179,7 @@ impl Both {
     pub(crate) fn theirs(&mut self, commands: &[Vec<Vec<u8>>]) -> Vec<u8> {
         const END: &[u8] = b"$13\r\nthis was all.\r\n";
         let mut requests = Vec::new();
-        commands
-            .iter()
-            .for_each(|command| encode_request(command, &mut requests));
+        commands.iter().for_each(|command| encode_request(command, &mut requests));
         encode_request(&["ECHO", "this was all."], &mut requests);
         self.redis.write_all(&requests).expect("it takes all");
         let mut answers = Vec::new();
@@ -246,9 +201,7 @@ impl Both {
         match look_up(&args) {
             Err(error) => reply.error(&error),
             Ok(spec) if spec.kind == Kind::Connection => answer_command(spec, &args, &mut reply),
-            Ok(spec) if spec.kind == Kind::Read => {
-                keyspace.read(spec, &args, keyspace.time_ms(), &mut reply)
-            }
+            Ok(spec) if spec.kind == Kind::Read => keyspace.read(spec, &args, keyspace.time_ms(), &mut reply),
             Ok(spec) => keyspace.write(spec, &args, &mut reply),
         }
         answer
@@ -322,12 +275,7 @@ pub(crate) fn compare_transactions() {
                 let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                 pack(&args, &mut packed);
             }
-            let requests = [
-                &parse_commands(&["multi"]),
-                &commands[..],
-                &parse_commands(&["exec"]),
-            ]
-            .concat();
+            let requests = [&parse_commands(&["multi"]), &commands[..], &parse_commands(&["exec"])].concat();
             let theirs = both.theirs(&requests);
             let elapsed_ms = now_ms() - keyspace.time_ms();
             let mut ours = Vec::new();
@@ -365,15 +313,8 @@ pub(crate) fn compare_transactions() {
 /// of `RANDOMKEY` and `DBSIZE`. If the replies match, returns the number of bytes consumed from `theirs`.
 ///
 /// `elapsed_ms` is the time from setting our keyspace's clock until Redis' replies had arrived.
-fn same_but_for_time_and_order(
-    command: &[Vec<u8>],
-    ours: &[u8],
-    theirs: &[u8],
-    elapsed_ms: u64,
-) -> Option<usize> {
-    let name = look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>())
-        .ok()?
-        .command;
+fn same_but_for_time_and_order(command: &[Vec<u8>], ours: &[u8], theirs: &[u8], elapsed_ms: u64) -> Option<usize> {
+    let name = look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).ok()?.command;
     let (theirs, bytes) = decode(theirs).ok()??;
     let (ours, _) = decode(ours).ok()??;
     let is_same = match (name, ours, theirs) {
@@ -393,14 +334,10 @@ fn same_but_for_time_and_order(
         }
         (Command::Randomkey, OwnedFrame::BulkString(_), OwnedFrame::BulkString(_)) => true,
         (Command::Dbsize, OwnedFrame::Integer(_), OwnedFrame::Integer(_)) => true,
-        (Command::Keys, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => {
-            sorted(ours) == sorted(theirs)
-        }
+        (Command::Keys, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => sorted(ours) == sorted(theirs),
         // Our SCAN cursors differ from Redis' cursors. So replies can be compared only for cursor 0.
         (Command::Scan, ..) if command[1] != b"0" => true,
-        (Command::Scan, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => {
-            scan_parts(ours) == scan_parts(theirs)
-        }
+        (Command::Scan, OwnedFrame::Array(ours), OwnedFrame::Array(theirs)) => scan_parts(ours) == scan_parts(theirs),
         _ => false,
     };
     is_same.then_some(bytes)
@@ -422,11 +359,7 @@ fn scan_parts(frames: Vec<OwnedFrame>) -> Vec<Vec<String>> {
 }
 
 pub(crate) fn parse_commands(lines: &[&str]) -> Vec<Vec<Vec<u8>>> {
-    let words = |line: &&str| {
-        line.split(' ')
-            .map(|word| word.as_bytes().to_vec())
-            .collect()
-    };
+    let words = |line: &&str| line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
     lines.iter().map(words).collect()
 }
 
@@ -435,8 +368,7 @@ fn assert_same(both: &mut Both, commands: &[Vec<Vec<u8>>]) {
     for command in commands {
         let ours = both.ours(&mut keyspace, command);
         let theirs = both.theirs(std::slice::from_ref(command));
-        let text =
-            |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(3000)]).into_owned();
+        let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(3000)]).into_owned();
         assert_eq!(text(&ours), text(&theirs), "{}", text(&command.join(&b' ')));
     }
 }
@@ -454,10 +386,7 @@ pub(crate) fn compare_command_info() {
             config|get discard echo exec hello info multi ping psubscribe punsubscribe quit readonly readwrite role select shutdown \
             subscribe time unsubscribe unwatch watch";
         for name in names.split_whitespace() {
-            assert_same(
-                &mut both,
-                &parse_commands(&[&format!("COMMAND INFO {name} zqxj")]),
-            );
+            assert_same(&mut both, &parse_commands(&[&format!("COMMAND INFO {name} zqxj")]));
         }
         assert_same(
             &mut both,
@@ -494,9 +423,7 @@ pub(crate) fn compare_sums() {
         let pairs = (0..1000).map(|_| (decimal(&mut rng), decimal(&mut rng)));
         let pairs: Vec<_> = pairs.collect();
         let commands: Vec<_> = (pairs.iter())
-            .flat_map(|(a, b)| {
-                parse_commands(&[&format!("set a {a}"), &format!("incrbyfloat a {b}")])
-            })
+            .flat_map(|(a, b)| parse_commands(&[&format!("set a {a}"), &format!("incrbyfloat a {b}")]))
             .collect();
         let answers = both.theirs(&commands);
         let mut theirs = &answers[..];
@@ -558,8 +485,5 @@ pub(crate) fn compare_limits() {
         ]),
     );
     let too_long = b"*1\r\n$16777217\r\n";
-    assert_eq!(
-        redis.answers(too_long),
-        b"-ERR Protocol error: invalid bulk length\r\n"
-    );
+    assert_eq!(redis.answers(too_long), b"-ERR Protocol error: invalid bulk length\r\n");
 }

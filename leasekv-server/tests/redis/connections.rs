@@ -79,11 +79,7 @@ fn answers(address: SocketAddr, stream: &[u8]) -> String {
 }
 
 fn compare_streams(streams: &str, ours: &Cluster, theirs: &Redis) {
-    for line in streams
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty())
-    {
+    for line in streams.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let stream = format!("{}\r\n", line.replace(" | ", "\r\n"));
         let ours = answers(ours.address(0), stream.as_bytes());
         let theirs = answers(theirs.address(), stream.as_bytes());
@@ -102,10 +98,7 @@ pub(crate) fn compare_with_password() {
     let file = directory.path().join("password");
     std::fs::write(&file, "secret").expect("a file");
     let file = file.to_str().expect("a plain name");
-    let (ours, theirs) = (
-        Cluster::start(1, &["--password-file", file]),
-        Redis::start(),
-    );
+    let (ours, theirs) = (Cluster::start(1, &["--password-file", file]), Redis::start());
     let set = theirs.answers(b"CONFIG SET requirepass secret\r\n");
     assert_eq!(set, b"+OK\r\n");
     compare_streams(WITH_PASSWORD, &ours, &theirs);

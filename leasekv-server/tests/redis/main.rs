@@ -28,12 +28,7 @@ mod certificates;
 #[allow(dead_code, reason = "the server's tests use the rest")]
 mod client;
 #[path = "../server/cluster.rs"]
-#[allow(
-    dead_code,
-    unused_imports,
-    unused_macros,
-    reason = "the server's tests use the rest"
-)]
+#[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
 mod cluster;
 mod connections;
 mod parsing;
@@ -57,51 +52,24 @@ fn main() {
         trial(name, test).with_ignored_flag(is_missing)
     };
     let trials = vec![
-        trial(
-            "requests_are_those_of_redis_protocol".into(),
-            requests::compare_with_crate,
-        ),
-        trial(
-            "a_get_allocates_nothing".into(),
-            requests::get_without_allocating,
-        ),
-        against_redis("replies_are_the_same_in_resp2", || {
-            answers::compare(Protocol::Resp2)
-        }),
-        against_redis("replies_are_the_same_in_resp3", || {
-            answers::compare(Protocol::Resp3)
-        }),
-        against_redis(
-            "transactions_are_answered_alike",
-            answers::compare_transactions,
-        ),
-        against_redis("types_are_the_same_in_resp2", || {
-            types::compare(Protocol::Resp2)
-        }),
-        against_redis("types_are_the_same_in_resp3", || {
-            types::compare(Protocol::Resp3)
-        }),
+        trial("requests_are_those_of_redis_protocol".into(), requests::compare_with_crate),
+        trial("a_get_allocates_nothing".into(), requests::get_without_allocating),
+        against_redis("replies_are_the_same_in_resp2", || answers::compare(Protocol::Resp2)),
+        against_redis("replies_are_the_same_in_resp3", || answers::compare(Protocol::Resp3)),
+        against_redis("transactions_are_answered_alike", answers::compare_transactions),
+        against_redis("types_are_the_same_in_resp2", || types::compare(Protocol::Resp2)),
+        against_redis("types_are_the_same_in_resp3", || types::compare(Protocol::Resp3)),
         against_redis("types_are_described_alike", types::compare_command_info),
         against_redis("watched_keys_are_compared_alike", watches::compare),
-        against_redis("scripts_are_answered_alike_in_resp2", || {
-            scripts::compare(Protocol::Resp2)
-        }),
-        against_redis("scripts_are_answered_alike_in_resp3", || {
-            scripts::compare(Protocol::Resp3)
-        }),
-        against_redis(
-            "chosen_scripts_are_answered_alike",
-            scripts::compare_handwritten,
-        ),
+        against_redis("scripts_are_answered_alike_in_resp2", || scripts::compare(Protocol::Resp2)),
+        against_redis("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),
+        against_redis("chosen_scripts_are_answered_alike", scripts::compare_handwritten),
         against_redis("command_tells_the_same", answers::compare_command_info),
         against_redis("decimal_sums_are_the_same", answers::compare_sums),
         against_redis("values_have_the_same_limit", answers::compare_limits),
         against_redis("streams_are_taken_apart_alike", parsing::compare),
         against_redis("connections_are_told_the_same", connections::compare),
-        against_redis(
-            "connections_are_told_the_same_with_a_password",
-            connections::compare_with_password,
-        ),
+        against_redis("connections_are_told_the_same_with_a_password", connections::compare_with_password),
     ];
     libtest_mimic::run(&arguments, trials).exit();
 }

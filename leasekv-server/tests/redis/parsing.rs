@@ -13,9 +13,8 @@ use crate::server::{Redis, encode_request};
 const STREAMS: u64 = 2000;
 
 /// The words from which random requests are built. The only real command is `ECHO`, so no request changes any state.
-const WORDS: [&[u8]; 12] = [
-    b"zqxj", b"ECHO", b"a", b"", b"\0", b"a\0b", b"\r\n", b"'", b"\"x\"", b"*1\r\n", b"$0", b"echo",
-];
+const WORDS: [&[u8]; 12] =
+    [b"zqxj", b"ECHO", b"a", b"", b"\0", b"a\0b", b"\r\n", b"'", b"\"x\"", b"*1\r\n", b"$0", b"echo"];
 const LINES: [&[u8]; 14] = [
     b"zqxj a b\r\n",
     b"echo 'a b'\n",
@@ -32,10 +31,8 @@ const LINES: [&[u8]; 14] = [
     b"*-1\r\n",
     b"*01\r\n",
 ];
-const PIECES: [&[u8]; 16] = [
-    b"\r", b"\n", b"\r\n", b"*", b"$", b"-", b"+", b" ", b"0", b"3", b"\0", b"\"", b"'", b"\\",
-    b"x", b"\xff",
-];
+const PIECES: [&[u8]; 16] =
+    [b"\r", b"\n", b"\r\n", b"*", b"$", b"-", b"+", b" ", b"0", b"3", b"\0", b"\"", b"'", b"\\", b"x", b"\xff"];
 
 fn stream(rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
     let mut stream = Vec::new();
@@ -44,9 +41,7 @@ fn stream(rng: &mut Xoshiro256PlusPlus) -> Vec<u8> {
             stream.extend_from_slice(LINES.choose(rng).expect("one"));
             continue;
         }
-        let args: Vec<&[u8]> = (0..rng.random_range(1..5))
-            .map(|_| *WORDS.choose(rng).expect("one"))
-            .collect();
+        let args: Vec<&[u8]> = (0..rng.random_range(1..5)).map(|_| *WORDS.choose(rng).expect("one")).collect();
         encode_request(&args, &mut stream);
     }
     for _ in 0..rng.random_range(0..4) {
@@ -100,8 +95,5 @@ pub(crate) fn compare() {
         assert_eq!(ours, theirs, "seed {seed}, Redis on the right: {shown:?}");
         refused += u64::from(ours.contains("Protocol error"));
     }
-    assert!(
-        (STREAMS / 10..STREAMS / 10 * 9).contains(&refused),
-        "{refused}"
-    );
+    assert!((STREAMS / 10..STREAMS / 10 * 9).contains(&refused), "{refused}");
 }

@@ -57,13 +57,7 @@ pub(crate) fn compare_with_crate() {
             let args: Vec<Vec<u8>> = (0..rng.random_range(1..6))
                 .map(|_| {
                     let bytes = rng.random_range(0..12);
-                    (0..bytes)
-                        .map(|_| {
-                            *b"\r\n$*0a\0\xff"
-                                .get(rng.random_range(0..8_usize))
-                                .expect("one")
-                        })
-                        .collect()
+                    (0..bytes).map(|_| *b"\r\n$*0a\0\xff".get(rng.random_range(0..8_usize)).expect("one")).collect()
                 })
                 .collect();
             encode_request(&args, &mut stream);
@@ -73,20 +67,14 @@ pub(crate) fn compare_with_crate() {
             let mut parser = Parser::new();
             let (mut found, mut at) = (Vec::new(), 0);
             let mut next = |input: &[u8], found: &mut Vec<Vec<Vec<u8>>>| {
-                let args = parser
-                    .next(input, &mut at, &Limits::default())
-                    .expect("no error");
+                let args = parser.next(input, &mut at, &Limits::default()).expect("no error");
                 let is_any = args.is_some();
                 found.extend(args.map(|args| args.iter().map(|arg| arg.to_vec()).collect()));
                 (is_any, at)
             };
             while next(&stream[..cut], &mut found).0 {}
             assert_eq!(found, whole, "seed {seed}, cut at {cut}");
-            assert_eq!(
-                next(&stream[..cut], &mut found).1,
-                rest,
-                "seed {seed}, cut at {cut}"
-            );
+            assert_eq!(next(&stream[..cut], &mut found).1, rest, "seed {seed}, cut at {cut}");
             // The second piece of the stream arrives.
             while next(&stream, &mut found).0 {}
             assert_eq!((found, at), expected(&stream), "seed {seed}, cut at {cut}");

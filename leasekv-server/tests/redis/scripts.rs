@@ -230,22 +230,7 @@ const HANDWRITTEN: &[&str] = &[
 fn literals(kind: char) -> &'static [&'static str] {
     match kind {
         'V' => &["a", "b", "c"],
-        'L' => &[
-            "0",
-            "1",
-            "2",
-            "3",
-            "-1",
-            "10",
-            "2.5",
-            "1e3",
-            "0x10",
-            "1e15",
-            "123456789012",
-            "0.1",
-            "-0",
-            "1e100",
-        ],
+        'L' => &["0", "1", "2", "3", "-1", "10", "2.5", "1e3", "0x10", "1e15", "123456789012", "0.1", "-0", "1e100"],
         'Q' => &[
             "''",
             "'x'",
@@ -286,9 +271,8 @@ fn literals(kind: char) -> &'static [&'static str] {
             "'[%w_]+'",
         ],
         'F' => &[
-            "'%d'", "'%s'", "'%5.2f'", "'%x'", "'%g'", "'%q'", "'%-6s|'", "'%05d'", "'%+.3e'",
-            "'%c'", "'%i %s'", "'%%%s'", "'%.3s'", "'%#x'", "'%.14g'", "'% d'", "'%z'", "'%10.4s'",
-            "'%u'",
+            "'%d'", "'%s'", "'%5.2f'", "'%x'", "'%g'", "'%q'", "'%-6s|'", "'%05d'", "'%+.3e'", "'%c'", "'%i %s'",
+            "'%%%s'", "'%.3s'", "'%#x'", "'%.14g'", "'% d'", "'%z'", "'%10.4s'", "'%u'",
         ],
         _ => &[],
     }
@@ -299,14 +283,9 @@ fn expand(template: &str, depth: usize, rng: &mut Xoshiro256PlusPlus, to: &mut S
     let bytes = template.as_bytes();
     for (position, character) in template.char_indices() {
         // A capital letter is not a placeholder if it is part of a word such as `KEYS`.
-        let is_word = |at: Option<usize>| {
-            at.and_then(|at| bytes.get(at))
-                .is_some_and(|byte| byte.is_ascii_alphanumeric())
-        };
-        if !"ENSTVLQPF".contains(character)
-            || is_word(position.checked_sub(1))
-            || is_word(Some(position + 1))
-        {
+        let is_word =
+            |at: Option<usize>| at.and_then(|at| bytes.get(at)).is_some_and(|byte| byte.is_ascii_alphanumeric());
+        if !"ENSTVLQPF".contains(character) || is_word(position.checked_sub(1)) || is_word(Some(position + 1)) {
             to.push(character);
             continue;
         }
@@ -321,11 +300,7 @@ fn expand(template: &str, depth: usize, rng: &mut Xoshiro256PlusPlus, to: &mut S
             _ => [NUMBERS, STRINGS, TABLES, OTHERS].choose(rng).expect("one"),
         };
         // At the depth limit, use the first template. It has no nested expressions, so the recursion ends.
-        let templates = if depth == 0 {
-            &templates[..1]
-        } else {
-            templates
-        };
+        let templates = if depth == 0 { &templates[..1] } else { templates };
         let template = templates.choose(rng).expect("one");
         expand(template, depth.saturating_sub(1), rng, to);
     }
@@ -379,9 +354,7 @@ fn packing_scripts() -> Vec<String> {
     for offset in -1..6 {
         calls.push(format!("cmsgpack.unpack_one('abcd', {offset})"));
         calls.push(format!("struct.unpack('!h', 'abcd', {offset})"));
-        calls.extend(
-            (-1..3).map(|limit| format!("cmsgpack.unpack_limit('abcd', {limit}, {offset})")),
-        );
+        calls.extend((-1..3).map(|limit| format!("cmsgpack.unpack_limit('abcd', {limit}, {offset})")));
     }
     for mode in ["", ">", "< !", ">!2", "!3"] {
         for field in "b B h H l L T i I i3 I7 I16 i33 f d x c c0 c3 s c9999999999 ?".split(' ') {
@@ -422,14 +395,7 @@ fn eval(keyspace: &mut Keyspace, protocol: Protocol, words: &[&str]) -> Vec<u8> 
     let (sha1, text) = (&script::sha1(args[1]), args[1]);
     let mut bytes = Vec::new();
     let mut reply = Reply::new(protocol, &mut bytes);
-    match script::run(
-        Script { sha1, text },
-        &args,
-        false,
-        0,
-        &mut Unlimited(keyspace),
-        &mut reply,
-    ) {
+    match script::run(Script { sha1, text }, &args, false, 0, &mut Unlimited(keyspace), &mut reply) {
         Ok(()) => bytes,
         Err(Failure::Error(error)) => [b"-", error.text(), b"\r\n"].concat(),
         Err(failure) => panic!("{failure:?}"),
@@ -442,11 +408,7 @@ pub(crate) fn compare_handwritten() {
     let mut keyspace = Keyspace::latest(0);
     let packing = packing_scripts();
     let mut differences = Vec::new();
-    for text in HANDWRITTEN
-        .iter()
-        .copied()
-        .chain(packing.iter().map(String::as_str))
-    {
+    for text in HANDWRITTEN.iter().copied().chain(packing.iter().map(String::as_str)) {
         let words = ["eval", text, "0", "a", "b", "c", "d", "e"];
         let command: Vec<Vec<u8>> = words.map(|word| word.as_bytes().to_vec()).to_vec();
         let ours = eval(&mut keyspace, Protocol::Resp2, &words);

@@ -26,14 +26,7 @@ impl Redis {
             drop(free);
             let process = Command::new(PROGRAM)
                 .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
-                .args([
-                    "--save",
-                    "",
-                    "--appendonly",
-                    "no",
-                    "--proto-max-bulk-len",
-                    "16mb",
-                ])
+                .args(["--save", "", "--appendonly", "no", "--proto-max-bulk-len", "16mb"])
                 .stdout(Stdio::null())
                 .spawn()
                 .expect("redis-server starts");

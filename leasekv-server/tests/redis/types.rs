@@ -47,14 +47,8 @@ const TEMPLATES: [&str; 6] = [
 ];
 const COMMON_TEMPLATES: &str =
     "del|type|exists|get|persist|pexpiretime K, set c x, rename K K, pexpireat K 4102444800000";
-const READS: [&str; 6] = [
-    "lrange K 0 -1",
-    "hgetall K",
-    "smembers K",
-    "zrange K 0 -1 withscores",
-    "xrange K - +",
-    "pexpiretime K",
-];
+const READS: [&str; 6] =
+    ["lrange K 0 -1", "hgetall K", "smembers K", "zrange K 0 -1 withscores", "xrange K - +", "pexpiretime K"];
 
 fn words(word: &str) -> &str {
     match word {
@@ -79,27 +73,14 @@ fn words(word: &str) -> &str {
 }
 
 fn command(templates: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
-    let templates: Vec<&str> = if rng.random_ratio(1, 15) {
-        COMMON_TEMPLATES
-    } else {
-        templates
-    }
-    .split(", ")
-    .collect();
+    let templates: Vec<&str> = if rng.random_ratio(1, 15) { COMMON_TEMPLATES } else { templates }.split(", ").collect();
     let mut command = Vec::new();
     for word in templates.choose(rng).expect("a form").split(' ') {
         match word {
             "?" if rng.random_ratio(1, 3) => break,
             "?" => {}
-            _ => command.push(
-                words(word)
-                    .split('|')
-                    .collect::<Vec<_>>()
-                    .choose(rng)
-                    .expect("a word")
-                    .as_bytes()
-                    .to_vec(),
-            ),
+            _ => command
+                .push(words(word).split('|').collect::<Vec<_>>().choose(rng).expect("a word").as_bytes().to_vec()),
         }
     }
     match rng.random_range(0..40) {
@@ -132,16 +113,15 @@ fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
     match name {
         "smembers" | "sunion" | "sinter" | "sdiff" | "spop" | "sscan" => reply.sort_unstable(),
-        "srandmember" | "hrandfield" | "zrandmember" => reply
-            .retain(|line| line.starts_with(['*', '_']) || line.contains(' ') || *line == "$-1"),
+        "srandmember" | "hrandfield" | "zrandmember" => {
+            reply.retain(|line| line.starts_with(['*', '_']) || line.contains(' ') || *line == "$-1")
+        }
         "xpending" | "xinfo|stream" | "xinfo|consumers" => {
             for at in 1..reply.len() {
                 // A pending stream entry ends with two integers: a time and a delivery count. Blank out the time.
-                let is_delivery = reply[at].starts_with(':')
-                    && reply.get(at + 1).is_some_and(|next| next.starts_with(':'));
-                if is_delivery
-                    || ["idle", "seen-time", "radix-tree-keys", "radix-tree-nodes"]
-                        .contains(&reply[at - 1])
+                let is_delivery =
+                    reply[at].starts_with(':') && reply.get(at + 1).is_some_and(|next| next.starts_with(':'));
+                if is_delivery || ["idle", "seen-time", "radix-tree-keys", "radix-tree-nodes"].contains(&reply[at - 1])
                 {
                     reply[at] = "";
                 }
@@ -174,12 +154,7 @@ fn assert_same(
     // wrap them in one.
     let blocks = |command: &[Vec<u8>]| spec(command).is_some_and(|spec| spec.may_block());
     let requests = commands.iter().flat_map(|command| match blocks(command) {
-        true => [
-            parse_commands(&["multi"]),
-            vec![command.clone()],
-            parse_commands(&["exec"]),
-        ]
-        .concat(),
+        true => [parse_commands(&["multi"]), vec![command.clone()], parse_commands(&["exec"])].concat(),
         false => vec![command.clone()],
     });
     let theirs = String::from_utf8(both.theirs(&requests.collect::<Vec<_>>())).expect("text");
@@ -188,14 +163,11 @@ fn assert_same(
     for (number, command) in commands.iter().enumerate() {
         let name = spec(command).map_or("", |spec| spec.name);
         let expected = comparable(name, next_reply(&mut theirs));
-        let request = match once_tokens
-            .next()
-            .flatten()
-            .filter(|_| spec(command).is_some_and(|it| it.kind == Kind::Write))
-        {
-            Some(token) => [&parse_commands(&[&format!("once {token}")])[0][..], command].concat(),
-            None => command.clone(),
-        };
+        let request =
+            match once_tokens.next().flatten().filter(|_| spec(command).is_some_and(|it| it.kind == Kind::Write)) {
+                Some(token) => [&parse_commands(&[&format!("once {token}")])[0][..], command].concat(),
+                None => command.clone(),
+            };
         for keyspace in &mut *keyspaces {
             let ours = String::from_utf8(both.ours(keyspace, &request)).expect("text");
             assert_eq!(
@@ -223,19 +195,14 @@ pub(crate) fn compare(protocol: Protocol) {
         .collect();
     for seed in 0..SEQUENCES {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(2 * seed + protocol as u64);
-        let commands: Vec<_> = (0..COMMANDS)
-            .map(|_| command(TEMPLATES[seed as usize % TEMPLATES.len()], &mut rng))
-            .collect();
+        let commands: Vec<_> =
+            (0..COMMANDS).map(|_| command(TEMPLATES[seed as usize % TEMPLATES.len()], &mut rng)).collect();
         let mut once_tokens = (0..).map(|token| rng.random_ratio(1, 4).then_some(token));
         let mut keyspaces = [Keyspace::new(seed), Keyspace::new(0)];
         // From log version 5 on, consumer groups count their lag as in Redis 8, not as in the Redis of this test.
         let has_groups = TEMPLATES[seed as usize % TEMPLATES.len()].contains("xgroup");
         let mut clock = keyspaces[0].clock();
-        clock.upgrade_to(if has_groups {
-            SCRIPT_FIXES_VERSION
-        } else {
-            LATEST_VERSION
-        });
+        clock.upgrade_to(if has_groups { SCRIPT_FIXES_VERSION } else { LATEST_VERSION });
         keyspaces[0].set_clock(clock);
         keyspaces[0].set_time(now_ms());
         both.theirs(&parse_commands(&["flushall"]));
@@ -243,23 +210,11 @@ pub(crate) fn compare(protocol: Protocol) {
         assert_same(&mut both, &mut keyspaces[..1], first, &mut once_tokens);
         let items = snapshot(&keyspaces[0]);
         keyspaces[1].load_chunk(&items).expect("a snapshot");
-        assert_same(
-            &mut both,
-            &mut keyspaces,
-            &[second, &reads].concat(),
-            &mut once_tokens,
-        );
-        assert_eq!(
-            snapshot(&keyspaces[0]),
-            snapshot(&keyspaces[1]),
-            "seed {seed}"
-        );
+        assert_same(&mut both, &mut keyspaces, &[second, &reads].concat(), &mut once_tokens);
+        assert_eq!(snapshot(&keyspaces[0]), snapshot(&keyspaces[1]), "seed {seed}");
 
         let mut backup = b"flushall\r\n".to_vec();
-        Export::begin(&keyspaces[0], 1 << 20)
-            .expect("few exports")
-            .write(&mut backup)
-            .expect("memory");
+        Export::begin(&keyspaces[0], 1 << 20).expect("few exports").write(&mut backup).expect("memory");
         let restored = String::from_utf8(redis.answers(&backup)).expect("text");
         assert!(!restored.contains("\n-"), "seed {seed}: {restored}");
         assert_same(&mut both, &mut keyspaces, &reads, &mut once_tokens);
@@ -270,16 +225,9 @@ pub(crate) fn compare(protocol: Protocol) {
 /// spec has an extra note in Redis.
 pub(crate) fn compare_command_info() {
     let redis = Redis::start();
-    let typed = table::all().iter().filter(|it| {
-        it.needs_types_version() && !["memory", "xadd", "xgroup", "xinfo"].contains(&it.name)
-    });
-    let commands: Vec<_> = typed
-        .flat_map(|it| parse_commands(&[&format!("command info {}", it.name)]))
-        .collect();
-    assert_same(
-        &mut Both::new(&redis, Protocol::Resp3),
-        &mut [Keyspace::new(0)],
-        &commands,
-        &mut std::iter::empty(),
-    );
+    let typed = table::all()
+        .iter()
+        .filter(|it| it.needs_types_version() && !["memory", "xadd", "xgroup", "xinfo"].contains(&it.name));
+    let commands: Vec<_> = typed.flat_map(|it| parse_commands(&[&format!("command info {}", it.name)])).collect();
+    assert_same(&mut Both::new(&redis, Protocol::Resp3), &mut [Keyspace::new(0)], &commands, &mut std::iter::empty());
 }

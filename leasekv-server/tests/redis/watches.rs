@@ -34,9 +34,7 @@ const OUTSIDE_MULTI: [&str; 12] = [
     "select 1",
 ];
 /// The commands to choose from after `MULTI`. K stands for a random key.
-const INSIDE_MULTI: [&str; 9] = [
-    "exec", "exec", "exec", "exec", "discard", "multi", "watch K", "unwatch", "select 1",
-];
+const INSIDE_MULTI: [&str; 9] = ["exec", "exec", "exec", "exec", "discard", "multi", "watch K", "unwatch", "select 1"];
 const KEYS: [&str; 4] = ["a", "b", "c", "{a}d"];
 
 /// Two connections that get identical requests: one to our server, and one to Redis.
@@ -74,9 +72,7 @@ impl Pair {
     /// Sends requests to both servers, and returns the replies of each.
     fn submit(&mut self, requests: &[Vec<Vec<u8>>]) -> [Vec<Value>; 2] {
         let mut bytes = Vec::new();
-        requests
-            .iter()
-            .for_each(|it| encode_request(it, &mut bytes));
+        requests.iter().for_each(|it| encode_request(it, &mut bytes));
         [&mut self.ours, &mut self.theirs].map(|client| {
             client.send(&bytes).expect("it takes all");
             let replies = requests.iter().map(|_| client.read().expect("a reply"));
@@ -117,9 +113,7 @@ fn key_command(rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
 }
 
 fn words(line: &str) -> Vec<Vec<u8>> {
-    line.split(' ')
-        .map(|word| word.as_bytes().to_vec())
-        .collect()
+    line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
 
 pub(crate) fn compare() {
@@ -141,9 +135,7 @@ pub(crate) fn compare() {
         for _ in 0..PIPELINES {
             let number = rng.random_range(0..CONNECTIONS);
             let pair = &mut pairs[number];
-            let mut requests: Vec<_> = (0..rng.random_range(1..6))
-                .map(|_| pair.request(&mut rng))
-                .collect();
+            let mut requests: Vec<_> = (0..rng.random_range(1..6)).map(|_| pair.request(&mut rng)).collect();
             let expires_key = !pair.is_in_transaction && rng.random_bool(0.1);
             if expires_key {
                 let key = KEYS.choose(&mut rng).expect("one");
@@ -156,10 +148,7 @@ pub(crate) fn compare() {
                 run += usize::from(request == "exec" && matches!(reply, Value::List(_)));
                 aborted += usize::from(request == "exec" && *reply == Value::Null);
             }
-            assert_eq!(
-                ours, theirs,
-                "seed {seed}, Redis on the right, after\n{log}"
-            );
+            assert_eq!(ours, theirs, "seed {seed}, Redis on the right, after\n{log}");
             if expires_key {
                 // A key was just given a TTL of 1 ms. Let it expire on both servers before the next request.
                 std::thread::sleep(Duration::from_millis(3));

@@ -50,9 +50,7 @@ fn restore(client: Client, requests: &[u8]) {
     std::thread::scope(|scope| {
         scope.spawn(move || {
             writer.write_all(requests).expect("they are read");
-            writer
-                .write_all(&request(&["ECHO", "end"]))
-                .expect("it is read");
+            writer.write_all(&request(&["ECHO", "end"])).expect("it is read");
         });
         loop {
             match client.read().expect("a reply") {
@@ -71,10 +69,7 @@ type DumpedKey = (Vec<Vec<Vec<u8>>>, Option<u64>);
 fn by_key(mut bytes: &[u8]) -> BTreeMap<Vec<u8>, DumpedKey> {
     let mut keys: BTreeMap<Vec<u8>, DumpedKey> = BTreeMap::new();
     let number = |bytes: &mut &[u8]| -> usize {
-        let end = bytes
-            .iter()
-            .position(|&byte| byte == b'\r')
-            .expect("a line");
+        let end = bytes.iter().position(|&byte| byte == b'\r').expect("a line");
         let text = std::str::from_utf8(&bytes[1..end]).expect("a number");
         *bytes = &bytes[end + 2..];
         text.parse().expect("a number")
@@ -135,10 +130,7 @@ fn a_running_cluster_is_dumped_through_any_member_and_restored() {
     assert_eq!(keys.len(), 504);
     assert!(keys[&b"key 7"[..]].1.is_some() && keys[&b"last"[..]].1.is_none());
     for position in 1..3 {
-        assert!(
-            expect_dump(dump(&cluster, position, 3, &options)) == first,
-            "{position}"
-        );
+        assert!(expect_dump(dump(&cluster, position, 3, &options)) == first, "{position}");
     }
 
     let other = Cluster::start(1, &[]);
@@ -162,9 +154,7 @@ fn a_dump_has_the_keys_of_one_moment_with_all_that_was_acknowledged() {
     let mut client = cluster.leader_client();
     let filling = "x".repeat(1_000);
     for number in 0..5_000 {
-        client
-            .send(&request(&["SET", &format!("key {number}"), &filling]))
-            .expect("it is read");
+        client.send(&request(&["SET", &format!("key {number}"), &filling])).expect("it is read");
     }
     (0..5_000).for_each(|_| assert_eq!(client.read().expect("a reply"), Value::ok()));
     assert_eq!(client.submit(&["MSET", "a", "0", "b", "0"]), Value::ok());
@@ -199,10 +189,7 @@ fn files(directory: &Path) -> BTreeMap<String, (Vec<u8>, SystemTime)> {
         let entry = entry.expect("an entry");
         let changed = entry.metadata().and_then(|metadata| metadata.modified());
         let bytes = fs::read(entry.path()).expect("a file");
-        (
-            entry.file_name().to_string_lossy().into_owned(),
-            (bytes, changed.expect("a time")),
-        )
+        (entry.file_name().to_string_lossy().into_owned(), (bytes, changed.expect("a time")))
     });
     entries.collect()
 }
@@ -220,26 +207,16 @@ fn the_files_of_a_server_that_has_ended_are_read_and_not_changed() {
     // the server runs.
     let options = ["--password-file", "/none/such"];
     assert!(by_key(&expect_dump(dump(&cluster, 0, 1, &options))) == by_key(&running));
-    assert!(
-        files(&cluster.data_dir(0)) == before,
-        "something was changed"
-    );
+    assert!(files(&cluster.data_dir(0)) == before, "something was changed");
 }
 
 /// Runs `--check-backup`. Returns the exit status and the output.
 fn check(file: &Path, input: Stdio) -> (Option<i32>, String) {
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-    let output = program
-        .arg("--check-backup")
-        .arg(file)
-        .stdin(input)
-        .output();
+    let output = program.arg("--check-backup").arg(file).stdin(input).output();
     let output = output.expect("it runs");
     let said = [output.stdout, output.stderr].concat();
-    (
-        output.status.code(),
-        String::from_utf8_lossy(&said).into_owned(),
-    )
+    (output.status.code(), String::from_utf8_lossy(&said).into_owned())
 }
 
 #[test]
@@ -272,10 +249,7 @@ fn a_backup_says_whether_it_is_whole() {
             fs::write(&file, contents).expect("a file");
             let input = fs::File::open(&file).expect("a file").into();
             for (code, said) in [check(&file, Stdio::null()), check(Path::new("-"), input)] {
-                assert!(
-                    code == Some(status) && said.contains(expected),
-                    "{code:?} {said}"
-                );
+                assert!(code == Some(status) && said.contains(expected), "{code:?} {said}");
             }
         }
     }
@@ -293,10 +267,7 @@ fn a_dump_says_why_there_is_none() {
     assert!(program(&typo).contains("typo: No such file or directory"));
     assert!(!typo.exists());
     assert!(program(directory.path()).contains("there is no store in this directory"));
-    assert_eq!(
-        fs::read_dir(directory.path()).expect("a directory").count(),
-        0
-    );
+    assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 0);
 
     let (cluster, other) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
     let listen = other.address(0).to_string();
@@ -304,10 +275,7 @@ fn a_dump_says_why_there_is_none() {
     assert!(said.contains("but not the one at --listen"), "{said}");
     let listen = crate::addresses::free_addresses(1)[0].to_string();
     let said = expect_refusal(&dump(&cluster, 0, 1, &["--listen", &listen]));
-    assert!(
-        said.contains("cannot be reached at --listen") && said.contains("refused"),
-        "{said}"
-    );
+    assert!(said.contains("cannot be reached at --listen") && said.contains("refused"), "{said}");
 }
 
 #[test]
@@ -324,10 +292,7 @@ fn encrypted_servers_are_dumped_with_the_files_that_they_were_started_with() {
     // Renew the certificate on disk. `--dump` must work even though the members still use the old one.
     authority.issue(directory.path(), "127.0.0.1");
     for position in 0..3 {
-        assert_eq!(
-            by_key(&expect_dump(dump(&cluster, position, 3, &options))).len(),
-            1
-        );
+        assert_eq!(by_key(&expect_dump(dump(&cluster, position, 3, &options))).len(), 1);
     }
     // A server without peers needs no `--tls-ca`, and neither does `--dump` for it. But without a CA, `--dump` fails
     // once the certificate on disk differs from the one that the server uses.
@@ -335,8 +300,5 @@ fn encrypted_servers_are_dumped_with_the_files_that_they_were_started_with() {
     assert!(by_key(&expect_dump(dump(&single, 0, 1, &alone))).is_empty());
     authority.issue(directory.path(), "127.0.0.1");
     let said = expect_refusal(&dump(&single, 0, 1, &alone));
-    assert!(
-        said.contains("another certificate than --tls-cert has now"),
-        "{said}"
-    );
+    assert!(said.contains("another certificate than --tls-cert has now"), "{said}");
 }

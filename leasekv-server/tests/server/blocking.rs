@@ -20,21 +20,14 @@ fn start(count: usize) -> (Cluster, Client) {
 
 fn await_blocked(cluster: &Cluster, count: usize) {
     let line = format!("blocked_clients:{count}\r");
-    wait_until(&line, || {
-        submit(&mut cluster.leader_client(), "INFO clients")
-            .text()
-            .contains(&line)
-            .then_some(())
-    });
+    wait_until(&line, || submit(&mut cluster.leader_client(), "INFO clients").text().contains(&line).then_some(()));
 }
 
 /// Sends each request on a new connection, and waits until the request is blocked.
 fn block<const N: usize>(cluster: &Cluster, texts: [&str; N]) -> [Client; N] {
     std::array::from_fn(|number| {
         let mut client = cluster.leader_client();
-        client
-            .send(format!("{}\r\n", texts[number]).as_bytes())
-            .expect("a connection");
+        client.send(format!("{}\r\n", texts[number]).as_bytes()).expect("a connection");
         await_blocked(cluster, number + 1);
         client
     })
@@ -47,14 +40,9 @@ fn reply(client: &mut Client) -> Value {
 #[test]
 fn elements_go_to_the_clients_that_have_waited_longest() {
     let (cluster, mut client) = start(1);
-    let [mut first, mut second, mut third] = block(
-        &cluster,
-        ["BLPOP a b 0", "BLMOVE b c LEFT LEFT 0", "BRPOP c b 0"],
-    );
+    let [mut first, mut second, mut third] = block(&cluster, ["BLPOP a b 0", "BLMOVE b c LEFT LEFT 0", "BRPOP c b 0"]);
     // Fill both lists at once. `BLPOP a b` must pop only from `a`, and leave `b` to the next client.
-    client
-        .send(b"MULTI\r\nRPUSH b 2\r\nRPUSH a 1\r\nEXEC\r\n")
-        .expect("a connection");
+    client.send(b"MULTI\r\nRPUSH b 2\r\nRPUSH a 1\r\nEXEC\r\n").expect("a connection");
     assert_eq!(reply(&mut first), list(&["a", "1"]));
     assert_eq!(reply(&mut second), Value::bulk("2"));
     assert_eq!(reply(&mut third), list(&["c", "2"]));
@@ -66,10 +54,7 @@ fn requests_after_a_blocked_one_wait_for_its_reply_or_timeout() {
     let [mut worker] = block(&cluster, ["BZPOPMIN z 0\r\nBLPOP a 0.01\r\nRPUSH a 1"]);
     assert_eq!(submit(&mut client, "EXISTS a"), Value::Integer(0));
     submit(&mut client, "ZADD z 5 job");
-    assert_eq!(
-        [(); 3].map(|()| reply(&mut worker)),
-        [list(&["z", "job", "5"]), Value::Null, Value::Integer(1)]
-    );
+    assert_eq!([(); 3].map(|()| reply(&mut worker)), [list(&["z", "job", "5"]), Value::Null, Value::Integer(1)]);
 }
 
 #[test]
@@ -84,11 +69,7 @@ fn nothing_is_popped_for_a_client_that_has_gone() {
 #[test]
 fn an_entry_reaches_each_reader_and_one_consumer_of_each_group() {
     let (cluster, mut client) = start(1);
-    for line in [
-        "XADD s 1 old 1",
-        "XGROUP CREATE s g $",
-        "XGROUP CREATE s h $",
-    ] {
+    for line in ["XADD s 1 old 1", "XGROUP CREATE s g $", "XGROUP CREATE s h $"] {
         submit(&mut client, line);
     }
     let [served @ .., mut left] = block(
@@ -118,10 +99,7 @@ fn a_leader_that_stops_ends_the_waits_of_its_clients() {
     assert!(cluster.terminate(cluster.leader()).success());
     assert!(worker.is_closed());
     cluster.submit_with_retries(&["RPUSH", "a", "1"]);
-    assert_eq!(
-        cluster.submit_with_retries(&["BLPOP", "a", "0"]),
-        list(&["a", "1"])
-    );
+    assert_eq!(cluster.submit_with_retries(&["BLPOP", "a", "0"]), list(&["a", "1"]));
 }
 
 #[test]
@@ -131,25 +109,15 @@ fn messages_reach_the_subscribers_at_all_members_also_under_the_next_leader() {
     for position in 0..3 {
         let mut subscriber = cluster.client(position);
         wait_until("it has caught up", || {
-            (!submit(&mut subscriber, "INFO")
-                .text()
-                .contains("state_age_ms:-1"))
-            .then_some(())
+            (!submit(&mut subscriber, "INFO").text().contains("state_age_ms:-1")).then_some(())
         });
         submit(&mut subscriber, "PSUBSCRIBE news.*");
         subscribers.push(subscriber);
     }
     assert_eq!(submit(&mut client, "PUBLISH news.a 1"), Value::Integer(1));
-    assert_eq!(
-        submit(
-            &mut client,
-            "EVAL return(redis.call('publish','news.a',2)) 0"
-        ),
-        Value::Integer(1)
-    );
+    assert_eq!(submit(&mut client, "EVAL return(redis.call('publish','news.a',2)) 0"), Value::Integer(1));
     let expect = |all: &mut [Client], text| {
-        all.iter_mut()
-            .for_each(|it| assert_eq!(reply(it), list(&["pmessage", "news.*", "news.a", text])))
+        all.iter_mut().for_each(|it| assert_eq!(reply(it), list(&["pmessage", "news.*", "news.a", text])))
     };
     expect(&mut subscribers, "1");
     expect(&mut subscribers, "2");
@@ -196,8 +164,7 @@ fn a_read_after_a_push_sees_that_a_blocked_client_has_taken_the_element() {
 fn a_client_that_has_sent_much_behind_its_blocking_request_takes_nothing_after_it_has_gone() {
     let (cluster, mut client) = start(1);
     let [mut gone] = block(&cluster, ["BLPOP q 0"]);
-    gone.send(&request(&["ECHO", &"x".repeat(8 << 20)]))
-        .expect("it is read");
+    gone.send(&request(&["ECHO", &"x".repeat(8 << 20)])).expect("it is read");
     drop(gone);
     await_blocked(&cluster, 0);
     submit(&mut client, "RPUSH q job");
@@ -207,28 +174,14 @@ fn a_client_that_has_sent_much_behind_its_blocking_request_takes_nothing_after_i
 #[test]
 fn a_key_that_gets_another_type_does_not_end_the_wait_for_the_others() {
     let (cluster, mut client) = start(1);
-    let waits = [
-        "BLPOP k l 0",
-        "BLMPOP 0 2 k m LEFT",
-        "BZPOPMIN k z 0",
-        "XREAD BLOCK 0 STREAMS k s $ 0",
-        "BLPOP k none 0",
-    ];
+    let waits =
+        ["BLPOP k l 0", "BLMPOP 0 2 k m LEFT", "BZPOPMIN k z 0", "XREAD BLOCK 0 STREAMS k s $ 0", "BLPOP k none 0"];
     let [mut pop, mut multi, mut sorted, mut stream, mut patient] = block(&cluster, waits);
-    for line in [
-        "SET k x",
-        "RPUSH l 1",
-        "RPUSH m 2",
-        "ZADD z 3 a",
-        "XADD s 1-1 f v",
-    ] {
+    for line in ["SET k x", "RPUSH l 1", "RPUSH m 2", "ZADD z 3 a", "XADD s 1-1 f v"] {
         submit(&mut client, line);
     }
     assert_eq!(reply(&mut pop), list(&["l", "1"]));
-    assert_eq!(
-        reply(&mut multi),
-        Value::List(vec![Value::bulk("m"), list(&["2"])])
-    );
+    assert_eq!(reply(&mut multi), Value::List(vec![Value::bulk("m"), list(&["2"])]));
     assert_eq!(reply(&mut sorted), list(&["z", "a", "3"]));
     assert!(matches!(reply(&mut stream), Value::List(streams) if streams.len() == 1));
     submit(&mut client, "DEL k");

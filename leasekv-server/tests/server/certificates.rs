@@ -22,10 +22,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let key = KeyPair::generate().expect("a key");
         let certificate = params.self_signed(&key).expect("a certificate").pem();
-        Authority {
-            issuer: Issuer::new(params, key),
-            certificate,
-        }
+        Authority { issuer: Issuer::new(params, key), certificate }
     }
 
     /// Issues a certificate for `host`, and writes three files: `cert`, `key`, and `ca` (this authority's certificate).
@@ -34,12 +31,7 @@ impl Authority {
     }
 
     /// Like [`issue`](Self::issue), but lets `change` alter the certificate.
-    pub(crate) fn issue_with(
-        &self,
-        directory: &Path,
-        host: &str,
-        change: impl Fn(&mut CertificateParams),
-    ) {
+    pub(crate) fn issue_with(&self, directory: &Path, host: &str, change: impl Fn(&mut CertificateParams)) {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new(vec![host.to_owned()]).expect("a host");
         change(&mut params);

@@ -85,10 +85,7 @@ impl Client {
     }
 
     /// Connects to a server, with encryption if `tls` is given.
-    pub(crate) fn connect_with(
-        address: SocketAddr,
-        tls: Option<&Arc<ClientConfig>>,
-    ) -> io::Result<Client> {
+    pub(crate) fn connect_with(address: SocketAddr, tls: Option<&Arc<ClientConfig>>) -> io::Result<Client> {
         let socket = TcpStream::connect_timeout(&address, TIMEOUT)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
@@ -99,16 +96,10 @@ impl Client {
             Some(config) => {
                 let name = ServerName::from(address.ip());
                 let connection = ClientConnection::new(Arc::clone(config), name);
-                Box::new(StreamOwned::new(
-                    connection.map_err(io::Error::other)?,
-                    socket.clone(),
-                ))
+                Box::new(StreamOwned::new(connection.map_err(io::Error::other)?, socket.clone()))
             }
         };
-        Ok(Client {
-            wire: BufReader::new(wire),
-            socket,
-        })
+        Ok(Client { wire: BufReader::new(wire), socket })
     }
 
     /// Sends bytes unchanged.
@@ -135,10 +126,7 @@ impl Client {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         let invalid = || io::Error::new(ErrorKind::InvalidData, format!("{line:?}"));
-        let rest = line
-            .strip_suffix("\r\n")
-            .and_then(|line| line.get(1..))
-            .ok_or_else(invalid)?;
+        let rest = line.strip_suffix("\r\n").and_then(|line| line.get(1..)).ok_or_else(invalid)?;
         let number = || rest.parse::<i64>().map_err(|_| invalid());
         Ok(match line.as_bytes()[0] {
             b'+' => Value::Simple(rest.to_owned()),
@@ -163,10 +151,7 @@ impl Client {
     fn list(&mut self, length: i64) -> io::Result<Value> {
         match length < 0 {
             true => Ok(Value::Null),
-            false => (0..length)
-                .map(|_| self.read())
-                .collect::<io::Result<_>>()
-                .map(Value::List),
+            false => (0..length).map(|_| self.read()).collect::<io::Result<_>>().map(Value::List),
         }
     }
 

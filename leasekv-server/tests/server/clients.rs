@@ -13,21 +13,14 @@ fn ten_thousand_clients_are_served() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     setrlimit(Resource::Nofile, limit).expect("up to the maximum it may be raised");
-    let room = limit
-        .maximum
-        .map_or(u64::MAX, |most| most.saturating_sub(500));
+    let room = limit.maximum.map_or(u64::MAX, |most| most.saturating_sub(500));
     let count = room.min(10_000);
     let cluster = Cluster::start(1, &[]);
     let mut clients: Vec<Client> = (0..count).map(|_| cluster.client(0)).collect();
     for client in &mut clients {
-        client
-            .send(&request(&["INCR", "count"]))
-            .expect("it is read");
+        client.send(&request(&["INCR", "count"])).expect("it is read");
     }
-    let mut counts: Vec<Value> = clients
-        .iter_mut()
-        .map(|it| it.read().expect("a reply"))
-        .collect();
+    let mut counts: Vec<Value> = clients.iter_mut().map(|it| it.read().expect("a reply")).collect();
     counts.sort_by_key(|count| match count {
         Value::Integer(count) => *count,
         other => panic!("{other:?}"),
@@ -47,10 +40,7 @@ fn one_client_too_many_is_told_so() {
         let reply = clients.last_mut()?.submit(&["PING"]);
         matches!(reply, Value::Error(_)).then_some(reply)
     });
-    assert_eq!(
-        refused,
-        Value::Error("ERR max number of clients reached".to_owned())
-    );
+    assert_eq!(refused, Value::Error("ERR max number of clients reached".to_owned()));
     assert!(clients.len() < 5);
     clients.clear();
     wait_until("there is room again", || {
@@ -69,10 +59,7 @@ fn a_slow_reader_gets_everything_in_the_end(transport: Transport) {
     let pipeline = request(&["GET", "a"]).repeat(COUNT);
     client.send(&pipeline).expect("it is read");
     std::thread::sleep(Duration::from_millis(300));
-    assert_eq!(
-        cluster.client(0).submit(&["PING"]),
-        Value::Simple("PONG".to_owned())
-    );
+    assert_eq!(cluster.client(0).submit(&["PING"]), Value::Simple("PONG".to_owned()));
     for _ in 0..COUNT {
         assert_eq!(client.read().expect("a reply").text().len(), value.len());
     }
@@ -82,22 +69,11 @@ fn a_slow_reader_gets_everything_in_the_end(transport: Transport) {
 fn a_client_that_never_reads_is_cut_off(transport: Transport) {
     let cluster = Cluster::start_over(transport, 1, &["--max-buffers", "2000000"]);
     let mut client = cluster.leader_client();
-    assert_eq!(
-        client.submit(&["SET", "a", &"x".repeat(1_000_000)]),
-        Value::ok()
-    );
+    assert_eq!(client.submit(&["SET", "a", &"x".repeat(1_000_000)]), Value::ok());
     let pipeline = request(&["GET", "a"]).repeat(100);
     client.send(&pipeline).expect("it is read");
-    wait_until("he is cut off", || {
-        cluster
-            .log(0)
-            .contains("all clients together too many")
-            .then_some(())
-    });
-    assert_eq!(
-        cluster.leader_client().submit(&["STRLEN", "a"]),
-        Value::Integer(1_000_000)
-    );
+    wait_until("he is cut off", || cluster.log(0).contains("all clients together too many").then_some(()));
+    assert_eq!(cluster.leader_client().submit(&["STRLEN", "a"]), Value::Integer(1_000_000));
     drop(client);
 }
 
@@ -105,11 +81,7 @@ fn a_client_that_never_reads_is_cut_off(transport: Transport) {
 #[test]
 fn half_requests_are_kept_until_all_together_are_too_many() {
     let cluster = Cluster::start(1, &["--max-buffers", "2000000"]);
-    let half = [
-        b"*2\r\n$3\r\nGET\r\n$900000\r\n".to_vec(),
-        vec![b'x'; 800_000],
-    ]
-    .concat();
+    let half = [b"*2\r\n$3\r\nGET\r\n$900000\r\n".to_vec(), vec![b'x'; 800_000]].concat();
     let mut clients: Vec<Client> = (0..2).map(|_| cluster.client(0)).collect();
     for client in &mut clients {
         client.send(&half).expect("it is read");
@@ -118,12 +90,7 @@ fn half_requests_are_kept_until_all_together_are_too_many() {
     // Together, the three partial requests exceed `--max-buffers`, so the server disconnects one client. That may be
     // `third`, so this send may fail.
     let _ = third.send(&half);
-    wait_until("one of them is cut off", || {
-        cluster
-            .log(0)
-            .contains("all clients together too many")
-            .then_some(())
-    });
+    wait_until("one of them is cut off", || cluster.log(0).contains("all clients together too many").then_some(()));
     let mut rest = vec![b'x'; 100_000];
     rest.extend_from_slice(b"\r\n");
     let whole = clients.iter_mut().chain([&mut third]).filter_map(|client| {
@@ -139,16 +106,8 @@ fn a_request_that_is_too_long_ends_its_connection_with_a_word() {
     let mut client = cluster.leader_client();
     let reply = client.submit(&["SET", "a", &"x".repeat(9_000)]);
     assert_eq!(reply, Value::ok());
-    client
-        .send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$20000\r\n")
-        .expect("it is read");
-    assert!(
-        client
-            .read()
-            .expect("a word")
-            .text()
-            .contains("Protocol error")
-    );
+    client.send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$20000\r\n").expect("it is read");
+    assert!(client.read().expect("a word").text().contains("Protocol error"));
     assert!(client.is_closed());
 }
 
@@ -158,10 +117,7 @@ fn a_half_closed_connection_still_gets_its_replies(transport: Transport) {
     client.send(b"SET a 1\r\nGET a\r\n").expect("it is read");
     socket.shutdown_write();
     let mut text = String::new();
-    client
-        .stream()
-        .read_to_string(&mut text)
-        .expect("replies, then the end");
+    client.stream().read_to_string(&mut text).expect("replies, then the end");
     assert_eq!(text, "+OK\r\n$1\r\n1\r\n");
 }
 

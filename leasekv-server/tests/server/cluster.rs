@@ -78,8 +78,7 @@ impl Cluster {
         };
         let (authority, directory) = (Authority::new(), tempfile::tempdir().expect("a directory"));
         authority.issue(directory.path(), "127.0.0.1");
-        let [cert, key, ca] =
-            ["cert", "key", "ca"].map(|it| directory.path().join(it).display().to_string());
+        let [cert, key, ca] = ["cert", "key", "ca"].map(|it| directory.path().join(it).display().to_string());
         let files = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
         let options = [options, &files].concat();
         let mut cluster = Cluster::start_with(count, &options, Some(authority.client_config()));
@@ -88,11 +87,7 @@ impl Cluster {
     }
 
     /// Like [`start`](Self::start), but clients use encrypted connections if `tls` is given.
-    pub(crate) fn start_with(
-        count: usize,
-        options: &[&str],
-        tls: Option<Arc<ClientConfig>>,
-    ) -> Cluster {
+    pub(crate) fn start_with(count: usize, options: &[&str], tls: Option<Arc<ClientConfig>>) -> Cluster {
         let cluster = Cluster::launch(count, options, tls);
         // A new cluster refuses some commands until all of its members have connected to each other. Also, a member
         // that has started late cannot vote until it has caught up.
@@ -100,18 +95,12 @@ impl Cluster {
             let log = cluster.log(position);
             log.matches("has connected from").count() + 1 >= count && log.contains("] ready: ")
         };
-        wait_until("all members have joined", || {
-            (count == 1 || (0..count).all(has_joined)).then_some(())
-        });
+        wait_until("all members have joined", || (count == 1 || (0..count).all(has_joined)).then_some(()));
         cluster
     }
 
     /// Starts `count` servers without waiting for their first election.
-    pub(crate) fn launch(
-        count: usize,
-        options: &[&str],
-        tls: Option<Arc<ClientConfig>>,
-    ) -> Cluster {
+    pub(crate) fn launch(count: usize, options: &[&str], tls: Option<Arc<ClientConfig>>) -> Cluster {
         let addresses = free_addresses(count);
         let mut cluster = Cluster {
             directory: tempfile::tempdir().expect("a directory"),
@@ -196,10 +185,7 @@ impl Cluster {
         let log = self.directory.path().join(format!("{}.log", position + 1));
         let log = File::options().create(true).append(true).open(log);
         let mut command = self.command(position);
-        command
-            .args(&self.options)
-            .args(options)
-            .stderr(log.expect("a file"));
+        command.args(&self.options).args(options).stderr(log.expect("a file"));
         if cfg!(target_os = "linux") {
             // The servers must also stop if the test is killed.
             command.arg("--end-with-parent");
@@ -210,9 +196,7 @@ impl Cluster {
 
     fn command(&self, position: usize) -> Command {
         let peers = self.peers.iter().zip(1..);
-        let peers: Vec<String> = peers
-            .map(|(address, id)| format!("{id}={address}"))
-            .collect();
+        let peers: Vec<String> = peers.map(|(address, id)| format!("{id}={address}")).collect();
         let mut command = Command::new("sh");
         command
             .args(["-c", &format!("{}exec \"$@\"", self.shell_prelude), "sh"])
@@ -225,29 +209,16 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(Stdio::null());
         if position < peers.len() {
-            command.args([
-                "--id",
-                &format!("{}", position + 1),
-                "--peers",
-                &peers.join(","),
-            ]);
+            command.args(["--id", &format!("{}", position + 1), "--peers", &peers.join(",")]);
         }
         command
     }
 
     /// Runs `--dump` for a server. Returns the output: the server's data in the form of Redis commands.
     pub(crate) fn dump(&self, position: usize) -> Vec<u8> {
-        let output = self
-            .command(position)
-            .arg("--dump")
-            .stdout(Stdio::piped())
-            .output();
+        let output = self.command(position).arg("--dump").stdout(Stdio::piped()).output();
         let output = output.expect("it runs");
-        assert!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&output.stderr)
-        );
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     }
 
@@ -256,12 +227,7 @@ impl Cluster {
         let mut child = self.processes[position].take().expect("it runs");
         child.kill().expect("it can be killed");
         let status = child.wait().expect("a child");
-        assert_eq!(
-            status.signal(),
-            Some(9),
-            "it had ended: {}",
-            self.log(position)
-        );
+        assert_eq!(status.signal(), Some(9), "it had ended: {}", self.log(position));
     }
 
     /// Stops a server with SIGTERM, and waits until it has ended.
@@ -296,8 +262,7 @@ impl Cluster {
         wait_until("somebody leads", || {
             self.running().find(|&position| {
                 let client = self.try_client(position);
-                let info =
-                    client.and_then(|mut client| client.try_submit(&["INFO", "replication"]));
+                let info = client.and_then(|mut client| client.try_submit(&["INFO", "replication"]));
                 info.is_ok_and(|info| info.text().contains("raft_role:leader"))
             })
         })
@@ -325,11 +290,7 @@ pub(crate) struct Addresses(Vec<SocketAddr>, Option<Arc<ClientConfig>>);
 impl Addresses {
     /// Sends a request like a cluster client: follows redirects, and repeats the request until a leader answers it.
     /// So a write may take effect more than once.
-    pub(crate) fn submit_with_retries(
-        &self,
-        connection: &mut Option<Client>,
-        words: &[&str],
-    ) -> Value {
+    pub(crate) fn submit_with_retries(&self, connection: &mut Option<Client>, words: &[&str]) -> Value {
         let mut next = self.0.iter().cycle();
         let connect = |address| Client::connect_with(address, self.1.as_ref()).ok();
         wait_until("a request is answered", || {

@@ -26,10 +26,7 @@ impl Drop for StopGuard<'_> {
 
 /// Runs clients that append unique elements to a list while `faults` disturbs the cluster. Returns all acknowledged
 /// elements.
-fn push_during(
-    cluster: &mut Cluster,
-    faults: impl FnOnce(&mut Cluster, &AtomicUsize),
-) -> HashSet<String> {
+fn push_during(cluster: &mut Cluster, faults: impl FnOnce(&mut Cluster, &AtomicUsize)) -> HashSet<String> {
     const CLIENTS: usize = 8;
     let (is_over, count) = (AtomicBool::new(false), AtomicUsize::new(0));
     // `faults` borrows the cluster mutably, so the client threads use a copy of its addresses.
@@ -42,23 +39,18 @@ fn push_during(
                     break;
                 }
                 let element = format!("{client}.{number}");
-                let reply =
-                    addresses.submit_with_retries(&mut connection, &["RPUSH", "all", &element]);
+                let reply = addresses.submit_with_retries(&mut connection, &["RPUSH", "all", &element]);
                 assert!(matches!(reply, Value::Integer(_)), "{reply:?}");
                 count.fetch_add(1, Ordering::Relaxed);
                 acknowledged.push(element);
             }
             acknowledged
         };
-        let clients: Vec<_> = (0..CLIENTS)
-            .map(|client| scope.spawn(move || push(client)))
-            .collect();
+        let clients: Vec<_> = (0..CLIENTS).map(|client| scope.spawn(move || push(client))).collect();
         let over = StopGuard(&is_over);
         faults(cluster, &count);
         drop(over);
-        let all = clients
-            .into_iter()
-            .flat_map(|client| client.join().expect("it works"));
+        let all = clients.into_iter().flat_map(|client| client.join().expect("it works"));
         all.collect()
     })
 }
@@ -66,9 +58,7 @@ fn push_during(
 /// Waits until `count`, the number of acknowledged writes, has grown by `more`.
 fn await_more(count: &AtomicUsize, more: usize) {
     let wanted = count.load(Ordering::Relaxed) + more;
-    wait_until("more is acknowledged", || {
-        (count.load(Ordering::Relaxed) >= wanted).then_some(())
-    });
+    wait_until("more is acknowledged", || (count.load(Ordering::Relaxed) >= wanted).then_some(()));
 }
 
 #[test]
@@ -85,12 +75,7 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed_under_load() {
     });
     let found = elements(&cluster);
     let lost: Vec<_> = acknowledged.difference(&found).collect();
-    assert!(
-        lost.is_empty(),
-        "{} of {} are lost: {lost:?}",
-        lost.len(),
-        acknowledged.len()
-    );
+    assert!(lost.is_empty(), "{} of {} are lost: {lost:?}", lost.len(), acknowledged.len());
 }
 
 #[test]
@@ -112,12 +97,7 @@ fn a_stopped_leader_hands_over_and_exits_cleanly() {
     let acknowledged = push_during(&mut cluster, |cluster, count| {
         await_more(count, 200);
         let leader = cluster.leader();
-        assert_eq!(
-            cluster.terminate(leader).code(),
-            Some(0),
-            "{}",
-            cluster.log(leader)
-        );
+        assert_eq!(cluster.terminate(leader).code(), Some(0), "{}", cluster.log(leader));
         await_more(count, 200);
     });
     assert!(acknowledged.is_subset(&elements(&cluster)));
@@ -126,27 +106,15 @@ fn a_stopped_leader_hands_over_and_exits_cleanly() {
 #[test]
 fn a_single_server_is_a_durable_store() {
     let mut cluster = Cluster::start(1, &[]);
-    assert_eq!(
-        cluster.leader_client().submit(&["SET", "a", "1"]),
-        Value::ok()
-    );
+    assert_eq!(cluster.leader_client().submit(&["SET", "a", "1"]), Value::ok());
     cluster.kill(0);
     cluster.restart(0);
-    assert_eq!(
-        cluster.leader_client().submit(&["GET", "a"]),
-        Value::bulk("1")
-    );
-    assert_eq!(
-        cluster.leader_client().submit(&["SET", "a", "2"]),
-        Value::ok()
-    );
+    assert_eq!(cluster.leader_client().submit(&["GET", "a"]), Value::bulk("1"));
+    assert_eq!(cluster.leader_client().submit(&["SET", "a", "2"]), Value::ok());
     assert!(cluster.leader_client().try_submit(&["SHUTDOWN"]).is_err());
     assert_eq!(cluster.await_exit(0).code(), Some(0), "{}", cluster.log(0));
     cluster.restart(0);
-    assert_eq!(
-        cluster.leader_client().submit(&["GET", "a"]),
-        Value::bulk("2")
-    );
+    assert_eq!(cluster.leader_client().submit(&["GET", "a"]), Value::bulk("2"));
 }
 
 /// A stopped server's keys can be printed and restored in another store.
@@ -155,10 +123,7 @@ fn the_keys_of_a_stopped_server_make_another_one() {
     let mut cluster = Cluster::start(1, &[]);
     let mut client = cluster.leader_client();
     let elements: Vec<String> = (0..2_500).map(|number| number.to_string()).collect();
-    let push: Vec<&str> = ["RPUSH", "list"]
-        .into_iter()
-        .chain(elements.iter().map(String::as_str))
-        .collect();
+    let push: Vec<&str> = ["RPUSH", "list"].into_iter().chain(elements.iter().map(String::as_str)).collect();
     client.submit(&push);
     client.submit(&["SET", "text", "a\r\nb"]);
     client.submit(&["SET", "short", "lived", "EX", "1000"]);
@@ -174,10 +139,7 @@ fn the_keys_of_a_stopped_server_make_another_one() {
     assert_eq!(client.submit(&["DBSIZE"]), Value::Integer(3));
     assert_eq!(client.submit(&["GET", "text"]), Value::bulk("a\r\nb"));
     let list = elements.iter().map(|element| Value::bulk(element));
-    assert_eq!(
-        client.submit(&["LRANGE", "list", "0", "-1"]),
-        Value::List(list.collect())
-    );
+    assert_eq!(client.submit(&["LRANGE", "list", "0", "-1"]), Value::List(list.collect()));
     let left = client.submit(&["TTL", "short"]);
     assert!(matches!(left, Value::Integer(1..=1_000)), "{left:?}");
 }
@@ -194,24 +156,15 @@ fn a_full_disk_ends_the_server_and_loses_nothing() {
     let mut client = cluster.leader_client();
     let value = "x".repeat(10_000);
     let keys = (0..).map(|number: u32| number.to_string());
-    let acknowledged = keys
-        .take_while(|key| client.try_submit(&["SET", key, &value]).is_ok())
-        .count();
+    let acknowledged = keys.take_while(|key| client.try_submit(&["SET", key, &value]).is_ok()).count();
     assert!(acknowledged > 10, "{acknowledged} writes fit");
     assert_eq!(cluster.await_exit(0).code(), Some(1));
-    assert!(
-        cluster.log(0).contains("nothing more is written"),
-        "{}",
-        cluster.log(0)
-    );
+    assert!(cluster.log(0).contains("nothing more is written"), "{}", cluster.log(0));
 
     cluster.set_shell_prelude("");
     cluster.restart(0);
     let Value::Integer(found) = cluster.submit_with_retries(&["DBSIZE"]) else {
         panic!("no number");
     };
-    assert!(
-        found >= acknowledged as i64,
-        "{found} of {acknowledged} are left"
-    );
+    assert!(found >= acknowledged as i64, "{found} of {acknowledged} are left");
 }

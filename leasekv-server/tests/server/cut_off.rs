@@ -28,22 +28,12 @@ fn a_leader_that_is_cut_off_closes_its_clients_and_stops_claiming_to_lead() {
     assert!(idle.is_closed() && subscriber.is_closed());
 
     let info = observer.submit(&["INFO", "replication"]).text();
-    assert!(
-        info.contains("role:slave") && info.contains("master_link_status:down"),
-        "{info}"
-    );
-    assert!(
-        matches!(observer.submit(&["ROLE"]), Value::List(role) if role[0] == Value::bulk("slave"))
-    );
-    assert!(
-        matches!(observer.submit(&["HELLO"]), Value::List(all) if all.contains(&Value::bulk("replica")))
-    );
+    assert!(info.contains("role:slave") && info.contains("master_link_status:down"), "{info}");
+    assert!(matches!(observer.submit(&["ROLE"]), Value::List(role) if role[0] == Value::bulk("slave")));
+    assert!(matches!(observer.submit(&["HELLO"]), Value::List(all) if all.contains(&Value::bulk("replica"))));
 
     signal_others(&cluster, leader, Signal::CONT);
-    assert_eq!(
-        cluster.submit_with_retries(&["GET", "first"]),
-        Value::bulk("kept")
-    );
+    assert_eq!(cluster.submit_with_retries(&["GET", "first"]), Value::bulk("kept"));
 }
 
 #[test]

@@ -12,9 +12,7 @@ fn select(client: &mut Client, database: usize) {
 fn sizes(client: &mut Client) -> Vec<String> {
     let info = client.submit(&["INFO", "keyspace"]).text();
     let lines = info.lines().skip(1);
-    lines
-        .map(|line| line.split(',').next().expect("a part").to_owned())
-        .collect()
+    lines.map(|line| line.split(',').next().expect("a part").to_owned()).collect()
 }
 
 /// Sends the requests of a dump, and returns the number of errors.
@@ -107,10 +105,7 @@ fn a_cluster_has_sixteen_databases_at_all_members() {
     cluster.kill(leader);
     cluster.restart(leader);
     (0..3).for_each(|position| select(&mut cluster.client(position), 15));
-    assert_eq!(
-        cluster.submit_with_retries(&["GET", "first"]),
-        Value::bulk("kept")
-    );
+    assert_eq!(cluster.submit_with_retries(&["GET", "first"]), Value::bulk("kept"));
     check(&mut cluster.leader_client());
 }
 
@@ -147,12 +142,7 @@ fn there_is_one_database_where_others_could_not_be_read() {
     assert_eq!(client.submit(&["SELECT", "1"]), refused);
     // Some libraries go on after the refusal. They must not empty database 0.
     assert_eq!(client.submit(&["SET", "job", "1"]), Value::ok());
-    for flush in [
-        &["FLUSHDB"][..],
-        &["FLUSHALL"],
-        &["ONCE", "t", "FLUSHDB"],
-        &["EVAL", "redis.call('flushdb')", "0"],
-    ] {
+    for flush in [&["FLUSHDB"][..], &["FLUSHALL"], &["ONCE", "t", "FLUSHDB"], &["EVAL", "redis.call('flushdb')", "0"]] {
         let reply = client.submit(flush).text();
         assert!(reply.contains("SELECT was refused"), "{flush:?}: {reply}");
     }
@@ -163,8 +153,7 @@ fn there_is_one_database_where_others_could_not_be_read() {
 
     let mut single = Cluster::start(1, &["--hold-version"]);
     let mut client = single.client(0);
-    let refused =
-        error("ERR there is only database 0 as long as the server runs with --hold-version");
+    let refused = error("ERR there is only database 0 as long as the server runs with --hold-version");
     assert_eq!(client.submit(&["SELECT", "1"]), refused);
     assert_eq!(client.submit(&["SET", "a", "0"]), Value::ok());
     assert_eq!(databases(&mut client), "1");

@@ -19,14 +19,8 @@ struct ProbedCluster {
 impl ProbedCluster {
     /// Starts a cluster, sets a key, and waits until all members have it.
     fn start() -> ProbedCluster {
-        let three = ProbedCluster {
-            cluster: Cluster::start(3, &[]),
-            http: free_addresses(3),
-        };
-        assert_eq!(
-            three.cluster.submit_with_retries(&["SET", "a", "1"]),
-            Value::ok()
-        );
+        let three = ProbedCluster { cluster: Cluster::start(3, &[]), http: free_addresses(3) };
+        assert_eq!(three.cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
         for position in 0..3 {
             three.await_key(position, "a");
         }
@@ -113,10 +107,7 @@ fn two_emptied_members_found_no_cluster_beside_one_with_data() {
             three.await_not_ready(position, "this directory is empty");
             three.assert_loading(position);
         }
-        three.await_not_ready(
-            survivor,
-            "is refused, because it has lost its latest directory",
-        );
+        three.await_not_ready(survivor, "is refused, because it has lost its latest directory");
         // The keys can still be recovered by dumping the one member that was not wiped.
         three.cluster.terminate(survivor);
         let dump = String::from_utf8(three.cluster.dump(survivor)).expect("a text");
@@ -136,14 +127,9 @@ fn an_emptied_member_is_not_ready_and_the_others_go_on() {
     three.restart(2);
     three.await_not_ready(2, "this directory is empty, but member 000");
     three.assert_loading(2);
-    assert_eq!(
-        three.cluster.submit_with_retries(&["SET", "b", "2"]),
-        Value::ok()
-    );
+    assert_eq!(three.cluster.submit_with_retries(&["SET", "b", "2"]), Value::ok());
     for position in [0, 1] {
-        wait_until("the others are ready", || {
-            three.get_ready(position).contains(" 200 ").then_some(())
-        });
+        wait_until("the others are ready", || three.get_ready(position).contains(" 200 ").then_some(()));
     }
 }
 
@@ -158,10 +144,7 @@ fn a_member_ends_when_its_directory_is_emptied_while_it_runs() {
     assert_eq!(status.code(), Some(1));
     let log = three.cluster.log(leader);
     assert!(log.contains("nothing more is written"), "{log}");
-    assert_eq!(
-        three.cluster.submit_with_retries(&["SET", "b", "2"]),
-        Value::ok()
-    );
+    assert_eq!(three.cluster.submit_with_retries(&["SET", "b", "2"]), Value::ok());
 }
 
 #[test]
@@ -179,10 +162,7 @@ fn an_older_copy_of_a_directory_is_refused_and_the_latest_one_welcome() {
         if !is_running {
             three.cluster.restart(position);
         }
-        assert_eq!(
-            three.cluster.submit_with_retries(&["SET", "b", "2"]),
-            Value::ok()
-        );
+        assert_eq!(three.cluster.submit_with_retries(&["SET", "b", "2"]), Value::ok());
         three.await_key(position, "b");
         three.cluster.terminate(position);
         fs::rename(&data, &latest).expect("one file system");
@@ -199,35 +179,22 @@ fn an_older_copy_of_a_directory_is_refused_and_the_latest_one_welcome() {
         three.wipe(position);
         fs::rename(&latest, &data).expect("one file system");
         three.restart(position);
-        assert_eq!(
-            three.cluster.submit_with_retries(&["GET", "b"]),
-            Value::bulk("2")
-        );
-        wait_until("it is ready", || {
-            three.get_ready(position).contains(" 200 ").then_some(())
-        });
+        assert_eq!(three.cluster.submit_with_retries(&["GET", "b"]), Value::bulk("2"));
+        wait_until("it is ready", || three.get_ready(position).contains(" 200 ").then_some(()));
     }
 }
 
 #[test]
 fn two_new_members_found_a_cluster_and_the_third_joins_later() {
-    let mut three = ProbedCluster {
-        cluster: Cluster::start(3, &[]),
-        http: free_addresses(3),
-    };
+    let mut three = ProbedCluster { cluster: Cluster::start(3, &[]), http: free_addresses(3) };
     for position in 0..3 {
         three.cluster.kill(position);
         three.wipe(position);
     }
     three.restart(0);
     three.restart(1);
-    assert_eq!(
-        three.cluster.submit_with_retries(&["SET", "a", "1"]),
-        Value::ok()
-    );
+    assert_eq!(three.cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
     three.restart(2);
-    wait_until("it is ready", || {
-        three.get_ready(2).contains(" 200 ").then_some(())
-    });
+    wait_until("it is ready", || three.get_ready(2).contains(" 200 ").then_some(()));
     three.await_key(2, "a");
 }

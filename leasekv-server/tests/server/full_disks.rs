@@ -22,26 +22,16 @@ struct Disk {
 impl Disk {
     fn new() -> Option<Disk> {
         let mount_point = tempfile::tempdir().expect("a directory");
-        let script =
-            format!("mount -t tmpfs -o size={DISK_BYTES} none \"$0\" && echo && read line");
+        let script = format!("mount -t tmpfs -o size={DISK_BYTES} none \"$0\" && echo && read line");
         let mut command = Command::new("unshare");
-        command
-            .args(["-rm", "sh", "-c", &script])
-            .arg(mount_point.path());
-        let holder = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .ok()?;
+        command.args(["-rm", "sh", "-c", &script]).arg(mount_point.path());
+        let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
         let mut disk = Disk {
             path: format!("/proc/{}/root{}", holder.id(), mount_point.path().display()).into(),
             holder,
             _mount_point: mount_point,
         };
-        BufReader::new(disk.holder.stdout.take()?)
-            .lines()
-            .next()?
-            .ok()?;
+        BufReader::new(disk.holder.stdout.take()?).lines().next()?.ok()?;
         Some(disk)
     }
 }
@@ -83,10 +73,7 @@ fn fill(cluster: &Cluster, command: &str, arguments: &[&str]) -> usize {
     while refusals < 30 {
         let key = count.to_string();
         let words = [&[command, &key], arguments].concat();
-        match cluster
-            .addresses()
-            .submit_with_retries(&mut connection, &words)
-        {
+        match cluster.addresses().submit_with_retries(&mut connection, &words) {
             reply if is_refusal(&reply) => refusals += 1,
             Value::Error(error) => panic!("{error}"),
             _ => (count, refusals) = (count + 1, 0),
@@ -116,19 +103,11 @@ fn assert_recovers(cluster: &mut Cluster, count: usize) {
     let all: Vec<_> = cluster.running().collect();
     all.iter().for_each(|position| cluster.kill(*position));
     all.iter().for_each(|position| cluster.restart(*position));
-    assert_eq!(
-        cluster.submit_with_retries(&["DBSIZE"]),
-        Value::Integer(count as i64)
-    );
+    assert_eq!(cluster.submit_with_retries(&["DBSIZE"]), Value::Integer(count as i64));
     for key in 0..count {
-        assert_eq!(
-            cluster.submit_with_retries(&["DEL", &key.to_string()]),
-            Value::Integer(1)
-        );
+        assert_eq!(cluster.submit_with_retries(&["DEL", &key.to_string()]), Value::Integer(1));
     }
-    wait_until("there is room", || {
-        (cluster.submit_with_retries(&["SET", "a", "1"]) == Value::ok()).then_some(())
-    });
+    wait_until("there is room", || (cluster.submit_with_retries(&["SET", "a", "1"]) == Value::ok()).then_some(()));
 }
 
 #[test]
@@ -141,19 +120,12 @@ fn writes_that_add_no_data_never_fill_a_short_disk() {
     assert!(count * text.len() > DISK_BYTES / 3, "{count} keys");
     let (mut client, times) = (cluster.leader_client(), DISK_BYTES / text.len());
     let script = "redis.call('PUBLISH', 'channel', ARGV[1])";
-    for words in [
-        &["PUBLISH", "channel", &text][..],
-        &["DEL", &text],
-        &["EXPIRE", &text, "1"],
-        &["EVAL", script, "0", &text],
-    ] {
+    for words in
+        [&["PUBLISH", "channel", &text][..], &["DEL", &text], &["EXPIRE", &text, "1"], &["EVAL", script, "0", &text]]
+    {
         assert!(flood(&mut client, words, times) > 0, "{}", words[0]);
     }
-    assert!(is_refusal(&client.submit(&[
-        "PUBLISH",
-        "channel",
-        &"x".repeat(4 << 20)
-    ])));
+    assert!(is_refusal(&client.submit(&["PUBLISH", "channel", &"x".repeat(4 << 20)])));
     assert_eq!(client.submit(&["GET", "0"]), Value::bulk(&text));
     assert_recovers(&mut cluster, count);
 }
@@ -166,13 +138,8 @@ fn the_followers_disks_do_not_fill_either() {
     let text = "x".repeat(50_000);
     let (count, mut connection) = (fill(&cluster, "SET", &[&text]), None);
     for _ in 0..DISK_BYTES / text.len() {
-        let reply = cluster
-            .addresses()
-            .submit_with_retries(&mut connection, &["PUBLISH", "channel", &text]);
-        assert!(
-            reply == Value::Integer(0) || is_refusal(&reply),
-            "{reply:?}"
-        );
+        let reply = cluster.addresses().submit_with_retries(&mut connection, &["PUBLISH", "channel", &text]);
+        assert!(reply == Value::Integer(0) || is_refusal(&reply), "{reply:?}");
     }
     assert_recovers(&mut cluster, count);
 }
@@ -187,22 +154,11 @@ fn data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots() {
         "local text = ('x'):rep(1e6) for i = 1, 20 do redis.call('PUBLISH', 'channel', text) end",
         "for i = 1, 10 do redis.call('SETRANGE', i, 1e6, 'x') end",
     ] {
-        assert!(
-            is_refusal(&client.submit(&["EVAL", script, "0"])),
-            "{script}"
-        );
+        assert!(is_refusal(&client.submit(&["EVAL", script, "0"])), "{script}");
     }
-    assert!(is_refusal(
-        &client.submit(&["SETRANGE", "a", "10000000", "x"])
-    ));
+    assert!(is_refusal(&client.submit(&["SETRANGE", "a", "10000000", "x"])));
     let count = fill(&cluster, "SETRANGE", &["200000", "x"]);
-    assert!(
-        flood(
-            &mut client,
-            &["PUBLISH", "channel", &"x".repeat(50_000)],
-            400
-        ) > 0
-    );
+    assert!(flood(&mut client, &["PUBLISH", "channel", &"x".repeat(50_000)], 400) > 0);
     assert_recovers(&mut cluster, count);
 }
 

@@ -18,25 +18,15 @@ fn restart_all(cluster: &mut Cluster) {
 
 /// Sends requests at once, and returns all replies.
 fn pipeline(client: &mut Client, requests: &[Vec<String>]) -> Vec<Value> {
-    let encoded =
-        |words: &Vec<String>| request(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    let encoded = |words: &Vec<String>| request(&words.iter().map(String::as_str).collect::<Vec<_>>());
     let bytes: Vec<u8> = requests.iter().flat_map(encoded).collect();
     client.send(&bytes).expect("it is read");
-    requests
-        .iter()
-        .map(|_| client.read().expect("a reply"))
-        .collect()
+    requests.iter().map(|_| client.read().expect("a reply")).collect()
 }
 
 /// The requests `template` with each `#` replaced by the numbers below `count`.
 fn numbered(template: &str, count: usize) -> Vec<Vec<String>> {
-    let words = |number: usize| {
-        template
-            .replace('#', &number.to_string())
-            .split(' ')
-            .map(str::to_owned)
-            .collect()
-    };
+    let words = |number: usize| template.replace('#', &number.to_string()).split(' ').map(str::to_owned).collect();
     (0..count).map(words).collect()
 }
 
@@ -47,8 +37,7 @@ fn transaction(client: &mut Client, commands: Vec<Vec<String>>) -> Value {
 }
 
 fn assert_error(reply: &Value, code: &str, option: &str) {
-    let is_right =
-        matches!(reply, Value::Error(text) if text.starts_with(code) && text.contains(option));
+    let is_right = matches!(reply, Value::Error(text) if text.starts_with(code) && text.contains(option));
     assert!(is_right, "{:.300}", format!("{reply:?}"));
 }
 
@@ -57,9 +46,7 @@ fn await_everywhere(cluster: &Cluster, words: &[&str], expected: &Value) {
     for position in 0..3 {
         let mut client = cluster.client(position);
         client.submit(&["READONLY"]);
-        wait_until("the member has caught up", || {
-            (client.submit(words) == *expected).then_some(())
-        });
+        wait_until("the member has caught up", || (client.submit(words) == *expected).then_some(()));
     }
 }
 
@@ -73,30 +60,16 @@ fn requests_that_need_too_much_memory_change_nothing_and_end_no_member() {
         "local v = redis.call('GET', 'value') for i = 1, 100 do redis.call('SET', 'k', v) end",
         "redis.call('SET', 'k', 1) local all = {} for i = 1, 100 do all[i] = redis.call('GET', 'value') .. i end",
     ] {
-        assert_error(
-            &client.submit(&["EVAL", script, "0"]),
-            "OOM",
-            "--max-memory",
-        );
+        assert_error(&client.submit(&["EVAL", script, "0"]), "OOM", "--max-memory");
     }
-    for commands in [
-        numbered("SETRANGE k# 16000000 x", 100),
-        numbered("GET value", 100),
-    ] {
+    for commands in [numbered("SETRANGE k# 16000000 x", 100), numbered("GET value", 100)] {
         assert_error(&transaction(&mut client, commands), "OOM", "--max-memory");
     }
-    assert_error(
-        &client.submit(&[&["MGET"][..], &["value"; 30]].concat()),
-        "OOM",
-        "--max-memory",
-    );
+    assert_error(&client.submit(&[&["MGET"][..], &["value"; 30]].concat()), "OOM", "--max-memory");
     await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(1));
 
     let replies = pipeline(&mut client, &numbered("SETRANGE k# 16000000 x", 30));
-    let stored = replies
-        .iter()
-        .filter(|it| matches!(it, Value::Integer(_)))
-        .count();
+    let stored = replies.iter().filter(|it| matches!(it, Value::Integer(_))).count();
     assert_eq!(stored, 3, "the third one takes the keys beyond the limit");
     restart_all(&mut cluster);
     await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(4));
@@ -129,17 +102,9 @@ fn an_outcome_of_many_entries_reaches_all_members_and_survives_restarts() {
     let mut client = cluster.leader_client();
     let job = format!("ZADD delayed # #{}#", "j".repeat(20_000));
     pipeline(&mut client, &numbered(&job, 1_000));
-    assert_eq!(
-        client.submit(&["EVAL", MOVE_DUE_JOBS, "0"]),
-        Value::Integer(1_000)
-    );
-    let double =
-        "for i = 0, 1999 do redis.call('rpush', 'queue', redis.call('lindex', 'queue', i)) end";
-    assert_error(
-        &client.submit(&["EVAL", double, "0"]),
-        "ERR",
-        "--max-outcome",
-    );
+    assert_eq!(client.submit(&["EVAL", MOVE_DUE_JOBS, "0"]), Value::Integer(1_000));
+    let double = "for i = 0, 1999 do redis.call('rpush', 'queue', redis.call('lindex', 'queue', i)) end";
+    assert_error(&client.submit(&["EVAL", double, "0"]), "ERR", "--max-outcome");
     restart_all(&mut cluster);
     await_everywhere(&cluster, &["LLEN", "queue"], &Value::Integer(1_000));
     await_everywhere(&cluster, &["EXISTS", "delayed"], &Value::Integer(0));
@@ -148,24 +113,13 @@ fn an_outcome_of_many_entries_reaches_all_members_and_survives_restarts() {
 #[test]
 fn replies_that_are_far_longer_than_expected_end_only_their_connection() {
     let cluster = small_cluster(&["--max-buffers", "4mb"]);
-    let grow = request(&[
-        "EVAL",
-        "redis.call('SETRANGE', KEYS[1] .. '!', 4000000, 'x')",
-        "1",
-        "k",
-    ]);
+    let grow = request(&["EVAL", "redis.call('SETRANGE', KEYS[1] .. '!', 4000000, 'x')", "1", "k"]);
     let produce = request(&["EVAL", "return string.rep('x', 4000000)", "0"]);
-    for pipeline in [
-        [grow, request(&["GET", "k!"]).repeat(200)].concat(),
-        produce.repeat(200),
-    ] {
+    for pipeline in [[grow, request(&["GET", "k!"]).repeat(200)].concat(), produce.repeat(200)] {
         let mut client = cluster.leader_client();
         client.send(&pipeline).expect("it is read");
         // This write follows the pipeline in the log, so all of its replies exist before any is read.
-        assert_eq!(
-            cluster.submit_with_retries(&["SET", "other", "1"]),
-            Value::ok()
-        );
+        assert_eq!(cluster.submit_with_retries(&["SET", "other", "1"]), Value::ok());
         let replies = std::iter::from_fn(|| client.read().ok()).take(200).count();
         assert!(replies < 200, "{replies}");
     }
@@ -203,11 +157,7 @@ fn a_large_entry_for_many_blocked_readers_ends_no_member() {
         reader.send(&read).expect("it is read");
     }
     wait_until("all readers are blocked", || {
-        writer
-            .submit(&["INFO", "clients"])
-            .text()
-            .contains("blocked_clients:100")
-            .then_some(())
+        writer.submit(&["INFO", "clients"]).text().contains("blocked_clients:100").then_some(())
     });
     writer.submit(&["XADD", "s", "*", "field", &"x".repeat(8 << 20)]);
     assert_eq!(writer.submit(&["XLEN", "s"]), Value::Integer(1));
@@ -218,15 +168,8 @@ fn a_transaction_that_reaches_a_limit_selects_no_database() {
     let cluster = small_cluster(&[]);
     let mut client = cluster.leader_client();
     assert_eq!(client.submit(&["SET", "here", "1"]), Value::ok());
-    let commands = [
-        numbered("SELECT 1", 1),
-        numbered("SETRANGE k# 16000000 x", 20),
-    ];
-    assert_error(
-        &transaction(&mut client, commands.concat()),
-        "OOM",
-        "--max-memory",
-    );
+    let commands = [numbered("SELECT 1", 1), numbered("SETRANGE k# 16000000 x", 20)];
+    assert_error(&transaction(&mut client, commands.concat()), "OOM", "--max-memory");
     assert_eq!(client.submit(&["EXISTS", "here"]), Value::Integer(1));
 }
 

@@ -28,10 +28,7 @@ fn a_machine_of_the_former_cluster_is_refused_and_stops_nobody() {
         cluster.run_member("transfer");
         cluster.run_member("transfer");
         let third = cluster.data_dir(2);
-        let (former, present) = (
-            third.with_extension("former"),
-            third.with_extension("present"),
-        );
+        let (former, present) = (third.with_extension("former"), third.with_extension("present"));
         (0..3).for_each(|position| assert!(cluster.terminate(position).success()));
         fs::rename(&third, &former).expect("one file system");
         (0..2).for_each(|it| fs::remove_dir_all(cluster.data_dir(it)).expect("a directory"));
@@ -65,10 +62,7 @@ fn an_old_copy_that_runs_beside_the_member_leaves_it_in() {
     let copy = cluster.add(free_addresses(1)[0]);
     cluster.terminate(2);
     let mut cp = Command::new("cp");
-    run_with_status(
-        cp.arg("-r").args([2, copy].map(|it| cluster.data_dir(it))),
-        0,
-    );
+    run_with_status(cp.arg("-r").args([2, copy].map(|it| cluster.data_dir(it))), 0);
     cluster.restart(2);
     cluster.assert_works();
     cluster.restart(copy);
@@ -103,10 +97,7 @@ fn recovery_needs_force_while_a_former_member_answers() {
     let mut recover = member_command("recover");
     recover.arg("--data").arg(cluster.data_dir(2));
     let text = run_with_status(&mut recover, 1);
-    assert!(
-        text.contains(&format!("member 0002 at {}", cluster.address(1))),
-        "{text}"
-    );
+    assert!(text.contains(&format!("member 0002 at {}", cluster.address(1))), "{text}");
     cluster.restart(2);
     cluster.assert_works();
     cluster.terminate(2);
@@ -118,10 +109,7 @@ fn a_server_joins_once_its_advertised_address_is_corrected() {
     let mut cluster = Cluster::with_data(1, &[]);
     let (join, addresses) = (cluster.running_addresses(), free_addresses(2));
     let new = cluster.add(addresses[0]);
-    cluster.restart_with(
-        new,
-        &["--join", &join, "--advertise", &addresses[1].to_string()],
-    );
+    cluster.restart_with(new, &["--join", &join, "--advertise", &addresses[1].to_string()]);
     cluster.terminate(new);
     cluster.restart_with(new, &["--join", &join]);
     cluster.run_member("add 2");
@@ -171,11 +159,7 @@ fn the_list_of_a_member_that_is_cut_off_says_so() {
     let mut cluster = Cluster::with_data(3, &[]);
     let leader = cluster.leader();
     (1..3).for_each(|step| cluster.kill((leader + step) % 3));
-    let list = wait_until("it misses the others", || {
-        Some(cluster.run_member("list")).filter(|list| list.contains("cut off"))
-    });
-    assert!(
-        list.contains("may be outdated") && !list.contains("up to date"),
-        "{list}"
-    );
+    let list =
+        wait_until("it misses the others", || Some(cluster.run_member("list")).filter(|list| list.contains("cut off")));
+    assert!(list.contains("may be outdated") && !list.contains("up to date"), "{list}");
 }

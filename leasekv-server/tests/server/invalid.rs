@@ -33,28 +33,17 @@ fn without_the_password_nothing_is_told_or_done() {
     let mut client = cluster.client(0);
     let error = |text: &str| Value::Error(text.to_owned());
     let refused = error("NOAUTH Authentication required.");
-    for request in [
-        &["GET", "a"][..],
-        &["INFO"],
-        &["PING"],
-        &["CLUSTER", "SLOTS"],
-    ] {
+    for request in [&["GET", "a"][..], &["INFO"], &["PING"], &["CLUSTER", "SLOTS"]] {
         assert_eq!(client.submit(request), refused, "{request:?}");
     }
     let wrong = error("WRONGPASS invalid username-password pair or user is disabled.");
     assert_eq!(client.submit(&["AUTH", "secre"]), wrong);
-    assert_eq!(
-        client.submit(&["HELLO", "3", "AUTH", "other", "secret"]),
-        wrong
-    );
+    assert_eq!(client.submit(&["HELLO", "3", "AUTH", "other", "secret"]), wrong);
     assert_eq!(client.submit(&["GET", "a"]), refused);
     assert_eq!(client.submit(&["AUTH", "secret"]), Value::ok());
     assert_eq!(client.submit(&["PING"]), Value::Simple("PONG".to_owned()));
     let mut other = cluster.client(0);
-    assert!(matches!(
-        other.submit(&["HELLO", "2", "AUTH", "default", "secret"]),
-        Value::List(_)
-    ));
+    assert!(matches!(other.submit(&["HELLO", "2", "AUTH", "default", "secret"]), Value::List(_)));
 }
 
 /// A member tries to rejoin its two peers: first with a wrong password, then with another cluster's ID. Each time it
@@ -73,14 +62,9 @@ fn a_member_with_a_wrong_password_or_of_another_cluster_is_refused() {
     cluster.restart_with(2, &["--password-file", &file("wrong")]);
     let both_say = |cluster: &Cluster, what: &str| {
         wait_until(what, || {
-            let refuser_logged = cluster
-                .log(0)
-                .lines()
-                .any(|it| it.contains("refusing a member from 127.0.0.1") && it.contains(what));
-            let refused_logged = cluster
-                .log(2)
-                .lines()
-                .any(|it| it.contains("refused: ") && it.contains(what));
+            let refuser_logged =
+                cluster.log(0).lines().any(|it| it.contains("refusing a member from 127.0.0.1") && it.contains(what));
+            let refused_logged = cluster.log(2).lines().any(|it| it.contains("refused: ") && it.contains(what));
             (refuser_logged && refused_logged).then_some(())
         });
     };
@@ -88,10 +72,7 @@ fn a_member_with_a_wrong_password_or_of_another_cluster_is_refused() {
     cluster.terminate(2);
     std::fs::remove_dir_all(cluster.data_dir(2)).expect("it was there");
     cluster.restart_with(2, &["--password-file", &file("right"), "--cluster", "abc"]);
-    both_say(
-        &cluster,
-        "it is of cluster 00000000000000000000000000000abc",
-    );
+    both_say(&cluster, "it is of cluster 00000000000000000000000000000abc");
 }
 
 #[test]
@@ -101,8 +82,5 @@ fn half_a_greeting_holds_nobody_up() {
     for client in &mut half {
         client.send(b"\0lease").expect("it is read");
     }
-    assert_eq!(
-        cluster.leader_client().submit(&["SET", "a", "1"]),
-        Value::ok()
-    );
+    assert_eq!(cluster.leader_client().submit(&["SET", "a", "1"]), Value::ok());
 }

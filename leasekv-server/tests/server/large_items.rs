@@ -21,10 +21,7 @@ fn lengths() -> Vec<usize> {
 fn write(cluster: &Cluster, length: usize) {
     let (key, half) = (format!("string {length}"), "x".repeat(length / 2));
     let rest = "y".repeat(length - length / 2);
-    assert_eq!(
-        cluster.submit_with_retries(&["SET", &key, &half]),
-        Value::ok()
-    );
+    assert_eq!(cluster.submit_with_retries(&["SET", &key, &half]), Value::ok());
     let appended = cluster.submit_with_retries(&["APPEND", &key, &rest]);
     assert_eq!(appended, Value::Integer(length as i64));
 }
@@ -32,10 +29,7 @@ fn write(cluster: &Cluster, length: usize) {
 /// Writes a list of over three million one-byte elements, and returns the number of elements.
 fn write_list(cluster: &Cluster) -> i64 {
     let batch_size = 200_000;
-    let words: Vec<&str> = ["RPUSH", "list"]
-        .into_iter()
-        .chain(std::iter::repeat_n("e", batch_size))
-        .collect();
+    let words: Vec<&str> = ["RPUSH", "list"].into_iter().chain(std::iter::repeat_n("e", batch_size)).collect();
     let mut length = 0;
     while length * 5 <= MAX_BYTES as i64 {
         let Value::Integer(more) = cluster.submit_with_retries(&words) else {

@@ -22,12 +22,8 @@ fn assert_only_growth_refused(client: &mut Client, refusal: &Value) {
         (&["EXISTS", "a", "b", "c", "new"], Value::Integer(0)),
     ];
     // All requests are sent at once, so this also checks the order of the replies.
-    let requests = cases
-        .iter()
-        .flat_map(|(words, _)| crate::client::request(words));
-    client
-        .send(&requests.collect::<Vec<u8>>())
-        .expect("it is read");
+    let requests = cases.iter().flat_map(|(words, _)| crate::client::request(words));
+    client.send(&requests.collect::<Vec<u8>>()).expect("it is read");
     for (words, expected) in cases {
         assert_eq!(client.read().expect("a reply"), expected, "{words:?}");
     }
@@ -48,10 +44,7 @@ fn writes_that_need_memory_are_refused_beyond_the_limit() {
         reply == Value::ok()
     });
     let accepted = accepted.count();
-    assert!(
-        (50..=110).contains(&accepted),
-        "{accepted} values of 10,000 bytes"
-    );
+    assert!((50..=110).contains(&accepted), "{accepted} values of 10,000 bytes");
     assert_only_growth_refused(&mut client, &oom);
     let info = client.submit(&["INFO", "memory"]).text();
     assert!(info.contains("maxmemory:1048576\r\n"), "{info}");
@@ -81,25 +74,16 @@ fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     let others = [(first + 1) % 3, (first + 2) % 3];
     cluster.terminate(others[0]);
     cluster.restart_with(others[0], ENDLESS);
-    wait_until("it is short", || {
-        cluster
-            .log(others[0])
-            .contains("short of room")
-            .then_some(())
-    });
+    wait_until("it is short", || cluster.log(others[0]).contains("short of room").then_some(()));
     assert_eq!(cluster.submit_with_retries(&["SET", "d", "1"]), Value::ok());
 
     cluster.terminate(others[1]);
     cluster.restart_with(others[1], ENDLESS);
     let misconf = error("MISCONF Errors writing to the AOF file: No space left on device");
-    wait_until("the leader knows it", || {
-        (cluster.submit_with_retries(&["SET", "d", "1"]) == misconf).then_some(())
-    });
+    wait_until("the leader knows it", || (cluster.submit_with_retries(&["SET", "d", "1"]) == misconf).then_some(()));
     assert_only_growth_refused(&mut cluster.leader_client(), &misconf);
 
     cluster.terminate(others[0]);
     cluster.restart(others[0]);
-    wait_until("there is room", || {
-        (cluster.submit_with_retries(&["SET", "d", "1"]) == Value::ok()).then_some(())
-    });
+    wait_until("there is room", || (cluster.submit_with_retries(&["SET", "d", "1"]) == Value::ok()).then_some(()));
 }

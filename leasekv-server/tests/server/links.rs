@@ -84,10 +84,8 @@ fn a_slow_link_carries_each_byte_once_and_stays_open() {
     let events = || ["leading term", "no link to"].map(|it| count_in_logs(&cluster, it));
     let (events_before, bytes_before) = (events(), follower.passed());
     proxies.iter().for_each(|it| it.throttle(500_000));
-    let pipeline = [
-        request(&["SET", "long", &"x".repeat(1_600_000)]),
-        request(&["SET", "short", &"x".repeat(10_000)]).repeat(40),
-    ];
+    let pipeline =
+        [request(&["SET", "long", &"x".repeat(1_600_000)]), request(&["SET", "short", &"x".repeat(10_000)]).repeat(40)];
     let (pipeline, mut client) = (pipeline.concat(), cluster.leader_client());
     client.send(&pipeline).expect("it is read");
     for _ in 0..41 {

@@ -23,8 +23,7 @@ fn start(count: usize, is_encrypted: bool) -> Cluster {
         true => {
             let (authority, files) = (Authority::new(), tempfile::tempdir().expect("a directory"));
             authority.issue(files.path(), "127.0.0.1");
-            let [cert, key, ca] =
-                ["cert", "key", "ca"].map(|name| files.path().join(name).display().to_string());
+            let [cert, key, ca] = ["cert", "key", "ca"].map(|name| files.path().join(name).display().to_string());
             let options = ["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &ca];
             Cluster::start_with(count, &options, Some(authority.client_config()))
         }
@@ -43,12 +42,7 @@ fn combining(command: &[&str], times: usize) -> Vec<u8> {
 
 /// Runs `command` on more and more copies of `z` until it takes `long`, and returns their number. Calls `meanwhile`
 /// during each run.
-fn run_for(
-    long: Duration,
-    client: &mut Client,
-    command: &[&str],
-    mut meanwhile: impl FnMut() + Send,
-) -> usize {
+fn run_for(long: Duration, client: &mut Client, command: &[&str], mut meanwhile: impl FnMut() + Send) -> usize {
     let mut times = 5;
     loop {
         let began = Instant::now();
@@ -70,8 +64,7 @@ fn run_for(
 fn disturbances(cluster: &Cluster) -> usize {
     let logs = cluster.running().map(|position| cluster.log(position));
     let signs = ["pre-votes", "not ready", "no link", "is closed"];
-    logs.flat_map(|log| signs.map(|sign| log.matches(sign).count()))
-        .sum()
+    logs.flat_map(|log| signs.map(|sign| log.matches(sign).count())).sum()
 }
 
 fn clients_wait_for_long_commands(count: usize, is_encrypted: bool) {
@@ -84,12 +77,7 @@ fn clients_wait_for_long_commands(count: usize, is_encrypted: bool) {
         assert_eq!(other.submit(&["INCR", "n"]), Value::Integer(writes));
     };
     run_for(PAST_ELECTION, &mut client, &["ZINTERCARD"], &mut write);
-    run_for(
-        PAST_ELECTION,
-        &mut client,
-        &["ZUNIONSTORE", "d"],
-        &mut write,
-    );
+    run_for(PAST_ELECTION, &mut client, &["ZUNIONSTORE", "d"], &mut write);
     write();
     assert_eq!(disturbances(&cluster), before);
 }

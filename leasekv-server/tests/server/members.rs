@@ -16,16 +16,10 @@ fn a_lost_member_is_replaced_and_ends_if_it_returns() {
     cluster.kill(1);
     let new = cluster.join();
     let list = cluster.run_member("list");
-    assert!(
-        list.contains("unreachable") && list.contains("learner"),
-        "{list}"
-    );
+    assert!(list.contains("unreachable") && list.contains("learner"), "{list}");
     for _ in 0..2 {
         let text = cluster.run_member(&format!("replace 2 {}", cluster.address(new)));
-        assert!(
-            text.contains("member 0004 has replaced member 0002"),
-            "{text}"
-        );
+        assert!(text.contains("member 0004 has replaced member 0002"), "{text}");
     }
     cluster.assert_works();
     assert!(!cluster.log(new).contains("directory is empty"));
@@ -57,12 +51,7 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
     for old in [(leader + 1) % 3, leader] {
         let new = cluster.join();
         // `member replace` must work even if it is given only the address of the member that it removes.
-        let line = format!(
-            "replace {} {} --at {}",
-            old + 1,
-            new + 1,
-            cluster.address(old)
-        );
+        let line = format!("replace {} {} --at {}", old + 1, new + 1, cluster.address(old));
         run_with_status(&mut member_command(&line), 0);
         cluster.assert_leaves(old);
         cluster.assert_works();
@@ -73,15 +62,10 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
 /// cannot finish yet.
 fn spawn_until_waiting(cluster: &Cluster, line: &str) -> Child {
     let mut command = member_command(line);
-    command
-        .args(["--at", &cluster.running_addresses()])
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped());
+    command.args(["--at", &cluster.running_addresses()]).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the server's program");
     let mut report = String::new();
-    BufReader::new(child.stderr.as_mut().expect("a pipe"))
-        .read_line(&mut report)
-        .expect("a line");
+    BufReader::new(child.stderr.as_mut().expect("a pipe")).read_line(&mut report).expect("a line");
     assert!(report.starts_with("waiting: "), "{report}");
     child
 }
@@ -91,12 +75,7 @@ fn a_replacement_goes_on_after_the_command_and_the_leader_were_killed() {
     let mut cluster = Cluster::with_data(3, &[]);
     let new = cluster.join();
     cluster.kill(new);
-    wait_until("the leader misses the learner", || {
-        cluster
-            .run_member("list")
-            .contains("unreachable")
-            .then_some(())
-    });
+    wait_until("the leader misses the learner", || cluster.run_member("list").contains("unreachable").then_some(()));
     let mut command = spawn_until_waiting(&cluster, "replace 2 4");
     command.kill().expect("it runs");
     command.wait().expect("a child");
@@ -157,10 +136,7 @@ fn a_new_member_gets_keys_and_members_from_a_snapshot() {
     let mut cluster = Cluster::with_data(1, &[]);
     let large = "x".repeat(1_000_000);
     for _ in 0..50 {
-        assert_eq!(
-            cluster.submit_with_retries(&["SET", "large", &large]),
-            Value::ok()
-        );
+        assert_eq!(cluster.submit_with_retries(&["SET", "large", &large]), Value::ok());
     }
     let new = cluster.join();
     cluster.run_member("add 2");
@@ -180,10 +156,7 @@ fn a_server_joins_only_the_cluster_that_it_names() {
     cluster.set_options(&[]);
     cluster.join();
     cluster.run_member("add 3");
-    cluster.assert_cannot_join(
-        &["--cluster", &"b".repeat(32)],
-        "--cluster names another one",
-    );
+    cluster.assert_cannot_join(&["--cluster", &"b".repeat(32)], "--cluster names another one");
     cluster.assert_works();
 }
 
@@ -204,14 +177,12 @@ fn a_server_refuses_connections_until_it_can_answer() {
 fn members_change_with_a_password_and_tls() {
     let (directory, authority) = (tempfile::tempdir().expect("a directory"), Authority::new());
     authority.issue(directory.path(), "127.0.0.1");
-    let [cert, key, ca, password, config] = ["cert", "key", "ca", "password", "config"]
-        .map(|name| directory.path().join(name).display().to_string());
+    let [cert, key, ca, password, config] =
+        ["cert", "key", "ca", "password", "config"].map(|name| directory.path().join(name).display().to_string());
     fs::write(&password, "secret").expect("a file");
-    let text =
-        format!("tls-cert = {cert}\ntls-key = {key}\ntls-ca = {ca}\npassword-file = {password}\n");
+    let text = format!("tls-cert = {cert}\ntls-key = {key}\ntls-ca = {ca}\npassword-file = {password}\n");
     fs::write(&config, text).expect("a file");
-    let mut cluster =
-        Cluster::start_with(1, &["--config", &config], Some(authority.client_config()));
+    let mut cluster = Cluster::start_with(1, &["--config", &config], Some(authority.client_config()));
     cluster.join();
     cluster.assert_member_fails("add 2", 1, "--tls-ca");
     cluster.assert_member_fails(&format!("add 2 --tls-ca {ca}"), 1, "needs its password");
@@ -267,10 +238,7 @@ fn mistakes_are_explained_and_change_nothing() {
     cluster.assert_cannot_join(&["--id", "2"], "start without --id");
 
     cluster.kill(2);
-    let text = run_with_status(
-        &mut member_command(&format!("list --at {}", cluster.address(2))),
-        1,
-    );
+    let text = run_with_status(&mut member_command(&format!("list --at {}", cluster.address(2))), 1);
     assert!(text.contains("cannot be reached"), "{text}");
     cluster.assert_member_fails("remove 2", 1, "no working majority");
     cluster.restart(2);

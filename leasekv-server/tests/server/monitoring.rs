@@ -9,24 +9,17 @@ use crate::cluster::{Cluster, wait_until};
 use crate::operating::http;
 
 /// The metrics that have a value for each follower.
-pub(crate) const LAGS: [&str; 2] = [
-    "leasekv_follower_lag_entries",
-    "leasekv_follower_lag_seconds",
-];
+pub(crate) const LAGS: [&str; 2] = ["leasekv_follower_lag_entries", "leasekv_follower_lag_seconds"];
 
 fn metric(address: SocketAddr, name: &str) -> Option<f64> {
     let page = http(address, "GET", "/metrics");
-    let value = page
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
     Some(value.parse().expect("a number"))
 }
 
 fn info(client: &mut Client, name: &str) -> String {
     let text = client.submit(&["INFO"]).text();
-    let value = text
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     value.expect(name).to_owned()
 }
 
@@ -39,30 +32,17 @@ fn resetting_the_statistics_leaves_the_metrics_alone() {
     assert_eq!(client.submit(&["CONFIG", "RESETSTAT"]), Value::ok());
     assert_eq!(info(&mut client, "total_commands_processed"), "1");
     assert_eq!(info(&mut client, "total_connections_received"), "0");
-    assert_eq!(
-        metric(address, "leasekv_commands_served_total"),
-        Some(before + 3.0)
-    );
+    assert_eq!(metric(address, "leasekv_commands_served_total"), Some(before + 3.0));
 }
 
 #[test]
 fn memory_disk_and_format_are_shown() {
     let address = free_addresses(1)[0];
-    let options = [
-        "--http",
-        &address.to_string(),
-        "--max-memory",
-        "1mb",
-        "--disk-reserve",
-        "1000000gb",
-    ];
+    let options = ["--http", &address.to_string(), "--max-memory", "1mb", "--disk-reserve", "1000000gb"];
     let cluster = Cluster::start(1, &options);
     let mut client = cluster.leader_client();
     // A token takes memory, but does not count towards the limit.
-    assert_eq!(
-        client.submit(&["ONCE", "a token", "DEL", "a"]),
-        Value::Integer(0)
-    );
+    assert_eq!(client.submit(&["ONCE", "a token", "DEL", "a"]), Value::Integer(0));
     for (name, line, expected) in [
         ("leasekv_keys_bytes", "used_memory", 0),
         ("leasekv_max_memory_bytes", "maxmemory", 1 << 20),
@@ -102,18 +82,11 @@ fn the_leader_shows_how_far_a_follower_is_behind() {
     };
     cluster.kill(follower);
     cluster.submit_with_retries(&["SET", "a", "1"]);
-    wait_until("it lags", || {
-        lags(&cluster)
-            .iter()
-            .all(|lag| *lag > Some(0.0))
-            .then_some(())
-    });
+    wait_until("it lags", || lags(&cluster).iter().all(|lag| *lag > Some(0.0)).then_some(()));
     let line = info(&mut cluster.leader_client(), "follower_lag_entries");
     assert!(line.contains(&format!("{:04}=", follower + 1)), "{line}");
     restart(&mut cluster, follower);
-    wait_until("it has caught up", || {
-        (lags(&cluster) == [Some(0.0); 2]).then_some(())
-    });
+    wait_until("it has caught up", || (lags(&cluster) == [Some(0.0); 2]).then_some(()));
 }
 
 #[test]
@@ -125,8 +98,5 @@ fn files_of_redis_in_the_directory_get_a_warning() {
     fs::create_dir(cluster.data_dir(0).join("appendonlydir")).expect("a directory");
     cluster.restart(0);
     let log = cluster.log(0);
-    assert!(
-        log.contains("dump.rdb is ignored") && log.contains("appendonlydir is ignored"),
-        "{log}"
-    );
+    assert!(log.contains("dump.rdb is ignored") && log.contains("appendonlydir is ignored"), "{log}");
 }

@@ -4,12 +4,8 @@ use crate::cluster::{Cluster, wait_until};
 
 fn restart_all(cluster: &mut Cluster) {
     let positions: Vec<usize> = cluster.running().collect();
-    positions
-        .iter()
-        .for_each(|position| cluster.kill(*position));
-    positions
-        .iter()
-        .for_each(|position| cluster.restart(*position));
+    positions.iter().for_each(|position| cluster.kill(*position));
+    positions.iter().for_each(|position| cluster.restart(*position));
     cluster.assert_works();
 }
 
@@ -55,9 +51,7 @@ fn a_member_moves_by_a_restart_with_another_address() {
     // `127.1` is short for 127.0.0.1. Unlike `localhost`, it never resolves to an IPv6 address.
     let name = format!("127.1:{}", address.port());
     cluster.restart_with(moved, &["--advertise", &name]);
-    wait_until("the name is listed", || {
-        cluster.run_member("list").contains(&name).then_some(())
-    });
+    wait_until("the name is listed", || cluster.run_member("list").contains(&name).then_some(()));
 }
 
 #[test]

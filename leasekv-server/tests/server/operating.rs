@@ -14,9 +14,7 @@ use crate::cluster::{Cluster, wait_until};
 /// Sends a signal to the server that `client` is connected to.
 fn signal(client: &mut Client, signal: Signal) {
     let info = client.submit(&["INFO", "server"]).text();
-    let process = info
-        .lines()
-        .find_map(|line| line.strip_prefix("process_id:"));
+    let process = info.lines().find_map(|line| line.strip_prefix("process_id:"));
     let process = process.expect("its ID").parse().expect("a number");
     kill_process(Pid::from_raw(process).expect("an ID"), signal).expect("it lives");
 }
@@ -38,24 +36,11 @@ fn probes_may_send_head_and_queries() {
     for (method, target, status, body) in [
         ("HEAD", "/live", "200 OK", ""),
         ("GET", "/live?full", "200 OK", "it lives\n"),
-        (
-            "GET",
-            "/other",
-            "404 Not Found",
-            "there are /metrics, /live and /ready\n",
-        ),
-        (
-            "PUT",
-            "/live",
-            "405 Method Not Allowed",
-            "GET and HEAD are allowed\n",
-        ),
+        ("GET", "/other", "404 Not Found", "there are /metrics, /live and /ready\n"),
+        ("PUT", "/live", "405 Method Not Allowed", "GET and HEAD are allowed\n"),
     ] {
         let response = http(address, method, target);
-        assert!(
-            response.starts_with(&format!("HTTP/1.1 {status}\r\n")),
-            "{response}"
-        );
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{response}");
         assert!(response.ends_with(&format!("\r\n\r\n{body}")), "{response}");
     }
     assert!(http(address, "GET", "/metrics?x=1").contains("leasekv_keys 1"));
@@ -66,12 +51,7 @@ fn sighup_does_not_end_a_server() {
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.client(0);
     signal(&mut client, Signal::HUP);
-    wait_until("it says so", || {
-        cluster
-            .log(0)
-            .contains("SIGHUP: there are no TLS files")
-            .then_some(())
-    });
+    wait_until("it says so", || cluster.log(0).contains("SIGHUP: there are no TLS files").then_some(()));
     assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
 }
 
@@ -85,9 +65,7 @@ fn idle_connections_are_probed() {
     let port = format!(":{:04X}", cluster.address(0).port());
     wait_until("the timer runs", || {
         let table = fs::read_to_string("/proc/net/tcp").expect("the system's table");
-        let lines = table
-            .lines()
-            .map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         // Look for an established connection (column 3 is 01) on the server's port (column 1) whose keep-alive timer is
         // running (column 5 begins with 02).
         let mut own = lines.filter(|words| words[1].ends_with(&port) && words[3] == "01");
@@ -116,8 +94,7 @@ fn renewed_certificates_are_used_after_sighup_and_connections_end_properly() {
     after.issue(directory.path(), "127.0.0.1");
     signal(&mut client, Signal::HUP);
     says("as they are now");
-    let mut renewed =
-        Client::connect_with(cluster.address(0), Some(&after.client_config())).expect("it listens");
+    let mut renewed = Client::connect_with(cluster.address(0), Some(&after.client_config())).expect("it listens");
     assert_eq!(renewed.submit(&["GET", "a"]), Value::bulk("1"));
     assert!(cluster.client(0).try_submit(&["PING"]).is_err());
     // A connection opened before the certificate was renewed still works, and ends with a clean TLS shutdown.

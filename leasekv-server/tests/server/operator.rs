@@ -19,10 +19,7 @@ pub(crate) fn run_with_status(command: &mut Command, status: i32) -> String {
 /// Returns the command `leasekv-server member`, with the arguments in `line`.
 pub(crate) fn member_command(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-    command
-        .arg("member")
-        .args(line.split(' '))
-        .env_remove("LEASEKV_PASSWORD");
+    command.arg("member").args(line.split(' ')).env_remove("LEASEKV_PASSWORD");
     if !line.contains("--timeout") {
         command.args(["--timeout", "60"]);
     }
@@ -44,9 +41,7 @@ impl Cluster {
 
     /// The addresses of the running servers, for `--at` and `--join`.
     pub(crate) fn running_addresses(&self) -> String {
-        let addresses = self
-            .running()
-            .map(|position| self.address(position).to_string());
+        let addresses = self.running().map(|position| self.address(position).to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
@@ -64,19 +59,13 @@ impl Cluster {
     /// Runs a command of `leasekv-server member` that must succeed.
     #[track_caller]
     pub(crate) fn run_member(&self, line: &str) -> String {
-        run_with_status(
-            member_command(line).args(["--at", &self.running_addresses()]),
-            0,
-        )
+        run_with_status(member_command(line).args(["--at", &self.running_addresses()]), 0)
     }
 
     /// Runs a command of `leasekv-server member` that must fail.
     #[track_caller]
     pub(crate) fn assert_member_fails(&self, line: &str, status: i32, reason: &str) {
-        let text = run_with_status(
-            member_command(line).args(["--at", &self.running_addresses()]),
-            status,
-        );
+        let text = run_with_status(member_command(line).args(["--at", &self.running_addresses()]), status);
         assert!(text.contains(reason), "{line}: {text}");
     }
 
@@ -84,10 +73,7 @@ impl Cluster {
     #[track_caller]
     pub(crate) fn assert_cannot_join(&mut self, options: &[&str], reason: &str) {
         let position = self.add(free_addresses(1)[0]);
-        self.spawn(
-            position,
-            &[&["--join", &self.running_addresses()], options].concat(),
-        );
+        self.spawn(position, &[&["--join", &self.running_addresses()], options].concat());
         assert_eq!(self.await_exit(position).code(), Some(2));
         assert!(self.log(position).contains(reason), "{reason}");
     }
@@ -104,8 +90,7 @@ impl Cluster {
         wait_until("the running servers are the voters", || {
             let list = self.run_member("list");
             let is_listed = |position| list.contains(&format!("  {} ", self.address(position)));
-            let is_complete =
-                self.running().all(is_listed) && list.lines().count() == 1 + self.running().count();
+            let is_complete = self.running().all(is_listed) && list.lines().count() == 1 + self.running().count();
             (is_complete && !list.contains("learner")).then_some(())
         });
         let count = self.submit_with_retries(&["INCR", "checks"]).text();
@@ -119,9 +104,7 @@ impl Cluster {
     pub(crate) fn await_value(&self, position: usize, key: &str, value: &str) {
         let mut client = self.client(position);
         client.submit(&["READONLY"]);
-        wait_until("it has caught up", || {
-            (client.submit(&["GET", key]) == Value::bulk(value)).then_some(())
-        });
+        wait_until("it has caught up", || (client.submit(&["GET", key]) == Value::bulk(value)).then_some(()));
     }
 
     pub(crate) fn await_log(&self, position: usize, text: &str) {

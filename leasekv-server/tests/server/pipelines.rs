@@ -8,9 +8,7 @@ use crate::cluster::{Cluster, Transport, with_and_without_tls};
 /// Sends a whole pipeline, and then reads its replies.
 fn answers(client: &mut Client, pipeline: &[u8], count: usize) -> Vec<Value> {
     client.send(pipeline).expect("it is read");
-    (0..count)
-        .map(|_| client.read().expect("a reply"))
-        .collect()
+    (0..count).map(|_| client.read().expect("a reply")).collect()
 }
 
 fn a_pipeline_is_answered_though_nothing_is_read_before_its_end(transport: Transport) {
@@ -18,10 +16,7 @@ fn a_pipeline_is_answered_though_nothing_is_read_before_its_end(transport: Trans
     let cluster = Cluster::start_over(transport, 1, &[]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(10_000);
-    let both = [
-        request(&["INCR", "n"]),
-        request(&["SET", "a", &value, "GET"]),
-    ];
+    let both = [request(&["INCR", "n"]), request(&["SET", "a", &value, "GET"])];
     let replies = answers(&mut client, &both.concat().repeat(COUNT), 2 * COUNT);
     for (position, pair) in replies.chunks(2).enumerate() {
         assert_eq!(pair[0], Value::Integer(position as i64 + 1));
@@ -35,11 +30,7 @@ fn each_request_of_a_pipeline_that_fills_both_directions_runs_once(transport: Tr
     let cluster = Cluster::start_over(transport, 1, &[]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(1_000);
-    let all = [
-        request(&["SET", "a", &value]),
-        request(&["GET", "a"]),
-        request(&["INCR", "n"]),
-    ];
+    let all = [request(&["SET", "a", &value]), request(&["GET", "a"]), request(&["INCR", "n"])];
     let replies = answers(&mut client, &all.concat().repeat(COUNT), 3 * COUNT);
     assert_eq!(replies.last(), Some(&Value::Integer(COUNT as i64)));
 }
@@ -63,10 +54,7 @@ fn requests_whose_replies_find_no_room_are_refused(transport: Transport) {
     let cluster = Cluster::start_over(transport, 1, &["--max-buffers", "4000000"]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(50_000);
-    let both = [
-        request(&["INCR", "n"]),
-        request(&["SET", "a", &value, "GET"]),
-    ];
+    let both = [request(&["INCR", "n"]), request(&["SET", "a", &value, "GET"])];
     let replies = answers(&mut client, &both.concat().repeat(COUNT), 2 * COUNT);
     let counts = replies.iter().filter_map(|reply| match reply {
         Value::Integer(count) => Some(*count),
@@ -91,10 +79,7 @@ fn long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once(transpor
     let cluster = Cluster::start_over(transport, 1, &["--max-buffers", "50000000"]);
     let mut client = cluster.leader_client();
     let value = "x".repeat(5_000_000);
-    let pipeline = [
-        request(&["SET", "a", &value]),
-        request(&["GET", "a"]).repeat(COUNT),
-    ];
+    let pipeline = [request(&["SET", "a", &value]), request(&["GET", "a"]).repeat(COUNT)];
     client.send(&pipeline.concat()).expect("it is read");
     assert_eq!(client.read().expect("a reply"), Value::ok());
     for _ in 0..COUNT {
@@ -110,10 +95,7 @@ fn short_writes_with_long_replies_are_not_all_run_at_once(transport: Transport) 
     let mut client = cluster.leader_client();
     let value = "x".repeat(1_000_000);
     assert_eq!(client.submit(&["SET", "a", &value]), Value::ok());
-    let both = [
-        request(&["INCR", "n"]),
-        request(&["SET", "a", "b", "NX", "get"]),
-    ];
+    let both = [request(&["INCR", "n"]), request(&["SET", "a", "b", "NX", "get"])];
     client.send(&both.concat().repeat(300)).expect("it is read");
     assert_eq!(client.read().expect("a reply"), Value::Integer(1));
     let count = cluster.leader_client().submit(&["GET", "n"]).text();
@@ -142,9 +124,7 @@ fn without_a_leader_a_long_pipeline_is_refused(transport: Transport) {
     cluster.kill((leader + 2) % 3);
     let mut client = cluster.client(follower);
     let replies = answers(&mut client, &request(&["INCR", "a"]).repeat(COUNT), COUNT);
-    let down = replies
-        .iter()
-        .filter(|reply| reply.text().starts_with("CLUSTERDOWN"));
+    let down = replies.iter().filter(|reply| reply.text().starts_with("CLUSTERDOWN"));
     // The first replies may be redirects, because the follower takes a while to notice that the leader is dead.
     assert!(down.count() > COUNT / 2);
     let state = client.submit(&["CLUSTER", "INFO"]).text();

@@ -58,8 +58,8 @@ impl Connection {
             }
             if let rate @ 1.. = state.bytes_per_second.load(SeqCst) {
                 let now = Instant::now();
-                free_at = free_at.max(now - Duration::from_millis(20))
-                    + Duration::from_secs_f64(count as f64 / rate as f64);
+                free_at =
+                    free_at.max(now - Duration::from_millis(20)) + Duration::from_secs_f64(count as f64 / rate as f64);
                 thread::sleep(free_at.saturating_duration_since(now));
             }
         }
@@ -69,10 +69,7 @@ impl Connection {
 impl Proxy {
     pub(crate) fn start(target: SocketAddr) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let proxy = Proxy {
-            address: listener.local_addr().expect("an address"),
-            state: Arc::default(),
-        };
+        let proxy = Proxy { address: listener.local_addr().expect("an address"), state: Arc::default() };
         let state = Arc::clone(&proxy.state);
         thread::spawn(move || {
             let accepted = listener.incoming().flatten();

@@ -17,10 +17,7 @@ fn the_page_lists_all_commands() {
     for spec in table::all() {
         let prefix = format!("{}|", spec.name);
         if spec.arity == -1 || !table::all().iter().any(|it| it.name.starts_with(&prefix)) {
-            groups
-                .entry(spec.group)
-                .or_default()
-                .push(spec.name.to_uppercase().replace('|', " "));
+            groups.entry(spec.group).or_default().push(spec.name.to_uppercase().replace('|', " "));
         }
     }
     let mut rows = String::new();
@@ -32,9 +29,7 @@ fn the_page_lists_all_commands() {
     let (before, rest) = page.split_once(TABLE_HEADER).expect("the table");
     let (present, after) = rest.split_at(rest.find("\n\n").expect("its end") + 1);
     match env::var_os("UPDATE_GOLDENFILES") {
-        Some(_) => {
-            fs::write(PAGE, [before, TABLE_HEADER, &rows, after].concat()).expect("a writable page")
-        }
+        Some(_) => fs::write(PAGE, [before, TABLE_HEADER, &rows, after].concat()).expect("a writable page"),
         None => assert_eq!(present, rows, "run this test with UPDATE_GOLDENFILES=1"),
     }
 }
@@ -64,25 +59,17 @@ fn format_size(bytes: usize) -> String {
 /// Returns the description of an option in `docs/server.md`. The option must have exactly one row there.
 fn description(option: &str) -> String {
     let page = read("docs/server.md");
-    let rows = page
-        .lines()
-        .filter_map(|it| it.strip_prefix("| ")?.split_once(" | "));
-    let rows: Vec<_> = rows
-        .filter(|it| it.0.split(['`', ' ']).any(|it| it == format!("--{option}")))
-        .collect();
+    let rows = page.lines().filter_map(|it| it.strip_prefix("| ")?.split_once(" | "));
+    let rows: Vec<_> = rows.filter(|it| it.0.split(['`', ' ']).any(|it| it == format!("--{option}"))).collect();
     assert_eq!(rows.len(), 1, "docs/server.md: the rows of --{option}");
     rows[0].1.to_owned()
 }
 
 #[test]
 fn the_page_lists_all_options_with_their_defaults() {
-    let described: BTreeMap<_, _> = SERVER_OPTIONS
-        .iter()
-        .map(|it| (it.name, description(it.name)))
-        .collect();
+    let described: BTreeMap<_, _> = SERVER_OPTIONS.iter().map(|it| (it.name, description(it.name))).collect();
     let mut said = GivenOptions::default();
-    said.parse_file("config", b"data = d")
-        .expect("a valid file");
+    said.parse_file("config", b"data = d").expect("a valid file");
     let defaults = Settings::read(said, |_| None, Purpose::Serve).expect("enough options");
     for (option, default) in [
         ("listen", defaults.listen.to_string()),
@@ -91,31 +78,19 @@ fn the_page_lists_all_options_with_their_defaults() {
         ("max-buffers", format_size(defaults.max_buffer_bytes)),
     ] {
         let is_stated = described[option].contains(&format!("({default})"));
-        assert!(
-            is_stated,
-            "docs/server.md: --{option} defaults to {default}"
-        );
+        assert!(is_stated, "docs/server.md: --{option} defaults to {default}");
     }
 }
 
 #[test]
 fn the_page_lists_all_commands_for_members() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-    let help = command
-        .args(["member", "--help"])
-        .output()
-        .expect("it starts");
+    let help = command.args(["member", "--help"]).output().expect("it starts");
     let help = String::from_utf8_lossy(&help.stdout);
-    let offered = help
-        .lines()
-        .filter_map(|it| it.strip_prefix("  ")?.split("  ").next());
-    let offered: Vec<_> = offered
-        .filter(|it| it.starts_with(char::is_alphabetic))
-        .collect();
+    let offered = help.lines().filter_map(|it| it.strip_prefix("  ")?.split("  ").next());
+    let offered: Vec<_> = offered.filter(|it| it.starts_with(char::is_alphabetic)).collect();
     let page = read("docs/members.md");
-    let listed = page
-        .lines()
-        .filter_map(|it| Some(it.strip_prefix("| `")?.split_once("` |")?.0));
+    let listed = page.lines().filter_map(|it| Some(it.strip_prefix("| `")?.split_once("` |")?.0));
     assert!(offered.contains(&"list"), "{help}");
     assert_eq!(listed.collect::<Vec<_>>(), offered);
 }
@@ -165,11 +140,7 @@ const LIMITS: &[[&str; 4]] = &[
 #[test]
 fn the_pages_state_the_real_limits() {
     for [page, phrase, module, name] in LIMITS {
-        let format = if name.ends_with("BYTES") {
-            format_size
-        } else {
-            format_count
-        };
+        let format = if name.ends_with("BYTES") { format_size } else { format_count };
         let phrase = phrase.replace('#', &format(constant(module, name)));
         let text = read(&format!("docs/{page}.md"));
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -30,12 +30,7 @@ impl Cluster {
             let directory = cluster.data_dir(position);
             fs::create_dir(&directory).expect("a directory");
             let mut tar = Command::new("tar");
-            tar.args([
-                "-xJof",
-                &format!("{RELEASES}/{archive}"),
-                "--strip-components=1",
-                "-C",
-            ]);
+            tar.args(["-xJof", &format!("{RELEASES}/{archive}"), "--strip-components=1", "-C"]);
             run_with_status(tar.arg(directory).arg(name), 0);
             cluster.restart(position);
         }
@@ -45,8 +40,7 @@ impl Cluster {
     /// Starts the single server that e7062f87 has left, and holds it in that release's format. Servers that join it are
     /// held, too.
     pub(crate) fn held_at_version_4() -> Cluster {
-        let cluster =
-            Cluster::from_archive("e7062f87/directories.tar.xz", &["9"], &["--hold-version"]);
+        let cluster = Cluster::from_archive("e7062f87/directories.tar.xz", &["9"], &["--hold-version"]);
         cluster.submit_with_retries(&["SET", "first", "kept"]);
         cluster
     }
@@ -108,11 +102,7 @@ fn text(value: &Json) -> &str {
 
 fn pairs(flat: &Json) -> Json {
     let pairs = list(flat).chunks(2);
-    Json::Object(
-        pairs
-            .map(|it| (text(&it[0]).to_owned(), it[1].clone()))
-            .collect(),
-    )
+    Json::Object(pairs.map(|it| (text(&it[0]).to_owned(), it[1].clone())).collect())
 }
 
 /// Reads a key in the form of `expected.json.xz`.
@@ -134,10 +124,7 @@ fn read_key(client: &mut Client, key: &str) -> Json {
                 let number = format!("{:?}", text(score).parse::<f64>().expect("a score"));
                 number.parse().unwrap_or(Json::String(number))
             };
-            list(&flat)
-                .chunks(2)
-                .map(|it| json!([it[0], score(&it[1])]))
-                .collect()
+            list(&flat).chunks(2).map(|it| json!([it[0], score(&it[1])])).collect()
         }
         _ => read_stream(client, key),
     };
@@ -146,39 +133,21 @@ fn read_key(client: &mut Client, key: &str) -> Json {
 
 fn read_stream(client: &mut Client, key: &str) -> Json {
     let mut groups = Map::new();
-    for group in list(&ask(client, &["XINFO", "GROUPS", key]))
-        .iter()
-        .map(pairs)
-    {
+    for group in list(&ask(client, &["XINFO", "GROUPS", key])).iter().map(pairs) {
         let name = text(&group["name"]);
         let pending = ask(client, &["XPENDING", key, name, "-", "+", "10000"]);
-        let pending: Json = list(&pending)
-            .iter()
-            .map(|it| json!([it[0], it[1], it[3]]))
-            .collect();
-        groups.insert(
-            name.to_owned(),
-            json!([group["last-delivered-id"], pending]),
-        );
+        let pending: Json = list(&pending).iter().map(|it| json!([it[0], it[1], it[3]])).collect();
+        groups.insert(name.to_owned(), json!([group["last-delivered-id"], pending]));
     }
     let stream = pairs(&ask(client, &["XINFO", "STREAM", key]));
-    json!([
-        ask(client, &["XRANGE", key, "-", "+"]),
-        stream["last-generated-id"],
-        groups
-    ])
+    json!([ask(client, &["XRANGE", key, "-", "+"]), stream["last-generated-id"], groups])
 }
 
 /// Checks every server against the part `name` of e7062f87's expected contents.
 fn assert_keys_of_e7062f87(cluster: &Cluster, name: &str, databases: &[&str]) {
     let mut xz = Command::new("xz");
-    let expected = run_with_status(
-        xz.args(["-dc", &format!("{RELEASES}/e7062f87/expected.json.xz")]),
-        0,
-    );
-    let expected = expected
-        .replace(" -Infinity]", r#" "-inf"]"#)
-        .replace(" Infinity]", r#" "inf"]"#);
+    let expected = run_with_status(xz.args(["-dc", &format!("{RELEASES}/e7062f87/expected.json.xz")]), 0);
+    let expected = expected.replace(" -Infinity]", r#" "-inf"]"#).replace(" Infinity]", r#" "inf"]"#);
     let expected: Json = expected.parse().expect("JSON");
     let expected = expected[name].as_object().expect("keys");
     let repeated = cluster.submit_with_retries(&["ONCE", "token-tail", "INCR", "once:tail"]);
@@ -188,17 +157,9 @@ fn assert_keys_of_e7062f87(cluster: &Cluster, name: &str, databases: &[&str]) {
         for database in databases {
             ask(&mut client, &["SELECT", database]);
             let keys = ask(&mut client, &["KEYS", "*"]);
-            for key in list(&keys)
-                .iter()
-                .map(text)
-                .filter(|it| !["new", "first"].contains(it))
-            {
+            for key in list(&keys).iter().map(text).filter(|it| !["new", "first"].contains(it)) {
                 let name = format!("{database}/{key}");
-                assert_eq!(
-                    Some(&read_key(&mut client, key)),
-                    expected.get(&name),
-                    "{name:?}"
-                );
+                assert_eq!(Some(&read_key(&mut client, key)), expected.get(&name), "{name:?}");
                 count += 1;
             }
         }
@@ -233,22 +194,11 @@ fn a_held_cluster_keeps_its_format_while_members_change() {
     }
     let script = "return redis.call('HSET', 'first', 'a', 1)";
     cluster.submit_with_retries(&["DEL", "first"]);
-    assert_eq!(
-        cluster.submit_with_retries(&["EVAL", script, "0"]),
-        Value::Integer(1)
-    );
+    assert_eq!(cluster.submit_with_retries(&["EVAL", script, "0"]), Value::Integer(1));
     assert_keys_of_e7062f87(&cluster, "single", &["0", "3"]);
     (0..3).for_each(|position| cluster.kill(position));
-    run_with_status(
-        member_command("recover")
-            .arg("--data")
-            .arg(cluster.data_dir(2)),
-        0,
-    );
-    assert_eq!(
-        [0, 1, 2].map(|position| cluster.disk_format(position)),
-        [5; 3]
-    );
+    run_with_status(member_command("recover").arg("--data").arg(cluster.data_dir(2)), 0);
+    assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [5; 3]);
 }
 
 /// The keys that 3f83848 has stored for a tag, with their values and the Unix times in milliseconds at which they end.
@@ -272,18 +222,14 @@ fn keys_of_3f83848(tag: &str) -> Vec<(String, Json, Option<i64>)> {
         ("m2", json!("2"), None),
         ("cas", json!("new"), None),
     ];
-    keys.map(|(key, value, end)| (format!("{key}:{tag}"), value, end))
-        .into()
+    keys.map(|(key, value, end)| (format!("{key}:{tag}"), value, end)).into()
 }
 
 fn assert_keys_of_3f83848(cluster: &Cluster, tags: &[&str], more: Option<(&str, &str)>) {
     for tag in tags {
         let [token, push_token, number, list] =
             ["token-", "token-push-", "once:", "oncelist:"].map(|it| format!("{it}{tag}"));
-        for request in [
-            &["ONCE", &token, "INCR", &number][..],
-            &["ONCE", &push_token, "RPUSH", &list, "only once"],
-        ] {
+        for request in [&["ONCE", &token, "INCR", &number][..], &["ONCE", &push_token, "RPUSH", &list, "only once"]] {
             assert_eq!(cluster.submit_with_retries(request), Value::Integer(1));
         }
     }
@@ -293,20 +239,11 @@ fn assert_keys_of_3f83848(cluster: &Cluster, tags: &[&str], more: Option<(&str, 
     for mut client in cluster.readers() {
         for (key, value, end_ms) in &expected {
             let found = read_key(&mut client, key);
-            assert_eq!(
-                (&found[1], &found[2]),
-                (value, &json!(end_ms.is_some())),
-                "{key:?}"
-            );
+            assert_eq!((&found[1], &found[2]), (value, &json!(end_ms.is_some())), "{key:?}");
             if let Some(end_ms) = end_ms {
-                let now = SystemTime::now()
-                    .duration_since(UNIX_EPOCH)
-                    .expect("a time");
+                let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time");
                 let left_ms = ask(&mut client, &["PTTL", key]).as_i64().expect("a number");
-                assert!(
-                    (now.as_millis() as i64 + left_ms - end_ms).abs() < 60_000,
-                    "{key:?}"
-                );
+                assert!((now.as_millis() as i64 + left_ms - end_ms).abs() < 60_000, "{key:?}");
             }
         }
         assert_eq!(ask(&mut client, &["DBSIZE"]), expected.len());
@@ -316,11 +253,7 @@ fn assert_keys_of_3f83848(cluster: &Cluster, tags: &[&str], more: Option<(&str, 
 #[test]
 fn a_cluster_of_3f83848_keeps_its_keys() {
     let cluster = Cluster::from_archive("3f83848/directories.tar.xz", &["1", "2", "3"], &[]);
-    assert_keys_of_3f83848(
-        &cluster,
-        &["before", "after", "last"],
-        Some(("filler", "gone")),
-    );
+    assert_keys_of_3f83848(&cluster, &["before", "after", "last"], Some(("filler", "gone")));
 }
 
 #[test]
@@ -338,9 +271,6 @@ fn a_snapshot_of_3f83848_with_large_values_is_read() {
         (&["STRLEN", "small"], 4),
         (&["DBSIZE"], 23),
     ] {
-        assert_eq!(
-            cluster.submit_with_retries(request),
-            Value::Integer(expected)
-        );
+        assert_eq!(cluster.submit_with_retries(request), Value::Integer(expected));
     }
 }

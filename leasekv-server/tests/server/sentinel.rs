@@ -72,11 +72,7 @@ fn every_member_names_the_leader_and_the_others() {
             true => assert_eq!(role[0], Value::bulk("master")),
             false => assert_eq!(
                 role[..3],
-                [
-                    Value::bulk("slave"),
-                    Value::bulk("127.0.0.1"),
-                    Value::Integer(cluster.address(leader).port().into())
-                ]
+                [Value::bulk("slave"), Value::bulk("127.0.0.1"), Value::Integer(cluster.address(leader).port().into())]
             ),
         }
 
@@ -96,31 +92,20 @@ fn every_member_names_the_leader_and_the_others() {
         (field(&master, "flags") == "s_down,o_down,master").then_some(())
     });
     let address = client.submit(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
-    assert!(
-        address.text().starts_with("IDONTKNOW "),
-        "null would mean an unknown name"
-    );
+    assert!(address.text().starts_with("IDONTKNOW "), "null would mean an unknown name");
 }
 
 #[test]
 fn a_connection_that_is_used_only_for_a_sentinel_is_told_that_it_has_one() {
     let cluster = Cluster::start(3, &[]);
-    let is_sentinel = |client: &mut Client| {
-        client
-            .submit(&["INFO", "server"])
-            .text()
-            .contains("redis_mode:sentinel")
-    };
+    let is_sentinel = |client: &mut Client| client.submit(&["INFO", "server"]).text().contains("redis_mode:sentinel");
     let [mut discovery, mut data] = [(); 2].map(|()| cluster.client(0));
     assert!(!is_sentinel(&mut discovery));
     data.submit(&["CONFIG", "GET", "databases"]);
     for client in [&mut discovery, &mut data] {
         client.submit(&["SENTINEL", "MASTERS"]);
     }
-    assert_eq!(
-        (is_sentinel(&mut discovery), is_sentinel(&mut data)),
-        (true, false)
-    );
+    assert_eq!((is_sentinel(&mut discovery), is_sentinel(&mut data)), (true, false));
 }
 
 /// Waits until a member has heard of a leader.
@@ -185,19 +170,12 @@ fn subscribed_clients_get_the_address_of_a_new_leader() {
 fn subscriptions_have_limits() {
     let cluster = Cluster::start(1, &[]);
     let mut client = cluster.client(0);
-    let refused = Value::Error(
-        "ERR a client can subscribe to up to 100000 channels with names of up to 4096 bytes"
-            .to_owned(),
-    );
+    let refused =
+        Value::Error("ERR a client can subscribe to up to 100000 channels with names of up to 4096 bytes".to_owned());
     assert_eq!(client.submit(&["SUBSCRIBE", &"x".repeat(4_097)]), refused);
     let names: Vec<String> = (0..100_000).map(|number| number.to_string()).collect();
-    let words: Vec<&str> = ["SUBSCRIBE"]
-        .into_iter()
-        .chain(names.iter().map(String::as_str))
-        .collect();
-    client
-        .send(&crate::client::request(&words))
-        .expect("a connection");
+    let words: Vec<&str> = ["SUBSCRIBE"].into_iter().chain(names.iter().map(String::as_str)).collect();
+    client.send(&crate::client::request(&words)).expect("a connection");
     for _ in &names {
         let reply = client.read().expect("a reply");
         assert!(matches!(reply, Value::List(_)), "{reply:?}");

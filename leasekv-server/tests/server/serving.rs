@@ -21,9 +21,7 @@ fn three_servers_are_one_store_and_followers_name_the_leader() {
     assert_eq!(moved, Value::Error(expected));
     // After `READONLY` the follower answers reads itself. It may lag behind the leader, so poll for the value.
     assert_eq!(follower.submit(&["READONLY"]), Value::ok());
-    wait_until("the follower knows it", || {
-        (follower.submit(&["GET", "a"]) == Value::bulk("1")).then_some(())
-    });
+    wait_until("the follower knows it", || (follower.submit(&["GET", "a"]) == Value::bulk("1")).then_some(()));
 }
 
 #[test]
@@ -34,8 +32,7 @@ fn clients_find_the_leader_and_all_members() {
         let mut client = cluster.client(position);
         wait_until("it has heard of the leader", || {
             let info = client.submit(&["INFO"]).text();
-            info.contains(&format!("leader:000{}", leader + 1))
-                .then_some(())
+            info.contains(&format!("leader:000{}", leader + 1)).then_some(())
         });
         let Value::List(ranges) = client.submit(&["CLUSTER", "SLOTS"]) else {
             panic!("no list");
@@ -49,19 +46,11 @@ fn clients_find_the_leader_and_all_members() {
             panic!("{range:?}: expected a member");
         };
         let port = i64::from(cluster.address(leader).port());
-        assert_eq!(
-            master[..2],
-            [Value::bulk("127.0.0.1"), Value::Integer(port)]
-        );
+        assert_eq!(master[..2], [Value::bulk("127.0.0.1"), Value::Integer(port)]);
         let nodes = client.submit(&["CLUSTER", "NODES"]).text();
         assert_eq!(nodes.lines().count(), 3);
         assert_eq!(nodes.matches("myself").count(), 1);
-        assert!(
-            client
-                .submit(&["CLUSTER", "INFO"])
-                .text()
-                .contains("cluster_state:ok")
-        );
+        assert!(client.submit(&["CLUSTER", "INFO"]).text().contains("cluster_state:ok"));
     }
 }
 
@@ -80,10 +69,7 @@ fn replies_of_a_long_pipeline_come_in_order_whoever_gives_them(transport: Transp
     for number in 0..COUNT {
         assert_eq!(client.read().expect("a reply"), Value::ok());
         for _ in 0..2 {
-            assert_eq!(
-                client.read().expect("a reply"),
-                Value::bulk(&number.to_string())
-            );
+            assert_eq!(client.read().expect("a reply"), Value::bulk(&number.to_string()));
         }
     }
 }
@@ -98,22 +84,11 @@ fn a_client_introduces_itself_in_either_protocol() {
     assert_eq!(hello[..2], [Value::bulk("server"), Value::bulk("redis")]);
     assert_eq!(client.submit(&["GET", "none"]), Value::Null);
     assert_eq!(client.submit(&["CLIENT", "GETNAME"]), Value::bulk("me"));
-    assert!(
-        client
-            .submit(&["CLIENT", "LIST"])
-            .text()
-            .contains("name=me")
-    );
+    assert!(client.submit(&["CLIENT", "LIST"]).text().contains("name=me"));
     let refused = client.submit(&["HELLO", "4"]);
-    assert_eq!(
-        refused,
-        Value::Error("NOPROTO unsupported protocol version".to_owned())
-    );
+    assert_eq!(refused, Value::Error("NOPROTO unsupported protocol version".to_owned()));
     let unknown = client.submit(&["GEOPOS", "a"]).text();
-    assert!(
-        unknown.starts_with("ERR unknown command 'GEOPOS'"),
-        "{unknown}"
-    );
+    assert!(unknown.starts_with("ERR unknown command 'GEOPOS'"), "{unknown}");
     assert_eq!(client.submit(&["SELECT", "0"]), Value::ok());
     assert!(client.submit(&["SELECT", "16"]).text().starts_with("ERR"));
     assert_eq!(client.submit(&["CONFIG", "GET", "appendo*"]), {
@@ -127,27 +102,18 @@ fn a_client_introduces_itself_in_either_protocol() {
 fn info_tells_of_keys_that_end_and_of_an_idle_leader() {
     let cluster = Cluster::start(3, &[]);
     let mut client = cluster.leader_client();
-    assert_eq!(
-        client.submit(&["MSET", "a", "1", "b", "1", "c", "1"]),
-        Value::ok()
-    );
+    assert_eq!(client.submit(&["MSET", "a", "1", "b", "1", "c", "1"]), Value::ok());
     client.submit(&["EXPIRE", "a", "100"]);
     client.submit(&["EXPIRE", "b", "300"]);
     let keyspace = client.submit(&["INFO", "keyspace"]).text();
     let (start, ttl_ms) = keyspace.trim_end().rsplit_once('=').expect("a figure");
-    assert!(
-        start.ends_with("db0:keys=3,expires=2,avg_ttl"),
-        "{keyspace}"
-    );
+    assert!(start.ends_with("db0:keys=3,expires=2,avg_ttl"), "{keyspace}");
     let ttl_ms: u64 = ttl_ms.parse().expect("a number");
     assert!((100_000..=200_000).contains(&ttl_ms), "{keyspace}");
     std::thread::sleep(Duration::from_millis(1_500));
     let replication = client.submit(&["INFO", "replication"]).text();
     assert!(replication.contains("state_age_ms:0\r\n"), "{replication}");
-    assert!(
-        replication.contains("connected_slaves:2\r\n"),
-        "{replication}"
-    );
+    assert!(replication.contains("connected_slaves:2\r\n"), "{replication}");
 }
 
 #[test]
@@ -173,29 +139,16 @@ fn probes_and_prometheus_are_answered_over_http() {
         "# TYPE leasekv_connections_accepted_total counter",
         "# TYPE leasekv_connections_accepted gauge",
     ] {
-        assert!(
-            metrics.contains(&format!("\n{line}\n")),
-            "no {line} in\n{metrics}"
-        );
+        assert!(metrics.contains(&format!("\n{line}\n")), "no {line} in\n{metrics}");
     }
-    let pages = [
-        include_str!("../../../docs/server.md"),
-        include_str!("../../../docs/production.md"),
-    ];
-    let words = pages
-        .iter()
-        .flat_map(|page| page.split(|it: char| it != '_' && !it.is_alphanumeric()));
+    let pages = [include_str!("../../../docs/server.md"), include_str!("../../../docs/production.md")];
+    let words = pages.iter().flat_map(|page| page.split(|it: char| it != '_' && !it.is_alphanumeric()));
     let documented: Vec<_> = words.filter(|it| it.starts_with("leasekv_")).collect();
     assert!(!documented.is_empty());
     for name in documented {
-        let is_offered = [
-            format!("# TYPE {name} "),
-            format!("\n{name} "),
-            format!("\n{name}{{"),
-        ];
+        let is_offered = [format!("# TYPE {name} "), format!("\n{name} "), format!("\n{name}{{")];
         // Only a leader with followers has these.
-        let is_offered = is_offered.iter().any(|it| metrics.contains(it))
-            || crate::monitoring::LAGS.contains(&name);
+        let is_offered = is_offered.iter().any(|it| metrics.contains(it)) || crate::monitoring::LAGS.contains(&name);
         assert!(is_offered, "the manual names {name}");
     }
 }

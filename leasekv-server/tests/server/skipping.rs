@@ -26,12 +26,7 @@ fn harmed() -> Cluster {
     cluster.kill(0);
     cluster.set_shell_prelude(LITTLE_MEMORY);
     cluster.restart(0);
-    assert!(
-        cluster
-            .client(0)
-            .try_submit(&["EVAL", HARMFUL, "0"])
-            .is_err()
-    );
+    assert!(cluster.client(0).try_submit(&["EVAL", HARMFUL, "0"]).is_err());
     assert_eq!(cluster.await_exit(0).code(), None);
     cluster
 }
@@ -49,16 +44,11 @@ fn last_index(cluster: &Cluster) -> u64 {
 }
 
 fn log_files(directory: &Path) -> Vec<Vec<u8>> {
-    let mut paths: Vec<_> = fs::read_dir(directory)
-        .expect("a directory")
-        .map(|it| it.expect("a file").path())
-        .collect();
+    let mut paths: Vec<_> =
+        fs::read_dir(directory).expect("a directory").map(|it| it.expect("a file").path()).collect();
     paths.retain(|it| it.is_file() && !it.ends_with("skipped") && !it.ends_with("lock"));
     paths.sort();
-    paths
-        .iter()
-        .map(|it| fs::read(it).expect("a file"))
-        .collect()
+    paths.iter().map(|it| fs::read(it).expect("a file")).collect()
 }
 
 #[test]
@@ -79,9 +69,7 @@ fn the_start_after_a_failed_replay_names_commands_that_get_past_the_entry() {
     let mut recover = shell(suggested(&log, "leasekv-server member recover"));
     let report = run_with_status(&mut recover, 0);
     assert!(report.contains(HARMFUL), "{report}");
-    let copy = report
-        .split_once("is kept in ")
-        .and_then(|it| it.1.split_once(". "));
+    let copy = report.split_once("is kept in ").and_then(|it| it.1.split_once(". "));
     let copy = Path::new(copy.expect("a copy").0);
     assert!(run_with_status(&mut recover, 0).contains("An earlier run"));
 
@@ -90,10 +78,7 @@ fn the_start_after_a_failed_replay_names_commands_that_get_past_the_entry() {
     let new = cluster.join();
     cluster.run_member(&format!("add {}", cluster.address(new)));
     cluster.assert_works();
-    assert_eq!(
-        cluster.submit_with_retries(&["EXISTS", "big1"]),
-        Value::Integer(0)
-    );
+    assert_eq!(cluster.submit_with_retries(&["EXISTS", "big1"]), Value::Integer(0));
     assert!(!cluster.log(0)[log.len()..].contains("--skip-entry"));
     assert!(log_files(copy) == original);
     assert_eq!(cluster.disk_format(0), 5);
@@ -103,10 +88,7 @@ fn the_start_after_a_failed_replay_names_commands_that_get_past_the_entry() {
 #[cfg(target_os = "linux")]
 fn a_dump_after_a_failed_one_names_the_entry() {
     let cluster = harmed();
-    let mut dump = shell(&format!(
-        "leasekv-server --dump --data {}",
-        cluster.data_dir(0).display()
-    ));
+    let mut dump = shell(&format!("leasekv-server --dump --data {}", cluster.data_dir(0).display()));
     let outputs = [(); 2].map(|()| dump.output().expect("a shell"));
     assert!(outputs.iter().all(|it| it.status.code().is_none()));
     let text = String::from_utf8_lossy(&outputs[1].stderr);
@@ -123,10 +105,7 @@ fn only_the_named_entries_are_dropped_and_mistakes_change_nothing() {
     let data = cluster.data_dir(0);
     let run = |line: &str, status| {
         let mut command = Command::new(PROGRAM);
-        run_with_status(
-            command.args(line.split(' ')).arg("--data").arg(&data),
-            status,
-        )
+        run_with_status(command.args(line.split(' ')).arg("--data").arg(&data), status)
     };
     assert!(run("--dump --skip-entry 1", 2).contains("stop the server first"));
     cluster.kill(0);
@@ -136,11 +115,7 @@ fn only_the_named_entries_are_dropped_and_mistakes_change_nothing() {
         ("member list --skip-entry 1", 2, "only with --dump"),
         ("--dump --skip-entry 0", 2, "expected the index"),
         ("--dump --skip-entry 999", 2, "the log ends with entry"),
-        (
-            "member recover --skip-entry 999",
-            1,
-            "the log ends with entry",
-        ),
+        ("member recover --skip-entry 999", 1, "the log ends with entry"),
         ("member recover --skip-entry 1", 1, "has no requests"),
     ] {
         let text = run(line, status);
@@ -149,17 +124,9 @@ fn only_the_named_entries_are_dropped_and_mistakes_change_nothing() {
     assert!(log_files(&data) == before);
 
     let [_, b, c, d] = indices;
-    let report = run(
-        &format!("member recover --skip-entry {d} --skip-entry {b}"),
-        0,
-    );
-    assert!(
-        report.contains(r#"RPUSH "list" "b""#) && report.contains(r#"RPUSH "list" "d""#),
-        "{report}"
-    );
-    assert!(
-        run(&format!("member recover --skip-entry {c}"), 1).contains("the snapshot already has")
-    );
+    let report = run(&format!("member recover --skip-entry {d} --skip-entry {b}"), 0);
+    assert!(report.contains(r#"RPUSH "list" "b""#) && report.contains(r#"RPUSH "list" "d""#), "{report}");
+    assert!(run(&format!("member recover --skip-entry {c}"), 1).contains("the snapshot already has"));
     assert!(run(&format!("--dump --skip-entry {}", d + 1), 2).contains("is a configuration"));
     cluster.restart(0);
     assert_eq!(
@@ -180,10 +147,7 @@ fn an_outcome_of_several_entries_is_dropped_as_a_whole() {
         let mut dump = Command::new(PROGRAM);
         dump.args(["--dump", "--skip-entry", &index.to_string(), "--data"]);
         let text = run_with_status(dump.arg(cluster.data_dir(0)), 0);
-        assert!(
-            text.contains("kept too") && !text.contains("\r\npart"),
-            "{index}"
-        );
+        assert!(text.contains("kept too") && !text.contains("\r\npart"), "{index}");
         assert!(text.contains(r#"SET "part1""#), "{index}: {text}");
     }
 }

@@ -29,9 +29,7 @@ fn build(directory: &Path) -> Option<PathBuf> {
     let (source, library) = (directory.join("slow.c"), directory.join("slow.so"));
     fs::write(&source, SLOW_SYNCS).expect("a file");
     let mut gcc = Command::new("gcc");
-    gcc.args(["-shared", "-fPIC", "-o"])
-        .arg(&library)
-        .arg(&source);
+    gcc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
     let status = gcc.arg("-ldl").status().ok()?;
     assert!(status.success(), "gcc: {status}");
     Some(library)
@@ -46,29 +44,15 @@ fn survives_its_leader(sync_ms: u32) {
     let mut cluster = Cluster::launch(3, &[], None);
     (0..3).for_each(|position| cluster.kill(position));
     let library = library.display();
-    cluster.set_shell_prelude(&format!(
-        "export LD_PRELOAD='{library}' SYNC_MS={sync_ms}; "
-    ));
+    cluster.set_shell_prelude(&format!("export LD_PRELOAD='{library}' SYNC_MS={sync_ms}; "));
     (0..3).for_each(|position| cluster.restart(position));
-    assert_eq!(
-        cluster.submit_with_retries(&["SET", "before", "1"]),
-        Value::ok()
-    );
+    assert_eq!(cluster.submit_with_retries(&["SET", "before", "1"]), Value::ok());
     let leader = cluster.leader();
     cluster.kill(leader);
     let killed_at = Instant::now();
-    assert_eq!(
-        cluster.submit_with_retries(&["SET", "after", "2"]),
-        Value::ok()
-    );
-    println!(
-        "syncs of {sync_ms} ms: a write after {:?}",
-        killed_at.elapsed()
-    );
-    assert_eq!(
-        cluster.submit_with_retries(&["GET", "before"]),
-        Value::bulk("1")
-    );
+    assert_eq!(cluster.submit_with_retries(&["SET", "after", "2"]), Value::ok());
+    println!("syncs of {sync_ms} ms: a write after {:?}", killed_at.elapsed());
+    assert_eq!(cluster.submit_with_retries(&["GET", "before"]), Value::bulk("1"));
 }
 
 #[test]

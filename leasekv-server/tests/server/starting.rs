@@ -7,38 +7,23 @@ use crate::cluster::Cluster;
 /// Runs the program, and returns its output on stderr and its exit status.
 fn run(args: &[&str]) -> (String, Option<i32>) {
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-    program
-        .env_remove("RUST_LOG")
-        .env_remove("LEASEKV_PASSWORD");
+    program.env_remove("RUST_LOG").env_remove("LEASEKV_PASSWORD");
     let output = program.args(args).output().expect("it runs");
-    (
-        String::from_utf8_lossy(&output.stderr).into_owned(),
-        output.status.code(),
-    )
+    (String::from_utf8_lossy(&output.stderr).into_owned(), output.status.code())
 }
 
 #[test]
 fn a_mistake_is_one_clear_line() {
     let cases: [(&[&str], &str); 4] = [
         (&[], "--data DIR is needed"),
-        (
-            &["--listen", "7001", "--data", "d"],
-            "--listen 7001: expected IP:PORT",
-        ),
-        (
-            &["--config", "/none/such"],
-            "--config /none/such: No such file",
-        ),
+        (&["--listen", "7001", "--data", "d"], "--listen 7001: expected IP:PORT"),
+        (&["--config", "/none/such"], "--config /none/such: No such file"),
         (&["--data", "d", "--listen", "0.0.0.0:1"], "set a password"),
     ];
     for (words, expected) in cases {
         let (said, status) = run(words);
         assert!(said.contains(expected), "{words:?}: {said}");
-        assert_eq!(
-            (said.lines().count(), status),
-            (1, Some(2)),
-            "{words:?}: {said}"
-        );
+        assert_eq!((said.lines().count(), status), (1, Some(2)), "{words:?}: {said}");
     }
 }
 
@@ -48,16 +33,10 @@ fn an_address_and_a_directory_have_one_server() {
     let (address, data) = (cluster.address(0).to_string(), cluster.data_dir(0));
     let data = data.to_str().expect("a plain name");
     let (said, status) = run(&["--data", "/none/such", "--listen", &address]);
-    assert!(
-        said.contains(&format!("--listen {address}: Address")),
-        "{said}"
-    );
+    assert!(said.contains(&format!("--listen {address}: Address")), "{said}");
     assert_eq!(status, Some(2));
     let (said, status) = run(&["--data", data, "--listen", "127.0.0.1:0"]);
-    assert!(
-        said.contains("another process uses this directory"),
-        "{said}"
-    );
+    assert!(said.contains("another process uses this directory"), "{said}");
     assert_eq!(status, Some(2));
 }
 
@@ -68,9 +47,6 @@ fn a_config_file_has_the_same_words() {
     std::fs::write(&file, "# one\nid = 1\nlisten = here\n").expect("a file");
     let file = file.to_str().expect("a plain name");
     let (said, status) = run(&["--config", file]);
-    assert!(
-        said.contains(&format!("{file}:3: listen here: expected IP:PORT")),
-        "{said}"
-    );
+    assert!(said.contains(&format!("{file}:3: listen here: expected IP:PORT")), "{said}");
     assert_eq!(status, Some(2));
 }

@@ -31,19 +31,11 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
     let trusted: Vec<&str> = trusted.iter().map(String::as_str).collect();
     let tls = authority.client_config();
     let mut cluster = Cluster::start_with(3, &trusted, Some(tls));
-    assert_eq!(
-        cluster.submit_with_retries(&["SET", "a", &"x".repeat(1_000_000)]),
-        Value::ok()
-    );
-    assert_eq!(
-        cluster.submit_with_retries(&["STRLEN", "a"]),
-        Value::Integer(1_000_000)
-    );
+    assert_eq!(cluster.submit_with_retries(&["SET", "a", &"x".repeat(1_000_000)]), Value::ok());
+    assert_eq!(cluster.submit_with_retries(&["STRLEN", "a"]), Value::Integer(1_000_000));
     // These replies do not fit into a socket's buffer, so the server must send them in several writes.
     let mut client = cluster.leader_client();
-    client
-        .send(&request(&["GET", "a"]).repeat(20))
-        .expect("it is read");
+    client.send(&request(&["GET", "a"]).repeat(20)).expect("it is read");
     for _ in 0..20 {
         assert_eq!(client.read().expect("a reply").text().len(), 1_000_000);
     }
@@ -61,25 +53,14 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
         let is_refused = cluster.log(0).contains("invalid peer certificate");
         (is_refused && cluster.log(2).contains("received fatal alert")).then_some(())
     });
-    assert!(
-        !cluster
-            .log(2)
-            .lines()
-            .skip_while(|line| !line.contains("ending"))
-            .any(|line| line.contains("linked to"))
-    );
+    assert!(!cluster.log(2).lines().skip_while(|line| !line.contains("ending")).any(|line| line.contains("linked to")));
     assert!(cluster.log(2).contains("not signed by an authority"));
     assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
 }
 
 /// The options for the files that [`Authority::issue`] writes.
 fn tls_options(directory: &Path) -> Vec<String> {
-    let option = |name| {
-        [
-            format!("--tls-{name}"),
-            directory.join(name).display().to_string(),
-        ]
-    };
+    let option = |name| [format!("--tls-{name}"), directory.join(name).display().to_string()];
     ["cert", "key", "ca"].map(option).concat()
 }
 
@@ -94,14 +75,8 @@ fn a_certificate_that_no_member_accepts_is_refused_at_a_reload_and_at_the_start(
     type Change = fn(&mut CertificateParams);
     let flaws: [(Change, &str); 3] = [
         (|it| it.not_after = date_time_ymd(2001, 1, 1), "has expired"),
-        (
-            |it| it.extended_key_usages = vec![ClientAuth],
-            "lacks serverAuth",
-        ),
-        (
-            |it| it.extended_key_usages = vec![ServerAuth],
-            "lacks clientAuth",
-        ),
+        (|it| it.extended_key_usages = vec![ClientAuth], "lacks serverAuth"),
+        (|it| it.extended_key_usages = vec![ServerAuth], "lacks clientAuth"),
     ];
     for (count, (change, reason)) in (1..).zip(flaws) {
         authority.issue_with(directory.path(), "127.0.0.1", change);
@@ -129,9 +104,5 @@ fn a_joiner_with_a_wrong_name_in_its_certificate_is_told_so() {
     let joiner = cluster.add(free_addresses(1)[0]);
     cluster.spawn(joiner, &["--join", &cluster.address(0).to_string()]);
     assert!(!cluster.await_exit(joiner).success());
-    assert!(
-        cluster
-            .log(joiner)
-            .contains("not valid for the name 127.0.0.1")
-    );
+    assert!(cluster.log(joiner).contains("not valid for the name 127.0.0.1"));
 }

@@ -27,10 +27,7 @@ fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
     let mut lines = said.lines().map(|line| line.expect("UTF-8"));
     let first = lines.next().expect("a line");
     let directory = first.strip_prefix("3 servers, with their directories in ");
-    let directory = directory
-        .and_then(|rest| rest.strip_suffix('.'))
-        .expect("a place")
-        .to_owned();
+    let directory = directory.and_then(|rest| rest.strip_suffix('.')).expect("a place").to_owned();
     assert!(std::path::Path::new(&directory).join("3").exists());
     let connect = lines.next().expect("a line");
     assert_eq!(connect, format!("Connect: redis-cli -c -p {port}"));
@@ -43,10 +40,7 @@ fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
 
     kill_process(Pid::from_child(&program), Signal::INT).expect("it lives");
     let last = lines.last().expect("a line");
-    assert_eq!(
-        last,
-        "All servers have stopped, and their directories are removed."
-    );
+    assert_eq!(last, "All servers have stopped, and their directories are removed.");
     assert!(program.wait().expect("a child").success());
     assert!(!std::path::Path::new(&directory).exists());
     assert!(client.is_closed() && Client::connect(address).is_err());

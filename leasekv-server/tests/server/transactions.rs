@@ -82,9 +82,7 @@ fn repeat_while_leaders_are_killed(cluster: &mut Cluster, transactions: &[Transa
         let faults = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             for _ in 0..3 {
                 let before = count.load(Ordering::Relaxed);
-                wait_until("transactions are run", || {
-                    (count.load(Ordering::Relaxed) > before + 200).then_some(())
-                });
+                wait_until("transactions are run", || (count.load(Ordering::Relaxed) > before + 200).then_some(()));
                 let leader = cluster.leader();
                 cluster.kill(leader);
                 cluster.leader();
@@ -102,17 +100,16 @@ fn repeat_while_leaders_are_killed(cluster: &mut Cluster, transactions: &[Transa
 #[test]
 fn nobody_sees_half_a_transaction_even_if_leaders_are_killed() {
     let mut cluster = Cluster::start(3, &[]);
-    let see_equal =
-        |client: &mut Client, commands: &[&[&str]]| match try_transact(client, commands)? {
-            (_, Value::List(replies)) => {
-                let [.., a, b] = &replies[..] else {
-                    panic!("{replies:?}: too few replies");
-                };
-                assert_eq!(a, b);
-                Ok(true)
-            }
-            (_, other) => Err(io::Error::other(other.text())),
-        };
+    let see_equal = |client: &mut Client, commands: &[&[&str]]| match try_transact(client, commands)? {
+        (_, Value::List(replies)) => {
+            let [.., a, b] = &replies[..] else {
+                panic!("{replies:?}: too few replies");
+            };
+            assert_eq!(a, b);
+            Ok(true)
+        }
+        (_, other) => Err(io::Error::other(other.text())),
+    };
     let write = |client: &mut Client| see_equal(client, &[&["INCR", "a"], &["INCR", "b"]]);
     let read = |client: &mut Client| see_equal(client, &[&["GET", "a"], &["GET", "b"]]);
     let all: [Transaction<'_>; 6] = [&write, &write, &write, &read, &read, &read];
@@ -156,10 +153,7 @@ fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
     let count = cluster.submit_with_retries(&["GET", "count"]).text();
     let count: usize = count.parse().expect("a number");
     let (done, unknown) = (done.into_inner(), unknown.into_inner());
-    assert!(
-        (done..=done + unknown).contains(&count),
-        "{done} done, {unknown} unknown, {count} counted"
-    );
+    assert!((done..=done + unknown).contains(&count), "{done} done, {unknown} unknown, {count} counted");
 }
 
 /// `WATCH` has two limits: the total size of the watched keys is capped, and the following transaction must not contain
@@ -171,10 +165,7 @@ fn watches_have_limits() {
     let key = "x".repeat(60_000);
     assert_eq!(client.submit(&["WATCH", &key]), Value::ok());
     let refused = "ERR a client can watch keys of up to 65536 bytes until it sends EXEC or UNWATCH";
-    assert_eq!(
-        client.submit(&["WATCH", &format!("{key}y")]),
-        error(refused)
-    );
+    assert_eq!(client.submit(&["WATCH", &format!("{key}y")]), error(refused));
     // A key that is already watched takes no more room.
     let again = request(&["WATCH", "a"]).repeat(5_000);
     client.send(&again).expect("it is read");
@@ -189,8 +180,7 @@ fn watches_have_limits() {
 fn every_watch_gets_an_error_before_an_upgrade_has_ended() {
     let cluster = Cluster::start(1, &["--hold-version"]);
     let mut client = cluster.leader_client();
-    let refused =
-        "ERR 'watch' needs an upgrade of all members, and none may run with --hold-version";
+    let refused = "ERR 'watch' needs an upgrade of all members, and none may run with --hold-version";
     for _ in 0..2 {
         assert_eq!(client.submit(&["WATCH", "a"]), error(refused));
     }
@@ -202,8 +192,7 @@ fn followers_redirect_transactions_and_run_reads_if_asked() {
     cluster.submit_with_retries(&["SET", "a", "1"]);
     let leader = cluster.leader();
     let mut follower = cluster.client((leader + 1) % 3);
-    let (replies, end) =
-        try_transact(&mut follower, &[&["GET", "a"], &["SET", "{a}b", "2"]]).expect("replies");
+    let (replies, end) = try_transact(&mut follower, &[&["GET", "a"], &["SET", "{a}b", "2"]]).expect("replies");
     let moved = error(&format!("MOVED 15495 {}", cluster.address(leader)));
     assert_eq!(replies, [moved.clone(), moved]);
     assert_eq!(end, error(ABORTED));
@@ -220,10 +209,7 @@ fn reads_in_transactions_see_no_expired_keys() {
     let mut client = cluster.leader_client();
     for database in ["0", "7"] {
         assert_eq!(client.submit(&["SELECT", database]), Value::ok());
-        for commands in [
-            &[&["GET", "a"][..]][..],
-            &[&["GET", "a"], &["SET", "b", "1"]],
-        ] {
+        for commands in [&[&["GET", "a"][..]][..], &[&["GET", "a"], &["SET", "b", "1"]]] {
             assert_eq!(client.submit(&["SET", "a", "1", "PX", "30"]), Value::ok());
             std::thread::sleep(std::time::Duration::from_millis(31));
             let Value::List(replies) = transact(&mut client, commands) else {
@@ -265,11 +251,7 @@ fn a_transaction_has_limits() {
         (client.submit(&["SET", &format!("{key:?}"), &long]) == error(oom)).then_some(())
     });
     assert!(other.submit(&["EXEC"]).text().starts_with(oom));
-    assert!(
-        transact(&mut client, &[&["SET", "b", "1"]])
-            .text()
-            .starts_with(oom)
-    );
+    assert!(transact(&mut client, &[&["SET", "b", "1"]]).text().starts_with(oom));
     assert_eq!(client.submit(&["EXISTS", "b"]), Value::Integer(0));
     let freed = transact(&mut client, &[&["GET", "n"], &["FLUSHALL"]]);
     assert_eq!(freed, Value::List(vec![Value::bulk("100000"), Value::ok()]));

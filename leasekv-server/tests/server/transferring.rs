@@ -12,10 +12,7 @@ fn the_leader_moves_to_the_named_member_or_to_any_other() {
     let cluster = Cluster::with_data(3, &[]);
     for to in [0, 1, 1, 2, 0] {
         let text = cluster.run_member(&format!("transfer {}", to + 1));
-        assert!(
-            text.contains(&format!("member 000{} leads", to + 1)),
-            "{text}"
-        );
+        assert!(text.contains(&format!("member 000{} leads", to + 1)), "{text}");
         cluster.assert_works();
         assert_eq!(cluster.leader(), to);
     }
@@ -31,9 +28,7 @@ fn every_member_takes_a_failover() {
         let before = cluster.leader();
         let mut client = cluster.client((before + step) % 3);
         assert_eq!(client.submit(FAILOVER), Value::ok());
-        wait_until("another member leads", || {
-            (cluster.leader() != before).then_some(())
-        });
+        wait_until("another member leads", || (cluster.leader() != before).then_some(()));
         cluster.assert_works();
     }
     let unknown = cluster.client(0).submit(&["SENTINEL", "FAILOVER", "other"]);
@@ -44,13 +39,7 @@ fn every_member_takes_a_failover() {
 fn only_a_voter_that_responds_can_take_over() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.assert_member_fails("transfer", 1, "the only one with a vote");
-    assert!(
-        cluster
-            .client(0)
-            .submit(FAILOVER)
-            .text()
-            .starts_with("NOGOODSLAVE ")
-    );
+    assert!(cluster.client(0).submit(FAILOVER).text().starts_with("NOGOODSLAVE "));
     for id in 2..=4 {
         cluster.join();
         if id < 4 {

@@ -38,11 +38,8 @@ fn program_of(release: &str) -> PathBuf {
         .stdout(Stdio::piped())
         .spawn()
         .expect("git");
-    let unpacked = Command::new("tar")
-        .arg("x")
-        .current_dir(&directory)
-        .stdin(archive.stdout.take().expect("a pipe"))
-        .status();
+    let unpacked =
+        Command::new("tar").arg("x").current_dir(&directory).stdin(archive.stdout.take().expect("a pipe")).status();
     assert!(unpacked.expect("tar").success());
     assert!(archive.wait().expect("git").success());
     let selection: &[&str] = match release {
@@ -62,8 +59,7 @@ fn program_of(release: &str) -> PathBuf {
 
 /// Selects the binary for servers started from now on: that of `release`, or else the current build.
 fn select_binary(cluster: &mut Cluster, release: Option<&str>) {
-    let instead =
-        release.map(|it| format!("shift; set -- '{}' \"$@\"; ", program_of(it).display()));
+    let instead = release.map(|it| format!("shift; set -- '{}' \"$@\"; ", program_of(it).display()));
     cluster.set_shell_prelude(&instead.unwrap_or_default());
 }
 
@@ -92,9 +88,7 @@ fn restart_on_binary(cluster: &mut Cluster, position: usize, release: Option<&st
     cluster.submit_with_retries(&["SET", &key, &value]);
     let mut client = cluster.client(position);
     client.submit(&["READONLY"]);
-    wait_until("it has caught up", || {
-        (client.submit(&["GET", &key]) == Value::bulk(&value)).then_some(())
-    });
+    wait_until("it has caught up", || (client.submit(&["GET", &key]) == Value::bulk(&value)).then_some(()));
 }
 
 /// Appends numbers to a list until `is_over` is set, and returns the acknowledged ones.
@@ -123,20 +117,13 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
                 restart_on_binary(&mut cluster, position, release);
                 // Even an upgraded leader must refuse INCRBYFLOAT, because the members on the previous release could
                 // not apply it.
-                let reply = cluster
-                    .leader_client()
-                    .submit(&["INCRBYFLOAT", "sum", "0.5"]);
+                let reply = cluster.leader_client().submit(&["INCRBYFLOAT", "sum", "0.5"]);
                 assert!(matches!(reply, Value::Error(_)), "{reply:?}");
             }
             (0..3).for_each(|position| assert!(!cluster.log(position).contains(FORMAT_UPGRADED)));
             (0..3).for_each(|position| restart_on_binary(&mut cluster, position, None));
             for position in 0..3 {
-                wait_until("the log switches", || {
-                    cluster
-                        .log(position)
-                        .contains(FORMAT_UPGRADED)
-                        .then_some(())
-                });
+                wait_until("the log switches", || cluster.log(position).contains(FORMAT_UPGRADED).then_some(()));
             }
             let sum = cluster.submit_with_retries(&["INCRBYFLOAT", "sum", "0.5"]);
             assert_eq!(sum, Value::bulk("0.5"));
@@ -154,10 +141,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
     };
     let there: BTreeSet<String> = there.iter().map(Value::text).collect();
     let lost: Vec<&String> = acknowledged.difference(&there).collect();
-    assert!(
-        acknowledged.len() > 100 && lost.is_empty(),
-        "lost: {lost:?}"
-    );
+    assert!(acknowledged.len() > 100 && lost.is_empty(), "lost: {lost:?}");
 
     // The log format has been upgraded, so the previous release must refuse to start, and say why.
     assert!(cluster.terminate(0).success());
@@ -170,7 +154,8 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
 }
 
 /// Appends a number to a list, and counts it in a hash.
-const SCRIPT: &str = "redis.call('RPUSH', KEYS[1], ARGV[1]); redis.call('HINCRBY', KEYS[2], 'count', 1); return ARGV[1]";
+const SCRIPT: &str =
+    "redis.call('RPUSH', KEYS[1], ARGV[1]); redis.call('HINCRBY', KEYS[2], 'count', 1); return ARGV[1]";
 
 /// Sends scripts with `ONCE` until `is_over` is set, and returns their number. Each must take effect exactly once.
 fn run_scripts(addresses: &Addresses, is_over: &AtomicBool, name: &str) -> usize {
@@ -179,10 +164,7 @@ fn run_scripts(addresses: &Addresses, is_over: &AtomicBool, name: &str) -> usize
     let sent = numbers.map(|number| {
         let (token, number) = (format!("{name} {number}"), number.to_string());
         let words = ["ONCE", &token, "EVAL", SCRIPT, "2", name, &counter, &number];
-        assert_eq!(
-            addresses.submit_with_retries(&mut connection, &words),
-            Value::bulk(&number)
-        );
+        assert_eq!(addresses.submit_with_retries(&mut connection, &words), Value::bulk(&number));
     });
     sent.count()
 }
@@ -193,16 +175,8 @@ fn run_transactions(addresses: &Addresses, is_over: &AtomicBool) -> Vec<Value> {
     for number in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
         // This read finds the leader.
         addresses.submit_with_retries(&mut connection, &["LLEN", "left"]);
-        let (client, number) = (
-            connection.as_mut().expect("it has answered"),
-            number.to_string(),
-        );
-        let requests = [
-            &["MULTI"][..],
-            &["RPUSH", "left", &number],
-            &["RPUSH", "right", &number],
-            &["EXEC"],
-        ];
+        let (client, number) = (connection.as_mut().expect("it has answered"), number.to_string());
+        let requests = [&["MULTI"][..], &["RPUSH", "left", &number], &["RPUSH", "right", &number], &["EXEC"]];
         let sent = client.send(&requests.map(request).concat());
         match sent.and_then(|()| (0..4).try_fold(Value::Null, |_, _| client.read())) {
             Ok(Value::List(_)) => acknowledged.push(Value::bulk(&number)),
@@ -248,9 +222,7 @@ fn an_update_under_scripts_and_transactions_loses_nothing() {
         let scripts = names.map(|name| scope.spawn(move || run_scripts(addresses, is_over, name)));
         let transactions = scope.spawn(|| run_transactions(addresses, is_over));
         // Servers end with the thread that has started them, so the update runs on this one.
-        let updated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            update_with_a_rollback(&mut cluster)
-        }));
+        let updated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| update_with_a_rollback(&mut cluster)));
         is_over.store(true, Ordering::Relaxed);
         updated.expect("the update works");
         let counts = scripts.map(|it| it.join().expect("it works"));
@@ -258,21 +230,13 @@ fn an_update_under_scripts_and_transactions_loses_nothing() {
     });
     for (name, count) in names.into_iter().zip(counts) {
         let expected: Vec<Value> = (0..count).map(|it| Value::bulk(&it.to_string())).collect();
-        assert!(
-            count > 20 && elements(&cluster, name) == expected,
-            "{name}: {count}"
-        );
+        assert!(count > 20 && elements(&cluster, name) == expected, "{name}: {count}");
         let counted = cluster.submit_with_retries(&["HGET", &format!("{name} counter"), "count"]);
         assert_eq!(counted.text(), count.to_string());
     }
     let left = elements(&cluster, "left");
     assert!(left == elements(&cluster, "right"));
     let mut stored = left.iter();
-    assert!(
-        acknowledged.len() > 20
-            && acknowledged
-                .iter()
-                .all(|it| stored.any(|other| other == it))
-    );
+    assert!(acknowledged.len() > 20 && acknowledged.iter().all(|it| stored.any(|other| other == it)));
     cluster.run_member("verify");
 }

@@ -33,10 +33,7 @@ fn equal_members_pass_while_clients_write() {
         outputs
     });
     for text in outputs.map(|it| it.expect("it passes")) {
-        assert!(
-            text.contains("member 0004 at") && text.contains("the same keys"),
-            "{text}"
-        );
+        assert!(text.contains("member 0004 at") && text.contains("the same keys"), "{text}");
     }
     cluster.kill(3);
     let expected = format!("0004 at {} was NOT COMPARED", cluster.address(3));
@@ -57,22 +54,11 @@ fn a_member_that_differs_is_named_with_the_key() {
     }
     let with_copy = |line: String| {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-        let output = command
-            .args(line.split(' '))
-            .arg("--data")
-            .arg(copy.path())
-            .output();
+        let output = command.args(line.split(' ')).arg("--data").arg(copy.path()).output();
         String::from_utf8_lossy(&output.expect("it runs").stderr).into_owned()
     };
-    let index = (1..1_000)
-        .find(|index| with_copy(format!("--dump --skip-entry {index}")).contains("\"new\""));
-    assert_eq!(
-        with_copy(format!(
-            "member recover --force --skip-entry {}",
-            index.expect("the entry")
-        )),
-        ""
-    );
+    let index = (1..1_000).find(|index| with_copy(format!("--dump --skip-entry {index}")).contains("\"new\""));
+    assert_eq!(with_copy(format!("member recover --force --skip-entry {}", index.expect("the entry"))), "");
     for file in fs::read_dir(copy.path()).expect("a directory").flatten() {
         if file.file_name().to_string_lossy().starts_with("snapshot-") {
             fs::copy(file.path(), cluster.data_dir(1).join(file.file_name())).expect("a file");
@@ -83,14 +69,8 @@ fn a_member_that_differs_is_named_with_the_key() {
     let line = format!("verify --at {}", cluster.running_addresses());
     let text = run_with_status(&mut member_command(&line), 1);
     assert_eq!(text.matches("DIFFERS").count(), 1, "{text}");
-    assert!(
-        text.contains(&format!("0002 at {} DIFFERS", cluster.address(1))),
-        "{text}"
-    );
-    assert!(
-        text.contains(r#""odd\nkey" in database 0"#) && !text.contains("first"),
-        "{text}"
-    );
+    assert!(text.contains(&format!("0002 at {} DIFFERS", cluster.address(1))), "{text}");
+    assert!(text.contains(r#""odd\nkey" in database 0"#) && !text.contains("first"), "{text}");
 
     cluster.kill(1);
     cluster.join();
@@ -102,8 +82,8 @@ fn a_member_that_differs_is_named_with_the_key() {
 fn members_are_compared_with_a_password_and_tls() {
     let (directory, authority) = (tempfile::tempdir().expect("a directory"), Authority::new());
     authority.issue(directory.path(), "127.0.0.1");
-    let [cert, key, ca, password] = ["cert", "key", "ca", "password"]
-        .map(|name| directory.path().join(name).display().to_string());
+    let [cert, key, ca, password] =
+        ["cert", "key", "ca", "password"].map(|name| directory.path().join(name).display().to_string());
     fs::write(&password, "secret").expect("a file");
     let client = format!("--tls-ca {ca} --password-file {password}");
     let options = format!("{client} --tls-cert {cert} --tls-key {key}");

@@ -41,11 +41,7 @@ fn main() -> ExitCode {
     for test in TESTS {
         for mistake in MISTAKES {
             let simulated = play(test, mistake, &["--virtual", "--seeds", "100"]);
-            let real = play(
-                test,
-                mistake,
-                &["--runs", &runs.to_string(), "--jobs", "10"],
-            );
+            let real = play(test, mistake, &["--runs", &runs.to_string(), "--jobs", "10"]);
             let (simulated, real) = match (simulated, real) {
                 (Ok(simulated), Ok(real)) => (simulated, real),
                 (Err(error), _) | (_, Err(error)) => {
@@ -91,8 +87,7 @@ fn play(test: &str, mistake: &str, extra_args: &[&str]) -> Result<Runs, String> 
         .current_dir(&folder)
         .output()
         .map_err(|error| error.to_string())?;
-    let results = std::fs::read_to_string(&json)
-        .map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
+    let results = std::fs::read_to_string(&json).map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
     let mut causes: BTreeMap<String, usize> = BTreeMap::new();
     let (mut count, mut failed) = (0, 0);
     for line in results.lines() {
@@ -107,11 +102,7 @@ fn play(test: &str, mistake: &str, extra_args: &[&str]) -> Result<Runs, String> 
         *causes.entry(cause.to_owned()).or_default() += 1;
     }
     let most = causes.into_iter().max_by_key(|(_, runs)| *runs);
-    Ok(Runs {
-        count,
-        failed,
-        cause: most.map_or_else(|| "-".to_owned(), |(cause, _)| cause),
-    })
+    Ok(Runs { count, failed, cause: most.map_or_else(|| "-".to_owned(), |(cause, _)| cause) })
 }
 
 /// The 95 % Wilson confidence interval for the failure rate.

@@ -27,10 +27,7 @@ pub struct FailedRun {
 pub fn rerun_commands(sweeps: &[Sweep]) -> String {
     let mut text = String::new();
     for sweep in sweeps {
-        let failed = sweep
-            .samples
-            .iter()
-            .filter(|sample| !sample.passed || sample.violation.is_some());
+        let failed = sweep.samples.iter().filter(|sample| !sample.passed || sample.violation.is_some());
         let seeds: Vec<String> = failed.map(|sample| sample.seed.to_string()).collect();
         if !seeds.is_empty() {
             let shown = &seeds[..seeds.len().min(MAX_SEEDS)];
@@ -57,16 +54,9 @@ pub fn check_reproducible(
     settings: RunSettings<'_>,
     context: &mut RunContext<'_>,
 ) -> Result<String, String> {
-    let settings = RunSettings {
-        show_notes: false,
-        show_output: false,
-        ..settings
-    };
+    let settings = RunSettings { show_notes: false, show_output: false, ..settings };
     let key = |task: &Task| (task.config.name.clone(), task.seed);
-    let before: HashMap<_, u64> = failed
-        .iter()
-        .map(|run| (key(&run.task), run.digest))
-        .collect();
+    let before: HashMap<_, u64> = failed.iter().map(|run| (key(&run.task), run.digest)).collect();
     let tasks = failed.into_iter().map(|run| run.task).collect();
     let mut text = String::new();
     run_all(tasks, settings, context, |_, finished| {

@@ -27,39 +27,15 @@ const USAGES: [&str; 5] = [
 /// The examples in `--help`: arguments, and what they do.
 const EXAMPLES: [(&str, &str); 10] = [
     ("simple-1", "one test of the course"),
-    (
-        "-r ./3700kvstore -s advanced-4",
-        "another replica, its output not shown",
-    ),
-    (
-        "all --json results.jsonl",
-        "the seventeen tests of the course",
-    ),
-    (
-        "all --jobs 9",
-        "the same, nine at a time, in a minute and a half",
-    ),
+    ("-r ./3700kvstore -s advanced-4", "another replica, its output not shown"),
+    ("all --json results.jsonl", "the seventeen tests of the course"),
+    ("all --jobs 9", "the same, nine at a time, in a minute and a half"),
     ("crash-3 --runs 20 --jobs 8", "how often what fails"),
-    (
-        "all --virtual --seeds 1000",
-        "a thousand runs of each test in virtual time",
-    ),
-    (
-        "crash-3 --report crash-3.html",
-        "a page that shows what happened",
-    ),
-    (
-        "all --virtual --json - | jq .metrics",
-        "`-` is the standard output, or input",
-    ),
-    (
-        "--check history.jsonl",
-        "whether what clients saw is linearizable",
-    ),
-    (
-        "--disk /var/lib/leasekv/0001",
-        "what is in a replica's directory",
-    ),
+    ("all --virtual --seeds 1000", "a thousand runs of each test in virtual time"),
+    ("crash-3 --report crash-3.html", "a page that shows what happened"),
+    ("all --virtual --json - | jq .metrics", "`-` is the standard output, or input"),
+    ("--check history.jsonl", "whether what clients saw is linearizable"),
+    ("--disk /var/lib/leasekv/0001", "what is in a replica's directory"),
 ];
 
 const STATUSES: &str = "\
@@ -70,9 +46,7 @@ With --check: 0 linearizable, 1 not, 2 not a history, 3 too hard to decide. With
 
 fn usage() -> String {
     let program = replay::program();
-    USAGES
-        .map(|arguments| format!("{program} {arguments}"))
-        .join("\n       ")
+    USAGES.map(|arguments| format!("{program} {arguments}")).join("\n       ")
 }
 
 fn examples() -> String {
@@ -266,10 +240,7 @@ mod tests {
     #[test]
     fn the_examples_are_explained_in_one_column() {
         let text = examples();
-        let column = |what| {
-            text.lines()
-                .find_map(|line| line.find(&format!("  {what}")))
-        };
+        let column = |what| text.lines().find_map(|line| line.find(&format!("  {what}")));
         let columns = EXAMPLES.map(|(_, what)| column(what).expect(what));
         assert!(columns.iter().all(|it| *it == columns[0]), "{text}");
     }

@@ -31,10 +31,7 @@ impl Baseline {
     ///
     /// An error message in one line that names the file.
     pub fn read(path: &Path) -> Result<Baseline, String> {
-        Ok(Baseline {
-            path: path.to_owned(),
-            sweeps: read(&[path])?,
-        })
+        Ok(Baseline { path: path.to_owned(), sweeps: read(&[path])? })
     }
 
     /// Compares new results with the earlier ones.
@@ -56,9 +53,7 @@ pub fn read(files: &[impl AsRef<Path>]) -> Result<Vec<Sweep>, String> {
     let mut played = RunResults::default();
     for path in files {
         let path = path.as_ref();
-        played
-            .read(input::open(path)?)
-            .map_err(|what| format!("{}: {what}", input::name(path)))?;
+        played.read(input::open(path)?).map_err(|what| format!("{}: {what}", input::name(path)))?;
     }
     Ok(played.sweeps)
 }

@@ -42,9 +42,7 @@ impl Summary<'_> {
         let failed: usize = self.sweeps.iter().map(Sweep::failed).sum();
         let seconds = self.took.as_secs_f64();
         let violations = self.violations();
-        format!(
-            "{interrupted}{runs} runs in {seconds:.1} s, {failed} failed, {violations} with a violation.\n"
-        )
+        format!("{interrupted}{runs} runs in {seconds:.1} s, {failed} failed, {violations} with a violation.\n")
     }
 
     /// Writes the HTML page, unless there were no runs.
@@ -67,11 +65,7 @@ impl Summary<'_> {
         }
         if let Some((target, points)) = grades.gradescope {
             let note = match self.was_interrupted {
-                true => format!(
-                    "Interrupted after {} of {} runs.",
-                    self.runs(),
-                    self.planned
-                ),
+                true => format!("Interrupted after {} of {} runs.", self.runs(), self.planned),
                 false => String::new(),
             };
             let file = gradescope::results(self.sweeps, &points, self.took, &note);

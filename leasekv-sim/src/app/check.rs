@@ -40,10 +40,8 @@ pub fn check_file(path: &Path, to: &mut impl Write) -> Result<u8, String> {
             (LINEARIZABLE, verdict, String::new())
         }
         Outcome::Violation(violation) => {
-            let mut verdict = format!(
-                "not linearizable, {operations} operations, violated keys: {}",
-                violation.violated_keys
-            );
+            let mut verdict =
+                format!("not linearizable, {operations} operations, violated keys: {}", violation.violated_keys);
             if violation.undecided_keys > 0 {
                 verdict += &format!(", too hard to decide: {}", violation.undecided_keys);
             }

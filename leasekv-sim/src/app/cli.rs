@@ -40,14 +40,10 @@ const PIPE_CLOSED: u8 = 141;
 /// Runs the simulator. If the binary was invoked under the name `leasekv`, it acts as a replica instead.
 pub fn main() -> ExitCode {
     let called = std::env::args_os().next();
-    if called.is_some_and(|path| Path::new(&path).file_name() == Some(OsStr::new(BUILT_IN_REPLICA)))
-    {
+    if called.is_some_and(|path| Path::new(&path).file_name() == Some(OsStr::new(BUILT_IN_REPLICA))) {
         return leasekv::course::program::main();
     }
-    if std::env::args_os()
-        .nth(1)
-        .is_some_and(|first| first == watchdog::ARGUMENT)
-    {
+    if std::env::args_os().nth(1).is_some_and(|first| first == watchdog::ARGUMENT) {
         let tag = std::env::args_os().nth(2);
         let tag = tag.and_then(|text| ProcessTag::parse(text.to_str()?));
         return match watchdog::watch(tag.as_ref()) {
@@ -94,24 +90,15 @@ fn run(options: &Options) -> Result<u8, String> {
             return Err(format!("{path}: --from and --report need a file each"));
         }
         let mut written = Written::default();
-        written.note(
-            "report",
-            Ok(trace_files::trace_to_page(from, report, &options.term_key)?),
-        );
+        written.note("report", Ok(trace_files::trace_to_page(from, report, &options.term_key)?));
         // The report has been written, so a failure to print this confirmation does not matter.
         let _ = std::io::stdout().write_all(written.summary().as_bytes());
         return Ok(0);
     }
     if !options.merge.is_empty() {
-        return Ok(status(&merge::merge(
-            &options.merge,
-            batch_outputs(options)?,
-        )?));
+        return Ok(status(&merge::merge(&options.merge, batch_outputs(options)?)?));
     }
-    let is_series = options
-        .seeds
-        .as_ref()
-        .is_some_and(|seeds| seeds.count() > 1);
+    let is_series = options.seeds.as_ref().is_some_and(|seeds| seeds.count() > 1);
     if is_series && options.history.is_some() {
         return Err("--history needs a single seed".to_owned());
     }

@@ -40,9 +40,7 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<FoundConfig, String
     named.push(".json");
     let mut candidates = vec![test.to_owned()];
     candidates.extend(search_directory.parent().map(|parent| parent.join(test)));
-    for directory in
-        std::iter::once(search_directory.to_owned()).chain(subdirectories(search_directory))
-    {
+    for directory in std::iter::once(search_directory.to_owned()).chain(subdirectories(search_directory)) {
         candidates.extend([directory.join(test), directory.join(&named)]);
     }
     if let Some(file) = candidates.into_iter().find(|candidate| candidate.is_file()) {
@@ -73,19 +71,13 @@ pub fn of_suite(name: &str, directory: Option<&Path>) -> Result<FoundConfig, Str
 }
 
 fn read(file: &Path) -> Result<FoundConfig, String> {
-    Ok(FoundConfig {
-        config: Config::load(file).map_err(|error| error.to_string())?,
-        display_name: input::name(file),
-    })
+    Ok(FoundConfig { config: Config::load(file).map_err(|error| error.to_string())?, display_name: input::name(file) })
 }
 
 fn parse(found: &BuiltIn) -> Result<FoundConfig, String> {
     let (_, name) = found.group_and_name();
     let config = Config::parse(found.text.as_bytes(), found.path, name.to_owned());
-    Ok(FoundConfig {
-        config: config.map_err(|error| error.to_string())?,
-        display_name: found.path.to_owned(),
-    })
+    Ok(FoundConfig { config: config.map_err(|error| error.to_string())?, display_name: found.path.to_owned() })
 }
 
 /// Returns the built-in config for a TEST argument such as `chaos`, `extra/chaos` or `configs/extra/chaos.json`.
@@ -101,10 +93,7 @@ fn built_in(test: &Path) -> Option<&'static BuiltIn> {
 
 fn subdirectories(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut found: Vec<PathBuf> = entries
-        .map(|entry| entry.path())
-        .filter(|path| path.is_dir())
-        .collect();
+    let mut found: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
     found.sort();
     found
 }
@@ -145,10 +134,7 @@ fn unknown(test: &Path, names: &Names) -> String {
         false => strsim::damerau_levenshtein(&name, other),
     };
     let all = names.values().flatten().map(String::as_str);
-    let nearest = std::iter::once("all")
-        .chain(all)
-        .min_by_key(near)
-        .filter(|it| near(it) <= MAX_TYPOS);
+    let nearest = std::iter::once("all").chain(all).min_by_key(near).filter(|it| near(it) <= MAX_TYPOS);
     let hint = nearest.map_or_else(String::new, |it| format!("; did you mean {it}?"));
     let mut text = format!("{}: there is no such config{hint}\n  all", test.display());
     for (group, names) in names {
@@ -169,23 +155,11 @@ mod tests {
     #[test]
     fn a_built_in_config_has_the_names_of_its_file() {
         let path = |test: &str| built_in(Path::new(test)).map(|config| config.path);
-        for test in [
-            "chaos",
-            "chaos.json",
-            "extra/chaos",
-            "configs/extra/chaos.json",
-        ] {
+        for test in ["chaos", "chaos.json", "extra/chaos", "configs/extra/chaos.json"] {
             assert_eq!(path(test), Some("extra/chaos"), "{test}");
         }
         assert_eq!(path("configs/simple-1.json"), Some("simple-1"));
-        for test in [
-            "",
-            "configs",
-            "extra",
-            "chaos.txt",
-            "other/chaos",
-            "start/chaos",
-        ] {
+        for test in ["", "configs", "extra", "chaos.txt", "other/chaos", "start/chaos"] {
             assert_eq!(path(test), None, "{test}");
         }
     }

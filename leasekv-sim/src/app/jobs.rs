@@ -99,16 +99,10 @@ pub fn run_all(
             let (queue, start_lock, sender) = (&queue, &start_lock, sender.clone());
             let work = move || {
                 let (mut signals, mut terminal) = (signals, terminal);
-                let mut context = RunContext {
-                    watchdog,
-                    signals: &mut signals,
-                    terminal: &mut terminal,
-                };
+                let mut context = RunContext { watchdog, signals: &mut signals, terminal: &mut terminal };
                 run_worker(queue, start_lock, settings, &mut context, &sender);
             };
-            let started = thread::Builder::new()
-                .name("run".to_owned())
-                .spawn_scoped(scope, work);
+            let started = thread::Builder::new().name("run".to_owned()).spawn_scoped(scope, work);
             started.map_err(|error| format!("a thread does not start: {error}"))?;
         }
         drop(sender);
@@ -241,14 +235,5 @@ fn run_one(
         std::mem::take(&mut task.trace_files).save(&compiled, &mut written);
         trace = keep.then_some(compiled);
     }
-    Ok(FinishedRun {
-        task,
-        report,
-        broken_invariant,
-        aborted,
-        violations,
-        circumstances,
-        written,
-        trace,
-    })
+    Ok(FinishedRun { task, report, broken_invariant, aborted, violations, circumstances, written, trace })
 }

@@ -31,18 +31,12 @@ pub fn merge(files: &[PathBuf], outputs: BatchOutputs) -> Result<Outcome, String
         }
     }
     let planned = sweeps.iter().map(|sweep| sweep.samples.len() as u64).sum();
-    let batch = Summary {
-        sweeps: &sweeps,
-        planned,
-        took: started.elapsed(),
-        was_interrupted: false,
-    };
+    let batch = Summary { sweeps: &sweeps, planned, took: started.elapsed(), was_interrupted: false };
     let mut outcome = report_summary(&batch, outputs, None, Written::default());
     // One failed run fails the whole batch, unless it is a run of the built-in replica in virtual time.
     // `report_summary` looks only for safety violations and regressions, so check for failed runs here.
     let mut failed = sweeps.iter().filter(|sweep| sweep.failed() > 0);
-    if failed.any(|sweep| !sweep.run_mode.is_virtual || replay::names_other_replica(&sweep.command))
-    {
+    if failed.any(|sweep| !sweep.run_mode.is_virtual || replay::names_other_replica(&sweep.command)) {
         outcome.status = BatchStatus::Failed;
     }
     Ok(outcome)

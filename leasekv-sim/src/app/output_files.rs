@@ -37,16 +37,12 @@ impl OutputFile {
             Ok(it) if it.is_file() => File::options().write(true).open(path).map(|_| None),
             Ok(_) => File::create(path).map(Some),
         };
-        let opened =
-            opened.map_err(|error| format!("{} cannot be written: {error}", path.display()))?;
+        let opened = opened.map_err(|error| format!("{} cannot be written: {error}", path.display()))?;
         let path = match input::is_stdio(path) {
             true => Path::new("standard output"),
             false => path,
         };
-        Ok(OutputFile {
-            path: path.to_owned(),
-            opened,
-        })
+        Ok(OutputFile { path: path.to_owned(), opened })
     }
 
     /// Creates the file, or empties an existing one.
@@ -55,9 +51,7 @@ impl OutputFile {
     ///
     /// If the file cannot be opened for writing.
     pub fn open(&mut self) -> io::Result<File> {
-        self.opened
-            .take()
-            .map_or_else(|| File::create(&self.path), Ok)
+        self.opened.take().map_or_else(|| File::create(&self.path), Ok)
     }
 
     /// Writes the file, and returns its path. Returns `None` for a special file such as a pipe.
@@ -104,12 +98,7 @@ pub struct IncrementalFile {
 impl IncrementalFile {
     /// Wraps `target`. The file is not created until the first write.
     pub fn new(target: OutputFile) -> IncrementalFile {
-        IncrementalFile {
-            is_file: target.opened.is_none(),
-            target,
-            file: None,
-            is_broken: false,
-        }
+        IncrementalFile { is_file: target.opened.is_none(), target, file: None, is_broken: false }
     }
 
     /// Appends `lines`, which must end with a newline. A write error is recorded in `written`.
@@ -195,11 +184,7 @@ pub fn are_same(one: &Path, other: &Path) -> bool {
     let resolved = |path: &Path| -> Option<PathBuf> {
         std::fs::canonicalize(path).ok().or_else(|| {
             let path = std::path::absolute(path).ok()?;
-            Some(
-                std::fs::canonicalize(path.parent()?)
-                    .ok()?
-                    .join(path.file_name()?),
-            )
+            Some(std::fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
         })
     };
     one == other || resolved(one).is_some_and(|path| resolved(other) == Some(path))

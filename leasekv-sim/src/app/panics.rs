@@ -44,10 +44,7 @@ mod tests {
     #[test]
     fn a_caught_panic_says_what_and_where_and_others_are_none_of_ours() {
         let said = catch(|| -> u32 { panic!("no {}", "way") }).expect_err("it panics");
-        assert!(
-            said.contains("panics.rs") && said.contains("no way"),
-            "{said}"
-        );
+        assert!(said.contains("panics.rs") && said.contains("no way"), "{said}");
         assert_eq!(catch(|| 7), Ok(7));
         // `catch` affects only its own thread. A panic on another thread is handled as usual.
         let inside = catch(|| {

@@ -28,8 +28,7 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let ReplicaMode::Embedded(options) = &plan.replicas else {
         return Err("only embedded replicas can be swept".to_owned());
     };
-    let signals =
-        Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
+    let signals = Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
     let threads = rayon::ThreadPoolBuilder::new()
         .num_threads(plan.jobs)
         .thread_name(|_| "run".to_owned())
@@ -47,23 +46,10 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let mut sweeps = Vec::with_capacity(plan.tasks.len());
     for mut task in plan.tasks {
         bar.set_prefix(task.config.name.clone());
-        let way = RunMode {
-            is_virtual: true,
-            jobs: 1,
-        };
+        let way = RunMode { is_virtual: true, jobs: 1 };
         let mut swept = Sweep::new(&task.config, task.command(&plan.replicas), way);
         let keep_json = json.is_some();
-        swept.samples = threads.install(|| {
-            play(
-                &task,
-                &swept.command,
-                options,
-                seeds,
-                keep_json,
-                &bar,
-                &signals,
-            )
-        });
+        swept.samples = threads.install(|| play(&task, &swept.command, options, seeds, keep_json, &bar, &signals));
         if let Some(json) = &mut json {
             let lines = swept.samples.iter_mut().filter_map(|it| it.json.take());
             json.append(&lines.collect::<String>(), &mut written);
@@ -79,29 +65,15 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
         json.close("results", &mut written);
     }
     let signal = signals.stop_signal();
-    let batch = Summary {
-        sweeps: &sweeps,
-        planned: runs,
-        took: started.elapsed(),
-        was_interrupted: signal.is_some(),
-    };
+    let batch = Summary { sweeps: &sweeps, planned: runs, took: started.elapsed(), was_interrupted: signal.is_some() };
     Ok(report_summary(&batch, outputs, signal, written))
 }
 
 /// Reports the results of many runs: prints tables, writes the HTML page, and compares the results with a baseline. If
 /// the page cannot be written, the rest is still reported.
-pub fn report_summary(
-    batch: &Summary<'_>,
-    outputs: BatchOutputs,
-    signal: Option<u8>,
-    mut written: Written,
-) -> Outcome {
+pub fn report_summary(batch: &Summary<'_>, outputs: BatchOutputs, signal: Option<u8>, mut written: Written) -> Outcome {
     let failures: String = batch.sweeps.iter().map(summary::failures).collect();
-    let mut text = format!(
-        "{}\n{failures}{}",
-        summary::tables(batch.sweeps),
-        batch.last_line()
-    );
+    let mut text = format!("{}\n{failures}{}", summary::tables(batch.sweeps), batch.last_line());
     let mut is_worse = false;
     if let Some(baseline) = outputs.baseline {
         let diff = baseline.diff(batch.sweeps);

@@ -95,9 +95,7 @@ impl Task {
         // there is such a program, the built-in replica must be selected with `--replica`.
         let own = program::chosen(None).map(|_| BUILT_IN_REPLICA);
         match replicas {
-            ReplicaMode::Embedded(options) => {
-                replay::command(&self.config_argument, own, &options.changes(), true)
-            }
+            ReplicaMode::Embedded(options) => replay::command(&self.config_argument, own, &options.changes(), true),
             ReplicaMode::Python(program, machine) => {
                 let shown = program::display_path(program);
                 let slow = match machine {
@@ -191,11 +189,7 @@ impl ReplicaMode {
     pub fn description(&self) -> String {
         let built_in = format!("the built-in replica {BUILT_IN_REPLICA}");
         match self {
-            ReplicaMode::Processes(program)
-                if program::simulator_path().as_ref() == Ok(program) =>
-            {
-                built_in
-            }
+            ReplicaMode::Processes(program) if program::simulator_path().as_ref() == Ok(program) => built_in,
             ReplicaMode::Processes(program) => program::display_path(program),
             ReplicaMode::Python(program, _) => {
                 format!("{} in virtual time", program::display_path(program))

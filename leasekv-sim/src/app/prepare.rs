@@ -31,22 +31,13 @@ const MAX_POINTS_BYTES: u64 = 1 << 20;
 pub fn plan(options: &Options) -> Result<Plan, String> {
     let test = options.test.as_deref().unwrap_or(Path::new(""));
     let is_suite = test.as_os_str() == "all";
-    let mut tasks = if is_suite {
-        all_tasks(options)?
-    } else {
-        vec![single_task(test, options)?]
-    };
+    let mut tasks = if is_suite { all_tasks(options)? } else { vec![single_task(test, options)?] };
     let replicas = replicas(options)?;
     if !matches!(replicas, ReplicaMode::Embedded(_)) {
-        tasks
-            .iter()
-            .try_for_each(|task| refuse_disks(&task.config))?;
+        tasks.iter().try_for_each(|task| refuse_disks(&task.config))?;
     }
     let is_embedded = matches!(replicas, ReplicaMode::Embedded(_));
-    let is_series = options
-        .seeds
-        .as_ref()
-        .is_some_and(|seeds| seeds.count() > 1);
+    let is_series = options.seeds.as_ref().is_some_and(|seeds| seeds.count() > 1);
     let is_repeated = options.runs.is_some() || (is_series && !is_embedded);
     let is_sweep = is_repeated || (options.seeds.is_some() && is_embedded);
     let of_task = |path: &PathBuf, task: &Task| match is_suite {
@@ -65,27 +56,15 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         ("--junit", options.junit.as_ref()),
     ];
     let is_piped = |path: &&PathBuf| is_suite && input::is_stdio(path);
-    if let Some((name, _)) = per_task
-        .iter()
-        .find(|(_, path)| path.as_ref().is_some_and(is_piped))
-    {
-        return Err(format!(
-            "{name} -: `all` writes a file for each test, so it needs a file's name"
-        ));
+    if let Some((name, _)) = per_task.iter().find(|(_, path)| path.as_ref().is_some_and(is_piped)) {
+        return Err(format!("{name} -: `all` writes a file for each test, so it needs a file's name"));
     }
     for task in &tasks {
-        let wanted = per_task
-            .iter()
-            .filter_map(|&(name, path)| Some((name, of_task(path?, task))));
-        let once = once
-            .iter()
-            .filter_map(|&(name, path)| Some((name, path?.clone())));
+        let wanted = per_task.iter().filter_map(|&(name, path)| Some((name, of_task(path?, task))));
+        let once = once.iter().filter_map(|&(name, path)| Some((name, path?.clone())));
         refuse_same_file(&once.chain(wanted).collect::<Vec<_>>())?;
     }
-    let outputs = BatchOutputs {
-        report: check_writable(once[1].1)?,
-        ..batch_outputs_with(options, false)?
-    };
+    let outputs = BatchOutputs { report: check_writable(once[1].1)?, ..batch_outputs_with(options, false)? };
     if let Some((_, points)) = &outputs.grades.gradescope {
         for task in &tasks {
             points.of(&task.config.name)?;
@@ -95,32 +74,19 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         let [history, trace, report] =
             per_task.map(|(_, path)| check_writable(path.map(|path| of_task(path, task)).as_ref()));
         task.history = history?;
-        task.trace_files = TraceFiles {
-            trace: trace?,
-            report: report?,
-            term_key: options.term_key.clone(),
-        };
+        task.trace_files = TraceFiles { trace: trace?, report: report?, term_key: options.term_key.clone() };
     }
     let tasks = match (&options.seeds, options.runs) {
         (Some(seeds), _) if is_embedded || seeds.count() == 1 => {
             // Do not plan a separate task for each seed: either there is only one seed, or the replicas are embedded,
             // and `perform::run` itself loops over all seeds of a config.
             let first = seeds.iter().next();
-            tasks
-                .iter_mut()
-                .for_each(|task| task.seed = first.unwrap_or(task.seed));
+            tasks.iter_mut().for_each(|task| task.seed = first.unwrap_or(task.seed));
             tasks
         }
-        (Some(seeds), _) => tasks
-            .iter()
-            .flat_map(|task| seeds.iter().map(|seed| task.with_seed(seed)))
-            .collect(),
+        (Some(seeds), _) => tasks.iter().flat_map(|task| seeds.iter().map(|seed| task.with_seed(seed))).collect(),
         (None, Some(runs)) => (0..runs)
-            .flat_map(|run| {
-                tasks
-                    .iter()
-                    .map(move |task| task.with_seed(task.seed.wrapping_add(run)))
-            })
+            .flat_map(|run| tasks.iter().map(move |task| task.with_seed(task.seed.wrapping_add(run))))
             .collect(),
         (None, None) => tasks,
     };
@@ -154,11 +120,7 @@ pub fn batch_outputs(options: &Options) -> Result<BatchOutputs, String> {
 }
 
 fn batch_outputs_with(options: &Options, with_report: bool) -> Result<BatchOutputs, String> {
-    let baseline = options
-        .baseline
-        .as_deref()
-        .map(Baseline::read)
-        .transpose()?;
+    let baseline = options.baseline.as_deref().map(Baseline::read).transpose()?;
     Ok(BatchOutputs {
         json: check_writable(options.json.as_ref())?,
         report: check_writable(options.report.as_ref().filter(|_| with_report))?,
@@ -177,16 +139,13 @@ fn points(options: &Options) -> Result<Points, String> {
     };
     let wrong = |what: String| format!("{}: {what}", input::name(path));
     let mut text = Vec::new();
-    let read = input::open(path)?
-        .take(MAX_POINTS_BYTES)
-        .read_to_end(&mut text);
+    let read = input::open(path)?.take(MAX_POINTS_BYTES).read_to_end(&mut text);
     read.map_err(|error| wrong(error.to_string()))?;
     Points::read(&text).map_err(wrong)
 }
 
 fn check_writable(path: Option<&PathBuf>) -> Result<Option<OutputFile>, String> {
-    path.map(|path| OutputFile::check_writable(path))
-        .transpose()
+    path.map(|path| OutputFile::check_writable(path)).transpose()
 }
 
 /// Returns an error if two options name the same file.
@@ -259,12 +218,7 @@ fn single_task(test: &Path, options: &Options) -> Result<Task, String> {
     Ok(task(None, found, &test.to_string_lossy(), options.seed))
 }
 
-fn task(
-    test: Option<&'static Test>,
-    found: FoundConfig,
-    config_argument: &str,
-    seed: Option<u64>,
-) -> Task {
+fn task(test: Option<&'static Test>, found: FoundConfig, config_argument: &str, seed: Option<u64>) -> Task {
     // Keep random seeds to 32 bits, so that they are short enough to retype.
     let drawn = || u64::from(rand::random::<u32>());
     Task {

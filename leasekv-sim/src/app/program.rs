@@ -40,14 +40,12 @@ pub fn in_directory(directory: &Path) -> Option<PathBuf> {
 ///
 /// If the operating system cannot report the path.
 pub fn simulator_path() -> Result<PathBuf, String> {
-    std::env::current_exe()
-        .map_err(|error| format!("the simulator does not find its own program: {error}"))
+    std::env::current_exe().map_err(|error| format!("the simulator does not find its own program: {error}"))
 }
 
 /// Whether `program` is one of this project's executables: the running simulator, or `leasekv` in the same directory.
 pub fn is_own(program: &Path) -> bool {
-    simulator_path()
-        .is_ok_and(|own| own == program || own.with_file_name(BUILT_IN_REPLICA) == program)
+    simulator_path().is_ok_and(|own| own == program || own.with_file_name(BUILT_IN_REPLICA) == program)
 }
 
 /// Formats a program's path for display. A path inside the current directory becomes relative.
@@ -77,9 +75,7 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
         return Err(wrong("not a program file".to_owned()));
     }
     if metadata.permissions().mode() & 0o111 == 0 {
-        return Err(wrong(format!(
-            "not executable; chmod +x {shown} makes it so"
-        )));
+        return Err(wrong(format!("not executable; chmod +x {shown} makes it so")));
     }
     if metadata.len() == 0 {
         return Err(wrong("an empty file".to_owned()));
@@ -135,9 +131,7 @@ fn check_shebang(head: &[u8]) -> Result<(), String> {
         ));
     }
     let Some(interpreter) = line.strip_prefix("#!") else {
-        return Err(format!(
-            "{PYTHON}, or name the interpreter of another language"
-        ));
+        return Err(format!("{PYTHON}, or name the interpreter of another language"));
     };
     if let Some(line) = line.strip_suffix('\r') {
         return Err(format!(
@@ -152,9 +146,7 @@ fn check_shebang(head: &[u8]) -> Result<(), String> {
         }
     };
     let interpreter = interpreter.trim();
-    let (path, argument) = interpreter
-        .split_once(char::is_whitespace)
-        .unwrap_or((interpreter, ""));
+    let (path, argument) = interpreter.split_once(char::is_whitespace).unwrap_or((interpreter, ""));
     if !Path::new(path).exists() {
         return Err(missing(path));
     }
@@ -185,52 +177,27 @@ mod tests {
     #[test]
     fn the_beginning_of_a_program_tells_whether_it_can_be_started() {
         let wrong = |start: &str| check_shebang(start.as_bytes()).err().unwrap_or_default();
-        for good in [
-            "",
-            "\x7fELF\0",
-            "#!/bin/sh\n\r",
-            "#! /bin/sh -e\n",
-            "#!/usr/bin/env sh\nx",
-            "#!/usr/bin/env -S sh -e",
-        ] {
+        for good in
+            ["", "\x7fELF\0", "#!/bin/sh\n\r", "#! /bin/sh -e\n", "#!/usr/bin/env sh\nx", "#!/usr/bin/env -S sh -e"]
+        {
             assert_eq!(wrong(good), "", "{good:?}");
         }
         let python = "the first line must be `#!/usr/bin/env python3`";
-        for bad in [
-            "import socket\n",
-            "\n#!/usr/bin/env python3\n",
-            "\u{feff}import socket",
-        ] {
+        for bad in ["import socket\n", "\n#!/usr/bin/env python3\n", "\u{feff}import socket"] {
             let said = format!("{python}, or name the interpreter of another language");
             assert_eq!(wrong(bad), said, "{bad:?}");
         }
-        for bad in [
-            "#!/usr/bin/env python3\r\nimport socket\r\n",
-            "\u{feff}#!/usr/bin/env python3\r\n",
-        ] {
-            assert!(
-                wrong(bad).starts_with(&format!("{python}, without the ")),
-                "{bad:?}"
-            );
+        for bad in ["#!/usr/bin/env python3\r\nimport socket\r\n", "\u{feff}#!/usr/bin/env python3\r\n"] {
+            assert!(wrong(bad).starts_with(&format!("{python}, without the ")), "{bad:?}");
         }
-        for bad in [
-            "#!/no/python\n",
-            "#!/usr/bin/env python9\n",
-            "#!/usr/bin/env python3 -u\n",
-        ] {
+        for bad in ["#!/no/python\n", "#!/usr/bin/env python9\n", "#!/usr/bin/env python3 -u\n"] {
             let said = wrong(bad);
-            assert!(
-                said.ends_with(&format!(", which is not installed; {python}")),
-                "{said}"
-            );
+            assert!(said.ends_with(&format!(", which is not installed; {python}")), "{said}");
         }
         assert_eq!(
             wrong("#!/usr/bin/env no-such-language\n"),
             "its first line names `no-such-language`, which is not installed"
         );
-        assert_eq!(
-            check_shebang(b"\xFF\xFE#\0!\0").unwrap_err(),
-            "saved as UTF-16; save it as UTF-8"
-        );
+        assert_eq!(check_shebang(b"\xFF\xFE#\0!\0").unwrap_err(), "saved as UTF-16; save it as UTF-8");
     }
 }

@@ -21,12 +21,7 @@ pub fn program() -> String {
 /// - `config_argument`: the name or path of the run's config.
 /// - `replica`: the program under test, or `None` to leave out `-r` and use the default.
 /// - `options`: leasekv's settings, which the command passes in an environment variable.
-pub fn command(
-    config_argument: &str,
-    replica: Option<&str>,
-    options: &str,
-    is_virtual: bool,
-) -> String {
+pub fn command(config_argument: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     command_of(&program(), config_argument, replica, options, is_virtual)
 }
 
@@ -42,13 +37,7 @@ pub fn report_command(trace: &Path) -> String {
     format!("{} --from {trace} --report report.html", program())
 }
 
-fn command_of(
-    program: &str,
-    config_argument: &str,
-    replica: Option<&str>,
-    options: &str,
-    is_virtual: bool,
-) -> String {
+fn command_of(program: &str, config_argument: &str, replica: Option<&str>, options: &str, is_virtual: bool) -> String {
     let mut text = String::new();
     if !options.is_empty() {
         text.push_str(&format!("{OPTIONS_VARIABLE}={} ", quoted(options)));
@@ -85,13 +74,7 @@ mod tests {
             "LEASEKV_OPTIONS=lease=1s,retry_saving=1s ./run crash-3 --virtual"
         );
         assert_eq!(
-            command_of(
-                "leasekv-sim",
-                "a b/<i>'s.json",
-                Some("/x/my replica"),
-                "",
-                false
-            ),
+            command_of("leasekv-sim", "a b/<i>'s.json", Some("/x/my replica"), "", false),
             r"leasekv-sim -r '/x/my replica' 'a b/<i>'\''s.json'"
         );
     }

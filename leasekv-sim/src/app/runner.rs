@@ -52,17 +52,10 @@ pub enum BatchStatus {
 /// An error message in one line, if no more runs can be made.
 pub fn run(plan: Plan) -> Result<Outcome, String> {
     let itself = program::simulator_path()?;
-    let mut signals =
-        Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
-    let watchdog = Watchdog::start(&itself)
-        .map_err(|error| format!("the watchdog does not start: {error}"))?;
-    let mut terminal =
-        Terminal::open().map_err(|error| format!("the terminal thread does not start: {error}"))?;
-    let mut context = RunContext {
-        watchdog: &watchdog,
-        signals: &mut signals,
-        terminal: &mut terminal,
-    };
+    let mut signals = Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
+    let watchdog = Watchdog::start(&itself).map_err(|error| format!("the watchdog does not start: {error}"))?;
+    let mut terminal = Terminal::open().map_err(|error| format!("the terminal thread does not start: {error}"))?;
+    let mut context = RunContext { watchdog: &watchdog, signals: &mut signals, terminal: &mut terminal };
     let mut outcome = perform(plan, &mut context)?;
     if let Some(error) = terminal.close() {
         outcome.errors.push(format!("stdout: {error}"));
@@ -137,12 +130,8 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
             context.terminal.text(note);
         }
     }
-    let batch = Summary {
-        sweeps: &sweeps,
-        planned: total as u64,
-        took: started.elapsed(),
-        was_interrupted: complete < total,
-    };
+    let batch =
+        Summary { sweeps: &sweeps, planned: total as u64, took: started.elapsed(), was_interrupted: complete < total };
     if plan.is_repeated {
         context.terminal.text(summary::tables(&sweeps));
         context.terminal.text(worst_runs.table(&sweeps));
@@ -174,10 +163,7 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
         None if !all_good => BatchStatus::Failed,
         None => BatchStatus::OutputClosed,
     };
-    Ok(Outcome {
-        status,
-        errors: written.errors,
-    })
+    Ok(Outcome { status, errors: written.errors })
 }
 
 /// Returns the heading, if any, to print above each planned run. A single test gets its own heading, and the test suite
@@ -204,12 +190,7 @@ fn headings(plan: &Plan) -> Vec<Option<Heading>> {
 /// A heading above a run.
 enum Heading {
     Group(&'static str),
-    Single {
-        display_name: String,
-        program: String,
-        seed: u64,
-        purpose: String,
-    },
+    Single { display_name: String, program: String, seed: u64, purpose: String },
 }
 
 /// Collects the results of the runs, and shows them.
@@ -244,18 +225,8 @@ impl ResultCollector<'_> {
         match next.and_then(Option::take) {
             None => {}
             Some(Heading::Group(name)) => terminal.text(output::group(name, self.paint)),
-            Some(Heading::Single {
-                display_name,
-                program,
-                seed,
-                purpose,
-            }) => {
-                terminal.text(output::heading(
-                    &display_name,
-                    &program,
-                    Some(seed),
-                    self.paint,
-                ));
+            Some(Heading::Single { display_name, program, seed, purpose }) => {
+                terminal.text(output::heading(&display_name, &program, Some(seed), self.paint));
                 terminal.text(purpose);
             }
         }
@@ -266,16 +237,8 @@ impl ResultCollector<'_> {
         let violation = finished.violation();
         let was_interrupted = finished.was_interrupted();
         self.show(&finished, terminal);
-        let FinishedRun {
-            task,
-            report,
-            broken_invariant,
-            violations,
-            circumstances,
-            written,
-            trace,
-            aborted,
-        } = finished;
+        let FinishedRun { task, report, broken_invariant, violations, circumstances, written, trace, aborted } =
+            finished;
         self.written.merge(written);
         self.all_good &= violation.is_none();
         // An interrupted run is left out of the output files and the summary.
@@ -286,22 +249,17 @@ impl ResultCollector<'_> {
         self.all_good &= report.passed();
         if let Some(json) = &mut self.json {
             let command = &circumstances.command;
-            let line =
-                results::json_line(&report, self.way.is_virtual, command, violation.as_deref());
+            let line = results::json_line(&report, self.way.is_virtual, command, violation.as_deref());
             json.append(&line, &mut self.written);
         }
         if let Some(trace) = &trace
             && matches!(self.replicas, ReplicaMode::Python(..))
         {
-            self.failed.push(again::FailedRun {
-                task: task.with_seed(task.seed),
-                digest: file::digest(trace),
-            });
+            self.failed.push(again::FailedRun { task: task.with_seed(task.seed), digest: file::digest(trace) });
         }
         if let Some(trace) = trace.filter(|_| self.is_repeated) {
             let cause = output::cause(&report, violations.first());
-            self.worst_runs
-                .record(&report, &cause, &trace, &mut self.written);
+            self.worst_runs.record(&report, &cause, &trace, &mut self.written);
         }
         let mut sample = Sample::of(&report, broken_invariant.as_ref());
         if let Some(why) = aborted {
@@ -319,8 +277,7 @@ impl ResultCollector<'_> {
         let position = sweeps.position(|sweep| sweep.config == task.config.name);
         let position = position.unwrap_or_else(|| {
             let command = task.command(self.replicas);
-            self.sweeps
-                .push(Sweep::new(&task.config, command, self.way));
+            self.sweeps.push(Sweep::new(&task.config, command, self.way));
             self.sweeps.len() - 1
         });
         &mut self.sweeps[position]
@@ -339,26 +296,15 @@ impl ResultCollector<'_> {
         terminal.text(match (finished.task.test, finished.aborted) {
             (Some(_), Some(why)) => output::aborted_line(report, why, paint),
             (None, Some(why)) => output::aborted_report(report, why, paint),
-            _ if self.is_repeated && report.complete => {
-                output::test_line(description, report, paint)
-            }
+            _ if self.is_repeated && report.complete => output::test_line(description, report, paint),
             (Some(_), None) if report.complete => output::test_line(description, report, paint),
             _ => output::report(report, self.shows_output, paint),
         });
         if finished.task.test.is_none() && !self.is_repeated {
-            let look = strip::ChartStyle {
-                columns: terminal.columns(),
-                unicode: strip::supports_unicode(),
-                paint,
-            };
+            let look = strip::ChartStyle { columns: terminal.columns(), unicode: strip::supports_unicode(), paint };
             terminal.text(strip::chart(report, look));
         }
         let command = &finished.circumstances.command;
-        terminal.text(output::failure_explanation(
-            report,
-            finished.violations.first(),
-            command,
-            paint,
-        ));
+        terminal.text(output::failure_explanation(report, finished.violations.first(), command, paint));
     }
 }

@@ -19,11 +19,7 @@ impl Seeds {
     pub fn parse(text: &str) -> Result<Seeds, String> {
         let parts: Option<Vec<Range<u64>>> = match text.parse() {
             Ok(count) => Some(std::iter::once(0..count).collect()),
-            Err(_) => text
-                .trim_end_matches(',')
-                .split(',')
-                .map(|part| parse_part(part.trim()))
-                .collect(),
+            Err(_) => text.trim_end_matches(',').split(',').map(|part| parse_part(part.trim())).collect(),
         };
         let seeds = Seeds(parts.unwrap_or_default());
         if !(1..=MAX_SEEDS).contains(&seeds.count()) || seeds.0.iter().any(Range::is_empty) {
@@ -40,10 +36,7 @@ impl Seeds {
     }
 
     pub fn count(&self) -> u64 {
-        let counts = self
-            .0
-            .iter()
-            .map(|range| range.end.saturating_sub(range.start));
+        let counts = self.0.iter().map(|range| range.end.saturating_sub(range.start));
         counts.fold(0, u64::saturating_add)
     }
 
@@ -60,10 +53,7 @@ impl Seeds {
 
 fn parse_part(text: &str) -> Option<Range<u64>> {
     match text.split_once("..") {
-        None => text
-            .parse()
-            .ok()
-            .and_then(|seed: u64| Some(seed..seed.checked_add(1)?)),
+        None => text.parse().ok().and_then(|seed: u64| Some(seed..seed.checked_add(1)?)),
         Some((first, end)) => Some(first.parse().ok()?..end.parse().ok()?),
     }
 }
@@ -80,17 +70,7 @@ mod tests {
         assert_eq!(read("3,17, 40..42"), Ok(vec![3, 17, 40, 41]));
         assert_eq!(read("17,"), Ok(vec![17]));
         assert_eq!(read("4,1..4"), Ok(vec![4, 1, 2, 3]));
-        for bad in [
-            "",
-            "0",
-            "9..7",
-            "7..7",
-            "-1",
-            "a..b",
-            "1..99999999999",
-            "3,,4",
-            "3,5..5",
-        ] {
+        for bad in ["", "0", "9..7", "7..7", "-1", "a..b", "1..99999999999", "3,,4", "3,5..5"] {
             assert!(read(bad).unwrap_err().starts_with("expected"), "{bad}");
         }
         assert_eq!(read("3,1..5"), Err("the seed 3 occurs twice".to_owned()));

@@ -28,10 +28,7 @@ pub fn sweep(
         .par_iter()
         .filter(|_| !should_stop())
         .map(|seed| {
-            let spec = RunSpec {
-                options: options.clone(),
-                ..RunSpec::new(Arc::clone(config), seed)
-            };
+            let spec = RunSpec { options: options.clone(), ..RunSpec::new(Arc::clone(config), seed) };
             match catch(|| run(&spec)) {
                 Ok(run) => summarize(&run),
                 Err(message) => Sample::of_panic(seed, message),

@@ -35,11 +35,7 @@ impl TraceFiles {
     }
 }
 
-fn write_page(
-    target: OutputFile,
-    trace: &Trace,
-    term_key: &str,
-) -> Result<Option<PathBuf>, String> {
+fn write_page(target: OutputFile, trace: &Trace, term_key: &str) -> Result<Option<PathBuf>, String> {
     target.write(|to| to.write_all(page::of_run(trace, term_key).as_bytes()))
 }
 

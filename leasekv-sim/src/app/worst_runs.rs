@@ -28,40 +28,25 @@ pub struct WorstRuns {
 impl WorstRuns {
     /// Starts with no failures recorded. `directory` is not created until the first trace is saved.
     pub fn new(directory: PathBuf) -> WorstRuns {
-        WorstRuns {
-            directory,
-            kinds: Vec::new(),
-        }
+        WorstRuns { directory, kinds: Vec::new() }
     }
 
     /// Records a run that failed with the error message `message`. Among runs that fail in the same way, saves the
     /// trace of the one with the most failed requests. In a tie, the run with more messages is chosen.
     pub fn record(&mut self, report: &Report, message: &str, trace: &Trace, written: &mut Written) {
         let mut description = failure_kinds::normalize(message);
-        let mut group_key = report
-            .main_cause()
-            .map_or_else(|| description.clone(), failure_kinds::group_key);
+        let mut group_key = report.main_cause().map_or_else(|| description.clone(), failure_kinds::group_key);
         let config = &report.config.name;
-        let is_of = |group_key: &str, kind: &FailureKind| {
-            kind.config == *config && kind.group_key == group_key
-        };
-        let mut position = self
-            .kinds
-            .iter()
-            .position(|(kind, _)| is_of(&group_key, kind));
+        let is_of = |group_key: &str, kind: &FailureKind| kind.config == *config && kind.group_key == group_key;
+        let mut position = self.kinds.iter().position(|(kind, _)| is_of(&group_key, kind));
         if position.is_none() && self.kinds.len() >= MAX_KINDS {
             description = "something else".to_owned();
             group_key.clone_from(&description);
-            position = self
-                .kinds
-                .iter()
-                .position(|(kind, _)| is_of(&group_key, kind));
+            position = self.kinds.iter().position(|(kind, _)| is_of(&group_key, kind));
         }
         let value = |metric| {
             let position = Metric::ALL.iter().position(|it| *it == metric);
-            position
-                .and_then(|position| report.verdict.values[position])
-                .unwrap_or(0.0)
+            position.and_then(|position| report.verdict.values[position]).unwrap_or(0.0)
         };
         let badness = [value(Metric::Failures), value(Metric::TotalMsgs)];
         let position = position.unwrap_or_else(|| {
@@ -82,9 +67,7 @@ impl WorstRuns {
             return;
         }
         (*worst, kind.worst_seed) = (badness, report.seed);
-        let path = self
-            .directory
-            .join(format!("{config}.seed-{}.jsonl", report.seed));
+        let path = self.directory.join(format!("{config}.seed-{}.jsonl", report.seed));
         match save_atomically(&self.directory, &path, trace) {
             Ok(()) => {
                 let before = kind.trace.replace(path);

@@ -9,13 +9,7 @@ use leasekv::machine::disk::DiskFaults;
 pub(super) const KEY: &str = "disk";
 
 /// The default fault rates of a simulated disk. A config can override them.
-pub const DEFAULT_DISK_FAULTS: DiskFaults = DiskFaults {
-    slow: 0.02,
-    stuck: 0.0,
-    fail: 0.0,
-    full: 0.0,
-    flip: 0.0,
-};
+pub const DEFAULT_DISK_FAULTS: DiskFaults = DiskFaults { slow: 0.02, stuck: 0.0, fail: 0.0, full: 0.0, flip: 0.0 };
 
 /// Reads the disk faults from the config file. Returns `None` if the file has no such section.
 pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, ConfigError> {
@@ -26,11 +20,7 @@ pub(super) fn read(top: &Section<'_>) -> Result<Option<DiskFaults>, ConfigError>
         let allowed = "an object with any of \"slow\", \"stuck\", \"fail\", \"full\" and \"flip\"";
         return Err(top.invalid_value(KEY, value, allowed));
     };
-    let section = Section {
-        file: top.file,
-        path: "disk.",
-        map,
-    };
+    let section = Section { file: top.file, path: "disk.", map };
     section.deny_unknown_keys(&["slow", "stuck", "fail", "full", "flip"])?;
     Ok(Some(DiskFaults {
         slow: section.fraction("slow", DEFAULT_DISK_FAULTS.slow)?,

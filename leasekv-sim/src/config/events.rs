@@ -54,20 +54,12 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
             return Err(top.invalid_value(&key, value, "an event {\"type\", \"time\"}"));
         };
         let path = format!("{key}.");
-        let event = Section {
-            file: top.file,
-            path: &path,
-            map,
-        };
+        let event = Section { file: top.file, path: &path, map };
         let type_name = event.required("type", TYPES)?;
         let kind = kind(&event, type_name, roster)?;
         let duration = match kind {
-            PlannedFault::Kill { how, .. } if how != KillMode::Forever => {
-                Some(seconds(&event, "down")?)
-            }
-            PlannedFault::Pause { .. } if map.contains_key("duration") => {
-                Some(seconds(&event, "duration")?)
-            }
+            PlannedFault::Kill { how, .. } if how != KillMode::Forever => Some(seconds(&event, "down")?),
+            PlannedFault::Pause { .. } if map.contains_key("duration") => Some(seconds(&event, "duration")?),
             _ => None,
         };
         let time = event.number("time", None, 0.0, LATEST_EVENT, "seconds")?;
@@ -83,11 +75,7 @@ pub(super) fn read(top: &Section<'_>, roster: Roster) -> Result<Vec<PlannedEvent
 }
 
 /// Parses the fault that an event describes. Rejects JSON fields that do not apply to the event's `type`.
-fn kind(
-    event: &Section<'_>,
-    type_name: &Value,
-    roster: Roster,
-) -> Result<PlannedFault, ConfigError> {
+fn kind(event: &Section<'_>, type_name: &Value, roster: Roster) -> Result<PlannedFault, ConfigError> {
     let kill = |replica, how| PlannedFault::Kill { replica, how };
     let simple = |kind| event.deny_unknown_keys(&["type", "time"]).map(|()| kind);
     match type_name.as_str() {
@@ -133,10 +121,10 @@ fn kind(
         Some("resume") => {
             event.deny_unknown_keys(&["type", "time", "replica"])?;
             let allowed = ids(roster);
-            let one = event.map.get("replica").map(|value| {
-                replica(value, roster)
-                    .ok_or_else(|| event.invalid_value("replica", value, &allowed))
-            });
+            let one = event
+                .map
+                .get("replica")
+                .map(|value| replica(value, roster).ok_or_else(|| event.invalid_value("replica", value, &allowed)));
             let replica = one.transpose()?.map_or(Who::All, Who::Replica);
             Ok(PlannedFault::Resume { replica })
         }
@@ -150,10 +138,7 @@ fn seconds(event: &Section<'_>, key: &str) -> Result<Duration, ConfigError> {
 }
 
 fn sides(event: &Section<'_>, roster: Roster) -> Result<Vec<Vec<usize>>, ConfigError> {
-    let allowed = format!(
-        "a list of lists of replicas, each named at most once ({})",
-        ids(roster)
-    );
+    let allowed = format!("a list of lists of replicas, each named at most once ({})", ids(roster));
     let value = event.required("sides", &allowed)?;
     let read = || -> Option<Vec<Vec<usize>>> {
         let mut named = vec![false; roster.replicas()];

@@ -92,15 +92,10 @@ fn latency(top: &Section<'_>) -> Result<Latency, ConfigError> {
         return Ok(Latency::None);
     };
     let Value::Object(map) = value else {
-        let allowed =
-            "an object {\"type\", \"min_ms\", \"max_ms\"} or {\"type\", \"mean_ms\", \"max_ms\"}";
+        let allowed = "an object {\"type\", \"min_ms\", \"max_ms\"} or {\"type\", \"mean_ms\", \"max_ms\"}";
         return Err(top.invalid_value("latency", value, allowed));
     };
-    let section = Section {
-        file: top.file,
-        path: "latency.",
-        map,
-    };
+    let section = Section { file: top.file, path: "latency.", map };
     let allowed = "\"uniform\" or \"exponential\"";
     let named = section.required("type", allowed)?;
     match named.as_str() {
@@ -130,17 +125,9 @@ fn clock_drift_ppm(top: &Section<'_>) -> Result<u32, ConfigError> {
     if top.map.contains_key("clock_drift_ppm") {
         return Err(top.invalid_value(BEYOND, value, "not together with clock_drift_ppm"));
     }
-    top.integer(BEYOND, None, bound + 1, MAX_DRIFT_PPM)
-        .map(|beyond| beyond as u32)
+    top.integer(BEYOND, None, bound + 1, MAX_DRIFT_PPM).map(|beyond| beyond as u32)
 }
 
-fn milliseconds(
-    section: &Section<'_>,
-    key: &str,
-    default: Option<f64>,
-    min_ms: f64,
-) -> Result<Duration, ConfigError> {
-    section
-        .number(key, default, min_ms, MAX_DELAY_MS, "ms")
-        .map(|ms| Duration::from_secs_f64(ms / 1e3))
+fn milliseconds(section: &Section<'_>, key: &str, default: Option<f64>, min_ms: f64) -> Result<Duration, ConfigError> {
+    section.number(key, default, min_ms, MAX_DELAY_MS, "ms").map(|ms| Duration::from_secs_f64(ms / 1e3))
 }

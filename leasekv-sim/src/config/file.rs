@@ -102,15 +102,11 @@ impl Config {
             .read_to_end(&mut text)
             .map_err(|error| ConfigError(format!("{shown}: {error}")))?;
         if text.len() as u64 > MAX_FILE_BYTES {
-            return Err(ConfigError(format!(
-                "{shown}: larger than {MAX_FILE_BYTES} bytes"
-            )));
+            return Err(ConfigError(format!("{shown}: larger than {MAX_FILE_BYTES} bytes")));
         }
         let name = match input::is_stdio(file) {
             true => "stdin".to_owned(),
-            false => (file.file_stem().unwrap_or_default())
-                .to_string_lossy()
-                .into(),
+            false => (file.file_stem().unwrap_or_default()).to_string_lossy().into(),
         };
         Config::parse(&text, &shown, name)
     }
@@ -121,21 +117,13 @@ impl Config {
     ///
     /// If the text is not a valid config.
     pub fn parse(text: &[u8], file: &str, name: String) -> Result<Config, ConfigError> {
-        let text =
-            text::decode(text).map_err(|problem| ConfigError(format!("{file}: {problem}")))?;
-        let value: Value = serde_json::from_str(text)
-            .map_err(|error| ConfigError(format!("{file}: not JSON: {error}")))?;
+        let text = text::decode(text).map_err(|problem| ConfigError(format!("{file}: {problem}")))?;
+        let value: Value =
+            serde_json::from_str(text).map_err(|error| ConfigError(format!("{file}: not JSON: {error}")))?;
         let Value::Object(map) = &value else {
-            return Err(ConfigError(format!(
-                "{file}: {}: a config is a JSON object",
-                quoted(&value)
-            )));
+            return Err(ConfigError(format!("{file}: {}: a config is a JSON object", quoted(&value))));
         };
-        let top = Section {
-            file,
-            path: "",
-            map,
-        };
+        let top = Section { file, path: "", map };
         if let Some(wait) = map.get("wait") {
             return Err(top.invalid_value("wait", wait, "this key is called start_wait"));
         }
@@ -192,10 +180,8 @@ impl Config {
             benchmarks: benchmarks(&tests)?,
             maximum_get_fail_fraction: tests.fraction("maximum_get_fail_fraction", 0.5)?,
             maximum_put_fail_fraction: tests.fraction("maximum_put_fail_fraction", 0.5)?,
-            maximum_get_generation_fail_fraction: tests
-                .fraction("maximum_get_generation_fail_fraction", 0.1)?,
-            maximum_appends_batched_fraction: tests
-                .fraction("maximum_appends_batched_fraction", 0.5)?,
+            maximum_get_generation_fail_fraction: tests.fraction("maximum_get_generation_fail_fraction", 0.1)?,
+            maximum_appends_batched_fraction: tests.fraction("maximum_appends_batched_fraction", 0.5)?,
         })
     }
 
@@ -237,9 +223,7 @@ fn benchmarks(tests: &Section<'_>) -> Result<[[f64; 3]; 4], ConfigError> {
     let mut benchmarks = [[0.0; 3]; 4];
     for (metric, thresholds) in Metric::ALL.into_iter().zip(&mut benchmarks) {
         let value = section.required(metric.name(), ALLOWED)?;
-        let numbers: Option<Vec<f64>> = value
-            .as_array()
-            .and_then(|list| list.iter().map(Value::as_f64).collect());
+        let numbers: Option<Vec<f64>> = value.as_array().and_then(|list| list.iter().map(Value::as_f64).collect());
         *thresholds = numbers
             .and_then(|numbers| <[f64; 3]>::try_from(numbers).ok())
             .filter(|[bonus, full, partial]| 0.0 <= *bonus && bonus <= full && full <= partial)

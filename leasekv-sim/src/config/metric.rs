@@ -17,12 +17,7 @@ pub enum Metric {
 
 impl Metric {
     /// All metrics. All lists and arrays of metrics have this order.
-    pub const ALL: [Metric; 4] = [
-        Metric::TotalMsgs,
-        Metric::Failures,
-        Metric::Duplicates,
-        Metric::MedianLatency,
-    ];
+    pub const ALL: [Metric; 4] = [Metric::TotalMsgs, Metric::Failures, Metric::Duplicates, Metric::MedianLatency];
 
     /// The metric's name in config files and results.
     pub fn name(self) -> &'static str {

@@ -36,25 +36,16 @@ pub(super) struct Section<'a> {
 impl<'a> Section<'a> {
     pub(super) fn invalid_value(&self, key: &str, value: &Value, allowed: &str) -> ConfigError {
         let Section { file, path, .. } = self;
-        ConfigError(format!(
-            "{file}: {path}{key} = {}: {allowed}",
-            quoted(value)
-        ))
+        ConfigError(format!("{file}: {path}{key} = {}: {allowed}", quoted(value)))
     }
 
     pub(super) fn required(&self, key: &str, allowed: &str) -> Result<&'a Value, ConfigError> {
         let Section { file, path, .. } = self;
-        self.map
-            .get(key)
-            .ok_or_else(|| ConfigError(format!("{file}: {path}{key} is missing: {allowed}")))
+        self.map.get(key).ok_or_else(|| ConfigError(format!("{file}: {path}{key} is missing: {allowed}")))
     }
 
     pub(super) fn deny_unknown_keys(&self, known: &[&str]) -> Result<(), ConfigError> {
-        match self
-            .map
-            .iter()
-            .find(|(key, _)| !known.contains(&key.as_str()))
-        {
+        match self.map.iter().find(|(key, _)| !known.contains(&key.as_str())) {
             None => Ok(()),
             Some((key, value)) => {
                 let key: String = key.chars().take(QUOTED_CHARACTERS).collect();
@@ -66,11 +57,7 @@ impl<'a> Section<'a> {
 
     pub(super) fn section(&self, key: &str, path: &'a str) -> Result<Section<'a>, ConfigError> {
         match self.required(key, "an object")? {
-            Value::Object(map) => Ok(Section {
-                file: self.file,
-                path,
-                map,
-            }),
+            Value::Object(map) => Ok(Section { file: self.file, path, map }),
             other => Err(self.invalid_value(key, other, "an object")),
         }
     }
@@ -95,14 +82,8 @@ impl<'a> Section<'a> {
             .ok_or_else(|| self.invalid_value(key, value, &allowed))
     }
 
-    pub(super) fn seconds(
-        &self,
-        key: &str,
-        default: Option<f64>,
-        min: f64,
-    ) -> Result<Duration, ConfigError> {
-        self.number(key, default, min, MAX_SECONDS, "seconds")
-            .map(Duration::from_secs_f64)
+    pub(super) fn seconds(&self, key: &str, default: Option<f64>, min: f64) -> Result<Duration, ConfigError> {
+        self.number(key, default, min, MAX_SECONDS, "seconds").map(Duration::from_secs_f64)
     }
 
     pub(super) fn fraction(&self, key: &str, default: f64) -> Result<f64, ConfigError> {
@@ -113,18 +94,10 @@ impl<'a> Section<'a> {
         let Some(value) = self.map.get(key) else {
             return Ok(false);
         };
-        value
-            .as_bool()
-            .ok_or_else(|| self.invalid_value(key, value, "true or false"))
+        value.as_bool().ok_or_else(|| self.invalid_value(key, value, "true or false"))
     }
 
-    pub(super) fn integer(
-        &self,
-        key: &str,
-        default: Option<u64>,
-        min: u64,
-        max: u64,
-    ) -> Result<u64, ConfigError> {
+    pub(super) fn integer(&self, key: &str, default: Option<u64>, min: u64, max: u64) -> Result<u64, ConfigError> {
         let allowed = format!("a whole number from {min} to {max}");
         let value = match (self.map.get(key), default) {
             (None, Some(default)) => return Ok(default),

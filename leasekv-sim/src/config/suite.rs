@@ -13,11 +13,7 @@ pub struct Test {
 }
 
 const fn test(name: &'static str, group: &'static str, description: &'static str) -> Test {
-    Test {
-        name,
-        group,
-        description,
-    }
+    Test { name, group, description }
 }
 
 const BASIC: &str = "Basic";
@@ -37,30 +33,14 @@ pub const TESTS: [Test; 17] = [
     test("crash-2", CRASH, "two followers crash"),
     test("crash-3", CRASH, "the leader crashes"),
     test("crash-4", CRASH, "two leaders crash"),
-    test(
-        "partition-1",
-        PARTITION,
-        "one partition, the leader in the majority",
-    ),
-    test(
-        "partition-2",
-        PARTITION,
-        "two partitions, the leader in the majority",
-    ),
+    test("partition-1", PARTITION, "one partition, the leader in the majority"),
+    test("partition-2", PARTITION, "two partitions, the leader in the majority"),
     test("partition-3", PARTITION, "one random partition"),
     test("partition-4", PARTITION, "two random partitions"),
-    test(
-        "advanced-1",
-        ADVANCED,
-        "10 % lost, two random partitions, the leader crashes",
-    ),
+    test("advanced-1", ADVANCED, "10 % lost, two random partitions, the leader crashes"),
     test("advanced-2", ADVANCED, "15 % lost, two leaders crash"),
     test("advanced-3", ADVANCED, "30 % lost, the leader crashes"),
-    test(
-        "advanced-4",
-        ADVANCED,
-        "10 % lost, three random partitions, the leader crashes",
-    ),
+    test("advanced-4", ADVANCED, "10 % lost, three random partitions, the leader crashes"),
 ];
 
 #[cfg(test)]
@@ -98,18 +78,7 @@ advanced-4 300 0.2 .10 5 part_hard@5,part_end@8,part_hard@12,part_end@15,part_ha
         let mut names = Vec::new();
         for row in TABLE.lines() {
             let columns: Vec<&str> = row.split_whitespace().collect();
-            let [
-                name,
-                requests,
-                mix,
-                drops,
-                end_wait,
-                events,
-                thresholds @ ..,
-            ] = &columns[..]
-            else {
-                panic!("{row}")
-            };
+            let [name, requests, mix, drops, end_wait, events, thresholds @ ..] = &columns[..] else { panic!("{row}") };
             names.push(*name);
             let config = Config::load(&directory.join(format!("{name}.json"))).unwrap();
             let number = |text: &str| text.parse::<f64>().unwrap();
@@ -123,11 +92,8 @@ advanced-4 300 0.2 .10 5 part_hard@5,part_end@8,part_hard@12,part_end@15,part_ha
             assert_eq!(config.end_wait.as_secs_f64(), number(end_wait), "{name}");
             assert_eq!(config.max_packets, 20_000, "{name}");
             assert_eq!(config.seed, None, "{name}");
-            let written: Vec<String> = config
-                .events
-                .iter()
-                .map(|event| format!("{}@{}", event.name, event.time.as_secs_f64()))
-                .collect();
+            let written: Vec<String> =
+                config.events.iter().map(|event| format!("{}@{}", event.name, event.time.as_secs_f64())).collect();
             assert_eq!(written.join(","), events.trim_matches('-'), "{name}");
             for (metric, text) in config.benchmarks.iter().zip(thresholds) {
                 let expected: Vec<f64> = text.split('/').map(number).collect();
@@ -142,13 +108,7 @@ advanced-4 300 0.2 .10 5 part_hard@5,part_end@8,part_hard@12,part_end@15,part_ha
     fn the_groups_stand_in_the_courses_order() {
         let mut groups: Vec<&str> = TESTS.iter().map(|test| test.group).collect();
         groups.dedup();
-        let order = [
-            "Basic",
-            "Unreliable network",
-            "Crash failure",
-            "Partition",
-            "Advanced",
-        ];
+        let order = ["Basic", "Unreliable network", "Crash failure", "Partition", "Advanced"];
         assert_eq!(groups, order);
     }
 }

@@ -15,12 +15,7 @@ use crate::verdict::samples::Sweep;
 /// # Errors
 ///
 /// If `points` has no entry for a test.
-pub fn results(
-    sweeps: &[Sweep],
-    points: &Points,
-    took: Duration,
-    note: &str,
-) -> Result<String, String> {
+pub fn results(sweeps: &[Sweep], points: &Points, took: Duration, note: &str) -> Result<String, String> {
     let mut total = 0.0;
     let mut tests: Vec<Value> = Vec::with_capacity(sweeps.len());
     for sweep in sweeps {
@@ -74,24 +69,14 @@ mod tests {
         assert_eq!(file["score"], 8.67);
         assert_eq!(file["execution_time"], 7);
         assert_eq!(file["output"], "a note");
-        let [crash, put] = &file["tests"].as_array().unwrap()[..] else {
-            panic!("{text}")
-        };
+        let [crash, put] = &file["tests"].as_array().unwrap()[..] else { panic!("{text}") };
         assert_eq!(crash["name"], "crash-3");
         assert_eq!(
             (&crash["score"], &crash["max_score"], &crash["status"]),
             (&json!(2.0), &json!(2.0), &json!("passed"))
         );
-        assert!(
-            crash["output"]
-                .as_str()
-                .unwrap()
-                .starts_with("2 of 2 runs passed.\ntotal_msgs: 7 (")
-        );
-        assert_eq!(
-            (&put["score"], &put["max_score"], &put["status"]),
-            (&json!(6.67), &json!(10.0), &json!("failed"))
-        );
+        assert!(crash["output"].as_str().unwrap().starts_with("2 of 2 runs passed.\ntotal_msgs: 7 ("));
+        assert_eq!((&put["score"], &put["max_score"], &put["status"]), (&json!(6.67), &json!(10.0), &json!("failed")));
         assert_eq!(
             put["output"],
             "2 of 3 runs passed.\n\n\
@@ -107,10 +92,7 @@ mod tests {
         let text = results(&sweeps, &Points::default(), Duration::ZERO, "").unwrap();
         let file: Value = serde_json::from_str(&text).unwrap();
         let test = &file["tests"][0];
-        assert_eq!(
-            (&test["score"], &test["status"]),
-            (&json!(0.0), &json!("failed"))
-        );
+        assert_eq!((&test["score"], &test["status"]), (&json!(0.0), &json!("failed")));
         assert_eq!(test["output"], "Not run.\n");
     }
 

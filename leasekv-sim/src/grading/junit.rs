@@ -11,8 +11,7 @@ pub fn xml(sweeps: &[Sweep], took: Duration) -> String {
     let has_failed = |sweep: &&Sweep| good_runs(sweep) < sweep.samples.len();
     let (tests, failures) = (sweeps.len(), sweeps.iter().filter(has_failed).count());
     let seconds = took.as_secs_f64();
-    let counts =
-        format!("tests=\"{tests}\" failures=\"{failures}\" errors=\"0\" time=\"{seconds:.3}\"");
+    let counts = format!("tests=\"{tests}\" failures=\"{failures}\" errors=\"0\" time=\"{seconds:.3}\"");
     let mut text = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n<testsuite name=\"leasekv\" {counts}>\n"
     );
@@ -24,11 +23,7 @@ pub fn xml(sweeps: &[Sweep], took: Duration) -> String {
             None => format!("<system-out>{details}</system-out>"),
             Some(why) => format!("<failure message=\"{why}\">{details}</failure>"),
         };
-        writeln!(
-            text,
-            "<testcase classname=\"leasekv\" name=\"{name}\">{result}</testcase>"
-        )
-        .expect("memory");
+        writeln!(text, "<testcase classname=\"leasekv\" name=\"{name}\">{result}</testcase>").expect("memory");
     }
     text + "</testsuite>\n</testsuites>\n"
 }
@@ -64,11 +59,8 @@ mod tests {
         assert_eq!(lines[2], format!("<testsuite name=\"leasekv\" {counts}>"));
         let passed = "<testcase classname=\"leasekv\" name=\"crash-3\"><system-out>2 of 2 runs";
         assert!(lines[3].starts_with(passed), "{text}");
-        let why =
-            "replica 0001 said \u{fffd}[31m&lt;b&gt;&quot;no&quot;&lt;/b&gt; &amp; left]]&gt;";
-        let failed = format!(
-            "<testcase classname=\"leasekv\" name=\"put\"><failure message=\"{why}\">2 of 3 runs"
-        );
+        let why = "replica 0001 said \u{fffd}[31m&lt;b&gt;&quot;no&quot;&lt;/b&gt; &amp; left]]&gt;";
+        let failed = format!("<testcase classname=\"leasekv\" name=\"put\"><failure message=\"{why}\">2 of 3 runs");
         assert!(text.contains(&failed), "{text}");
         assert!(text.contains(&format!("\nSeed 6: {why}\n")), "{text}");
     }

@@ -30,20 +30,12 @@ fn is_good(sample: &Sample) -> bool {
 
 /// The number of runs that have passed without a violation.
 fn good_runs(sweep: &Sweep) -> usize {
-    sweep
-        .samples
-        .iter()
-        .filter(|sample| is_good(sample))
-        .count()
+    sweep.samples.iter().filter(|sample| is_good(sample)).count()
 }
 
 fn why(sample: &Sample) -> &str {
     let said = sample.violation.as_deref().unwrap_or(&sample.main_cause);
-    if said.is_empty() {
-        "no cause is known"
-    } else {
-        said
-    }
+    if said.is_empty() { "no cause is known" } else { said }
 }
 
 /// Summarizes the runs of one test: how many passed, and how to repeat the failed ones. If all passed, the summary
@@ -59,11 +51,7 @@ fn description(sweep: &Sweep) -> String {
     let failed = sweep.samples.iter().filter(|sample| !is_good(sample));
     for sample in failed.take(MAX_DESCRIBED) {
         let (seed, why, command) = (sample.seed, why(sample), &sweep.command);
-        write!(
-            text,
-            "\nSeed {seed}: {why}\nRepeat it: {command} --seed {seed}\n"
-        )
-        .expect("memory");
+        write!(text, "\nSeed {seed}: {why}\nRepeat it: {command} --seed {seed}\n").expect("memory");
     }
     if all - good > MAX_DESCRIBED {
         let more = all - good - MAX_DESCRIBED;

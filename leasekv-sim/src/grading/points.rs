@@ -46,9 +46,7 @@ impl Points {
     /// If the test is not listed and there is no default.
     pub fn of(&self, test: &str) -> Result<f64, String> {
         let points = self.0.get(test).or_else(|| self.0.get(DEFAULT));
-        points
-            .copied()
-            .ok_or_else(|| format!("no points for {test}, and no {DEFAULT:?}"))
+        points.copied().ok_or_else(|| format!("no points for {test}, and no {DEFAULT:?}"))
     }
 }
 

@@ -6,10 +6,7 @@ use crate::verdict::samples::{RunMode, Sample, Sweep};
 /// Example results for two configs: `crash-3` passes both of its runs, and `put` passes two of three.
 pub(super) fn examples() -> Vec<Sweep> {
     let report = golden::report();
-    let way = RunMode {
-        is_virtual: true,
-        jobs: 1,
-    };
+    let way = RunMode { is_virtual: true, jobs: 1 };
     let sweep = |config: &str, passed: &[bool]| Sweep {
         config: config.to_owned(),
         samples: (passed.iter().zip(5..))
@@ -24,8 +21,5 @@ pub(super) fn examples() -> Vec<Sweep> {
             .collect(),
         ..Sweep::new(&report.config, format!("./run {config} --virtual"), way)
     };
-    vec![
-        sweep("crash-3", &[true, true]),
-        sweep("put", &[true, false, true]),
-    ]
+    vec![sweep("crash-3", &[true, true]), sweep("put", &[true, false, true])]
 }

@@ -16,14 +16,7 @@ use leasekv::id::Id;
 
 /// The HTML page merges similar messages that fall into the same time window. These window sizes, in nanoseconds, are
 /// tried in order until the page is small enough.
-const WINDOWS_NS: [u64; 6] = [
-    20_000_000,
-    100_000_000,
-    500_000_000,
-    2_000_000_000,
-    10_000_000_000,
-    u64::MAX,
-];
+const WINDOWS_NS: [u64; 6] = [20_000_000, 100_000_000, 500_000_000, 2_000_000_000, 10_000_000_000, u64::MAX];
 /// The HTML page draws up to this many similar messages one by one. Larger groups are merged.
 const MAX_UNMERGED: usize = 3;
 
@@ -55,10 +48,7 @@ type GroupKey<'a> = (Id, Id, &'a str, Fate, Option<Effect>, u64);
 /// on the number of selected messages.
 pub(super) fn choose(messages: &[Message], limit: usize) -> Selection {
     if messages.len() <= limit {
-        return Selection {
-            kept: (0..messages.len()).collect(),
-            bands: Vec::new(),
-        };
+        return Selection { kept: (0..messages.len()).collect(), bands: Vec::new() };
     }
     let informative = informative(messages, limit / 2);
     let mut chosen = None;
@@ -117,14 +107,7 @@ fn informative(messages: &[Message], limit: usize) -> HashSet<usize> {
 fn merge_in_windows(messages: &[Message], informative: &HashSet<usize>, window: u64) -> Selection {
     let mut groups: HashMap<GroupKey<'_>, (usize, Vec<usize>)> = HashMap::new();
     for (position, it) in messages.iter().enumerate() {
-        let key = (
-            it.from,
-            it.to,
-            it.kind.as_str(),
-            it.fate,
-            it.effect,
-            it.time_ns / window,
-        );
+        let key = (it.from, it.to, it.kind.as_str(), it.fate, it.effect, it.time_ns / window);
         let (count, some) = groups.entry(key).or_default();
         *count += 1;
         // Store only the group's first few messages and its latest one. That is enough to draw a small group in full,
@@ -147,18 +130,11 @@ fn merge_in_windows(messages: &[Message], informative: &HashSet<usize>, window: 
     }
     let mut kept: Vec<usize> = positions.into_iter().collect();
     kept.sort_unstable();
-    let on_page: BTreeMap<usize, usize> =
-        kept.iter().enumerate().map(|(at, it)| (*it, at)).collect();
+    let on_page: BTreeMap<usize, usize> = kept.iter().enumerate().map(|(at, it)| (*it, at)).collect();
     ends.sort_unstable();
-    let bands = ends.into_iter().map(|(first, last, count)| Band {
-        first: on_page[&first],
-        last: on_page[&last],
-        count,
-    });
-    Selection {
-        bands: bands.collect(),
-        kept,
-    }
+    let bands =
+        ends.into_iter().map(|(first, last, count)| Band { first: on_page[&first], last: on_page[&last], count });
+    Selection { bands: bands.collect(), kept }
 }
 
 #[cfg(test)]
@@ -194,9 +170,7 @@ mod tests {
 
     #[test]
     fn what_repeats_is_a_band_and_what_failed_stays() {
-        let mut many: Vec<Message> = (0..100_000)
-            .map(|n| message(n, "beat", Fate::Delivered))
-            .collect();
+        let mut many: Vec<Message> = (0..100_000).map(|n| message(n, "beat", Fate::Delivered)).collect();
         many[500].fate = Fate::Lost;
         many[70_000].kind = "rare".to_owned();
         many[80_000] = Message {

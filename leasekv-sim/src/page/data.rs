@@ -20,12 +20,8 @@ use leasekv::id::Id;
 /// page leaves out details.
 const MAX_BYTES: usize = 9_000_000;
 /// The size limits for the first try at building the HTML page. They are halved until the page is small enough.
-const INITIAL_BUDGET: Budget = Budget {
-    datagrams_bytes: 6_000_000,
-    messages: 30_000,
-    states: 60_000,
-    output_bytes: 1_000_000,
-};
+const INITIAL_BUDGET: Budget =
+    Budget { datagrams_bytes: 6_000_000, messages: 30_000, states: 60_000, output_bytes: 1_000_000 };
 /// Once an HTML page is down to about this many messages, it is not shrunk further, even if it is still too large.
 const MIN_MESSAGES: usize = 1_000;
 /// The minimum number of bytes that remain of a truncated datagram.
@@ -143,13 +139,7 @@ pub(super) fn to_json(trace: &Trace, term_key: &str) -> String {
 }
 
 fn to_json_within(trace: &Trace, term_key: &str, budget: Budget) -> String {
-    let parties: Vec<Id> = trace
-        .start
-        .replicas
-        .iter()
-        .chain(&trace.start.clients)
-        .copied()
-        .collect();
+    let parties: Vec<Id> = trace.start.replicas.iter().chain(&trace.start.clients).copied().collect();
     let number: HashMap<Id, i32> = parties.iter().copied().zip(0..).collect();
     let party = |id: Id| number.get(&id).copied().unwrap_or(-1);
     let chosen = bands::choose(&trace.messages, budget.messages);
@@ -158,18 +148,13 @@ fn to_json_within(trace: &Trace, term_key: &str, budget: Budget) -> String {
     let is_whole = shown.len() == trace.messages.len();
     let on_page: HashMap<usize, usize> = match is_whole {
         true => HashMap::new(),
-        false => shown
-            .iter()
-            .enumerate()
-            .map(|(at, it)| (it.number, at))
-            .collect(),
+        false => shown.iter().enumerate().map(|(at, it)| (it.number, at)).collect(),
     };
     let position = |number: usize| match is_whole {
         true => Some(number),
         false => on_page.get(&number).copied(),
     };
-    let (mut messages, kinds) =
-        messages(&shown, &by_mid, &party, &position, budget.datagrams_bytes);
+    let (mut messages, kinds) = messages(&shown, &by_mid, &party, &position, budget.datagrams_bytes);
     if !is_whole {
         messages.number = shown.iter().map(|it| it.number).collect();
     }
@@ -203,9 +188,7 @@ fn terms(messages: &[&Message], key: &str) -> Vec<i64> {
             None => serde_json::from_str(it.data.get()).ok(),
             Some(_) => None,
         };
-        value
-            .and_then(|value| value.get(key)?.as_i64())
-            .unwrap_or(-1)
+        value.and_then(|value| value.get(key)?.as_i64()).unwrap_or(-1)
     };
     let terms: Vec<i64> = messages.iter().map(term).collect();
     match terms.iter().any(|term| *term >= 0) {
@@ -214,10 +197,7 @@ fn terms(messages: &[&Message], key: &str) -> Vec<i64> {
     }
 }
 
-fn attempts<'a>(
-    messages: &[&'a Message],
-    party: &impl Fn(Id) -> i32,
-) -> (Attempts<'a>, HashMap<&'a str, usize>) {
+fn attempts<'a>(messages: &[&'a Message], party: &impl Fn(Id) -> i32) -> (Attempts<'a>, HashMap<&'a str, usize>) {
     let mut attempts = Attempts::default();
     let mut by_mid = HashMap::new();
     for (position, message) in messages.iter().enumerate() {
@@ -252,18 +232,14 @@ fn messages<'a>(
         columns.from.push(party(message.from));
         columns.to.push(party(message.to));
         columns.kind.push(number_of[message.kind.as_str()]);
-        columns
-            .sent
-            .push(message.sent_ns.unwrap_or(message.time_ns));
+        columns.sent.push(message.sent_ns.unwrap_or(message.time_ns));
         let signed = |time: u64| i64::try_from(time).unwrap_or(i64::MAX);
         columns.end.push(match message.arrived_ns {
             Some(time) => signed(time),
             None => -signed(message.time_ns),
         });
         columns.fate.push(message.fate as u8);
-        columns
-            .effect
-            .push(message.effect.map_or(-1, |effect| effect as i8));
+        columns.effect.push(message.effect.map_or(-1, |effect| effect as i8));
         let attempt = message.mid.as_deref().and_then(|mid| by_mid.get(mid));
         let attempt = attempt.and_then(|attempt| i32::try_from(*attempt).ok());
         columns.attempt.push(attempt.unwrap_or(-1));
@@ -350,11 +326,7 @@ fn truncated(data: &RawValue, cut: usize) -> Cow<'_, RawValue> {
         return Cow::Borrowed(data);
     }
     let end = (0..=cut).rev().find(|end| text.is_char_boundary(*end));
-    let short = format!(
-        "{}… ({} bytes, in full in the trace)",
-        &text[..end.unwrap_or(0)],
-        text.len()
-    );
+    let short = format!("{}… ({} bytes, in full in the trace)", &text[..end.unwrap_or(0)], text.len());
     Cow::Owned(to_raw_value(&short).expect("a text can be written"))
 }
 
@@ -366,10 +338,7 @@ fn states<'a>(
     on_page: &impl Fn(usize) -> Option<usize>,
     limit: usize,
 ) -> States<'a> {
-    let mut columns = States {
-        thinned: states.len() > limit,
-        ..States::default()
-    };
+    let mut columns = States { thinned: states.len() > limit, ..States::default() };
     for state in states {
         let change = match columns.thinned {
             false => Cow::Borrowed(&state.change),
@@ -454,10 +423,7 @@ mod tests {
         assert_eq!(names.len(), MAX_KINDS + 1);
         assert_eq!(names[number_of["append"]], "append");
         assert_eq!(names[number_of["t99"]], OTHER_KINDS);
-        assert_eq!(
-            names[number_of["é".repeat(50).as_str()]],
-            format!("{}…", "é".repeat(32))
-        );
+        assert_eq!(names[number_of["é".repeat(50).as_str()]], format!("{}…", "é".repeat(32)));
     }
 
     #[test]
@@ -466,10 +432,7 @@ mod tests {
         let long = raw(&"é".repeat(200));
         let short = truncated(&long, 100);
         let text: String = serde_json::from_str(short.get()).unwrap();
-        assert!(
-            text.ends_with("(402 bytes, in full in the trace)"),
-            "{text}"
-        );
+        assert!(text.ends_with("(402 bytes, in full in the trace)"), "{text}");
         assert_eq!(truncated(&raw("x"), 100).get(), "\"x\"");
     }
 
@@ -487,15 +450,10 @@ mod tests {
         let mut trace = compile(&report, None, Vec::new(), &circumstances);
         // The messages of type `a` are merged into one summary (a band). With a limit of 2, the page is cut off after 4
         // messages. That loses the last `a`, so the band is dropped too.
-        let messages = "aaabcdea".chars().zip(0..).map(|(kind, number)| Message {
-            number,
-            ..message(kind.to_string())
-        });
+        let messages =
+            "aaabcdea".chars().zip(0..).map(|(kind, number)| Message { number, ..message(kind.to_string()) });
         trace.messages = messages.collect();
-        let budget = Budget {
-            messages: 2,
-            ..INITIAL_BUDGET
-        };
+        let budget = Budget { messages: 2, ..INITIAL_BUDGET };
         let data: Value = serde_json::from_str(&to_json_within(&trace, "term", budget)).unwrap();
         assert_eq!(data["bands"].to_string(), "[]");
         assert_eq!(data["messages"]["number"].to_string(), "[0,3,4,5]");

@@ -44,10 +44,7 @@ const RUN_SCRIPTS: [&str; 10] = [
     include_str!("assets/story.js"),
     include_str!("assets/page.js"),
 ];
-const SWEEP_SCRIPTS: [&str; 2] = [
-    include_str!("assets/theme.js"),
-    include_str!("assets/sweep.js"),
-];
+const SWEEP_SCRIPTS: [&str; 2] = [include_str!("assets/theme.js"), include_str!("assets/sweep.js")];
 
 /// Creates the HTML page for one run. Each message's Raft term is read from the JSON field `term_key`, if present.
 pub fn of_run(trace: &Trace, term_key: &str) -> String {
@@ -68,10 +65,7 @@ pub fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
 
 /// Assembles a page. `data` is JSON.
 fn assemble(title: &str, data: &str, scripts: &[&str]) -> String {
-    let title = title
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;");
+    let title = title.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     // Escape `<`, so that a `</script>` in the data cannot break the page. The JSON stays valid, because `<` occurs
     // only inside strings.
     let data = data.replace('<', "\\u003c");

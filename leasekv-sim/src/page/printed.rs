@@ -20,10 +20,7 @@ pub(super) struct Output<'a> {
 
 /// Trims each replica's output to its first and last lines, so that the total fits into `max_bytes` bytes.
 pub(super) fn trim<'a>(lines: &'a [Line], replicas: &[Id], max_bytes: usize) -> Output<'a> {
-    let mut columns = Output {
-        left_out: vec![0; replicas.len()],
-        ..Output::default()
-    };
+    let mut columns = Output { left_out: vec![0; replicas.len()], ..Output::default() };
     let each = max_bytes / replicas.len().max(1) / 2;
     let size = |line: &Line| line.text.len().min(MAX_LINE_BYTES) + 40;
     let mut shown: Vec<(&Line, i32)> = Vec::new();
@@ -51,9 +48,7 @@ pub(super) fn trim<'a>(lines: &'a [Line], replicas: &[Id], max_bytes: usize) -> 
         columns.time.push(line.time_ns);
         columns.replica.push(replica);
         columns.stderr.push(u8::from(line.stream == "stderr"));
-        let end = (0..=MAX_LINE_BYTES.min(line.text.len()))
-            .rev()
-            .find(|end| line.text.is_char_boundary(*end));
+        let end = (0..=MAX_LINE_BYTES.min(line.text.len())).rev().find(|end| line.text.is_char_boundary(*end));
         columns.text.push(&line.text[..end.unwrap_or(0)]);
     }
     columns
@@ -75,10 +70,7 @@ mod tests {
         let columns = trim(&lines, &[Id(0), Id(1)], 100_000);
         let size: usize = columns.text.iter().map(|text| text.len()).sum();
         assert!((50_000..100_000).contains(&size), "{size}");
-        assert_eq!(
-            columns.text.len() + columns.left_out.iter().sum::<usize>(),
-            1_000
-        );
+        assert_eq!(columns.text.len() + columns.left_out.iter().sum::<usize>(), 1_000);
         assert_eq!((columns.time[0], columns.time.last()), (1, Some(&1_000)));
         assert!(columns.time.is_sorted());
     }

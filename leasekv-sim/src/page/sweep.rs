@@ -91,21 +91,12 @@ fn sweep(sweep: &Sweep) -> Value {
 }
 
 /// Returns the seeds of the runs in which a metric has the highest values.
-fn worst(
-    sweep: &Sweep,
-    value: impl Fn(&Sample) -> Option<f64>,
-    command: impl Fn(u64) -> String,
-) -> Vec<Value> {
-    let mut values: Vec<(f64, u64)> = sweep
-        .samples
-        .iter()
-        .filter_map(|sample| Some((value(sample)?, sample.seed)))
-        .collect();
+fn worst(sweep: &Sweep, value: impl Fn(&Sample) -> Option<f64>, command: impl Fn(u64) -> String) -> Vec<Value> {
+    let mut values: Vec<(f64, u64)> =
+        sweep.samples.iter().filter_map(|sample| Some((value(sample)?, sample.seed))).collect();
     values.sort_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)));
     let worst = values.into_iter().take(WORST_SEEDS);
-    worst
-        .map(|(value, seed)| json!({"seed": seed, "value": value, "command": command(seed)}))
-        .collect()
+    worst.map(|(value, seed)| json!({"seed": seed, "value": value, "command": command(seed)})).collect()
 }
 
 /// Describes a distribution as JSON: the count, a sorted sample of the values, the median and the 99th percentile.
@@ -119,9 +110,7 @@ fn distribution(mut values: Vec<f64>) -> Value {
     let (median, p99) = (values.get(count / 2).copied(), at(0.99));
     let sorted: Vec<f64> = match count {
         0..=MAX_VALUES => values.clone(),
-        _ => (0..MAX_VALUES)
-            .map(|position| values[position * (count - 1) / (MAX_VALUES - 1)])
-            .collect(),
+        _ => (0..MAX_VALUES).map(|position| values[position * (count - 1) / (MAX_VALUES - 1)]).collect(),
     };
     json!({"count": count, "sorted": sorted, "median": median, "p99": p99})
 }
@@ -135,10 +124,7 @@ mod tests {
         let values = distribution((0..5_001).rev().map(f64::from).collect());
         let sorted = values["sorted"].as_array().unwrap();
         assert_eq!(sorted.len(), MAX_VALUES);
-        assert_eq!(
-            (&sorted[0], sorted.last()),
-            (&json!(0.0), Some(&json!(5000.0)))
-        );
+        assert_eq!((&sorted[0], sorted.last()), (&json!(0.0), Some(&json!(5000.0))));
         assert_eq!(values["median"], json!(2500.0));
         assert_eq!(values["p99"], json!(4950.0));
         assert_eq!(distribution(Vec::new())["median"], Value::Null);

@@ -48,18 +48,16 @@ pub fn decode<'a>(bytes: &'a [u8], roster: &Roster) -> Result<Envelope<'a, &'a [
 fn decode_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u8]>, String> {
     let raw = match serde_json::from_str::<Raw<'a>>(text) {
         Ok(raw) => raw,
-        Err(error) => serde_json::from_str::<Raw<'_>>(&python::replace_non_finite(text))
-            .map(Raw::into_owned)
-            .map_err(|_| {
+        Err(error) => {
+            serde_json::from_str::<Raw<'_>>(&python::replace_non_finite(text)).map(Raw::into_owned).map_err(|_| {
                 let why = encoding_hint(text).map_or(error.to_string(), str::to_owned);
                 format!("not a JSON object ({why}): {}", quoted(text))
-            })?,
+            })?
+        }
     };
     let src = raw.src.id("src", text)?;
     let hint = match &raw.dst {
-        LenientField::Text(dst)
-            if !is_well_formed_id(dst) && is_well_formed_id(&dst.to_uppercase()) =>
-        {
+        LenientField::Text(dst) if !is_well_formed_id(dst) && is_well_formed_id(&dst.to_uppercase()) => {
             " (IDs have upper-case letters)"
         }
         _ => "",
@@ -80,12 +78,7 @@ fn decode_text<'a>(text: &'a str, roster: &Roster) -> Result<Envelope<'a, &'a [u
             Party::Unknown => Body::Invalid(format!("unknown destination{hint}: {}", quoted(text))),
         }
     };
-    Ok(Envelope {
-        src,
-        leader,
-        kind,
-        body,
-    })
+    Ok(Envelope { src, leader, kind, body })
 }
 
 /// Returns a hint if a Python replica seems to have encoded `text` with `str`, or with `json.dumps` twice.

@@ -37,10 +37,7 @@ impl Roster {
     /// Creates the participants of a run with this many replicas (3 to 21 in a valid config) and the default number of
     /// clients.
     pub fn new(replicas: usize) -> Self {
-        Roster {
-            replicas,
-            clients: DEFAULT_CLIENTS,
-        }
+        Roster { replicas, clients: DEFAULT_CLIENTS }
     }
 
     /// Changes the number of clients (1 to 64 in a valid config).

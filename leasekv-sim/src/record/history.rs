@@ -30,10 +30,7 @@ pub struct HistoryEvent {
     /// The value that a put wrote (in its `invoke` event) or a get read (in its `ok` event). `None` in other events.
     ///
     /// If the value in a get's answer was missing or not a string, this is `Some(None)`, serialized as `null`.
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "optional_text"
-    )]
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "optional_text")]
     pub value: Option<Option<Arc<str>>>,
 }
 
@@ -54,13 +51,8 @@ fn text<S: serde::Serializer>(text: &Arc<str>, serializer: S) -> Result<S::Ok, S
     serializer.serialize_str(text)
 }
 
-fn optional_text<S: serde::Serializer>(
-    text: &Option<Option<Arc<str>>>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    text.as_ref()
-        .and_then(Option::as_deref)
-        .serialize(serializer)
+fn optional_text<S: serde::Serializer>(text: &Option<Option<Arc<str>>>, serializer: S) -> Result<S::Ok, S::Error> {
+    text.as_ref().and_then(Option::as_deref).serialize(serializer)
 }
 
 /// Writes a history as JSON lines, one for each event.
@@ -92,16 +84,8 @@ mod tests {
             key: "k".into(),
             value: Some(Some("v".into())),
         };
-        let get = HistoryEvent {
-            op: Op::Get,
-            value: None,
-            ..event.clone()
-        };
-        let odd = HistoryEvent {
-            event: HistoryKind::Ok,
-            value: Some(None),
-            ..get.clone()
-        };
+        let get = HistoryEvent { op: Op::Get, value: None, ..event.clone() };
+        let odd = HistoryEvent { event: HistoryKind::Ok, value: Some(None), ..get.clone() };
         let mut text = Vec::new();
         write(&[event, get, odd], &mut text).unwrap();
         assert_eq!(

@@ -160,10 +160,7 @@ pub enum Effect {
 
 impl<P> Default for Journal<P> {
     fn default() -> Self {
-        Journal {
-            messages: Vec::new(),
-            left_out: 0,
-        }
+        Journal { messages: Vec::new(), left_out: 0 }
     }
 }
 

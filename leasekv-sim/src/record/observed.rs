@@ -75,10 +75,7 @@ pub struct Counted<T> {
 
 impl<T> Default for Counted<T> {
     fn default() -> Self {
-        Counted {
-            count: 0,
-            examples: Vec::new(),
-        }
+        Counted { count: 0, examples: Vec::new() }
     }
 }
 
@@ -351,12 +348,7 @@ pub enum Phase {
 pub const BUSY_PERIOD: Duration = Duration::from_millis(50);
 
 impl Phase {
-    pub const ALL: [Phase; 4] = [
-        Phase::Idle,
-        Phase::Steady,
-        Phase::Election,
-        Phase::Partition,
-    ];
+    pub const ALL: [Phase; 4] = [Phase::Idle, Phase::Steady, Phase::Election, Phase::Partition];
 
     pub fn name(self) -> &'static str {
         match self {

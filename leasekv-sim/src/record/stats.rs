@@ -67,11 +67,7 @@ impl Counters {
         }
         let too_many = self.messages_by_type.len() >= MAX_TYPES;
         let too_long = kind.chars().count() > MAX_TYPE_CHARACTERS;
-        let name = if too_many || too_long {
-            OTHER_TYPES
-        } else {
-            kind
-        };
+        let name = if too_many || too_long { OTHER_TYPES } else { kind };
         *self.messages_by_type.entry(name.to_owned()).or_default() += number;
     }
 

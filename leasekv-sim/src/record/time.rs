@@ -14,8 +14,6 @@ pub(super) fn serialize<S: Serializer>(time: &Duration, serializer: S) -> Result
     serializer.serialize_u64(nanoseconds(*time))
 }
 
-pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Duration, D::Error> {
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     u64::deserialize(deserializer).map(Duration::from_nanos)
 }

@@ -85,27 +85,15 @@ impl TryFrom<RawFault> for Fault {
     fn try_from(keys: RawFault) -> Result<Fault, String> {
         let kind = keys.kind.as_str();
         let replica = keys.replica;
-        let replica =
-            replica.ok_or_else(|| format!("a fault `{kind}`, expected a `replica` with it"));
+        let replica = replica.ok_or_else(|| format!("a fault `{kind}`, expected a `replica` with it"));
         let kind = match kind {
-            "kill" => FaultKind::Kill {
-                replica: replica?,
-                how: KillMode::default(),
-            },
+            "kill" => FaultKind::Kill { replica: replica?, how: KillMode::default() },
             "died" => FaultKind::Died { replica: replica? },
-            "start" => FaultKind::Start {
-                replica: replica?,
-                wiped: false,
-            },
+            "start" => FaultKind::Start { replica: replica?, wiped: false },
             "pause" => FaultKind::Pause { replica: replica? },
             "resume" => FaultKind::Resume { replica: replica? },
-            "split" => FaultKind::Split(Partition {
-                sides: keys.sides,
-                majority: keys.majority,
-            }),
-            "cut" => FaultKind::Cut {
-                cut: (keys.cut).ok_or("a fault `cut`, expected `cut` with it: [from, to]")?,
-            },
+            "split" => FaultKind::Split(Partition { sides: keys.sides, majority: keys.majority }),
+            "cut" => FaultKind::Cut { cut: (keys.cut).ok_or("a fault `cut`, expected `cut` with it: [from, to]")? },
             "heal" => FaultKind::Heal,
             _ => {
                 let short: String = kind.chars().take(40).collect();
@@ -136,10 +124,7 @@ impl Timeline {
     /// Records a message from the simulator to the user, unless the list is full.
     pub fn note(&mut self, time: Duration, text: &str) {
         if self.notes.len() < MAX_NOTES {
-            self.notes.push(Note {
-                time,
-                text: text.to_owned(),
-            });
+            self.notes.push(Note { time, text: text.to_owned() });
         }
     }
 }

@@ -20,9 +20,7 @@ pub fn text(comparison: &Comparison, baseline: &str) -> String {
         table
             .load_style(UTF8_FULL_CONDENSED)
             .set_content_arrangement(ContentArrangement::Disabled)
-            .set_header([
-                "config", "metric", "runs", "before", "now", "change", "p", "",
-            ]);
+            .set_header(["config", "metric", "runs", "before", "now", "change", "p", ""]);
         for change in &comparison.changes {
             let [was, is] = change.means;
             let by = match was == 0.0 {

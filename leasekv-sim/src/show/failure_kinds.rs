@@ -49,8 +49,8 @@ pub fn normalize(text: &str) -> String {
     let mut plain = String::new();
     let mut word = String::new();
     let end = |word: &mut String, plain: &mut String| {
-        let is_particular = word.contains(|c: char| c.is_ascii_digit())
-            || word.chars().count() >= MIN_RANDOM_WORD_LENGTH;
+        let is_particular =
+            word.contains(|c: char| c.is_ascii_digit()) || word.chars().count() >= MIN_RANDOM_WORD_LENGTH;
         plain.push_str(if is_particular { "N" } else { word });
         word.clear();
     };
@@ -75,21 +75,20 @@ pub fn normalize(text: &str) -> String {
 ///
 /// Below the table, each kind gets a shell command that renders its worst run as HTML. `report_command` builds that
 /// command from the path of the run's trace.
-pub fn table(
-    kinds: &[&FailureKind],
-    sweeps: &[Sweep],
-    report_command: impl Fn(&Path) -> String,
-) -> String {
+pub fn table(kinds: &[&FailureKind], sweeps: &[Sweep], report_command: impl Fn(&Path) -> String) -> String {
     if kinds.is_empty() {
         return String::new();
     }
     let mut kinds = kinds.to_vec();
     kinds.sort_by_key(|kind| std::cmp::Reverse(kind.runs));
     let mut table = Table::new();
-    table
-        .load_style(UTF8_FULL_CONDENSED)
-        .set_content_arrangement(ContentArrangement::Disabled)
-        .set_header(["config", "failed", "of", "worst seed", "what"]);
+    table.load_style(UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Disabled).set_header([
+        "config",
+        "failed",
+        "of",
+        "worst seed",
+        "what",
+    ]);
     for kind in &kinds {
         let of = sweeps.iter().find(|sweep| sweep.config == kind.config);
         let of = of.map_or(0, |sweep| sweep.samples.len());
@@ -153,11 +152,7 @@ mod tests {
                 "replica 0001 died on its own: exit status 1\n  other",
                 "replica N died on its own: exit status N",
             ),
-            (
-                "the get kOqMCxFkQDqpKmWc took 0.25 s",
-                "the get aaaaaaaaaaaaaaaa took 12.1 s",
-                "the get N took N s",
-            ),
+            ("the get kOqMCxFkQDqpKmWc took 0.25 s", "the get aaaaaaaaaaaaaaaa took 12.1 s", "the get N took N s"),
         ] {
             assert_eq!(normalize(one), kind);
             assert_eq!(normalize(other), kind);

@@ -26,9 +26,7 @@ use leasekv::id::Id;
 
 /// Returns a made-up report of a successful run. The numbers are arbitrary, so they do not add up.
 pub(crate) fn report() -> Report {
-    let microseconds = |times: &[u64]| -> Vec<Duration> {
-        times.iter().copied().map(Duration::from_micros).collect()
-    };
+    let microseconds = |times: &[u64]| -> Vec<Duration> { times.iter().copied().map(Duration::from_micros).collect() };
     let mut config = config(json!({"requests": 9001, "tests": {"benchmarks": {
         "total_msgs": [101, 102, 103], "failures": [104, 105, 106],
         "duplicates": [107, 108, 109], "median_latency": [0.110, 0.111, 0.112]

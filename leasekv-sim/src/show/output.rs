@@ -23,10 +23,7 @@ use leasekv::text::printable;
 
 /// Formats a duration like `1.250 ms`. `None` gives `-`.
 pub fn milliseconds(time: Option<Duration>) -> String {
-    time.map_or_else(
-        || "-".to_owned(),
-        |time| format!("{:.3} ms", time.as_secs_f64() * 1e3),
-    )
+    time.map_or_else(|| "-".to_owned(), |time| format!("{:.3} ms", time.as_secs_f64() * 1e3))
 }
 
 /// Formats a metric's value.
@@ -69,17 +66,8 @@ pub fn aborted_report(report: &Report, why: &str, paint: Paint) -> String {
     format!("{text}\n{verdict} (seed {seed}): aborted after {after:.1} s, {why}\n")
 }
 
-fn write_report(
-    text: &mut String,
-    report: &Report,
-    output_shown: bool,
-    paint: Paint,
-) -> std::fmt::Result {
-    let title = if report.complete {
-        "# Simulation Finished"
-    } else {
-        "# Simulation Interrupted"
-    };
+fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: Paint) -> std::fmt::Result {
+    let title = if report.complete { "# Simulation Finished" } else { "# Simulation Interrupted" };
     writeln!(text, "\n{}\n", paint.heading(title))?;
     write_statistics(text, report, paint)?;
     if !report.complete {
@@ -118,13 +106,11 @@ fn write_report(
 }
 
 /// The caveat printed below latencies if the replicas' computing time was simulated rather than measured.
-pub const ESTIMATED: &str =
-    "Times are estimates, because the seed decides how long the program computes.";
+pub const ESTIMATED: &str = "Times are estimates, because the seed decides how long the program computes.";
 
 fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
     for (index, metric) in Metric::ALL.into_iter().enumerate() {
-        let [bonus, full, partial] =
-            report.config.benchmarks[index].map(|threshold| value(metric, Some(threshold)));
+        let [bonus, full, partial] = report.config.benchmarks[index].map(|threshold| value(metric, Some(threshold)));
         let tier = report.verdict.tiers[index];
         writeln!(
             text,
@@ -153,15 +139,10 @@ fn write_verdict(text: &mut String, report: &Report, paint: Paint) -> std::fmt::
         false => paint.bad(&format!("FAILED {name}")),
     };
     let why = report.main_cause().filter(|_| !good);
-    let why = why.map_or(String::new(), |cause| {
-        format!(": {}", reasons::sentence(cause))
-    });
+    let why = why.map_or(String::new(), |cause| format!(": {}", reasons::sentence(cause)));
     writeln!(text, "\n{verdict} (seed {}){why}", report.seed)?;
     if report.passed() && report.violates_linearizability() {
-        writeln!(
-            text,
-            "The course's program, which does not look at histories, would pass it."
-        )?;
+        writeln!(text, "The course's program, which does not look at histories, would pass it.")?;
     }
     write_violation(text, report, paint)
 }
@@ -202,11 +183,7 @@ fn title_of(metric: Metric) -> &'static str {
 fn write_statistics(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
     let counters = &report.counters;
     let requests = &counters.request_latencies;
-    writeln!(
-        text,
-        "{}",
-        paint.heading("## Useful Information and Statistics")
-    )?;
+    writeln!(text, "{}", paint.heading("## Useful Information and Statistics"))?;
     let mut row = |name: &str, value: &dyn std::fmt::Display| writeln!(text, "{name:<40} {value}");
     row("Leader:", &report.leader)?;
     row("Total messages sent:", &counters.total_msgs)?;
@@ -218,10 +195,7 @@ fn write_statistics(text: &mut String, report: &Report, paint: Paint) -> std::fm
     }
     row("Client get requests:", &counters.generated_get)?;
     row("Client put requests:", &counters.generated_put)?;
-    row(
-        "Gets that had to become puts:",
-        &counters.failed_to_generate_get,
-    )?;
+    row("Gets that had to become puts:", &counters.failed_to_generate_get)?;
     row("Duplicate responses:", &counters.duplicates)?;
     row("Unanswered get requests:", &report.evidence.unanswered_get)?;
     row("Unanswered put requests:", &report.evidence.unanswered_put)?;
@@ -235,10 +209,7 @@ fn write_statistics(text: &mut String, report: &Report, paint: Paint) -> std::fm
     let answers = &counters.answer_latencies;
     row("Mean latency per answer:", &milliseconds(mean(answers)))?;
     row("Median latency per answer:", &milliseconds(median(answers)))?;
-    row(
-        "Latency per request, p50/p99/max:",
-        &request_latency(requests),
-    )?;
+    row("Latency per request, p50/p99/max:", &request_latency(requests))?;
     row("Messages by type:", &by_type(report))?;
     row("Outages after kills of a leader:", &outages(report))?;
     row("Turns by requests fired together:", &bursts(counters))?;
@@ -277,9 +248,8 @@ pub fn outages(report: &Report) -> String {
 
 /// Formats how many requests the simulator sent at once. For example, `5 with 2` means five bursts of two requests.
 fn bursts(counters: &Counters) -> String {
-    let texts: Vec<String> = (counters.bursts.iter())
-        .map(|(requests, turns)| format!("{turns} with {requests}"))
-        .collect();
+    let texts: Vec<String> =
+        (counters.bursts.iter()).map(|(requests, turns)| format!("{turns} with {requests}")).collect();
     match texts.is_empty() {
         true => "none".to_owned(),
         false => texts.join(", "),
@@ -295,15 +265,11 @@ fn late(lateness: &HostDelays) -> Option<String> {
     };
     if lateness.stalls > 0 {
         let by = milliseconds(Some(lateness.longest_stall));
-        texts.push(format!(
-            "{}, by up to {by}",
-            plural(lateness.stalls, "turn")
-        ));
+        texts.push(format!("{}, by up to {by}", plural(lateness.stalls, "turn")));
     }
-    for (count, whose) in [
-        (lateness.simulator_overflows, "its own socket"),
-        (lateness.replica_overflows, "a replica's socket"),
-    ] {
+    for (count, whose) in
+        [(lateness.simulator_overflows, "its own socket"), (lateness.replica_overflows, "a replica's socket")]
+    {
         if count > 0 {
             texts.push(format!("{} found {whose} full", plural(count, "datagram")));
         }
@@ -321,29 +287,16 @@ fn late(lateness: &HostDelays) -> Option<String> {
 fn by_type(report: &Report) -> String {
     let mut types: Vec<_> = report.counters.messages_by_type.iter().collect();
     types.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-    let texts: Vec<String> = types
-        .into_iter()
-        .map(|(name, count)| format!("{} {count}", printable(name)))
-        .collect();
+    let texts: Vec<String> = types.into_iter().map(|(name, count)| format!("{} {count}", printable(name))).collect();
     match texts.is_empty() {
         true => "none".to_owned(),
         false => texts.join(", "),
     }
 }
 
-fn write_errors(
-    text: &mut String,
-    report: &Report,
-    indent: &str,
-    quote: bool,
-    paint: Paint,
-) -> std::fmt::Result {
+fn write_errors(text: &mut String, report: &Report, indent: &str, quote: bool, paint: Paint) -> std::fmt::Result {
     for warning in &report.warnings {
-        writeln!(
-            text,
-            "{indent}{}",
-            paint.apply(Style::new().yellow(), warning)
-        )?;
+        writeln!(text, "{indent}{}", paint.apply(Style::new().yellow(), warning))?;
     }
     reasons::write_causes(text, report, indent, quote, paint)?;
     // The causes printed above already cover some of the errors. Print only the remaining errors.
@@ -352,16 +305,9 @@ fn write_errors(
         error == "  and more like these" || texts.clone().any(|text| error.trim_start() == text)
     };
     let is_shown = |error: &&String| {
-        report.evidence.deaths.contains(error)
-            || report.causes.iter().any(|it| it.text == **error)
-            || incorrect(error)
+        report.evidence.deaths.contains(error) || report.causes.iter().any(|it| it.text == **error) || incorrect(error)
     };
-    for error in report
-        .verdict
-        .errors
-        .iter()
-        .filter(|error| !is_shown(error))
-    {
+    for error in report.verdict.errors.iter().filter(|error| !is_shown(error)) {
         let error = error.replace('\n', &format!("\n{indent}"));
         writeln!(text, "{indent}{}", paint.apply(Style::new().red(), &error))?;
     }
@@ -384,12 +330,7 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
 
 /// Explains a failed run in three lines: why it failed, when, and which command creates its HTML page. `found` is the
 /// run's first violation, if any. Returns an empty string if the run has not failed.
-pub fn failure_explanation(
-    report: &Report,
-    found: Option<&Violation>,
-    command: &str,
-    paint: Paint,
-) -> String {
+pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
     if found.is_none() && (report.passed() || !report.complete) {
         return String::new();
     }
@@ -453,10 +394,7 @@ pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
         true => paint.good("[PASS]"),
         false => paint.bad("[FAIL]"),
     };
-    let tiers = report
-        .verdict
-        .tiers
-        .map(|tier| paint.tier(tier, tier.title()));
+    let tiers = report.verdict.tiers.map(|tier| paint.tier(tier, tier.title()));
     let mut text = String::new();
     let _ = writeln!(
         text,
@@ -488,8 +426,7 @@ mod tests {
     use std::sync::Arc;
 
     fn finished() -> Report {
-        let mut simulation: Simulation<()> =
-            Simulation::new(Arc::new(config(json!({"requests": 0}))), 7, false);
+        let mut simulation: Simulation<()> = Simulation::new(Arc::new(config(json!({"requests": 0}))), 7, false);
         while simulation.fire(Duration::from_secs(100)) {}
         Report::of(simulation.finish())
     }
@@ -513,18 +450,8 @@ mod tests {
 
     #[test]
     fn an_interrupted_run_is_not_judged() {
-        let text = report(
-            &Report {
-                complete: false,
-                ..finished()
-            },
-            false,
-            Paint::new(false),
-        );
+        let text = report(&Report { complete: false, ..finished() }, false, Paint::new(false));
         assert!(text.contains("not judged"));
-        assert!(
-            !text.contains("FAILED") && !text.contains("PASSED"),
-            "{text}"
-        );
+        assert!(!text.contains("FAILED") && !text.contains("PASSED"), "{text}");
     }
 }

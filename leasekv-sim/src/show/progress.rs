@@ -38,11 +38,7 @@ impl Progress {
     pub(crate) fn show(&self, state: &ProgressState) {
         let status = match state {
             ProgressState::Run(status) => status,
-            &ProgressState::Runs {
-                done,
-                total,
-                at_a_time,
-            } => {
+            &ProgressState::Runs { done, total, at_a_time } => {
                 self.0.set_prefix(format!("{done}/{total} runs"));
                 self.0.set_message(format!("{at_a_time} at a time"));
                 self.0.set_length(total as u64);
@@ -52,8 +48,7 @@ impl Progress {
         };
         let milliseconds = |time: std::time::Duration| time.as_millis() as u64;
         let (elapsed, total) = (status.elapsed.as_secs(), status.total.as_secs());
-        self.0
-            .set_prefix(format!("{} {elapsed}/{total} s", status.config));
+        self.0.set_prefix(format!("{} {elapsed}/{total} s", status.config));
         self.0.set_message(describe(status));
         self.0.set_length(milliseconds(status.total));
         self.0.set_position(milliseconds(status.elapsed));
@@ -73,9 +68,7 @@ impl Drop for Progress {
 
 /// Describes a run. The most important items come first, because a narrow terminal cuts off the end.
 fn describe(status: &Status) -> String {
-    let leader = status
-        .leader
-        .map_or_else(|| "unknown".to_owned(), |leader| leader.to_string());
+    let leader = status.leader.map_or_else(|| "unknown".to_owned(), |leader| leader.to_string());
     let mut text = format!("leader {leader}, ");
     if status.is_partitioned {
         text.push_str("split, ");
@@ -90,13 +83,8 @@ fn describe(status: &Status) -> String {
 /// stderr is a terminal.
 pub fn of_sweeps(runs: u64) -> ProgressBar {
     let target = ProgressDrawTarget::stderr_with_hz(DRAWN_PER_SECOND);
-    let style = ProgressStyle::with_template(
-        "{prefix} [{bar:24.cyan}] {pos}/{len} runs, {per_sec}, {eta} left",
-    )
-    .map_or_else(
-        |_| ProgressStyle::default_bar(),
-        |style| style.progress_chars("=> "),
-    );
+    let style = ProgressStyle::with_template("{prefix} [{bar:24.cyan}] {pos}/{len} runs, {per_sec}, {eta} left")
+        .map_or_else(|_| ProgressStyle::default_bar(), |style| style.progress_chars("=> "));
     ProgressBar::with_draw_target(Some(runs), target).with_style(style)
 }
 
@@ -107,11 +95,7 @@ mod tests {
 
     #[test]
     fn the_bar_says_who_leads_and_what_is_wrong() {
-        let mut status = Status {
-            completed: 7,
-            requests: 10,
-            ..Status::default()
-        };
+        let mut status = Status { completed: 7, requests: 10, ..Status::default() };
         assert_eq!(describe(&status), "leader unknown, requests 7/10");
         status.leader = Some(Id(3));
         status.is_partitioned = true;

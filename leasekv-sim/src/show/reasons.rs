@@ -48,23 +48,14 @@ pub(super) fn write_causes(
 }
 
 /// Writes a "Hint:" line for each problem that the simulator suspects in a run, but cannot prove.
-pub(super) fn write_hints(
-    text: &mut String,
-    report: &Report,
-    indent: &str,
-    paint: Paint,
-) -> std::fmt::Result {
+pub(super) fn write_hints(text: &mut String, report: &Report, indent: &str, paint: Paint) -> std::fmt::Result {
     if cause_is_guess(report) {
         // `write_causes` has already printed the suspected problems, as the probable causes of the failure.
         return Ok(());
     }
     for cause in report.causes.iter().filter(|cause| cause.hint) {
         let said = format!("Hint: {}", sanitize(&cause.text));
-        writeln!(
-            text,
-            "{indent}{}",
-            paint.apply(Style::new().yellow(), &said)
-        )?;
+        writeln!(text, "{indent}{}", paint.apply(Style::new().yellow(), &said))?;
     }
     Ok(())
 }
@@ -89,14 +80,8 @@ fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::R
         return Ok(());
     }
     for evidence in cause.evidence.iter().take(MAX_EVIDENCE) {
-        let Evidence {
-            time_ns,
-            text: said,
-            ..
-        } = evidence;
-        let at = time_ns.map_or(String::new(), |time| {
-            format!("at {:.3} s: ", time as f64 / 1e9)
-        });
+        let Evidence { time_ns, text: said, .. } = evidence;
+        let at = time_ns.map_or(String::new(), |time| format!("at {:.3} s: ", time as f64 / 1e9));
         writeln!(text, "{indent}  {at}{}", sanitize(said))?;
     }
     let left = cause.evidence.len().saturating_sub(MAX_EVIDENCE) as u64 + cause.left_out;

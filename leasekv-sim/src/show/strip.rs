@@ -40,22 +40,16 @@ pub fn chart(report: &Report, style: ChartStyle) -> String {
     }
     let width = style.columns.map_or(WIDTH, usize::from).min(MAX_WIDTH);
     let slices = width.saturating_sub(NAMES + 1).max(MIN_SLICES);
-    let slices = Slices {
-        count: slices,
-        total,
-    };
+    let slices = Slices { count: slices, total };
     let timeline = &report.timeline;
     let mut legend = vec![leader_legend(report.config.roster().replicas())];
     let (faults, named) = faults(timeline, &slices, style);
     legend.extend(named);
     let waiting = waiting(timeline, &slices, style);
     let mut text = format!("\n{}\n", style.paint.heading("## Over Time"));
-    for (name, row) in [
-        ("s", axis(&slices)),
-        ("leader", leaders(report, &slices, style)),
-        ("faults", faults),
-        ("unanswered", waiting),
-    ] {
+    for (name, row) in
+        [("s", axis(&slices)), ("leader", leaders(report, &slices, style)), ("faults", faults), ("unanswered", waiting)]
+    {
         let row = row.trim_end();
         text.push_str(format!("{name:<NAMES$}{row}").trim_end());
         text.push('\n');
@@ -71,9 +65,7 @@ pub fn chart(report: &Report, style: ChartStyle) -> String {
 /// Whether the terminal supports more than ASCII, according to the environment variables.
 pub fn supports_unicode() -> bool {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let locale = set("LC_ALL")
-        .or_else(|| set("LC_CTYPE"))
-        .or_else(|| set("LANG"));
+    let locale = set("LC_ALL").or_else(|| set("LC_CTYPE")).or_else(|| set("LANG"));
     locale.is_some_and(|locale| {
         let locale = locale.to_ascii_lowercase();
         locale.contains("utf-8") || locale.contains("utf8")
@@ -139,17 +131,10 @@ fn leaders(report: &Report, slices: &Slices, style: ChartStyle) -> String {
     let changes = &report.timeline.leaders;
     let mut from = Duration::ZERO;
     let mut leader = replicas;
-    let ends = changes
-        .iter()
-        .map(|change| (change.time, roster.replica_index(change.leader)));
+    let ends = changes.iter().map(|change| (change.time, roster.replica_index(change.leader)));
     for (time, next) in ends.chain([(slices.total, None)]) {
         let time = time.min(slices.total);
-        for (slice, led) in led
-            .iter_mut()
-            .enumerate()
-            .take(slices.of(time) + 1)
-            .skip(slices.of(from))
-        {
+        for (slice, led) in led.iter_mut().enumerate().take(slices.of(time) + 1).skip(slices.of(from)) {
             let begin = slices.begin(slice).max(from);
             let end = slices.begin(slice + 1).min(time);
             led[leader] += end.saturating_sub(begin).as_secs_f64();
@@ -160,10 +145,7 @@ fn leaders(report: &Report, slices: &Slices, style: ChartStyle) -> String {
     let nobody = if style.unicode { '·' } else { '.' };
     let row = led.iter().map(|led| {
         let most = led.iter().enumerate().max_by(|a, b| a.1.total_cmp(b.1));
-        match most
-            .map(|(leader, _)| leader)
-            .filter(|leader| *leader < replicas)
-        {
+        match most.map(|(leader, _)| leader).filter(|leader| *leader < replicas) {
             Some(leader) => {
                 let sign = symbol(leader as u32);
                 style.paint.palette(leader, &sign.to_string())
@@ -175,11 +157,7 @@ fn leaders(report: &Report, slices: &Slices, style: ChartStyle) -> String {
 }
 
 fn faults(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> (String, Vec<String>) {
-    let (line, wave) = if style.unicode {
-        ('─', '┄')
-    } else {
-        ('=', '-')
-    };
+    let (line, wave) = if style.unicode { ('─', '┄') } else { ('=', '-') };
     let mut row = vec![' '; slices.count];
     let mut legend: Vec<String> = Vec::new();
     let mut name = |text: String| {
@@ -202,9 +180,7 @@ fn faults(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> (String, V
                 }
             }
             FaultKind::Start { .. } => {}
-            FaultKind::Resume { replica }
-            | FaultKind::Kill { replica, .. }
-            | FaultKind::Died { replica } => {
+            FaultKind::Resume { replica } | FaultKind::Kill { replica, .. } | FaultKind::Died { replica } => {
                 if let Some(position) = paused.iter().position(|(id, _)| id == replica) {
                     let (_, from) = paused.swap_remove(position);
                     row[from..at].fill(wave);
@@ -252,9 +228,7 @@ fn waiting(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> String {
     for &(made, done) in &timeline.requests {
         let end = done.unwrap_or(slices.total);
         if end.saturating_sub(made) >= MIN_WAIT {
-            counts[slices.of(made)..=slices.of(end)]
-                .iter_mut()
-                .for_each(|count| *count += 1);
+            counts[slices.of(made)..=slices.of(end)].iter_mut().for_each(|count| *count += 1);
         }
     }
     let nobody = if style.unicode { '·' } else { '.' };
@@ -292,45 +266,20 @@ mod tests {
         let s = Duration::from_secs;
         let mut report = golden::report();
         report.duration = s(40);
-        let fault = |time, kind| Fault {
-            time: s(time),
-            kind,
-            leader: false,
-            text: String::new(),
-        };
-        let leaders = [(4, Id(0)), (20, Id::UNKNOWN), (22, Id(3))].map(|(time, leader)| Leader {
-            time: s(time),
-            leader,
-        });
+        let fault = |time, kind| Fault { time: s(time), kind, leader: false, text: String::new() };
+        let leaders =
+            [(4, Id(0)), (20, Id::UNKNOWN), (22, Id(3))].map(|(time, leader)| Leader { time: s(time), leader });
         report.timeline = Timeline {
             leaders: leaders.to_vec(),
             faults: vec![
                 fault(8, FaultKind::Split(Partition::default())),
                 fault(12, FaultKind::Heal),
-                fault(
-                    20,
-                    FaultKind::Kill {
-                        replica: Id(0),
-                        how: KillMode::Forever,
-                    },
-                ),
+                fault(20, FaultKind::Kill { replica: Id(0), how: KillMode::Forever }),
             ],
-            requests: vec![
-                (s(5), Some(s(5))),
-                (s(20), Some(s(22))),
-                (s(21), Some(s(22))),
-                (s(36), None),
-            ],
+            requests: vec![(s(5), Some(s(5))), (s(20), Some(s(22))), (s(21), Some(s(22))), (s(36), None)],
             ..Timeline::default()
         };
-        chart(
-            &report,
-            ChartStyle {
-                columns: Some(columns),
-                unicode,
-                paint: Paint::new(false),
-            },
-        )
+        chart(&report, ChartStyle { columns: Some(columns), unicode, paint: Paint::new(false) })
     }
 
     #[test]
@@ -350,17 +299,10 @@ unanswered: requests that wait for 50 ms or more, + from 10 on
 
     #[test]
     fn pauses_that_overlap_each_have_their_end() {
-        let fault = |time, kind| Fault {
-            time: Duration::from_secs(time),
-            kind,
-            leader: false,
-            text: String::new(),
-        };
+        let fault = |time, kind| Fault { time: Duration::from_secs(time), kind, leader: false, text: String::new() };
         let pause = |id| FaultKind::Pause { replica: Id(id) };
         let resume = |id| FaultKind::Resume { replica: Id(id) };
-        let cut = FaultKind::Cut {
-            cut: (Id(0), Id(1)),
-        };
+        let cut = FaultKind::Cut { cut: (Id(0), Id(1)) };
         let timeline = Timeline {
             faults: vec![
                 fault(2, pause(1)),
@@ -373,15 +315,8 @@ unanswered: requests that wait for 50 ms or more, + from 10 on
             ],
             ..Timeline::default()
         };
-        let slices = Slices {
-            count: 20,
-            total: Duration::from_secs(20),
-        };
-        let look = ChartStyle {
-            columns: None,
-            unicode: false,
-            paint: Paint::new(false),
-        };
+        let slices = Slices { count: 20, total: Duration::from_secs(20) };
+        let look = ChartStyle { columns: None, unicode: false, paint: Paint::new(false) };
         assert_eq!(faults(&timeline, &slices, look).0, "  P-P-R--R PC=H-----");
     }
 

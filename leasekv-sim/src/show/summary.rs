@@ -27,19 +27,9 @@ pub fn tables(sweeps: &[Sweep]) -> String {
         _ => String::new(),
     };
     for (index, metric) in Metric::ALL.into_iter().enumerate() {
-        let scale = if metric == Metric::MedianLatency {
-            1e3
-        } else {
-            1.0
-        };
-        let unit = if scale > 1.0 {
-            format!(" (ms{shared})")
-        } else {
-            String::new()
-        };
-        let mut table = new_table(&[
-            "config", "min", "median", "p99", "max", "bonus", "full", "partial", "none",
-        ]);
+        let scale = if metric == Metric::MedianLatency { 1e3 } else { 1.0 };
+        let unit = if scale > 1.0 { format!(" (ms{shared})") } else { String::new() };
+        let mut table = new_table(&["config", "min", "median", "p99", "max", "bonus", "full", "partial", "none"]);
         for sweep in sweeps {
             let values = sweep.sorted(index);
             let mut row = vec![sweep.config.clone()];
@@ -50,24 +40,11 @@ pub fn tables(sweeps: &[Sweep]) -> String {
         align(&mut table);
         writeln!(text, "\n{}{unit}\n{table}", metric.name()).expect("memory");
     }
-    let mut table = new_table(&[
-        "config",
-        "p50: median",
-        "max",
-        "p99: median",
-        "max",
-        "longest: median",
-        "max",
-    ]);
+    let mut table = new_table(&["config", "p50: median", "max", "p99: median", "max", "longest: median", "max"]);
     for sweep in sweeps {
         let mut row = vec![sweep.config.clone()];
         for which in 0..3 {
-            let times = sorted(
-                sweep
-                    .samples
-                    .iter()
-                    .filter_map(|sample| Some(sample.request_latency?[which])),
-            );
+            let times = sorted(sweep.samples.iter().filter_map(|sample| Some(sample.request_latency?[which])));
             let [_, median, _, max] = spread(&times, 1.0);
             row.extend([median, max]);
         }
@@ -79,12 +56,7 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     lost_tiers(sweeps, &mut text);
     let mut table = new_table(&["config", "kills", "min", "median", "p99", "max"]);
     for sweep in sweeps {
-        let times = sorted(
-            sweep
-                .samples
-                .iter()
-                .flat_map(|sample| sample.outages.clone()),
-        );
+        let times = sorted(sweep.samples.iter().flat_map(|sample| sample.outages.clone()));
         if times.is_empty() {
             continue;
         }
@@ -94,11 +66,7 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     }
     if table.row_count() > 0 {
         align(&mut table);
-        writeln!(
-            text,
-            "\noutage after the kill of a leader (ms{shared})\n{table}"
-        )
-        .expect("memory");
+        writeln!(text, "\noutage after the kill of a leader (ms{shared})\n{table}").expect("memory");
     }
     text
 }
@@ -141,14 +109,7 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
 /// Writes a table that splits each config's failed requests into "doomed" ones and others. A request is doomed if it
 /// was sent to a replica just as that replica was killed. Only configs with doomed requests are listed.
 fn doomed(sweeps: &[Sweep], text: &mut String) {
-    let mut table = new_table(&[
-        "config",
-        "doomed: median",
-        "max",
-        "others: median",
-        "max",
-        "runs with others",
-    ]);
+    let mut table = new_table(&["config", "doomed: median", "max", "others: median", "max", "runs with others"]);
     for sweep in sweeps {
         let failures = Metric::ALL.iter().position(|it| *it == Metric::Failures);
         let counts = sweep.samples.iter().filter_map(|sample| {
@@ -185,30 +146,19 @@ pub fn failures(sweep: &Sweep) -> String {
     let mut listed = 0;
     let violations = sweep.violations().count();
     for (seed, what) in sweep.violations().take(MAX_LISTED) {
-        writeln!(
-            text,
-            "VIOLATION {what}\n  {command} --seed {seed} --report report.html"
-        )
-        .expect("memory");
+        writeln!(text, "VIOLATION {what}\n  {command} --seed {seed} --report report.html").expect("memory");
     }
     if violations > MAX_LISTED {
         writeln!(text, "... and {} more violations", violations - MAX_LISTED).expect("memory");
     }
-    let failed = sweep
-        .samples
-        .iter()
-        .filter(|sample| sample.violation.is_none() && !sample.passed);
+    let failed = sweep.samples.iter().filter(|sample| sample.violation.is_none() && !sample.passed);
     for sample in failed.clone() {
         if listed == 3 {
             break;
         }
         listed += 1;
-        writeln!(
-            text,
-            "failed    {}\n  {command} --seed {} --report report.html",
-            sample.main_cause, sample.seed
-        )
-        .expect("memory");
+        writeln!(text, "failed    {}\n  {command} --seed {} --report report.html", sample.main_cause, sample.seed)
+            .expect("memory");
     }
     let failed = failed.count();
     if failed > listed {
@@ -247,10 +197,6 @@ fn spread(values: &[f64], scale: f64) -> [String; 4] {
     let p99 = (values.len() * 99).div_ceil(100) - 1;
     [0, last.div_ceil(2), p99, last].map(|position| {
         let value = values[position] * scale;
-        if value.fract() == 0.0 {
-            format!("{value:.0}")
-        } else {
-            format!("{value:.3}")
-        }
+        if value.fract() == 0.0 { format!("{value:.0}") } else { format!("{value:.3}") }
     })
 }

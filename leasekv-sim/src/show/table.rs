@@ -3,9 +3,7 @@
 //! If the terminal is too narrow, cells are split into several lines.
 
 use comfy_table::presets::{UTF8_FULL_CONDENSED, UTF8_HORIZONTAL_ONLY};
-use comfy_table::{
-    Attribute, Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, Table,
-};
+use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, Table};
 
 use super::output::{ESTIMATED, outages, request_latency, value};
 use super::paint::Paint;
@@ -14,8 +12,7 @@ use crate::verdict::report::Report;
 use crate::verdict::scoring::Tier;
 
 /// The table's footnote about requests that went unanswered because their receiver was just being killed.
-const DOOMED: &str =
-    "doomed: sent to a replica at the moment of its kill, nobody could have answered";
+const DOOMED: &str = "doomed: sent to a replica at the moment of its kill, nobody could have answered";
 
 /// The footnote mark for timings that were measured while other runs were using the machine.
 const SHARED: char = '*';
@@ -26,28 +23,19 @@ pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16
     let wide = rows(reports, paint, None).to_string();
     let width = wide.lines().map(console::measure_text_width).max();
     let table = match columns {
-        Some(columns) if width > Some(usize::from(columns)) => {
-            rows(reports, paint, Some(columns)).to_string()
-        }
+        Some(columns) if width > Some(usize::from(columns)) => rows(reports, paint, Some(columns)).to_string(),
         _ => wide,
     };
-    let passed = reports
-        .iter()
-        .filter(|report| report.passed_without_violation())
-        .count();
+    let passed = reports.iter().filter(|report| report.passed_without_violation()).count();
     let meaning = match reports.iter().any(|report| report.evidence.doomed > 0) {
         true => format!("{DOOMED}\n"),
         false => String::new(),
     };
-    let shared = match reports
-        .first()
-        .map_or(0, |report| report.host_delays.concurrent_runs)
-    {
+    let shared = match reports.first().map_or(0, |report| report.host_delays.concurrent_runs) {
         0 => String::new(),
-        others => format!(
-            "{SHARED} {} runs at a time: these times are those of a machine that they share\n",
-            others + 1
-        ),
+        others => {
+            format!("{SHARED} {} runs at a time: these times are those of a machine that they share\n", others + 1)
+        }
     };
     let estimated = match reports.iter().any(|report| report.host_delays.is_estimated) {
         true => format!("{ESTIMATED}\n"),
@@ -61,9 +49,7 @@ pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16
 fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
     let mut table = Table::new();
     match narrow {
-        None => table
-            .load_style(UTF8_FULL_CONDENSED)
-            .set_content_arrangement(ContentArrangement::Disabled),
+        None => table.load_style(UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Disabled),
         Some(columns) => table
             .load_style(UTF8_HORIZONTAL_ONLY)
             .set_content_arrangement(ContentArrangement::Dynamic)
@@ -79,9 +65,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
     } else {
         table.force_no_tty();
     }
-    let is_shared = reports
-        .iter()
-        .any(|report| report.host_delays.concurrent_runs > 0);
+    let is_shared = reports.iter().any(|report| report.host_delays.concurrent_runs > 0);
     let time = |mut title: String| {
         title.extend(is_shared.then_some(SHARED));
         title
@@ -126,8 +110,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
                 value = format!("{value}{gap}{doomed} doomed");
             }
             let gap = or_line(" ", " ");
-            let cell = Cell::new(format!("{value}{gap}{}", word(tier)))
-                .set_alignment(CellAlignment::Right);
+            let cell = Cell::new(format!("{value}{gap}{}", word(tier))).set_alignment(CellAlignment::Right);
             row.push(match tier {
                 Tier::Bonus => cell.fg(Color::Green),
                 Tier::Full => cell,
@@ -185,19 +168,11 @@ mod tests {
     #[test]
     fn a_run_whose_history_is_disproved_is_no_pass() {
         let good = golden::report();
-        assert!(
-            good.passed_without_violation(),
-            "the golden run is a good one"
-        );
-        let disproved = Report {
-            linearizability: Linearizability::Violated("a stale read".to_owned()),
-            ..golden::report()
-        };
+        assert!(good.passed_without_violation(), "the golden run is a good one");
+        let disproved =
+            Report { linearizability: Linearizability::Violated("a stale read".to_owned()), ..golden::report() };
         let text = table(&[good, disproved], 2, Paint::new(false), None);
-        let verdicts: Vec<&str> = text
-            .split_whitespace()
-            .filter(|word| ["PASS", "FAIL"].contains(word))
-            .collect();
+        let verdicts: Vec<&str> = text.split_whitespace().filter(|word| ["PASS", "FAIL"].contains(word)).collect();
         assert_eq!(verdicts, ["PASS", "FAIL"], "{text}");
         assert!(text.contains("Passed 1 out of 2 tests"), "{text}");
     }

@@ -58,9 +58,7 @@ impl Terminal {
         let (commands, received) = sync_channel(MAX_WAITING);
         let write_error = Arc::new(OnceLock::new());
         let error = Arc::clone(&write_error);
-        let writer = std::thread::Builder::new()
-            .name("terminal".to_owned())
-            .spawn(move || write(&received, &error))?;
+        let writer = std::thread::Builder::new().name("terminal".to_owned()).spawn(move || write(&received, &error))?;
         Ok(Terminal {
             commands,
             backlog: VecDeque::new(),
@@ -91,9 +89,7 @@ impl Terminal {
 
     /// Returns the width of the terminal, if stdout is one.
     pub fn columns(&self) -> Option<u16> {
-        console::Term::stdout()
-            .size_checked()
-            .map(|(_, columns)| columns)
+        console::Term::stdout().size_checked().map(|(_, columns)| columns)
     }
 
     /// Whether there is a progress bar that must be updated.
@@ -151,11 +147,7 @@ impl Terminal {
 
     /// Updates the progress bar for a batch of runs. `at_a_time` is the number of parallel runs.
     pub fn progress_of_runs(&mut self, done: usize, total: usize, at_a_time: usize) {
-        self.show(|| ProgressState::Runs {
-            done,
-            total,
-            at_a_time,
-        });
+        self.show(|| ProgressState::Runs { done, total, at_a_time });
     }
 
     fn show(&mut self, state: impl FnOnce() -> ProgressState) {
@@ -200,9 +192,7 @@ fn write(commands: &Receiver<Command>, write_error: &OnceLock<io::Error>) {
             Command::Text(text) => {
                 let print = || {
                     let mut stdout = io::stdout().lock();
-                    stdout
-                        .write_all(text.as_bytes())
-                        .and_then(|()| stdout.flush())
+                    stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
                 };
                 let printed = match &progress {
                     Some(progress) => progress.suspend(print),

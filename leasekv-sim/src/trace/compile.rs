@@ -39,9 +39,7 @@ pub fn compile(
         version: VERSION,
         config: config(&report.config),
         seed: report.seed,
-        replicas: (0..roster.replicas())
-            .map(|at| roster.replica(at))
-            .collect(),
+        replicas: (0..roster.replicas()).map(|at| roster.replica(at)).collect(),
         clients: (0..roster.clients()).map(|at| roster.client(at)).collect(),
         options: json!({
             "virtual": invocation.is_virtual,

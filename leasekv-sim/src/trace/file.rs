@@ -98,9 +98,7 @@ pub fn read(from: impl BufRead) -> Result<Trace, String> {
         }
         if let Some(time) = time(&record) {
             if time < now {
-                return Err(wrong(format!(
-                    "`time_ns` {time}, expected at least {now} as in the line above"
-                )));
+                return Err(wrong(format!("`time_ns` {time}, expected at least {now} as in the line above")));
             }
             now = time;
         }
@@ -147,9 +145,7 @@ pub fn read(from: impl BufRead) -> Result<Trace, String> {
     }
     match trace {
         None => Err("an empty file, expected a trace".to_owned()),
-        Some(_) if !ended => {
-            Err("the trace is not whole: expected a last line with \"event\":\"end\"".to_owned())
-        }
+        Some(_) if !ended => Err("the trace is not whole: expected a last line with \"event\":\"end\"".to_owned()),
         Some(trace) => Ok(trace),
     }
 }
@@ -183,8 +179,8 @@ fn read_line(line: &[u8]) -> Result<Record, String> {
             _ => format!("`{event}`: {}", describe_json_error(&error)),
         })
     }
-    let tag: Tag = serde_json::from_slice(line)
-        .map_err(|error| format!("no line of a trace: {}", describe_json_error(&error)))?;
+    let tag: Tag =
+        serde_json::from_slice(line).map_err(|error| format!("no line of a trace: {}", describe_json_error(&error)))?;
     let event = tag.event.as_str();
     Ok(match event {
         "start" => Record::Start(body(line, event)?),
@@ -241,10 +237,8 @@ mod tests {
         r#""replicas":["0000"],"clients":[],"options":{},"command":""}"#,
         "\n"
     );
-    const END: &str = concat!(
-        r#"{"event":"end","time_ns":9,"complete":true,"passed":true,"left_out":0,"results":{}}"#,
-        "\n"
-    );
+    const END: &str =
+        concat!(r#"{"event":"end","time_ns":9,"complete":true,"passed":true,"left_out":0,"results":{}}"#, "\n");
     const MESSAGE: &str = concat!(
         r#"{"event":"message","number":0,"time_ns":5,"from":"0000","to":"0001","type":"x","#,
         r#""fate":"lost","data":{"a": [1.50, "</script>"]}}"#,
@@ -267,10 +261,7 @@ mod tests {
     fn what_is_written_is_read_and_written_the_same() {
         let text = format!("{START}{MESSAGE}{END}");
         let trace = read(text.as_bytes()).unwrap();
-        assert_eq!(
-            trace.messages[0].data.get(),
-            r#"{"a": [1.50, "</script>"]}"#
-        );
+        assert_eq!(trace.messages[0].data.get(), r#"{"a": [1.50, "</script>"]}"#);
         let mut again = Vec::new();
         write(&trace, &mut again).unwrap();
         assert_eq!(String::from_utf8(again).unwrap(), text);
@@ -303,47 +294,23 @@ mod tests {
             (version, "line 1: `version` 2, expected 1"),
             (START.to_owned(), "the trace is not whole"),
             (format!("{START}{START}"), "line 2: a second `start`"),
-            (
-                format!("{START}\n{}", MESSAGE.replace("lost", "gone")),
-                "line 3: `message`: unknown variant `gone`",
-            ),
-            (
-                format!("{START}{MESSAGE}{MESSAGE}"),
-                "line 3: message number 0, expected 1",
-            ),
-            (
-                format!("{START}{{\"event\":\"tea\"}}"),
-                "line 2: unknown event \"tea\"",
-            ),
+            (format!("{START}\n{}", MESSAGE.replace("lost", "gone")), "line 3: `message`: unknown variant `gone`"),
+            (format!("{START}{MESSAGE}{MESSAGE}"), "line 3: message number 0, expected 1"),
+            (format!("{START}{{\"event\":\"tea\"}}"), "line 2: unknown event \"tea\""),
             (format!("{START}{END}{END}"), "line 3: expected nothing"),
-            (
-                format!("{START}{MESSAGE}{}", END.replace(":9", ":4")),
-                "line 3: `time_ns` 4, expected at least 5",
-            ),
+            (format!("{START}{MESSAGE}{}", END.replace(":9", ":4")), "line 3: `time_ns` 4, expected at least 5"),
             (
                 format!("{START}{}", MESSAGE.replace("lost", "delivered")),
                 "line 2: `fate` is `delivered`, expected an `arrived_ns`",
             ),
-            (
-                format!("{START}{}", fault(r#""kind":"kill""#)),
-                "line 2: a fault `kill`, expected a `replica`",
-            ),
+            (format!("{START}{}", fault(r#""kind":"kill""#)), "line 2: a fault `kill`, expected a `replica`"),
             (
                 format!("{START}{}", fault(r#""kind":"died","replica":"0009""#)),
                 "line 2: replica 0009, expected one of the `replicas`",
             ),
-            (
-                format!("{START}{}", fault(r#""kind":"tea""#)),
-                "line 2: a fault \"tea\", expected kill, died",
-            ),
-            (
-                format!("{START}{}", state(r#"{"from":0,"entries":[]}"#)),
-                "line 2: `log` from index 0, expected 1 to 1",
-            ),
-            (
-                format!("{START}{}", state(r#"{"from":3,"entries":[]}"#)),
-                "line 2: `log` from index 3, expected 1 to 1",
-            ),
+            (format!("{START}{}", fault(r#""kind":"tea""#)), "line 2: a fault \"tea\", expected kill, died"),
+            (format!("{START}{}", state(r#"{"from":0,"entries":[]}"#)), "line 2: `log` from index 0, expected 1 to 1"),
+            (format!("{START}{}", state(r#"{"from":3,"entries":[]}"#)), "line 2: `log` from index 3, expected 1 to 1"),
         ] {
             let error = wrong(&text);
             assert!(error.starts_with(said), "{error}, expected {said}");

@@ -129,10 +129,7 @@ impl State {
                 lease_until_ns: Some(0),
                 waiting: Some(0),
                 owed: Some(0),
-                log: Some(LogChange {
-                    from: 1,
-                    ..LogChange::default()
-                }),
+                log: Some(LogChange { from: 1, ..LogChange::default() }),
             },
         }
     }

@@ -26,22 +26,13 @@ pub struct Recording {
 impl Recording {
     /// Builds a recording from a run's messages and state changes. Replica-to-replica messages are converted to JSON by
     /// calling `peer(sender, receiver, payload)`.
-    pub fn new<P>(
-        journal: Journal<P>,
-        states: Vec<State>,
-        peer: impl Fn(Id, Id, &P) -> Box<RawValue>,
-    ) -> Recording {
+    pub fn new<P>(journal: Journal<P>, states: Vec<State>, peer: impl Fn(Id, Id, &P) -> Box<RawValue>) -> Recording {
         let left_out = journal.left_out();
         let messages = journal.into_messages().into_iter().map(|message| {
             let datagram = datagram(&message, &peer);
             message.with_data(datagram)
         });
-        Recording {
-            messages: messages.collect(),
-            states,
-            left_out,
-            ..Recording::default()
-        }
+        Recording { messages: messages.collect(), states, left_out, ..Recording::default() }
     }
 }
 
@@ -61,10 +52,7 @@ fn serialize_raw<T: serde::Serialize + ?Sized>(value: &T) -> Box<RawValue> {
 }
 
 /// Rebuilds the JSON datagram of a recorded message. Messages between replicas are encoded by the callback `peer`.
-fn datagram<P>(
-    message: &Message<Data<P>>,
-    peer: &impl Fn(Id, Id, &P) -> Box<RawValue>,
-) -> Box<RawValue> {
+fn datagram<P>(message: &Message<Data<P>>, peer: &impl Fn(Id, Id, &P) -> Box<RawValue>) -> Box<RawValue> {
     let (from, to) = (message.from, message.to);
     match &message.data {
         Data::Peer(payload) => peer(from, to, payload),

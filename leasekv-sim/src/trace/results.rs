@@ -29,13 +29,7 @@ const MAX_LISTED: usize = 200;
 /// - `bursts_with_events`: like `bursts`, but events such as faults are counted too
 /// - `jobs`: the number of simulations that ran in parallel
 pub fn to_json(report: &Report) -> Value {
-    let Report {
-        config,
-        counters,
-        evidence,
-        verdict,
-        ..
-    } = report;
+    let Report { config, counters, evidence, verdict, .. } = report;
     let latency = |quantile| percentile(&counters.request_latencies, quantile).map(milliseconds);
     let outages: Vec<f64> = counters.outages.iter().copied().map(milliseconds).collect();
     let mut object = json!({
@@ -93,12 +87,7 @@ pub fn to_json(report: &Report) -> Value {
 
 /// Returns the line that `--json` writes for a run. `command` is the command line that reproduces the run, and
 /// `violation` describes the first correctness violation, if any.
-pub fn json_line(
-    report: &Report,
-    is_virtual: bool,
-    command: &str,
-    violation: Option<&str>,
-) -> String {
+pub fn json_line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
     let mut object = to_json(report);
     object["virtual"] = json!(is_virtual);
     object["command"] = json!(command);
@@ -108,12 +97,7 @@ pub fn json_line(
 
 /// Returns the `--json` line for a virtual-time run in which a replica panicked. The line has no metrics, because the
 /// run was aborted.
-pub fn json_line_of_panic(
-    config: &Config,
-    seed: u64,
-    command: &str,
-    violation: Option<&str>,
-) -> String {
+pub fn json_line_of_panic(config: &Config, seed: u64, command: &str, violation: Option<&str>) -> String {
     let object = json!({
         "config": config.name, "seed": seed, "passed": false, "jobs": 1,
         "virtual": true, "command": command, "violation": violation,
@@ -125,11 +109,7 @@ pub fn json_line_of_panic(
 
 /// Builds a map from each metric's name to `value(index)`, where `index` is the metric's position in [`Metric::ALL`].
 fn by_metric(value: &dyn Fn(usize) -> Value) -> BTreeMap<&'static str, Value> {
-    Metric::ALL
-        .iter()
-        .enumerate()
-        .map(|(index, metric)| (metric.name(), value(index)))
-        .collect()
+    Metric::ALL.iter().enumerate().map(|(index, metric)| (metric.name(), value(index))).collect()
 }
 
 /// Counts the messages between replicas, by message type and by the cluster's phase (idle, election, and so on).

@@ -89,8 +89,7 @@ impl RunResults {
         let mut lines = Lines::new(from);
         let runs_before = self.runs;
         while let Some((number, line)) = lines.read().map_err(|error| error.to_string())? {
-            self.add_line(line)
-                .map_err(|what| format!("line {number}: {what}"))?;
+            self.add_line(line).map_err(|what| format!("line {number}: {what}"))?;
         }
         // An empty file probably means that results were lost, so report it as an error.
         match self.runs > runs_before {
@@ -111,9 +110,7 @@ impl RunResults {
         self.runs += 1;
         let seed = line.seed;
         let command = line.command.as_deref().unwrap_or(&line.config);
-        let command = command
-            .strip_suffix(&format!(" --seed {seed}"))
-            .unwrap_or(command);
+        let command = command.strip_suffix(&format!(" --seed {seed}")).unwrap_or(command);
         let run_mode = RunMode {
             // Older files lack this field. Back then, results of many runs were written only in virtual time.
             is_virtual: line.r#virtual.unwrap_or(true),
@@ -125,8 +122,7 @@ impl RunResults {
                 return Err(format!("more than {MAX_CONFIGS} configs"));
             }
             None => {
-                self.positions
-                    .insert(line.config.clone(), self.sweeps.len());
+                self.positions.insert(line.config.clone(), self.sweeps.len());
                 let thresholds = |metric: &Metric| line.thresholds.get(metric.name()).copied();
                 let benchmarks = Metric::ALL.each_ref().map(thresholds);
                 self.sweeps.push(Sweep {
@@ -178,11 +174,7 @@ fn sample(line: Line) -> Result<Sample, String> {
     if line.outages_ms.len() > MAX_OUTAGES {
         return Err(format!("more than {MAX_OUTAGES} outages"));
     }
-    let outages = line
-        .outages_ms
-        .into_iter()
-        .map(ms)
-        .collect::<Result<_, _>>();
+    let outages = line.outages_ms.into_iter().map(ms).collect::<Result<_, _>>();
     let not_linearizable = line.linearizable == Some(false);
     let violation = line.violation;
     Ok(Sample {
@@ -191,8 +183,7 @@ fn sample(line: Line) -> Result<Sample, String> {
         tiers,
         reachable,
         passed: line.passed,
-        main_cause: (line.causes.into_iter().next())
-            .map_or_else(|| line.errors.join("; "), |cause| cause.text),
+        main_cause: (line.causes.into_iter().next()).map_or_else(|| line.errors.join("; "), |cause| cause.text),
         violation: violation.or_else(|| not_linearizable.then(|| "not linearizable".to_owned())),
         doomed: line.doomed,
         request_latency: latency,
@@ -218,46 +209,33 @@ mod tests {
         let report = golden::report();
         let command = "./run unreliable-3 --seed 2001";
         let line = results::json_line(&report, false, command, Some("it broke"));
-        let [sweep] = &read(&line).unwrap()[..] else {
-            panic!("one config")
-        };
-        let [sample] = &sweep.samples[..] else {
-            panic!("one run")
-        };
+        let [sweep] = &read(&line).unwrap()[..] else { panic!("one config") };
+        let [sample] = &sweep.samples[..] else { panic!("one run") };
         let expected = Sample {
             violation: Some("it broke".to_owned()),
             // `reachable` has the grades that ideal replicas would have earned. Reading the file replaces such a grade
             // by the actual one if that is better.
-            reachable: std::array::from_fn(|at| {
-                report.verdict.reachable[at].min(report.verdict.tiers[at])
-            }),
+            reachable: std::array::from_fn(|at| report.verdict.reachable[at].min(report.verdict.tiers[at])),
             ..Sample::of(&report, None)
         };
         assert_eq!(format!("{sample:?}"), format!("{expected:?}"));
         assert_eq!(sweep.config, "unreliable-3");
         assert_eq!(sweep.benchmarks, report.config.benchmarks);
         assert_eq!(sweep.command, "./run unreliable-3");
-        let way = RunMode {
-            is_virtual: false,
-            jobs: 6007,
-        };
+        let way = RunMode { is_virtual: false, jobs: 6007 };
         assert_eq!(sweep.run_mode, way);
     }
 
     #[test]
     fn a_run_that_a_panic_ended_counts_and_one_of_an_older_version_is_read() {
         let config = golden::report().config;
-        let panic =
-            results::json_line_of_panic(&config, 3, "./run x --virtual --seed 3", Some("stopped"));
+        let panic = results::json_line_of_panic(&config, 3, "./run x --virtual --seed 3", Some("stopped"));
         let sweeps = read(&panic).unwrap();
         assert_eq!(sweeps[0].violations().collect::<Vec<_>>(), [(3, "stopped")]);
         assert_eq!(sweeps[0].failed(), 1);
         assert_eq!(sweeps[0].benchmarks, config.benchmarks);
         let (back, played) = (&sweeps[0].samples[0], Sample::of_panic(3, String::new()));
-        assert_eq!(
-            (back.tiers, back.reachable),
-            (played.tiers, played.reachable)
-        );
+        assert_eq!((back.tiers, back.reachable), (played.tiers, played.reachable));
         let old = r#"{"config":"c","seed":1,"passed":true,"linearizable":false,"metrics":{"total_msgs":7},"tiers":{"total_msgs":0}}"#;
         let sweeps = read(old).unwrap();
         assert_eq!(sweeps[0].samples[0].values, [Some(7.0), None, None, None]);
@@ -276,24 +254,12 @@ mod tests {
         let good = r#"{"config":"c","seed":1,"passed":true}"#;
         let with = |more: &str| good.replace('}', &format!(",{more}}}"));
         for (line, said) in [
-            (
-                "{",
-                "line 2: no result of a run: EOF while parsing an object",
-            ),
-            (
-                "7",
-                "line 2: no result of a run: invalid type: integer `7`, expected struct Line",
-            ),
+            ("{", "line 2: no result of a run: EOF while parsing an object"),
+            ("7", "line 2: no result of a run: invalid type: integer `7`, expected struct Line"),
             ("{}", "line 2: no result of a run: missing field `config`"),
-            (
-                &with(r#""outages_ms":[-1]"#),
-                "line 2: -1.0 is no time in milliseconds",
-            ),
+            (&with(r#""outages_ms":[-1]"#), "line 2: -1.0 is no time in milliseconds"),
             (&with(r#""outages_ms":[1e300]"#), "line 2: 1e300 is no time"),
-            (
-                &with(r#""jobs":2"#),
-                "line 2: c was played otherwise before: `c`, 1 at a time; here `c`, 2 at a time",
-            ),
+            (&with(r#""jobs":2"#), "line 2: c was played otherwise before: `c`, 1 at a time; here `c`, 2 at a time"),
             (&"x".repeat(2 << 20), "line 2: longer than 1048576 bytes"),
         ] {
             let found = read(&format!("{good}\n{line}\n")).expect_err(said);

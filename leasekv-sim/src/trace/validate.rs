@@ -32,12 +32,7 @@ impl LogLengths {
         let Some(length) = self.0.get_mut(&state.replica) else {
             return Err(unknown("replica", state.replica));
         };
-        if let Some(LogChange {
-            from,
-            entries,
-            covered,
-        }) = &state.change.log
-        {
+        if let Some(LogChange { from, entries, covered }) = &state.change.log {
             // New entries must not leave a gap in the log, unless a snapshot covers the gap.
             let follows_snapshot = covered.is_some() && (1..=MAX_INDEX).contains(from);
             if !follows_snapshot && !(1..=*length + 1).contains(from) {
@@ -60,12 +55,10 @@ impl LogLengths {
 pub fn check_message(message: &Message) -> Result<(), String> {
     let sent = message.sent_ns.unwrap_or(message.time_ns);
     match (message.fate, message.arrived_ns) {
-        (Fate::Delivered, None) => {
-            Err("`fate` is `delivered`, expected an `arrived_ns` with it".to_owned())
+        (Fate::Delivered, None) => Err("`fate` is `delivered`, expected an `arrived_ns` with it".to_owned()),
+        (_, Some(arrived)) if arrived < sent => {
+            Err(format!("`arrived_ns` {arrived}, expected at least {sent}, when it was sent"))
         }
-        (_, Some(arrived)) if arrived < sent => Err(format!(
-            "`arrived_ns` {arrived}, expected at least {sent}, when it was sent"
-        )),
         _ => Ok(()),
     }
 }

@@ -24,23 +24,15 @@ const MIN_REAL_TIME_EFFECT: f64 = 0.10;
 
 /// The metrics to compare, each as (name, whether it is a time, how to read it from a run). Lower values are better.
 const METRICS: [(&str, bool, MetricFn); 9] = [
-    ("failed runs", false, |it| {
-        Some(f64::from(u8::from(!it.passed)))
-    }),
+    ("failed runs", false, |it| Some(f64::from(u8::from(!it.passed)))),
     ("lost tiers", false, |it| Some(lost_tiers(it))),
     ("messages", false, |it| it.values[0]),
     ("failures", false, |it| it.values[1]),
     ("duplicates", false, |it| it.values[2]),
     ("median latency (ms)", true, |it| Some(it.values[3]? * 1e3)),
-    ("request p99 (ms)", true, |it| {
-        Some(ms(it.request_latency?[1]))
-    }),
-    ("longest request (ms)", true, |it| {
-        Some(ms(it.request_latency?[2]))
-    }),
-    ("longest outage (ms)", true, |it| {
-        it.outages.iter().max().copied().map(ms)
-    }),
+    ("request p99 (ms)", true, |it| Some(ms(it.request_latency?[1]))),
+    ("longest request (ms)", true, |it| Some(ms(it.request_latency?[2]))),
+    ("longest outage (ms)", true, |it| it.outages.iter().max().copied().map(ms)),
 ];
 
 /// Extracts a metric's value from a run.
@@ -210,25 +202,14 @@ mod tests {
     /// Creates one fake run per seed. `messages` maps the seed to the run's message count. `latency_ms` is the median
     /// latency in milliseconds.
     fn sweep(seeds: std::ops::Range<u64>, messages: impl Fn(u64) -> f64, latency_ms: f64) -> Sweep {
-        let way = RunMode {
-            is_virtual: false,
-            jobs: 1,
-        };
+        let way = RunMode { is_virtual: false, jobs: 1 };
         let sample = |seed: u64| Sample {
-            values: [
-                Some(messages(seed)),
-                Some(0.0),
-                Some(0.0),
-                Some(0.001 * latency_ms),
-            ],
+            values: [Some(messages(seed)), Some(0.0), Some(0.0), Some(0.001 * latency_ms)],
             passed: true,
             violation: None,
             ..Sample::of_panic(seed, String::new())
         };
-        Sweep {
-            samples: seeds.map(sample).collect(),
-            ..Sweep::new(&config(json!({})), "./run f".to_owned(), way)
-        }
+        Sweep { samples: seeds.map(sample).collect(), ..Sweep::new(&config(json!({})), "./run f".to_owned(), way) }
     }
 
     /// Returns a fake message count that varies widely with the seed, as in real runs.
@@ -249,14 +230,12 @@ mod tests {
     fn with_the_same_seeds_a_small_change_shows_and_its_direction_decides() {
         let before = [sweep(0..40, spread, 1.0)];
         let more = |seed| spread(seed) + 30.0 + (seed % 3) as f64;
-        for (now, worse) in [(sweep(0..40, more, 1.0), true)].into_iter().chain([(
-            sweep(0..40, |seed| 2.0 * spread(seed) - more(seed), 1.0),
-            false,
-        )]) {
+        for (now, worse) in [(sweep(0..40, more, 1.0), true)]
+            .into_iter()
+            .chain([(sweep(0..40, |seed| 2.0 * spread(seed) - more(seed), 1.0), false)])
+        {
             let found = compare(&before, &[now]);
-            let [change] = &found.changes[..] else {
-                panic!("{found:?}")
-            };
+            let [change] = &found.changes[..] else { panic!("{found:?}") };
             assert!(change.is_paired && change.metric == "messages");
             assert_eq!(change.is_worse(), worse);
         }
@@ -275,13 +254,7 @@ mod tests {
         let slow = sweep(0..40, spread, 1.2);
         let found = compare(&before, std::slice::from_ref(&slow));
         assert_eq!(found.changes[0].metric, "median latency (ms)");
-        let crowded = Sweep {
-            run_mode: RunMode {
-                is_virtual: false,
-                jobs: 8,
-            },
-            ..slow
-        };
+        let crowded = Sweep { run_mode: RunMode { is_virtual: false, jobs: 8 }, ..slow };
         let found = compare(&before, &[crowded]);
         assert_eq!((found.changes.len(), found.without_latencies.len()), (0, 1));
     }

@@ -41,15 +41,9 @@ fn messages(report: &Report) -> Vec<String> {
         let mut of: Vec<&MessageTypeCounts> = by_count(types);
         of.sort_by_key(|it| std::cmp::Reverse(it.phases[at]));
         let of = of.iter().filter(|it| it.phases[at] > 0).take(MAX_SHOWN);
-        let of: Vec<String> = of
-            .map(|it| format!("{} {}", it.kind, it.phases[at]))
-            .collect();
+        let of: Vec<String> = of.map(|it| format!("{} {}", it.kind, it.phases[at])).collect();
         let share = count as f64 / total.max(1) as f64 * 100.0;
-        format!(
-            "{}: {count} ({share:.0} %): {}",
-            phase.name(),
-            join_with_and(&of)
-        )
+        format!("{}: {count} ({share:.0} %): {}", phase.name(), join_with_and(&of))
     });
     lines.collect()
 }
@@ -82,14 +76,11 @@ fn failures(report: &Report) -> Vec<String> {
         lines.push(format!("{} said fail", plural(fails, "answer")));
     }
     let all = &report.observed.unanswered;
-    lines.extend(all.iter().take(MAX_SHOWN).map(|it| {
-        format!(
-            "#{} ({}) was never answered, {}",
-            it.request,
-            it.op.name(),
-            last_seen(it)
-        )
-    }));
+    lines.extend(
+        all.iter()
+            .take(MAX_SHOWN)
+            .map(|it| format!("#{} ({}) was never answered, {}", it.request, it.op.name(), last_seen(it))),
+    );
     let unanswered = report.evidence.unanswered_get + report.evidence.unanswered_put;
     lines.extend(more(unanswered, all.len().min(MAX_SHOWN)));
     lines

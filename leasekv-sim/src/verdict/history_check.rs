@@ -120,10 +120,7 @@ mod tests {
             event(10, Invoke, Op::Put, b'f', "x"),
             event(11, Invoke, Op::Get, b'g', ""),
             // Edge case: the `ok` answer to this get contains no value.
-            HistoryEvent {
-                value: Some(None),
-                ..event(12, Ok, Op::Get, b'g', "")
-            },
+            HistoryEvent { value: Some(None), ..event(12, Ok, Op::Get, b'g', "") },
         ];
         let mut file = Vec::new();
         history::write(&events, &mut file).unwrap();

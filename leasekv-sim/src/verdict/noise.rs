@@ -94,20 +94,14 @@ mod tests {
         // The expected p-value is that of `scipy.stats.wilcoxon(range(1, 21), mode="approx", correction=True)`.
         let pairs: Vec<(f64, f64)> = (1..=20).map(|it| (0.0, f64::from(it))).collect();
         let found = signed_rank_test(&pairs);
-        assert!(
-            (found.p - 9.569e-5).abs() < 1e-7 && found.increased,
-            "{found:?}"
-        );
+        assert!((found.p - 9.569e-5).abs() < 1e-7 && found.increased, "{found:?}");
         let falling: Vec<(f64, f64)> = pairs.iter().map(|&(a, b)| (b, a)).collect();
         assert!((signed_rank_test(&falling).p - found.p).abs() < 1e-12);
         assert!(!signed_rank_test(&falling).increased);
         // The expected p-value is that of `scipy.stats.mannwhitneyu([1..10], [11..20], method="asymptotic")`.
         let values: Vec<f64> = (1..=20).map(f64::from).collect();
         let found = rank_sum_test(&values[..10], &values[10..]);
-        assert!(
-            (found.p - 1.8267e-4).abs() < 1e-7 && found.increased,
-            "{found:?}"
-        );
+        assert!((found.p - 1.8267e-4).abs() < 1e-7 && found.increased, "{found:?}");
     }
 
     #[test]
@@ -124,21 +118,14 @@ mod tests {
 
     #[test]
     fn a_few_wild_runs_are_noise_and_a_small_shift_of_all_is_none() {
-        let wild: Vec<(f64, f64)> = (0..100)
-            .map(|it| (100.0, if it < 3 { 1e9 } else { 100.0 }))
-            .collect();
+        let wild: Vec<(f64, f64)> = (0..100).map(|it| (100.0, if it < 3 { 1e9 } else { 100.0 })).collect();
         assert!(signed_rank_test(&wild).p > 0.05);
-        let shifted: Vec<(f64, f64)> = (0..30)
-            .map(|it| (f64::from(it), f64::from(it) + 1.0))
-            .collect();
+        let shifted: Vec<(f64, f64)> = (0..30).map(|it| (f64::from(it), f64::from(it) + 1.0)).collect();
         assert!(signed_rank_test(&shifted).p < 1e-6);
         let alone = |it: &(f64, f64)| it.0;
         let before: Vec<f64> = shifted.iter().map(alone).collect();
         let now: Vec<f64> = shifted.iter().map(|it| it.1).collect();
-        assert!(
-            rank_sum_test(&before, &now).p > 0.05,
-            "without pairs it is hidden by the spread"
-        );
+        assert!(rank_sum_test(&before, &now).p > 0.05, "without pairs it is hidden by the spread");
     }
 
     #[test]

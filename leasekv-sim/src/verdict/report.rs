@@ -56,9 +56,7 @@ impl Report {
     pub fn of(run: RunData) -> Report {
         // The history is not checked if the run was interrupted, or if no request was completed.
         let linearizability = match &run.history {
-            Some(history) if run.complete && run.counters.completed > 0 => {
-                Linearizability::of(history)
-            }
+            Some(history) if run.complete && run.counters.completed > 0 => Linearizability::of(history),
             _ => Linearizability::Unchecked,
         };
         let verdict = judge(&run.config, &run.counters, &run.evidence);

@@ -71,10 +71,7 @@ impl Sample {
             tiers: report.verdict.tiers,
             reachable: report.verdict.reachable,
             passed: report.passed() && broken.is_none(),
-            main_cause: report
-                .causes
-                .first()
-                .map_or_else(String::new, |cause| cause.text.clone()),
+            main_cause: report.causes.first().map_or_else(String::new, |cause| cause.text.clone()),
             violation: violation(report, broken),
             doomed: report.evidence.doomed,
             request_latency: latency(0.5)
@@ -109,13 +106,7 @@ impl Sample {
 impl Sweep {
     /// Starts an empty series of runs for `config`.
     pub fn new(config: &Config, command: String, run_mode: RunMode) -> Sweep {
-        Sweep {
-            config: config.name.clone(),
-            benchmarks: config.benchmarks,
-            command,
-            run_mode,
-            samples: Vec::new(),
-        }
+        Sweep { config: config.name.clone(), benchmarks: config.benchmarks, command, run_mode, samples: Vec::new() }
     }
 
     /// The number of runs that did not pass.
@@ -126,11 +117,7 @@ impl Sweep {
     /// The values of a metric, in ascending order. Runs without a value are left out.
     pub fn sorted(&self, metric: usize) -> Vec<f64> {
         debug_assert!(metric < Metric::ALL.len());
-        let mut values: Vec<f64> = self
-            .samples
-            .iter()
-            .filter_map(|sample| sample.values[metric])
-            .collect();
+        let mut values: Vec<f64> = self.samples.iter().filter_map(|sample| sample.values[metric]).collect();
         values.sort_unstable_by(f64::total_cmp);
         values
     }
@@ -148,18 +135,12 @@ impl Sweep {
     /// are bonus, full, partial and no credit.
     pub fn lost_tiers(&self, metric: usize) -> f64 {
         let lost = |sample: &Sample| lost_tiers(sample.tiers[metric], sample.reachable[metric]);
-        let sum: u64 = self
-            .samples
-            .iter()
-            .map(|sample| u64::from(lost(sample)))
-            .sum();
+        let sum: u64 = self.samples.iter().map(|sample| u64::from(lost(sample))).sum();
         sum as f64 / self.samples.len().max(1) as f64
     }
 
     /// The seeds of the runs with a violation, each with its description.
     pub fn violations(&self) -> impl Iterator<Item = (u64, &str)> {
-        self.samples
-            .iter()
-            .filter_map(|sample| Some((sample.seed, sample.violation.as_deref()?)))
+        self.samples.iter().filter_map(|sample| Some((sample.seed, sample.violation.as_deref()?)))
     }
 }

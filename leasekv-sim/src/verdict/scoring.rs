@@ -78,10 +78,7 @@ pub struct Verdict {
 ///
 /// If `tier` is better than `reachable`, which means that `reachable` was miscalculated.
 pub fn lost_tiers(tier: Tier, reachable: Tier) -> u8 {
-    assert!(
-        tier >= reachable,
-        "{tier:?} is better than what could be had, {reachable:?}"
-    );
+    assert!(tier >= reachable, "{tier:?} is better than what could be had, {reachable:?}");
     tier.number() - reachable.number()
 }
 
@@ -92,10 +89,7 @@ impl Verdict {
 }
 
 pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdict {
-    let failures = counters.get_failures
-        + counters.put_failures
-        + evidence.unanswered_get
-        + evidence.unanswered_put;
+    let failures = counters.get_failures + counters.put_failures + evidence.unanswered_get + evidence.unanswered_put;
     let median = crate::record::stats::median(&counters.answer_latencies);
     let values = [
         Some(counters.total_msgs as f64),
@@ -105,18 +99,9 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
     ];
     let errors = errors(config, counters, evidence);
     let tiers = std::array::from_fn(|index| {
-        if errors.is_empty() {
-            Tier::of(values[index], config.benchmarks[index])
-        } else {
-            Tier::None
-        }
+        if errors.is_empty() { Tier::of(values[index], config.benchmarks[index]) } else { Tier::None }
     });
-    Verdict {
-        errors,
-        values,
-        tiers,
-        reachable: reachable(config, counters, evidence),
-    }
+    Verdict { errors, values, tiers, reachable: reachable(config, counters, evidence) }
 }
 
 /// Returns the grades that ideal replicas would have earned in this run, or all `Tier::None` if even they would fail.
@@ -131,11 +116,7 @@ fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier
         failed_to_generate_get: counters.failed_to_generate_get,
         ..Counters::default()
     };
-    let stored = Evidence {
-        any_put_acknowledged: true,
-        has_leader: true,
-        ..Evidence::default()
-    };
+    let stored = Evidence { any_put_acknowledged: true, has_leader: true, ..Evidence::default() };
     if !errors(config, &best, &stored).is_empty() {
         return [Tier::None; 4];
     }
@@ -155,10 +136,7 @@ pub(super) fn min_messages(config: &Config) -> f64 {
 fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<String> {
     let mut errors = evidence.deaths.clone();
     if counters.incorrect > 0 {
-        errors.push(format!(
-            "{} incorrect messages or values:",
-            counters.incorrect
-        ));
+        errors.push(format!("{} incorrect messages or values:", counters.incorrect));
         errors.extend(evidence.incorrect.iter().map(|text| format!("  {text}")));
         if counters.incorrect > evidence.incorrect.len() as u64 {
             errors.push("  and more like these".to_owned());
@@ -181,9 +159,7 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
     let mut at_most = |what: &str, number: u64, of: u64, fraction: f64, made: &str| {
         if number as f64 > of as f64 * fraction {
             let most = percent(fraction);
-            errors.push(format!(
-                "{number} {what}: at most {most} of the {of} {made} may"
-            ));
+            errors.push(format!("{number} {what}: at most {most} of the {of} {made} may"));
         }
     };
     at_most(
@@ -253,10 +229,7 @@ mod tests {
             answer_latencies: vec![Duration::from_millis(1)],
             ..Counters::default()
         };
-        let evidence = Evidence {
-            any_put_acknowledged: true,
-            ..Evidence::default()
-        };
+        let evidence = Evidence { any_put_acknowledged: true, ..Evidence::default() };
         (config, counters, evidence)
     }
 
@@ -264,17 +237,11 @@ mod tests {
     fn without_requests_it_is_enough_that_somebody_leads() {
         let config = config(json!({"requests": 0}));
         let errors = |has_leader| {
-            let evidence = Evidence {
-                has_leader,
-                ..Evidence::default()
-            };
+            let evidence = Evidence { has_leader, ..Evidence::default() };
             judge(&config, &Counters::default(), &evidence).errors
         };
         assert_eq!(errors(true), [""; 0]);
-        assert_eq!(
-            errors(false),
-            ["nobody leads: no replica named a leader in its messages"]
-        );
+        assert_eq!(errors(false), ["nobody leads: no replica named a leader in its messages"]);
     }
 
     fn error_of(change: impl Fn(&mut Counters, &mut Evidence)) -> String {
@@ -283,11 +250,7 @@ mod tests {
         let verdict = judge(&config, &counters, &evidence);
         assert_eq!(verdict.passed(), verdict.errors.is_empty());
         if !verdict.passed() {
-            assert_eq!(
-                verdict.tiers,
-                [Tier::None; 4],
-                "performance needs correctness"
-            );
+            assert_eq!(verdict.tiers, [Tier::None; 4], "performance needs correctness");
         }
         verdict.errors.join("\n")
     }
@@ -295,15 +258,8 @@ mod tests {
     #[test]
     fn a_value_is_judged_strictly_below_each_threshold() {
         let tier = |value| Tier::of(Some(value), [1.0, 2.0, 5.0]).number();
-        assert_eq!(
-            [0.0, 0.9, 1.0, 1.9, 2.0, 4.9, 5.0].map(tier),
-            [0, 0, 1, 1, 2, 2, 3]
-        );
-        assert_eq!(
-            Tier::of(Some(0.0), [0.0, 1.0, 2.0]),
-            Tier::Full,
-            "a bonus out of reach"
-        );
+        assert_eq!([0.0, 0.9, 1.0, 1.9, 2.0, 4.9, 5.0].map(tier), [0, 0, 1, 1, 2, 2, 3]);
+        assert_eq!(Tier::of(Some(0.0), [0.0, 1.0, 2.0]), Tier::Full, "a bonus out of reach");
         assert_eq!(Tier::of(None, [1.0, 2.0, 3.0]), Tier::None);
     }
 
@@ -312,10 +268,7 @@ mod tests {
         let (config, counters, evidence) = flawless();
         let verdict = judge(&config, &counters, &evidence);
         assert_eq!(verdict.errors, Vec::<String>::new());
-        assert_eq!(
-            verdict.values,
-            [Some(13.0), Some(0.0), Some(0.0), Some(0.001)]
-        );
+        assert_eq!(verdict.values, [Some(13.0), Some(0.0), Some(0.0), Some(0.001)]);
         assert_eq!(verdict.tiers, [Tier::Full; 4]);
     }
 
@@ -335,10 +288,7 @@ mod tests {
         assert!(error_of(|_, evidence| evidence.unanswered_put = 3).contains("3 puts unanswered"));
         // One get was replaced by a put, because its client had no key to read yet. That exceeds the limit, but the
         // limit applies only if a put went unanswered, so the run passes.
-        assert_eq!(
-            error_of(|counters, _| counters.failed_to_generate_get = 1),
-            ""
-        );
+        assert_eq!(error_of(|counters, _| counters.failed_to_generate_get = 1), "");
         let unanswered = |counters: &mut Counters, evidence: &mut Evidence| {
             counters.failed_to_generate_get = 1;
             evidence.unanswered_put = 1;
@@ -366,11 +316,8 @@ mod tests {
     fn what_could_be_had_leaves_out_the_doomed_and_what_the_clients_drew() {
         let (mut config, mut counters, mut evidence) = flawless();
         config.benchmarks[1] = [1.0, 2.0, 10.0];
-        let reachable = |counters: &Counters, evidence: &Evidence| {
-            judge(&config, counters, evidence)
-                .reachable
-                .map(Tier::number)
-        };
+        let reachable =
+            |counters: &Counters, evidence: &Evidence| judge(&config, counters, evidence).reachable.map(Tier::number);
         // The bonus grade is out of reach: it requires fewer than 13 messages, but a run needs at least 13 to pass.
         assert_eq!(reachable(&counters, &evidence)[0], 1);
         for (doomed, best) in [(0, 0), (1, 1), (2, 2), (10, 3)] {
@@ -378,11 +325,7 @@ mod tests {
             assert_eq!(reachable(&counters, &evidence)[1], best, "{doomed} doomed");
         }
         counters.total_msgs = 0;
-        assert_eq!(
-            reachable(&counters, &evidence)[0],
-            1,
-            "whatever was reached"
-        );
+        assert_eq!(reachable(&counters, &evidence)[0], 1, "whatever was reached");
         assert_eq!(lost_tiers(Tier::None, Tier::None), 0);
         assert_eq!(lost_tiers(Tier::Partial, Tier::Bonus), 2);
     }

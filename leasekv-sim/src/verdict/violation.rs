@@ -21,11 +21,7 @@ pub struct Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.time.as_secs_f64();
-        write!(
-            f,
-            "{} at {seconds:.6} s: {}",
-            self.promise, self.description
-        )
+        write!(f, "{} at {seconds:.6} s: {}", self.promise, self.description)
     }
 }
 
@@ -36,10 +32,8 @@ pub fn violation(report: &Report, broken: Option<&Violation>) -> Option<String> 
         return Some(broken.to_string());
     }
     let incorrect = report.evidence.incorrect.first();
-    incorrect
-        .map(|text| format!("incorrect: {text}"))
-        .or_else(|| match &report.linearizability {
-            Linearizability::Violated(how) => Some(format!("not linearizable:\n{how}")),
-            _ => None,
-        })
+    incorrect.map(|text| format!("incorrect: {text}")).or_else(|| match &report.linearizability {
+        Linearizability::Violated(how) => Some(format!("not linearizable:\n{how}")),
+        _ => None,
+    })
 }

@@ -178,11 +178,7 @@ enum AttemptState {
 impl Clients {
     /// Creates a run's clients. At first, they do not know the leader and have stored nothing.
     pub fn new(roster: Roster, workload: Workload, seed: u64, keep_history: bool) -> Self {
-        let new_client = || Client {
-            leader: Id::UNKNOWN,
-            keys: Vec::new(),
-            values: HashMap::new(),
-        };
+        let new_client = || Client { leader: Id::UNKNOWN, keys: Vec::new(), values: HashMap::new() };
         Clients {
             roster,
             seed,
@@ -216,24 +212,13 @@ impl Clients {
     }
 
     /// Generates the workload's next get or put. `alive[i]` is whether replica `i` is alive.
-    pub fn make_request(
-        &mut self,
-        now: Duration,
-        alive: &[bool],
-        counters: &mut Counters,
-    ) -> Dispatch {
+    pub fn make_request(&mut self, now: Duration, alive: &[bool], counters: &mut Counters) -> Dispatch {
         let number = u32::try_from(self.requests.len()).unwrap_or(u32::MAX);
-        let RandomChoices {
-            client: chosen,
-            wants_get,
-            wants_new_key,
-            which_key,
-            mut rng,
-        } = self.random_choices(number);
+        let RandomChoices { client: chosen, wants_get, wants_new_key, which_key, mut rng } =
+            self.random_choices(number);
         let client = &self.clients[chosen];
         let pick = |keys: usize| ((which_key * keys as f64) as usize).min(keys - 1);
-        let own_key =
-            (!client.keys.is_empty()).then(|| Arc::clone(&client.keys[pick(client.keys.len())]));
+        let own_key = (!client.keys.is_empty()).then(|| Arc::clone(&client.keys[pick(client.keys.len())]));
         let (op, key, value) = match own_key {
             _ if self.workload.shared_keys > 0 => {
                 let key = Arc::from(format!("shared-{}", pick(self.workload.shared_keys)));
@@ -258,15 +243,7 @@ impl Clients {
             }
         };
         let value = value.map(Arc::from);
-        self.requests.push(Request {
-            client: chosen,
-            op,
-            key,
-            value,
-            started: now,
-            completed: None,
-            refused: false,
-        });
+        self.requests.push(Request { client: chosen, op, key, value, started: now, completed: None, refused: false });
         self.start_attempt(number, now, alive)
     }
 
@@ -280,8 +257,7 @@ impl Clients {
         alive: &[bool],
         counters: &mut Counters,
     ) -> Reaction {
-        let known =
-            Mid::parse(&answer.mid).and_then(|mid| Some((mid, self.attempts.get_mut(&mid)?)));
+        let known = Mid::parse(&answer.mid).and_then(|mid| Some((mid, self.attempts.get_mut(&mid)?)));
         let Some((mid, attempt)) = known else {
             let mid = quoted(&answer.mid);
             return Reaction::Unexpected(format!("answer to an unknown MID {mid}"));
@@ -309,17 +285,9 @@ impl Clients {
             AnswerKind::Redirect | AnswerKind::Fail => AttemptState::Abandoned,
         };
         let number = attempt.request;
-        counters
-            .answer_latencies
-            .push(now.saturating_sub(attempt.sent));
+        counters.answer_latencies.push(now.saturating_sub(attempt.sent));
         self.clients[answer.client].leader = leader;
-        self.record(
-            now,
-            HistoryKind::from(answer.kind),
-            mid,
-            number,
-            answer.value.as_deref(),
-        );
+        self.record(now, HistoryKind::from(answer.kind), mid, number, answer.value.as_deref());
 
         let request = &mut self.requests[number as usize];
         request.refused |= answer.kind != AnswerKind::Ok;
@@ -357,16 +325,8 @@ impl Clients {
 
     /// Counts the requests and retries that have no answer.
     pub fn unanswered(&self) -> Unanswered {
-        let mut unanswered = Unanswered {
-            gets: 0,
-            puts: 0,
-            doomed: 0,
-        };
-        for attempt in self
-            .attempts
-            .values()
-            .filter(|a| a.state == AttemptState::Open)
-        {
+        let mut unanswered = Unanswered { gets: 0, puts: 0, doomed: 0 };
+        for attempt in self.attempts.values().filter(|a| a.state == AttemptState::Open) {
             match self.requests[attempt.request as usize].op {
                 Op::Get => unanswered.gets += 1,
                 Op::Put => unanswered.puts += 1,
@@ -426,54 +386,28 @@ impl Clients {
             value: request.value.clone(),
         };
         let client = request.client;
-        self.attempts.insert(
-            mid,
-            Attempt {
-                request: number,
-                client,
-                sent: now,
-                state: AttemptState::Open,
-                doomed: false,
-            },
-        );
+        self.attempts
+            .insert(mid, Attempt { request: number, client, sent: now, state: AttemptState::Open, doomed: false });
         self.record(now, HistoryKind::Invoke, mid, number, None);
-        Dispatch {
-            to,
-            request: sent,
-            number,
-        }
+        Dispatch { to, request: sent, number }
     }
 
-    fn complete(
-        &mut self,
-        number: u32,
-        answered: Option<&str>,
-        now: Duration,
-        counters: &mut Counters,
-    ) -> Reaction {
+    fn complete(&mut self, number: u32, answered: Option<&str>, now: Duration, counters: &mut Counters) -> Reaction {
         let request = &mut self.requests[number as usize];
         request.completed = Some(now);
         counters.completed += 1;
-        counters
-            .request_latencies
-            .push(now.saturating_sub(request.started));
+        counters.request_latencies.push(now.saturating_sub(request.started));
         let client = &mut self.clients[request.client];
         if let Some(value) = &request.value {
             let key = Arc::clone(&request.key);
-            if client
-                .values
-                .insert(Arc::clone(&key), Arc::clone(value))
-                .is_none()
-            {
+            if client.values.insert(Arc::clone(&key), Arc::clone(value)).is_none() {
                 client.keys.push(key);
             }
             return Reaction::Completed(Op::Put);
         }
         let current = client.values.get(&request.key).map_or("", |value| value);
         match answered {
-            Some(value) if value == current || !self.workload.own_values_are_current => {
-                Reaction::Completed(Op::Get)
-            }
+            Some(value) if value == current || !self.workload.own_values_are_current => Reaction::Completed(Op::Get),
             Some(value) => {
                 let text = format!(
                     "get of {} by {} gave {} where the current value is {}",
@@ -511,21 +445,10 @@ impl Clients {
             (None, Some((_, at))) => Origin::OtherKey(at),
             (None, None) => Origin::Unknown,
         };
-        Some(WrongGet {
-            request: number,
-            origin,
-            expected_put,
-        })
+        Some(WrongGet { request: number, origin, expected_put })
     }
 
-    fn record(
-        &mut self,
-        time: Duration,
-        event: HistoryKind,
-        mid: Mid,
-        number: u32,
-        answered: Option<&str>,
-    ) {
+    fn record(&mut self, time: Duration, event: HistoryKind, mid: Mid, number: u32, answered: Option<&str>) {
         let Some(history) = &mut self.history else {
             return;
         };

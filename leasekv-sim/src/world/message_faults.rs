@@ -53,19 +53,14 @@ impl MessageFaults {
             Latency::Exponential { mean, max } => exponential(mean, &mut self.latency).min(max),
         };
         if happens(self.faults.reorder, &mut self.reorder) {
-            delay += self
-                .reorder
-                .random_range(Duration::ZERO..=self.faults.reorder_by);
+            delay += self.reorder.random_range(Duration::ZERO..=self.faults.reorder_by);
         }
         let twice = happens(self.faults.duplicate, &mut self.duplicates);
         let duplicate_delay = twice.then(|| {
             let later = Duration::ZERO..=MAX_DUPLICATE_DELAY;
             delay + self.duplicates.random_range(later)
         });
-        Delays {
-            delay,
-            duplicate_delay,
-        }
+        Delays { delay, duplicate_delay }
     }
 
     /// Whether the next message between a client and a replica is lost.
@@ -98,10 +93,7 @@ mod tests {
 
     #[test]
     fn without_faults_everything_arrives_once_and_at_once() {
-        let at_once = Delays {
-            delay: Duration::ZERO,
-            duplicate_delay: None,
-        };
+        let at_once = Delays { delay: Duration::ZERO, duplicate_delay: None };
         let arrivals = arrivals(Faults::default());
         assert!(arrivals.into_iter().all(|arrival| arrival == at_once));
         assert!(!MessageFaults::new(Faults::default(), 1).drops_client_message());
@@ -110,27 +102,18 @@ mod tests {
     #[test]
     fn latencies_have_their_bounds_and_their_mean() {
         let ms = Duration::from_millis;
-        let uniform = milliseconds(&arrivals(Faults {
-            latency: Latency::Uniform(ms(2), ms(6)),
-            ..Faults::default()
-        }));
+        let uniform = milliseconds(&arrivals(Faults { latency: Latency::Uniform(ms(2), ms(6)), ..Faults::default() }));
         assert!(uniform.iter().all(|late| (2.0..=6.0).contains(late)));
         assert!((3.9..4.1).contains(&mean(&uniform)));
         let exponential = milliseconds(&arrivals(Faults {
-            latency: Latency::Exponential {
-                mean: ms(2),
-                max: ms(50),
-            },
+            latency: Latency::Exponential { mean: ms(2), max: ms(50) },
             ..Faults::default()
         }));
         assert!((1.9..2.1).contains(&mean(&exponential)));
         let beyond = |limit: f64| exponential.iter().filter(|late| **late > limit).count();
         assert!((1250..1450).contains(&beyond(4.0)), "e^-2 of 10,000");
         let capped = milliseconds(&arrivals(Faults {
-            latency: Latency::Exponential {
-                mean: ms(2),
-                max: ms(4),
-            },
+            latency: Latency::Exponential { mean: ms(2), max: ms(4) },
             ..Faults::default()
         }));
         assert_eq!(capped.iter().copied().fold(0.0, f64::max), 4.0);
@@ -156,27 +139,18 @@ mod tests {
             duplicate: 0.2,
             ..Faults::default()
         });
-        let twice: Vec<_> = arrivals
-            .iter()
-            .filter_map(|arrival| Some((arrival.delay, arrival.duplicate_delay?)))
-            .collect();
+        let twice: Vec<_> =
+            arrivals.iter().filter_map(|arrival| Some((arrival.delay, arrival.duplicate_delay?))).collect();
         assert!((1850..2150).contains(&twice.len()));
-        let in_time = |(first, copy): &(Duration, Duration)| {
-            first <= copy && *copy <= *first + MAX_DUPLICATE_DELAY
-        };
+        let in_time = |(first, copy): &(Duration, Duration)| first <= copy && *copy <= *first + MAX_DUPLICATE_DELAY;
         assert!(twice.iter().all(in_time));
     }
 
     #[test]
     fn clients_lose_as_often_as_asked_for() {
-        let faults = Faults {
-            client_drops: 0.1,
-            ..Faults::default()
-        };
+        let faults = Faults { client_drops: 0.1, ..Faults::default() };
         let mut transit = MessageFaults::new(faults, 1);
-        let lost = (0..10_000)
-            .filter(|_| transit.drops_client_message())
-            .count();
+        let lost = (0..10_000).filter(|_| transit.drops_client_message()).count();
         assert!((900..1100).contains(&lost), "{lost}");
     }
 }

@@ -43,13 +43,7 @@ impl Partition {
 impl Network {
     /// Creates a network without partitions that loses messages with the probability `drop_rate`.
     pub fn new(roster: Roster, drop_rate: f64, seed: u64) -> Self {
-        Network {
-            roster,
-            drop_rate,
-            rng: Stream::Drops.rng(seed),
-            partition: None,
-            cuts: BTreeSet::new(),
-        }
+        Network { roster, drop_rate, rng: Stream::Drops.rng(seed), partition: None, cuts: BTreeSet::new() }
     }
 
     /// Splits the replicas at random into a bare majority and a minority. `in_majority` names a replica that must be in
@@ -81,10 +75,7 @@ impl Network {
             named.unwrap_or(sides.len() + replica)
         };
         let majority = sides.iter().position(|side| side.len() > replicas / 2);
-        self.partition = Some(Partition {
-            sides: (0..replicas).map(side_of).collect(),
-            majority,
-        });
+        self.partition = Some(Partition { sides: (0..replicas).map(side_of).collect(), majority });
     }
 
     /// Blocks all messages from one replica to another. The opposite direction is not affected.
@@ -131,9 +122,7 @@ impl Network {
             });
             sides[position].push(self.roster.replica(replica));
         }
-        let majority = partition
-            .majority
-            .and_then(|majority| numbers.iter().position(|number| *number == majority));
+        let majority = partition.majority.and_then(|majority| numbers.iter().position(|number| *number == majority));
         Some((sides, majority))
     }
 
@@ -160,10 +149,7 @@ impl Network {
     fn is_blocked(&self, src: Id, to: usize) -> bool {
         let Some(from) = self.roster.replica_index(src) else {
             // The message has a bogus sender ID. During a partition, treat the sender as cut off from the majority.
-            return self
-                .partition
-                .as_ref()
-                .is_some_and(|partition| partition.has_in_majority(to));
+            return self.partition.as_ref().is_some_and(|partition| partition.has_in_majority(to));
         };
         let apart = |partition: &Partition| partition.sides[from] != partition.sides[to];
         self.partition.as_ref().is_some_and(apart) || self.cuts.contains(&(from, to))
@@ -202,10 +188,7 @@ mod tests {
             with_last += usize::from(network.majority().unwrap().contains(&Id(4)));
         }
         assert_eq!(drawn.len(), 6, "every pair of others gets its turn");
-        assert!(
-            (80..160).contains(&with_last),
-            "three fifths of 200, not {with_last}"
-        );
+        assert!((80..160).contains(&with_last), "three fifths of 200, not {with_last}");
     }
 
     #[test]
@@ -219,10 +202,7 @@ mod tests {
                 let fate = if same { Fate::UnderWay } else { Fate::Cut };
                 assert_eq!(network.fate(Id(src), usize::from(to)), fate);
             }
-            assert_eq!(
-                network.is_on_majority_side(Id(src)),
-                majority.contains(&Id(src))
-            );
+            assert_eq!(network.is_on_majority_side(Id(src)), majority.contains(&Id(src)));
         }
         assert!(!network.is_on_majority_side(Id(0x1234)));
         network.heal();
@@ -269,9 +249,7 @@ mod tests {
     fn messages_are_lost_as_often_as_asked_for() {
         let lost = |drops| {
             let mut network = network(5, drops);
-            (0..10_000)
-                .filter(|_| network.fate(Id(0), 1) == Fate::Lost)
-                .count()
+            (0..10_000).filter(|_| network.fate(Id(0), 1) == Fate::Lost).count()
         };
         assert_eq!(lost(0.0), 0);
         assert!((1350..1650).contains(&lost(0.15)));

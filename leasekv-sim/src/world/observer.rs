@@ -13,9 +13,8 @@ use crate::protocol::message::{AnswerKind, Mid, Op};
 use crate::protocol::roster::Roster;
 use crate::record::journal::Fate;
 use crate::record::observed::{
-    BUSY_PERIOD, DEATH_GRACE_PERIOD, Death, Deposed, Duplicate, EarlyAnswer, MAX_HOPS,
-    MessageTypeCounts, Misdirected, Observed, ObservedReplica, Phase, Redirected, TwoLeaders,
-    Unanswered, WrongValue, push_example,
+    BUSY_PERIOD, DEATH_GRACE_PERIOD, Death, Deposed, Duplicate, EarlyAnswer, MAX_HOPS, MessageTypeCounts, Misdirected,
+    Observed, ObservedReplica, Phase, Redirected, TwoLeaders, Unanswered, WrongValue, push_example,
 };
 use leasekv::id::Id;
 
@@ -76,10 +75,7 @@ impl Observer {
         let replicas = roster.replicas();
         let ids = (0..replicas).map(|at| roster.replica(at));
         Observer {
-            observed: Observed {
-                replicas: ids.map(ObservedReplica::new).collect(),
-                ..Observed::default()
-            },
+            observed: Observed { replicas: ids.map(ObservedReplica::new).collect(), ..Observed::default() },
             roster,
             attempts: FxHashMap::default(),
             redirected: Vec::new(),
@@ -146,13 +142,7 @@ impl Observer {
 
     /// Records the unplanned death of a replica. `sent_unreadable` is `true` if the simulator killed it for sending an
     /// unreadable datagram, and `false` if it died by itself.
-    pub fn note_death(
-        &mut self,
-        replica: usize,
-        reason: &str,
-        sent_unreadable: bool,
-        now: Duration,
-    ) {
+    pub fn note_death(&mut self, replica: usize, reason: &str, sent_unreadable: bool, now: Duration) {
         self.observed.replicas[replica].death.get_or_insert(Death {
             time: now,
             reason: reason.to_owned(),
@@ -178,17 +168,10 @@ impl Observer {
         now: Duration,
         cluster: ClusterState,
     ) {
-        let busy = self
-            .last_client_activity
-            .is_some_and(|last| now <= last + BUSY_PERIOD);
+        let busy = self.last_client_activity.is_some_and(|last| now <= last + BUSY_PERIOD);
         let phase = match cluster {
-            ClusterState {
-                is_partitioned: true,
-                ..
-            } => Phase::Partition,
-            ClusterState {
-                has_leader: false, ..
-            } => Phase::Election,
+            ClusterState { is_partitioned: true, .. } => Phase::Partition,
+            ClusterState { has_leader: false, .. } => Phase::Election,
             _ if busy => Phase::Steady,
             _ => Phase::Idle,
         };
@@ -206,16 +189,13 @@ impl Observer {
 
     fn counts_for(&mut self, kind: &str) -> &mut MessageTypeCounts {
         let types = &mut self.observed.types;
-        let position =
-            |types: &[MessageTypeCounts], kind: &str| types.iter().position(|it| it.kind == kind);
+        let position = |types: &[MessageTypeCounts], kind: &str| types.iter().position(|it| it.kind == kind);
         let known = position(types, kind);
         let kind = match known {
             None if types.len() >= MAX_TYPES || kind.len() > MAX_TYPE_BYTES => OTHER_TYPES,
             _ => kind,
         };
-        let at = known
-            .or_else(|| position(types, kind))
-            .unwrap_or(types.len());
+        let at = known.or_else(|| position(types, kind)).unwrap_or(types.len());
         if at == types.len() {
             types.push(MessageTypeCounts {
                 kind: kind.to_owned(),
@@ -243,24 +223,11 @@ impl Observer {
             let silence = now.saturating_sub(seen.last_leader_claim.unwrap_or_default());
             // The sender claims to lead, but the previous claim came from another replica. Usually that is a change of
             // leader. If the claims went "sender, other, sender" within a short time, report two simultaneous leaders.
-            let recent =
-                |time: Option<Duration>| time.is_some_and(|at| now < at + TWO_LEADERS_WINDOW);
-            if alive
-                && recent(self.observed.replicas[from].last_leader_claim)
-                && recent(seen.last_leader_claim)
-            {
-                self.observed.two_leaders.add(TwoLeaders {
-                    time: now,
-                    one: own,
-                    other: id,
-                });
+            let recent = |time: Option<Duration>| time.is_some_and(|at| now < at + TWO_LEADERS_WINDOW);
+            if alive && recent(self.observed.replicas[from].last_leader_claim) && recent(seen.last_leader_claim) {
+                self.observed.two_leaders.add(TwoLeaders { time: now, one: own, other: id });
             } else if alive {
-                self.observed.deposed.add(Deposed {
-                    time: now,
-                    from: id,
-                    to: own,
-                    silence,
-                });
+                self.observed.deposed.add(Deposed { time: now, from: id, to: own, silence });
             }
         }
         self.last_claimant = Some(from);
@@ -273,13 +240,7 @@ impl Observer {
     }
 
     /// Records that a client sends or resends a request. `fate` says what became of the message.
-    pub fn note_request(
-        &mut self,
-        (mid, request, op): (Mid, u32, Op),
-        to: Option<usize>,
-        fate: Fate,
-        now: Duration,
-    ) {
+    pub fn note_request(&mut self, (mid, request, op): (Mid, u32, Op), to: Option<usize>, fate: Fate, now: Duration) {
         self.last_client_activity = Some(now);
         if let Some(to) = to.filter(|_| fate == Fate::UnderWay) {
             self.observed.replicas[to].requests += 1;
@@ -287,14 +248,7 @@ impl Observer {
                 self.puts.note_request(request, to, self.roster.replicas());
             }
         }
-        let attempt = Attempt {
-            time: now,
-            request,
-            op,
-            to,
-            fate,
-            answered: None,
-        };
+        let attempt = Attempt { time: now, request, op, to, fate, answered: None };
         self.attempts.insert(mid, attempt);
     }
 
@@ -338,15 +292,8 @@ impl Observer {
         if self.observed.wrong_value.is_some() {
             return;
         }
-        let WrongGet {
-            request,
-            origin,
-            expected_put,
-        } = wrong;
-        let mut attempts = self
-            .attempts
-            .values()
-            .filter(|it| it.request == expected_put);
+        let WrongGet { request, origin, expected_put } = wrong;
+        let mut attempts = self.attempts.values().filter(|it| it.request == expected_put);
         self.observed.wrong_value = Some(WrongValue {
             time: now,
             by: self.roster.replica(by),
@@ -397,14 +344,11 @@ impl Observer {
         redirects.count += 1;
         if dead.is_some_and(|since| now >= since + DEATH_GRACE_PERIOD) {
             redirects.to_dead += 1;
-            redirects
-                .first_to_dead
-                .get_or_insert((now, attempt.request));
+            redirects.first_to_dead.get_or_insert((now, attempt.request));
         }
         let position = attempt.request as usize;
         if self.redirected.len() <= position {
-            self.redirected
-                .resize_with(position + 1, Redirected::default);
+            self.redirected.resize_with(position + 1, Redirected::default);
         }
         let all = &mut self.redirected[position];
         if all.count == 0 {

@@ -81,25 +81,14 @@ impl<P: Clone> Output<P> {
     }
 
     /// Records a fault, and tells the driver to apply it to `replica`. `leader` is true if the fault kills the leader.
-    pub(super) fn inject_fault(
-        &mut self,
-        replica: usize,
-        kind: FaultKind,
-        leader: bool,
-        text: String,
-    ) {
+    pub(super) fn inject_fault(&mut self, replica: usize, kind: FaultKind, leader: bool, text: String) {
         self.record_fault(kind.clone(), leader, text);
         self.push_action(Action::Fault(replica, kind));
     }
 
     fn record_fault(&mut self, kind: FaultKind, leader: bool, text: String) {
         self.observer.note_fault(self.now);
-        self.timeline.faults.push(Fault {
-            time: self.now,
-            leader,
-            kind,
-            text: text.clone(),
-        });
+        self.timeline.faults.push(Fault { time: self.now, leader, kind, text: text.clone() });
         self.note(text);
     }
 
@@ -130,20 +119,12 @@ impl<P: Clone> Output<P> {
             return 0;
         };
         let data = Data::Peer(payload.clone());
-        journal.push(Message {
-            copy_of,
-            ..Message::new(self.now, ends, kind, fate, data)
-        })
+        journal.push(Message { copy_of, ..Message::new(self.now, ends, kind, fate, data) })
     }
 
     /// Records a client's request or retry for the trace. `to` is the receiving replica, or [`Id::UNKNOWN`] if there is
     /// none.
-    pub(super) fn record_request(
-        &mut self,
-        dispatch: &Dispatch,
-        to: Id,
-        fate: Fate,
-    ) -> MessageNumber {
+    pub(super) fn record_request(&mut self, dispatch: &Dispatch, to: Id, fate: Fate) -> MessageNumber {
         let Some(journal) = &mut self.journal else {
             return 0;
         };

@@ -42,11 +42,7 @@ impl ReplicaStates {
             paused_until: None,
             restart: None,
         };
-        ReplicaStates {
-            alive: vec![true; replicas],
-            all: vec![standing; replicas],
-            deaths: Vec::new(),
-        }
+        ReplicaStates { alive: vec![true; replicas], all: vec![standing; replicas], deaths: Vec::new() }
     }
 
     /// Returns whether each replica counts as alive.

@@ -53,20 +53,14 @@ enum RequestTiming {
         step: f64,
     },
     /// Each request's time is computed directly from its sequence number, so rounding errors do not accumulate.
-    Punctual {
-        start_wait: Duration,
-        lifetime: Duration,
-    },
+    Punctual { start_wait: Duration, lifetime: Duration },
 }
 
 impl Schedule {
     pub fn new(config: &Config) -> Self {
         let base = START_UNIX_TIME + config.start_wait.as_secs_f64();
         let timing = match config.punctual {
-            true => RequestTiming::Punctual {
-                start_wait: config.start_wait,
-                lifetime: config.lifetime,
-            },
+            true => RequestTiming::Punctual { start_wait: config.start_wait, lifetime: config.lifetime },
             false => RequestTiming::Accumulated {
                 next: base,
                 step: config.lifetime.as_secs_f64() / f64::from(config.requests),
@@ -80,9 +74,7 @@ impl Schedule {
             requests: config.requests,
             next_request: 0,
             next: (Duration::ZERO, Due::End),
-            events: (config.events.iter())
-                .map(|event| event_time(event.time))
-                .collect(),
+            events: (config.events.iter()).map(|event| event_time(event.time)).collect(),
             next_event: 0,
             end: config.total(),
             timing,
@@ -101,10 +93,7 @@ impl Schedule {
         if self.next_request < self.requests {
             let time = match self.timing {
                 RequestTiming::Accumulated { next, .. } => since_start(next),
-                RequestTiming::Punctual {
-                    start_wait,
-                    lifetime,
-                } => {
+                RequestTiming::Punctual { start_wait, lifetime } => {
                     let share = f64::from(self.next_request) / f64::from(self.requests);
                     start_wait + lifetime.mul_f64(share)
                 }
@@ -188,12 +177,7 @@ mod tests {
         for (punctual, at_the_tie) in [(false, first), (true, [first[1], first[0]])] {
             let mut expected = vec![(1, Due::Request(0)), (2, Due::Request(1))];
             expected.extend(at_the_tie);
-            expected.extend([
-                (4, Due::Request(3)),
-                (5, Due::Request(4)),
-                (7, Due::Event(1)),
-                (7, Due::End),
-            ]);
+            expected.extend([(4, Due::Request(3)), (5, Due::Request(4)), (7, Due::Event(1)), (7, Due::End)]);
             let seen = whole(&example(punctual));
             let seen: Vec<_> = (seen.iter())
                 .map(|&(time, due)| {
@@ -231,11 +215,7 @@ mod tests {
     fn at_every_tie_of_the_seventeen_the_request_comes_first() {
         let mut ties = Vec::new();
         for test in crate::config::suite::TESTS {
-            let file = format!(
-                "{}/configs/{}.json",
-                concat!(env!("CARGO_MANIFEST_DIR"), "/.."),
-                test.name
-            );
+            let file = format!("{}/configs/{}.json", concat!(env!("CARGO_MANIFEST_DIR"), "/.."), test.name);
             let config = Config::load(std::path::Path::new(&file)).unwrap();
             let seen = whole(&config);
             for (position, &(time, due)) in seen.iter().enumerate() {

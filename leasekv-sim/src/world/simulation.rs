@@ -107,9 +107,7 @@ impl<P: Clone> Simulation<P> {
         self.output.now = self.output.now.max(now);
         match input {
             Input::Died(replica, how) => self.note_exit(replica, &how),
-            Input::StderrTail(replica, words) => {
-                self.output.observer.note_stderr_tail(replica, &words)
-            }
+            Input::StderrTail(replica, words) => self.output.observer.note_stderr_tail(replica, &words),
             _ if self.finished => return,
             Input::HadToBeKilled(replica) => self.note_ignored_sigterm(replica),
             Input::Message(from, envelope) => self.receive(from, envelope),
@@ -121,14 +119,10 @@ impl<P: Clone> Simulation<P> {
         }
         if self.output.counters.total_msgs >= self.config.max_packets {
             let limit = self.config.max_packets;
-            self.end_early(format!(
-                "packet storm: {limit} messages reached, the run ends early"
-            ));
+            self.end_early(format!("packet storm: {limit} messages reached, the run ends early"));
         }
         if self.clients.attempt_count() >= self.config.requests as usize + MAX_RETRIES {
-            self.end_early(format!(
-                "request storm: {MAX_RETRIES} retries, the run ends early"
-            ));
+            self.end_early(format!("request storm: {MAX_RETRIES} retries, the run ends early"));
         }
     }
 
@@ -190,9 +184,7 @@ impl<P: Clone> Simulation<P> {
             true => self.schedule.peek().0,
             false => self.turn.wait_deadline(),
         };
-        fires
-            .min(self.states.next_resumption())
-            .min(self.states.next_restart())
+        fires.min(self.states.next_resumption()).min(self.states.next_restart())
     }
 
     pub fn is_finished(&self) -> bool {
@@ -222,22 +214,11 @@ impl<P: Clone> Simulation<P> {
     pub fn finish(mut self) -> RunData {
         self.end_turn();
         for replica in 0..self.config.replicas {
-            if !self
-                .network
-                .is_on_majority_side(self.roster.replica(replica))
-            {
+            if !self.network.is_on_majority_side(self.roster.replica(replica)) {
                 self.output.observer.note_cut_off(replica);
             }
         }
-        let Output {
-            now,
-            mut counters,
-            observer,
-            mut timeline,
-            outages,
-            incorrect,
-            ..
-        } = self.output;
+        let Output { now, mut counters, observer, mut timeline, outages, incorrect, .. } = self.output;
         // If no put was acknowledged after the kill of a leader, the outage lasts until the end of the run.
         let lasted = outages.iter().map(|(since, _)| now - *since);
         counters.outages.extend(lasted);
@@ -248,9 +229,7 @@ impl<P: Clone> Simulation<P> {
             unanswered_put: unanswered.puts,
             doomed: unanswered.doomed,
             unsent: match self.finished {
-                true => {
-                    u64::from(self.config.requests).saturating_sub(self.clients.request_count())
-                }
+                true => u64::from(self.config.requests).saturating_sub(self.clients.request_count()),
                 false => 0,
             },
             any_put_acknowledged: self.clients.any_put_acknowledged(),
@@ -277,10 +256,7 @@ impl<P: Clone> Simulation<P> {
     fn end_turn(&mut self) {
         let fired = self.turn.end(self.output.now);
         let counters = &mut self.output.counters;
-        for (count, turns) in [
-            (fired.requests, &mut counters.bursts),
-            (fired.all, &mut counters.bursts_with_events),
-        ] {
+        for (count, turns) in [(fired.requests, &mut counters.bursts), (fired.all, &mut counters.bursts_with_events)] {
             if count > 0 {
                 *turns.entry(count).or_default() += 1;
             }
@@ -315,12 +291,7 @@ impl<P: Clone> Simulation<P> {
             return;
         }
         self.turn.note_input();
-        let Envelope {
-            src,
-            leader,
-            kind,
-            body,
-        } = envelope;
+        let Envelope { src, leader, kind, body } = envelope;
         if matches!(body, Body::Hello) {
             self.states.note_hello(from);
             self.output.observer.note_hello(from, self.output.now);
@@ -339,9 +310,7 @@ impl<P: Clone> Simulation<P> {
             Body::Hello => {}
             Body::Unicast(to, payload) => {
                 if to == from {
-                    self.output
-                        .observer
-                        .note_self_addressed(from, &kind, self.output.now);
+                    self.output.observer.note_self_addressed(from, &kind, self.output.now);
                 }
                 self.count_messages((from, leader), &kind, 1);
                 self.forward((from, src), &kind, to, payload);
@@ -367,13 +336,10 @@ impl<P: Clone> Simulation<P> {
 
     fn note_malformed(&mut self, from: usize, why: &str) {
         if !self.states.is_ready(from) {
-            self.output
-                .observer
-                .note_missing_hello(from, format!("malformed: {why}"));
+            self.output.observer.note_missing_hello(from, format!("malformed: {why}"));
         }
         let from = self.roster.replica(from);
-        self.output
-            .note_incorrect(format!("malformed message from {from}: {why}"));
+        self.output.note_incorrect(format!("malformed message from {from}: {why}"));
     }
 
     /// Adds `count` replica-to-replica messages to the statistics. `who` holds the sender's index and the ID of the
@@ -415,9 +381,7 @@ impl<P: Clone> Simulation<P> {
         let deliver = Action::Deliver { to, payload, delay };
         self.output.push_delivery(deliver, number);
         if let Some((payload, delay)) = copy {
-            let number = self
-                .output
-                .record_peer_message(message, &payload, Some(number));
+            let number = self.output.record_peer_message(message, &payload, Some(number));
             let deliver = Action::Deliver { to, payload, delay };
             self.output.push_delivery(deliver, number);
         }
@@ -427,14 +391,10 @@ impl<P: Clone> Simulation<P> {
     /// with `hello`. Clients and randomly aimed faults no longer choose it, but it can still talk to other replicas.
     fn presume_dead(&mut self, replica: usize, by: Id) {
         let output = &mut self.output;
-        output
-            .observer
-            .note_contact_before_hello(replica, by, output.now);
+        output.observer.note_contact_before_hello(replica, by, output.now);
         if self.states.presume_dead(replica) {
             let id = self.roster.replica(replica);
-            output.note(format!(
-                "takes replica {id} for dead from now on: it was sent something before its hello"
-            ));
+            output.note(format!("takes replica {id} for dead from now on: it was sent something before its hello"));
         }
     }
 
@@ -498,9 +458,7 @@ impl<P: Clone> Simulation<P> {
         let number = output.record_request(&dispatch, to.unwrap_or(Id::UNKNOWN), fate);
         let request = dispatch.request;
         let what = (request.mid, dispatch.number, request.op);
-        output
-            .observer
-            .note_request(what, dispatch.to, fate, output.now);
+        output.observer.note_request(what, dispatch.to, fate, output.now);
         match (fate, dispatch.to) {
             (Fate::Lost, _) => output.counters.client_lost += 1,
             (Fate::UnderWay, Some(to)) => {
@@ -525,9 +483,7 @@ impl<P: Clone> Simulation<P> {
                 None => self.kill_forever(replica, rng),
             },
             FaultKind::Pause { replica } => self.pause(replica, duration, rng),
-            FaultKind::Resume {
-                replica: Who::Replica(replica),
-            } => self.resume(replica),
+            FaultKind::Resume { replica: Who::Replica(replica) } => self.resume(replica),
             FaultKind::Resume { .. } => (0..self.config.replicas).for_each(|it| self.resume(it)),
             FaultKind::Split(sides) => self.split(sides, rng),
             FaultKind::Cut { cut: (from, to) } => self.cut(from, to, rng),
@@ -617,8 +573,7 @@ impl<P: Clone> Simulation<P> {
                 self.network.cut(from, to);
                 let (from, to) = (self.roster.replica(from), self.roster.replica(to));
                 let text = format!("cuts messages from {from} to {to}");
-                self.output
-                    .note_fault(FaultKind::Cut { cut: (from, to) }, text);
+                self.output.note_fault(FaultKind::Cut { cut: (from, to) }, text);
             }
             (Some(_), Some(_)) => self.output.note("cuts nothing: both ends are the leader"),
             _ => {
@@ -650,8 +605,7 @@ impl<P: Clone> Simulation<P> {
         if self.states.resume(replica) && !self.states.is_dead(replica) {
             let id = self.roster.replica(replica);
             let text = format!("resumes replica {id}");
-            self.output
-                .inject_fault(replica, FaultKind::Resume { replica: id }, false, text);
+            self.output.inject_fault(replica, FaultKind::Resume { replica: id }, false, text);
         }
     }
 
@@ -679,8 +633,7 @@ impl<P: Clone> Simulation<P> {
         let seconds = down.as_secs_f64();
         self.kill(replica, format!("{does} {what} {id}, for {seconds} s"), how);
         let start = self.output.now + down;
-        self.states
-            .schedule_restart(replica, start, how == KillMode::Wipe);
+        self.states.schedule_restart(replica, start, how == KillMode::Wipe);
     }
 
     fn restart_due(&mut self) {
@@ -733,8 +686,7 @@ impl<P: Clone> Simulation<P> {
             Who::Leader => self.roster.replica_index(self.leader).filter(lives),
             Who::Replica(replica) => Some(replica).filter(lives),
             Who::NonLeader => {
-                let other =
-                    self.pick_target(Who::Random, self.roster.replica_index(self.leader), rng);
+                let other = self.pick_target(Who::Random, self.roster.replica_index(self.leader), rng);
                 other.filter(|_| self.states.count_alive() > 1)
             }
             Who::All => unreachable!("not a single replica"),
@@ -778,12 +730,7 @@ impl<P: Clone> Simulation<P> {
             false => "before its hello",
         };
         self.states.note_exit(replica);
-        self.note_death(
-            replica,
-            how,
-            false,
-            format!("replica {id} died {when}: {how}"),
-        );
+        self.note_death(replica, how, false, format!("replica {id} died {when}: {how}"));
         if !started {
             self.end_early(format!("replica {id} did not start, the run ends early"));
         }
@@ -796,8 +743,7 @@ impl<P: Clone> Simulation<P> {
         }
         self.turn.note_input();
         let id = self.roster.replica(replica);
-        self.output
-            .note_incorrect(format!("unreadable datagram from {id}: {why}"));
+        self.output.note_incorrect(format!("unreadable datagram from {id}: {why}"));
         let text = format!("replica {id} is closed and counts as died, for its datagram is {why}");
         self.note_death(replica, why, true, text);
         self.silence(replica);
@@ -809,11 +755,8 @@ impl<P: Clone> Simulation<P> {
     fn note_death(&mut self, replica: usize, how: &str, sent_unreadable: bool, text: String) {
         let id = self.roster.replica(replica);
         let now = self.output.now;
-        self.output
-            .note_fault(FaultKind::Died { replica: id }, text.clone());
-        self.output
-            .observer
-            .note_death(replica, how, sent_unreadable, now);
+        self.output.note_fault(FaultKind::Died { replica: id }, text.clone());
+        self.output.observer.note_death(replica, how, sent_unreadable, now);
         self.states.note_death(replica, text);
     }
 
@@ -823,9 +766,7 @@ impl<P: Clone> Simulation<P> {
             return;
         }
         let id = self.roster.replica(replica);
-        self.output.note(format!(
-            "replica {id} did not end when asked to, and was killed"
-        ));
+        self.output.note(format!("replica {id} did not end when asked to, and was killed"));
         let now = self.output.now;
         self.output.observer.note_ignored_sigterm(replica, now);
     }

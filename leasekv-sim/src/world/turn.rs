@@ -74,10 +74,7 @@ impl Turn {
 
     /// Returns the message IDs of the client requests that were sent to `replica` in this loop iteration.
     pub fn requests_sent_to(&self, replica: usize) -> impl Iterator<Item = Mid> {
-        let of = self
-            .sent_requests
-            .iter()
-            .filter(move |(to, _)| *to == replica);
+        let of = self.sent_requests.iter().filter(move |(to, _)| *to == replica);
         of.map(|&(_, attempt)| attempt)
     }
 

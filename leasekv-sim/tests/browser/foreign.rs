@@ -14,17 +14,8 @@ fn any_type_of_message_is_drawn() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);
     let mut lines = played.lines.clone();
-    let names = [
-        "constructor",
-        "__proto__",
-        "toString",
-        "",
-        "</script><b>",
-        "é\u{2028}",
-    ];
-    let peers = lines
-        .iter_mut()
-        .filter(|line| line["event"] == "message" && line["MID"].is_null());
+    let names = ["constructor", "__proto__", "toString", "", "</script><b>", "é\u{2028}"];
+    let peers = lines.iter_mut().filter(|line| line["event"] == "message" && line["MID"].is_null());
     for (position, line) in peers.enumerate() {
         line["type"] = match names.get(position % 12) {
             Some(name) => json!(name),
@@ -73,19 +64,11 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-2.json", 2);
     let mut lines = played.lines.clone();
-    let puts = played
-        .events("message")
-        .filter(|line| line["type"] == "put");
+    let puts = played.events("message").filter(|line| line["type"] == "put");
     let mids: Vec<&str> = puts.filter_map(|line| line["MID"].as_str()).collect();
-    let is_ok = |line: &&mut Value| {
-        line["type"] == "ok" && line["MID"].as_str().is_some_and(|mid| mids.contains(&mid))
-    };
+    let is_ok = |line: &&mut Value| line["type"] == "ok" && line["MID"].as_str().is_some_and(|mid| mids.contains(&mid));
     let answer = lines.iter_mut().find(is_ok).expect("a put is answered");
-    let follower = if answer["from"] == "0000" {
-        "0001"
-    } else {
-        "0000"
-    };
+    let follower = if answer["from"] == "0000" { "0001" } else { "0000" };
     answer["from"] = json!(follower);
     answer["data"]["src"] = json!(follower);
     let (number, mid) = (answer["number"].clone(), answer["MID"].clone());
@@ -93,13 +76,9 @@ fn an_answer_of_a_follower_belongs_to_its_request() {
     // Select the answer, then press `f` to follow its request step by step.
     browser.run(&format!("leasekv.showMessage({number}, true)"));
     browser.type_into("#diagram", "f");
-    let steps = browser
-        .run("return leasekv.state.followed.steps.map((it) => [it.kind, it.message, it.text])");
+    let steps = browser.run("return leasekv.state.followed.steps.map((it) => [it.kind, it.message, it.text])");
     let steps = steps.as_array().unwrap();
-    let last = steps
-        .iter()
-        .find(|step| step[1] == number)
-        .expect("it lights up");
+    let last = steps.iter().find(|step| step[1] == number).expect("it lights up");
     assert_eq!(last[0], "answer");
     assert!(last[2].as_str().unwrap().starts_with(follower), "{last}");
     for kind in ["request", "append", "stored", "ack", "commit"] {
@@ -156,9 +135,7 @@ fn strange_types_look_different() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/simple-1.json", 3);
     let mut lines = played.lines.clone();
-    let peers = lines
-        .iter_mut()
-        .filter(|line| line["event"] == "message" && line["MID"].is_null());
+    let peers = lines.iter_mut().filter(|line| line["event"] == "message" && line["MID"].is_null());
     for (position, line) in peers.enumerate() {
         line["type"] = match position % 12 {
             0 => json!("append"),
@@ -167,8 +144,7 @@ fn strange_types_look_different() {
         };
     }
     browser.open(&played.render(&lines));
-    let looks = browser
-        .number("new Set(leasekv.data.kinds.map((it) => JSON.stringify(leasekv.style(it)))).size");
+    let looks = browser.number("new Set(leasekv.data.kinds.map((it) => JSON.stringify(leasekv.style(it)))).size");
     let kinds = browser.number("leasekv.data.kinds.length");
     assert_eq!(looks, kinds);
     assert_eq!(browser.console_errors(), json!([]));

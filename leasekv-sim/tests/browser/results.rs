@@ -13,9 +13,7 @@ fn the_causes_of_a_failure_stand_in_whole() {
     let played = FinishedRun::new("configs/simple-1.json", 1);
     let mut lines = played.lines.clone();
     let end = lines.last_mut().unwrap();
-    let evidence: Vec<Value> = (0..5)
-        .map(|n| json!({"text": format!("evidence {n}")}))
-        .collect();
+    let evidence: Vec<Value> = (0..5).map(|n| json!({"text": format!("evidence {n}")})).collect();
     let cause = json!({"text": "a cause ".repeat(60), "evidence": evidence});
     end["passed"] = json!(false);
     end["results"]["causes"] = json!([cause, cause, cause]);
@@ -60,19 +58,13 @@ fn the_silence_after_an_open_request_is_shown() {
     }
     browser.open(&played.render(&lines));
     browser.click("#story .link");
-    let request = played
-        .events("message")
-        .find(|line| line["MID"] == answer["MID"])
-        .unwrap();
+    let request = played.events("message").find(|line| line["MID"] == answer["MID"]).unwrap();
     let sent_ns = request["time_ns"].as_f64().unwrap();
     let end = played.lines.last().unwrap()["time_ns"].as_f64().unwrap();
     let to = browser.number("leasekv.diagram.view.to");
     assert!(to >= end.min(sent_ns + 9e9), "{sent_ns} {to} {end}");
     let panel = browser.text("#panel");
-    assert!(
-        panel.contains("not completed when the run ended"),
-        "{panel}"
-    );
+    assert!(panel.contains("not completed when the run ended"), "{panel}");
     browser.screenshot("open-request");
     assert_eq!(browser.console_errors(), json!([]));
 }

@@ -26,41 +26,22 @@ fn a_clean_run_says_so_at_once_and_shows_every_message() {
     browser.open(&played.page());
     assert_eq!(browser.text("#verdict"), "✓ PASSED");
     assert!(browser.text("#story").contains("Nothing went wrong"));
-    let led = played
-        .events("state")
-        .filter(|line| line["role"] == "leader");
+    let led = played.events("state").filter(|line| line["role"] == "leader");
     let elections = browser.number("document.querySelectorAll('.event.election').length");
     assert_eq!(elections, count(led));
     assert_eq!(browser.number("leasekv.model.lanes"), 6.0);
-    assert_eq!(
-        browser.number("leasekv.model.count"),
-        count(played.events("message"))
-    );
-    assert_eq!(
-        browser.number("leasekv.diagram.shown()"),
-        count(played.events("message"))
-    );
+    assert_eq!(browser.number("leasekv.model.count"), count(played.events("message")));
+    assert_eq!(browser.number("leasekv.diagram.shown()"), count(played.events("message")));
     assert_eq!(browser.number("leasekv.model.requests.size"), 500.0);
     let committed = browser.number("leasekv.model.commits.flat().length");
-    assert_eq!(
-        committed,
-        count(
-            played
-                .events("state")
-                .filter(|line| line["commit"].as_u64() > Some(0))
-        )
-    );
+    assert_eq!(committed, count(played.events("state").filter(|line| line["commit"].as_u64() > Some(0))));
     let answered = browser.number("leasekv.plots.points.filter((it) => it.kind === 'ok').length");
-    assert_eq!(
-        answered,
-        count(played.events("message").filter(|line| line["type"] == "ok"))
-    );
+    assert_eq!(answered, count(played.events("message").filter(|line| line["type"] == "ok")));
     // The page must not be wider than the screen, neither on a large screen nor on a small one.
     for width in [1280, 400] {
         browser.resize(width, 800);
         browser.await_drawn();
-        let overhang =
-            "document.documentElement.scrollWidth - document.documentElement.clientWidth";
+        let overhang = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
         assert_eq!(browser.number(overhang), 0.0, "{width}");
     }
     browser.resize(1280, 800);
@@ -81,10 +62,7 @@ fn a_partition_can_be_looked_into() {
     let played = FinishedRun::new("configs/advanced-4.json", 7);
     browser.open(&played.page());
     let faults = |kind: &str| count(played.events("fault").filter(|line| line["kind"] == kind));
-    assert_eq!(
-        browser.number("leasekv.model.splits.length"),
-        faults("split")
-    );
+    assert_eq!(browser.number("leasekv.model.splits.length"), faults("split"));
     let dead = browser.number("leasekv.model.lives.filter((it) => it.dead < Infinity).length");
     assert_eq!(dead, faults("kill"));
     let buttons = browser.number("document.querySelectorAll('.event.fault').length");
@@ -100,10 +78,7 @@ fn a_partition_can_be_looked_into() {
     let from = browser.number("leasekv.diagram.view.from");
     browser.drag("#diagram", (400.0, 80.0), -200);
     assert!(browser.number("leasekv.diagram.view.from") > from);
-    assert!(
-        (browser.number(span) / closer - 1.0).abs() < 1e-6,
-        "panning keeps the scale"
-    );
+    assert!((browser.number(span) / closer - 1.0).abs() < 1e-6, "panning keeps the scale");
     // The keyboard zooms and moves the view as well.
     browser.type_into("#diagram", "+");
     assert!((browser.number(span) / closer - 0.5).abs() < 1e-3);
@@ -125,25 +100,14 @@ fn a_partition_can_be_looked_into() {
 /// Clicking a message in the diagram must show its contents, its delivery status and the resulting state changes.
 fn a_message_is_shown(browser: &Browser, played: &FinishedRun) {
     let is_put_in = |line: &&Value| line["causes"] != json!([]) && line["log"]["from"] == 50;
-    let state = played
-        .events("state")
-        .find(is_put_in)
-        .expect("entry 50 arrives");
+    let state = played.events("state").find(is_put_in).expect("entry 50 arrives");
     let number = state["causes"][0].as_u64().expect("a cause");
-    let cut = played
-        .events("message")
-        .find(|line| line["fate"] == "cut")
-        .expect("a cut message");
+    let cut = played.events("message").find(|line| line["fate"] == "cut").expect("a cut message");
     for number in [number, cut["number"].as_u64().unwrap()] {
-        let line = played
-            .events("message")
-            .find(|line| line["number"] == number)
-            .unwrap();
+        let line = played.events("message").find(|line| line["number"] == number).unwrap();
         let at = line["sent_ns"].as_u64().unwrap();
         // Zoom in until a click on the middle of this message's line cannot hit another message.
-        browser.run(&format!(
-            "leasekv.diagram.setView({at} - 30e3, {at} + 120e3)"
-        ));
+        browser.run(&format!("leasekv.diagram.setView({at} - 30e3, {at} + 120e3)"));
         browser.await_drawn();
         // Choose a point near the middle of the message's line. Avoid the replicas' timelines ("lanes"), because a
         // click there selects the replica.
@@ -192,35 +156,21 @@ fn filters_let_through_what_they_say(browser: &Browser, played: &FinishedRun) {
     browser.click("[data-kind=append]");
     assert_eq!(passing(), all - of_type("append"));
     browser.click("[data-kind=append_response]");
-    assert_eq!(
-        passing(),
-        all - of_type("append") - of_type("append_response")
-    );
+    assert_eq!(passing(), all - of_type("append") - of_type("append_response"));
     browser.click("#reset");
     assert_eq!(passing(), all);
     browser.click("[data-replica='0003']");
-    let with = |id: &str| {
-        count(
-            played
-                .events("message")
-                .filter(|line| line["from"] == id || line["to"] == id),
-        )
-    };
+    let with = |id: &str| count(played.events("message").filter(|line| line["from"] == id || line["to"] == id));
     assert_eq!(passing(), with("0003"));
     browser.click("#reset");
     browser.click("#client option:nth-child(3)");
     let client = played.first_event("start")["clients"][1].as_str().unwrap();
     let of_client = count(played.events("message").filter(|line| {
-        line["from"] == client
-            || line["to"] == client
-            || line["data"].to_string().contains(&format!("\"{client}\""))
+        line["from"] == client || line["to"] == client || line["data"].to_string().contains(&format!("\"{client}\""))
     }));
     assert_eq!(passing(), of_client);
     browser.click("#reset");
-    let key = played
-        .events("message")
-        .find_map(|line| line["data"]["key"].as_str())
-        .unwrap();
+    let key = played.events("message").find_map(|line| line["data"]["key"].as_str()).unwrap();
     browser.type_into("#search", key);
     browser.click("#only");
     let mids: HashSet<&str> = played
@@ -245,10 +195,7 @@ fn a_request_is_followed(browser: &Browser, played: &FinishedRun) {
         .find(|line| line["type"] == "redirect" && line["time_ns"].as_u64() > Some(20_000_000_000))
         .expect("a redirect");
     let mid = redirected["MID"].as_str().unwrap();
-    let first_attempt = played
-        .events("message")
-        .find(|line| line["MID"] == mid)
-        .unwrap();
+    let first_attempt = played.events("message").find(|line| line["MID"] == mid).unwrap();
     let request = &first_attempt["request"];
     let attempts: HashSet<&str> = played
         .events("message")
@@ -257,15 +204,9 @@ fn a_request_is_followed(browser: &Browser, played: &FinishedRun) {
         .collect();
     browser.type_into("#search", mid);
     browser.click("#follow");
-    let highlighted = browser.run(
-        "return leasekv.state.followed.steps.filter((it) => it.message !== undefined).map((it) => it.message)",
-    );
-    let highlighted: HashSet<u64> = highlighted
-        .as_array()
-        .unwrap()
-        .iter()
-        .filter_map(Value::as_u64)
-        .collect();
+    let highlighted = browser
+        .run("return leasekv.state.followed.steps.filter((it) => it.message !== undefined).map((it) => it.message)");
+    let highlighted: HashSet<u64> = highlighted.as_array().unwrap().iter().filter_map(Value::as_u64).collect();
     let naming = played.events("message").filter(|line| {
         let text = line["data"].to_string();
         attempts.iter().any(|mid| text.contains(mid))
@@ -273,15 +214,9 @@ fn a_request_is_followed(browser: &Browser, played: &FinishedRun) {
     let mut named = 0;
     for line in naming {
         named += 1;
-        assert!(
-            highlighted.contains(&line["number"].as_u64().unwrap()),
-            "{line}"
-        );
+        assert!(highlighted.contains(&line["number"].as_u64().unwrap()), "{line}");
     }
-    assert!(
-        named >= 2 * attempts.len(),
-        "each attempt has a request and an answer"
-    );
+    assert!(named >= 2 * attempts.len(), "each attempt has a request and an answer");
     assert!(attempts.len() >= 2, "it was redirected");
     let steps = browser.run("return leasekv.state.followed.steps.map((it) => [it.time, it.kind])");
     let steps = steps.as_array().unwrap();
@@ -314,22 +249,15 @@ fn a_lane_tells_its_state(browser: &Browser, played: &FinishedRun) {
     let panel = browser.text("#panel");
     for field in ["role", "term", "commit"] {
         let reported = played.state_at("0001", time, field);
-        let reported = reported
-            .as_str()
-            .map_or_else(|| reported.to_string(), str::to_owned);
-        assert!(
-            panel.contains(&format!("{field} {reported}")),
-            "{field} {reported}: {panel}"
-        );
+        let reported = reported.as_str().map_or_else(|| reported.to_string(), str::to_owned);
+        assert!(panel.contains(&format!("{field} {reported}")), "{field} {reported}: {panel}");
     }
     // Replay the trace. At every state change of a replica, the page must agree with the trace.
     let mut now: HashMap<&str, [Value; 4]> = HashMap::new();
     let mut states: HashMap<(&str, u64), [Value; 4]> = HashMap::new();
     for line in played.events("state") {
         let replica = line["replica"].as_str().unwrap();
-        let state = now
-            .entry(replica)
-            .or_insert_with(|| [json!("follower"), json!(0), json!(0), json!(0)]);
+        let state = now.entry(replica).or_insert_with(|| [json!("follower"), json!(0), json!(0), json!(0)]);
         for (position, field) in ["role", "term", "commit"].into_iter().enumerate() {
             if !line[field].is_null() {
                 state[position] = line[field].clone();
@@ -340,10 +268,7 @@ fn a_lane_tells_its_state(browser: &Browser, played: &FinishedRun) {
         }
         states.insert((replica, line["time_ns"].as_u64().unwrap()), state.clone());
     }
-    let states: Vec<Value> = states
-        .into_iter()
-        .map(|((replica, time), state)| json!([replica, time, state]))
-        .collect();
+    let states: Vec<Value> = states.into_iter().map(|((replica, time), state)| json!([replica, time, state])).collect();
     assert!(states.len() > 1_000);
     let wrong = browser.run(&format!(
         "return {}.filter(([id, time, state]) => {{ \
@@ -356,25 +281,14 @@ fn a_lane_tells_its_state(browser: &Browser, played: &FinishedRun) {
 }
 
 fn fit_buttons_go_there(browser: &Browser, played: &FinishedRun) {
-    let kill = played
-        .events("fault")
-        .find(|line| line["kind"] == "kill")
-        .expect("a kill");
+    let kill = played.events("fault").find(|line| line["kind"] == "kill").expect("a kill");
     let at = kill["time_ns"].as_f64().unwrap();
-    let position = browser.number(
-        "[...document.querySelectorAll('.event')].findIndex((it) => it.textContent.includes('Kills'))",
-    );
+    let position =
+        browser.number("[...document.querySelectorAll('.event')].findIndex((it) => it.textContent.includes('Kills'))");
     browser.click(&format!(".event:nth-child({})", position + 1.0));
-    let (from, to) = (
-        browser.number("leasekv.diagram.view.from"),
-        browser.number("leasekv.diagram.view.to"),
-    );
+    let (from, to) = (browser.number("leasekv.diagram.view.from"), browser.number("leasekv.diagram.view.to"));
     assert!(from < at && at < to && to - from < 3e9, "{from} {at} {to}");
-    assert!(
-        browser
-            .text("#panel")
-            .starts_with(kill["replica"].as_str().unwrap())
-    );
+    assert!(browser.text("#panel").starts_with(kill["replica"].as_str().unwrap()));
     browser.screenshot("report-kill");
 }
 
@@ -384,18 +298,10 @@ fn fit_buttons_go_there(browser: &Browser, played: &FinishedRun) {
 fn a_foreign_replica_is_drawn_from_outside() {
     let browser = Browser::start();
     let played = FinishedRun::new("configs/crash-3.json", 3);
-    let outside: Vec<Value> = played
-        .lines
-        .iter()
-        .filter(|line| line["event"] != "state")
-        .cloned()
-        .collect();
+    let outside: Vec<Value> = played.lines.iter().filter(|line| line["event"] != "state").cloned().collect();
     browser.open(&played.render(&outside));
     assert_eq!(browser.text("#verdict"), "✓ PASSED");
-    assert_eq!(
-        browser.number("leasekv.model.count"),
-        count(played.events("message"))
-    );
+    assert_eq!(browser.number("leasekv.model.count"), count(played.events("message")));
     assert!(browser.number("leasekv.model.reigns.length") >= 2.0);
     assert!(browser.number("document.querySelectorAll('.event.election').length") >= 2.0);
     // Zoom in on a quiet moment, so that the click hits the replica's timeline and not a message.
@@ -405,7 +311,8 @@ fn a_foreign_replica_is_drawn_from_outside() {
     browser.click_at("#diagram", (300.0, y + 1.0));
     let panel = browser.text("#panel");
     assert!(panel.contains("does not tell of its state"), "{panel}");
-    browser.run("leasekv.showMessage(leasekv.data.messages.kind.findIndex((it) => leasekv.data.kinds[it] === 'append'))");
+    browser
+        .run("leasekv.showMessage(leasekv.data.messages.kind.findIndex((it) => leasekv.data.kinds[it] === 'append'))");
     assert!(browser.text("#panel").contains("Not known"));
     assert_eq!(browser.console_errors(), json!([]));
 }
@@ -437,17 +344,11 @@ fn twenty_thousand_messages_stay_fluid_and_small() {
            if (left === 0) { done(d.frames() - before); return; } \
            left -= 1; d.zoom(0.8); d.pan(0.01); d.draw(); requestAnimationFrame(next); }; next(); })",
     );
-    assert_eq!(
-        frames,
-        json!(20),
-        "one frame for each step, whatever was asked for in between"
-    );
+    assert_eq!(frames, json!(20), "one frame for each step, whatever was asked for in between");
     // After zooming in, the page processes only the visible messages.
     let (first, last) = (
-        browser
-            .number("leasekv.model.visible(leasekv.diagram.view.from, leasekv.diagram.view.to)[0]"),
-        browser
-            .number("leasekv.model.visible(leasekv.diagram.view.from, leasekv.diagram.view.to)[1]"),
+        browser.number("leasekv.model.visible(leasekv.diagram.view.from, leasekv.diagram.view.to)[0]"),
+        browser.number("leasekv.model.visible(leasekv.diagram.view.from, leasekv.diagram.view.to)[1]"),
     );
     assert!(last - first < messages / 10.0, "{first} {last}");
     browser.screenshot("report-many");

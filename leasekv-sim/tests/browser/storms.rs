@@ -34,10 +34,8 @@ fn a_storm_is_drawn_as_bands() {
         lines.push(line);
     }
     for n in 0..LINES {
-        lines.push(
-            json!({"event": "output", "time_ns": at(n, LINES), "replica": "0002",
-            "stream": "stdout", "text": format!("line number {n} of very many")}),
-        );
+        lines.push(json!({"event": "output", "time_ns": at(n, LINES), "replica": "0002",
+            "stream": "stdout", "text": format!("line number {n} of very many")}));
     }
     lines[1..].sort_by_key(|line| line["time_ns"].as_u64());
     let mut number = 0;
@@ -51,9 +49,7 @@ fn a_storm_is_drawn_as_bands() {
     }
     for line in lines.iter_mut().filter(|line| line["event"] == "state") {
         let causes = line["causes"].as_array().cloned().unwrap_or_default();
-        let moved = causes
-            .iter()
-            .filter_map(|it| new_numbers.get(&it.as_u64()?));
+        let moved = causes.iter().filter_map(|it| new_numbers.get(&it.as_u64()?));
         line["causes"] = json!(moved.collect::<Vec<_>>());
     }
     lines.push(last);
@@ -76,18 +72,13 @@ fn a_storm_is_drawn_as_bands() {
     let lost = "leasekv.data.messages.fate.filter((fate) => fate === 1).length";
     assert_eq!(browser.number(lost), 1.0);
     let completed = "leasekv.data.messages.effect.filter((effect) => effect === 0).length";
-    let expected = played
-        .events("message")
-        .filter(|it| it["effect"] == "completed");
+    let expected = played.events("message").filter(|it| it["effect"] == "completed");
     assert_eq!(browser.number(completed), expected.count() as f64);
     // The page draws many similar messages as one shape, a band. Selecting a band must show its details in the panel.
     let band = browser.run("leasekv.showBand(leasekv.model.bands[0]); return null");
     assert_eq!(band, Value::Null);
     let panel = browser.text("#panel");
-    assert!(
-        panel.contains("× ") && panel.contains("trace only"),
-        "{panel}"
-    );
+    assert!(panel.contains("× ") && panel.contains("trace only"), "{panel}");
     // The replicas' output must be searchable.
     browser.type_into("#search", "number 17 of\n");
     let panel = browser.text("#panel");

@@ -24,15 +24,10 @@ fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
     ]);
     assert!(output.status.code() <= Some(1), "{output:?}");
     let text = std::fs::read_to_string(results).unwrap();
-    let runs: Vec<Value> = text
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let runs: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     browser.open(&page);
     let messages = |run: &Value| run["metrics"]["total_msgs"].as_u64().unwrap();
-    let worst = runs
-        .iter()
-        .max_by_key(|run| (messages(run), std::cmp::Reverse(run["seed"].as_u64())));
+    let worst = runs.iter().max_by_key(|run| (messages(run), std::cmp::Reverse(run["seed"].as_u64())));
     let worst = worst.unwrap();
     browser.click("figure:first-of-type summary");
     let figure = browser.text("figure:first-of-type");
@@ -49,10 +44,7 @@ fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
     let counts = "leasekv.data.sweeps[0].metrics[0].tiers.reduce((a, b) => a + b)";
     assert_eq!(browser.number(counts), 12.0);
     let outages = browser.number("leasekv.data.sweeps[0].metrics[5].values.count");
-    let expected: usize = runs
-        .iter()
-        .map(|run| run["outages_ms"].as_array().unwrap().len())
-        .sum();
+    let expected: usize = runs.iter().map(|run| run["outages_ms"].as_array().unwrap().len()).sum();
     assert_eq!(outages, expected as f64);
     browser.screenshot("report-sweep");
     assert_eq!(browser.console_errors(), json!([]));
@@ -89,25 +81,16 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     browser.open(page.as_ref());
     assert_eq!(browser.text("#verdict"), "2 FAILED");
     let wrong = browser.text("#wrong");
-    assert_eq!(
-        wrong,
-        "Look at: crash-2 (1 of 2 failed) advanced-4 (1 of 2 failed)"
-    );
+    assert_eq!(wrong, "Look at: crash-2 (1 of 2 failed) advanced-4 (1 of 2 failed)");
     browser.click("#wrong a:last-of-type");
     let failed = browser.text("#advanced-4");
     assert!(failed.contains("a message storm"), "{failed}");
     let at = "document.getElementById('advanced-4').getBoundingClientRect().top";
     assert!(browser.number(at).abs() < 50.0, "it is scrolled to");
     let header = browser.text("header");
-    assert!(
-        header.contains("34 runs of real processes, 4 at a time"),
-        "{header}"
-    );
+    assert!(header.contains("34 runs of real processes, 4 at a time"), "{header}");
     let figures = browser.text("#crash-2");
-    assert!(
-        figures.contains("median latency, 4 runs at a time"),
-        "{figures}"
-    );
+    assert!(figures.contains("median latency, 4 runs at a time"), "{figures}");
 
     let played = FinishedRun::new("configs/simple-1.json", 1);
     let mut lines = played.lines.clone();

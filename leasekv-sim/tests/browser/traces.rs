@@ -29,24 +29,10 @@ impl FinishedRun {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name).display().to_string();
         let (trace, page) = (path("trace.jsonl"), path("report.html"));
-        simulator(&[
-            config,
-            "--virtual",
-            "--seed",
-            &seed.to_string(),
-            "--trace",
-            &trace,
-            "--report",
-            &page,
-        ]);
+        simulator(&[config, "--virtual", "--seed", &seed.to_string(), "--trace", &trace, "--report", &page]);
         let text = fs::read_to_string(trace).expect("a trace");
-        let lines = text
-            .lines()
-            .map(|line| serde_json::from_str(line).expect("JSON"));
-        FinishedRun {
-            lines: lines.collect(),
-            directory,
-        }
+        let lines = text.lines().map(|line| serde_json::from_str(line).expect("JSON"));
+        FinishedRun { lines: lines.collect(), directory }
     }
 
     pub(crate) fn page(&self) -> PathBuf {
@@ -65,12 +51,7 @@ impl FinishedRun {
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
         fs::write(path("other.jsonl"), text).expect("a trace can be written");
         let (from, to) = (path("other.jsonl"), path("other.html"));
-        let mut arguments = vec![
-            "--from",
-            from.to_str().unwrap(),
-            "--report",
-            to.to_str().unwrap(),
-        ];
+        let mut arguments = vec!["--from", from.to_str().unwrap(), "--report", to.to_str().unwrap()];
         arguments.extend(more);
         let output = simulator(&arguments);
         assert!(output.status.success(), "{output:?}");
@@ -84,21 +65,14 @@ impl FinishedRun {
 
     /// Returns the first trace line whose event type is `event`.
     pub(crate) fn first_event(&self, event: &str) -> &Value {
-        self.events(event)
-            .next()
-            .expect("the event is in the trace")
+        self.events(event).next().expect("the event is in the trace")
     }
 
     /// Returns one field of a replica's state at `time_ns`, according to the trace.
     pub(crate) fn state_at(&self, replica: &str, time_ns: u64, field: &str) -> Value {
         let reports = self.events("state").filter(|line| {
-            line["replica"] == replica
-                && line["time_ns"].as_u64() <= Some(time_ns)
-                && !line[field].is_null()
+            line["replica"] == replica && line["time_ns"].as_u64() <= Some(time_ns) && !line[field].is_null()
         });
-        reports
-            .last()
-            .map(|line| line[field].clone())
-            .unwrap_or_default()
+        reports.last().map(|line| line[field].clone()).unwrap_or_default()
     }
 }

@@ -15,16 +15,9 @@ const SEEDS: u64 = 200;
 fn seed_of_a_violation() -> u64 {
     let violated = |first: u64| {
         let range = format!("{first}..{}", first + BATCH);
-        let output = simulator(&[
-            "configs/extra/beyond-bound.json",
-            "--virtual",
-            "--seeds",
-            &range,
-        ]);
+        let output = simulator(&["configs/extra/beyond-bound.json", "--virtual", "--seeds", &range]);
         let text = String::from_utf8(output.stdout).expect("text");
-        let mut lines = text
-            .lines()
-            .skip_while(|line| !line.starts_with("VIOLATION"));
+        let mut lines = text.lines().skip_while(|line| !line.starts_with("VIOLATION"));
         let command = lines.find(|line| line.contains("--seed "))?.to_owned();
         let seed = command.split("--seed ").nth(1)?;
         let digits: String = seed.chars().take_while(char::is_ascii_digit).collect();
@@ -46,18 +39,12 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
     assert_eq!(browser.text("#verdict"), "✗ VIOLATION");
     let section = browser.text(".violation");
     for part in ["name", "text"] {
-        assert!(
-            section.contains(violation[part].as_str().unwrap()),
-            "{section}"
-        );
+        assert!(section.contains(violation[part].as_str().unwrap()), "{section}");
     }
     let command = played.first_event("start")["command"].as_str().unwrap();
     assert!(section.contains(command), "{section}");
     let at = violation["time_ns"].as_f64().unwrap();
-    let (from, to) = (
-        browser.number("leasekv.diagram.view.from"),
-        browser.number("leasekv.diagram.view.to"),
-    );
+    let (from, to) = (browser.number("leasekv.diagram.view.from"), browser.number("leasekv.diagram.view.to"));
     assert!(from < at && at < to && to - from < 5e9, "{from} {at} {to}");
     if violation["kind"] == "invariant" {
         assert_eq!(
@@ -74,20 +61,14 @@ fn a_broken_promise_opens_at_its_moment_with_the_logs_side_by_side() {
         }
     } else {
         let rows = browser.number("document.querySelectorAll('.operations tbody tr').length");
-        assert_eq!(
-            rows,
-            violation["operations"].as_array().unwrap().len() as f64
-        );
+        assert_eq!(rows, violation["operations"].as_array().unwrap().len() as f64);
     }
     // The text of a lease violation refers to a put by its message ID (MID). The page must select that put, and not be
     // misled by the replica IDs in the same text.
     if violation["name"] == "lease" {
         let text = violation["text"].as_str().unwrap();
         let named = |line: &&Value| line["MID"].as_str().is_some_and(|mid| text.contains(mid));
-        let put = played
-            .events("message")
-            .find(named)
-            .expect("the put is in the trace");
+        let put = played.events("message").find(named).expect("the put is in the trace");
         let attempts = browser.run("return leasekv.state.followed.attempts.length");
         assert!(attempts.as_u64() > Some(0), "{text}");
         let panel = browser.text("#panel");
@@ -119,34 +100,21 @@ fn operations_that_no_order_explains_stand_side_by_side() {
     ]});
     let mut lines = played.lines.clone();
     let later = |line: &Value| line["time_ns"].as_u64() > violation["time_ns"].as_u64();
-    let position = lines
-        .iter()
-        .position(later)
-        .expect("it lies within the run");
+    let position = lines.iter().position(later).expect("it lies within the run");
     lines.insert(position, violation);
     browser.open(&played.render(&lines));
     assert_eq!(browser.text("#verdict"), "✗ VIOLATION");
-    assert_eq!(
-        browser.number("document.querySelectorAll('.operations tbody tr').length"),
-        4.0
-    );
+    assert_eq!(browser.number("document.querySelectorAll('.operations tbody tr').length"), 4.0);
     let table = browser.text(".operations");
     for part in ["get → “v1”", "put “v2”", "250 ms", "never"] {
         assert!(table.contains(part), "{part}: {table}");
     }
-    assert!(
-        browser
-            .text(".violation")
-            .contains("which \"v2\" had overwritten")
-    );
+    assert!(browser.text(".violation").contains("which \"v2\" had overwritten"));
     let from = browser.number("leasekv.diagram.view.from");
     assert!(from < 9e9 && from > 8.9e9, "{from}");
     browser.click(".operations tbody tr:nth-child(2) .link");
     let attempts = played.events("message").filter(|line| line["request"] == 2);
-    assert_eq!(
-        browser.number("leasekv.state.followed.attempts.length"),
-        attempts.count() as f64
-    );
+    assert_eq!(browser.number("leasekv.state.followed.attempts.length"), attempts.count() as f64);
     assert!(browser.text("#panel").starts_with("Request #2"));
     assert_eq!(browser.console_errors(), json!([]));
 }

@@ -35,11 +35,7 @@ impl Browser {
     /// If no browser is installed.
     pub(crate) fn start() -> Browser {
         let missing = [BROWSER, DRIVER].iter().find(|it| !Path::new(it).exists());
-        assert!(
-            missing.is_none(),
-            "{} is missing (Debian: chromium, chromium-driver)",
-            missing.unwrap_or(&""),
-        );
+        assert!(missing.is_none(), "{} is missing (Debian: chromium, chromium-driver)", missing.unwrap_or(&""),);
         // Let the system choose a free port for the driver.
         let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
         let port = port.expect("a free port").port();
@@ -92,12 +88,7 @@ impl Browser {
 
     fn wait_for_driver(&self) {
         for _ in 0..ATTEMPTS {
-            if self
-                .agent
-                .get(format!("{}/status", self.base))
-                .call()
-                .is_ok()
-            {
+            if self.agent.get(format!("{}/status", self.base)).call().is_ok() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -136,10 +127,7 @@ impl Browser {
     }
 
     fn devtools(&self, command: &str, parameters: Value) {
-        self.post(
-            "/goog/cdp/execute",
-            json!({"cmd": command, "params": parameters}),
-        );
+        self.post("/goog/cdp/execute", json!({"cmd": command, "params": parameters}));
     }
 
     /// Opens a file and waits until it is drawn.
@@ -167,9 +155,7 @@ impl Browser {
 
     /// Waits for two animation frames, so that all earlier changes to the page have been drawn.
     pub(crate) fn await_drawn(&self) {
-        self.run(
-            "return new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))",
-        );
+        self.run("return new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))");
     }
 
     /// Runs a script in the page, and returns its result.
@@ -180,28 +166,20 @@ impl Browser {
     /// Returns the value of a JavaScript expression that gives a number.
     pub(crate) fn number(&self, script: &str) -> f64 {
         let value = self.run(&format!("return {script}"));
-        value
-            .as_f64()
-            .unwrap_or_else(|| panic!("{script}: {value} is no number"))
+        value.as_f64().unwrap_or_else(|| panic!("{script}: {value} is no number"))
     }
 
     /// Returns the text of an element as it is shown.
     pub(crate) fn text(&self, selector: &str) -> String {
         let element = self.find(selector);
-        let mut response = self
-            .agent
-            .get(format!("{}/element/{element}/text", self.base))
-            .call()
-            .expect("the text of an element");
+        let mut response =
+            self.agent.get(format!("{}/element/{element}/text", self.base)).call().expect("the text of an element");
         let answer: Value = response.body_mut().read_json().expect("an answer in JSON");
         answer["value"].as_str().expect("a text").to_owned()
     }
 
     fn find(&self, selector: &str) -> String {
-        let found = self.post(
-            "/element",
-            json!({"using": "css selector", "value": selector}),
-        );
+        let found = self.post("/element", json!({"using": "css selector", "value": selector}));
         let id = found.as_object().and_then(|it| it.values().next());
         id.and_then(Value::as_str).expect("an element").to_owned()
     }
@@ -215,10 +193,7 @@ impl Browser {
     /// Moves the focus to an element, and types a text into it.
     pub(crate) fn type_into(&self, selector: &str, text: &str) {
         let element = self.find(selector);
-        self.post(
-            &format!("/element/{element}/value"),
-            json!({ "text": text }),
-        );
+        self.post(&format!("/element/{element}/value"), json!({ "text": text }));
         self.await_drawn();
     }
 
@@ -292,11 +267,7 @@ impl Browser {
             return;
         };
         self.await_drawn();
-        let mut response = self
-            .agent
-            .get(format!("{}/screenshot", self.base))
-            .call()
-            .expect("a screenshot");
+        let mut response = self.agent.get(format!("{}/screenshot", self.base)).call().expect("a screenshot");
         let answer: Value = response.body_mut().read_json().expect("an answer in JSON");
         let bytes = from_base64(answer["value"].as_str().expect("a picture"));
         let file = PathBuf::from(directory).join(format!("{name}.png"));

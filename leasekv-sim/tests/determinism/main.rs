@@ -34,10 +34,7 @@ fn in_repository(path: &str) -> PathBuf {
 fn trace_md5(name: &str, seed: u64) -> String {
     let file = in_repository("configs").join(format!("{name}.json"));
     let config = Config::load(&file).expect("a config of this repository");
-    let order = RunSpec {
-        keep_transcript: true,
-        ..RunSpec::new(Arc::new(config), seed)
-    };
+    let order = RunSpec { keep_transcript: true, ..RunSpec::new(Arc::new(config), seed) };
     let trace = run(&order).transcript.expect("it was asked for");
     assert!(trace.lines().count() > 1_000, "most of the run is missing");
     md5hex(&trace)
@@ -54,23 +51,13 @@ fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
 
     // Repeat the runs on thread pools of several sizes, and vary the order in which they start.
     for threads in [1, 2, 7] {
-        let pool = rayon::ThreadPoolBuilder::new()
-            .num_threads(threads)
-            .build()
-            .expect("threads");
+        let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().expect("threads");
         let mut order: Vec<_> = RUNS.into_iter().enumerate().collect();
         order.rotate_left(threads % RUNS.len());
-        let played: Vec<(usize, String)> = pool.install(|| {
-            order
-                .par_iter()
-                .map(|&(position, (name, seed))| (position, trace_md5(name, seed)))
-                .collect()
-        });
+        let played: Vec<(usize, String)> = pool
+            .install(|| order.par_iter().map(|&(position, (name, seed))| (position, trace_md5(name, seed))).collect());
         for (position, sum) in played {
-            assert_eq!(
-                sum, expected[position],
-                "run {position} of {threads} threads"
-            );
+            assert_eq!(sum, expected[position], "run {position} of {threads} threads");
         }
     }
 
@@ -80,9 +67,7 @@ fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
         .output()
         .expect("this test can be started");
     let text = String::from_utf8_lossy(&process.stdout);
-    let shown = text
-        .split_once(SUMS_PREFIX)
-        .map(|(_, rest)| rest.lines().next());
+    let shown = text.split_once(SUMS_PREFIX).map(|(_, rest)| rest.lines().next());
     assert_eq!(shown, Some(Some(&*expected.join(" "))), "{text}");
 }
 
@@ -93,11 +78,7 @@ struct Traces;
 impl goldenscript::Runner for Traces {
     type Command = goldenscript::Command;
 
-    fn run(
-        &mut self,
-        command: &goldenscript::Command,
-        _: &goldenscript::Context,
-    ) -> Result<String, Box<dyn Error>> {
+    fn run(&mut self, command: &goldenscript::Command, _: &goldenscript::Context) -> Result<String, Box<dyn Error>> {
         let mut arguments = command.consume_args();
         let name = arguments.next_pos().ok_or("which config?")?;
         let seed = arguments.take_key("seed").ok_or("which seed?")?.parse()?;
@@ -108,9 +89,6 @@ impl goldenscript::Runner for Traces {
 
 #[test]
 fn the_trace_is_the_one_of_the_golden_file() {
-    goldenscript::run(
-        &mut Traces,
-        in_repository("leasekv-sim/tests/determinism/golden"),
-    )
-    .expect("the file can be read");
+    goldenscript::run(&mut Traces, in_repository("leasekv-sim/tests/determinism/golden"))
+        .expect("the file can be read");
 }

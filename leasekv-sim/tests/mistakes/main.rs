@@ -30,16 +30,7 @@ fn play(mistake: &str, changes: &Value) -> Value {
     fs::write(folder.path().join("short.json"), config.to_string()).unwrap();
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mistakes/replica.py");
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
-        .args([
-            "short.json",
-            "--virtual",
-            "--seed",
-            "1",
-            "--silence",
-            "--json",
-            "run.json",
-            "-r",
-        ])
+        .args(["short.json", "--virtual", "--seed", "1", "--silence", "--json", "run.json", "-r"])
         .arg(program)
         .env("MISTAKE", mistake)
         .current_dir(&folder)
@@ -65,10 +56,7 @@ fn check(changes: &Value, mistakes: &[Mistake]) {
         assert_eq!(cause["kind"], **kind, "{mistake}: {result:#}");
         let text = cause["text"].as_str().unwrap();
         for part in *says {
-            assert!(
-                text.contains(part),
-                "{mistake}: {part:?} is not in {text:?}"
-            );
+            assert!(text.contains(part), "{mistake}: {part:?} is not in {text:?}");
         }
     }
 }
@@ -78,23 +66,11 @@ fn mistakes_in_the_hello() {
     check(
         &json!({}),
         &[
-            (
-                "HelloWithoutLeader",
-                "no_hello",
-                &["the first message of 0000 is malformed: no `leader`"],
-            ),
+            ("HelloWithoutLeader", "no_hello", &["the first message of 0000 is malformed: no `leader`"]),
             ("HelloWithNull", "no_hello", &["`leader` is not a text"]),
             ("HelloAsDictionary", "no_hello", &["use `json.dumps`"]),
-            (
-                "HelloEncodedTwice",
-                "no_hello",
-                &["`json.dumps` was called twice"],
-            ),
-            (
-                "SpeaksAtOnce",
-                "late_hello",
-                &[" spoke too early: to 00", "wait a second"],
-            ),
+            ("HelloEncodedTwice", "no_hello", &["`json.dumps` was called twice"]),
+            ("SpeaksAtOnce", "late_hello", &[" spoke too early: to 00", "wait a second"]),
         ],
     );
 }
@@ -104,49 +80,17 @@ fn mistakes_in_answers() {
     check(
         &json!({}),
         &[
-            (
-                "AnswersPort",
-                "incorrect",
-                &["`dst` is not four hexadecimal digits but \"33000\""],
-            ),
-            (
-                "AnswersItself",
-                "misdirected_answer",
-                &[" to itself at ", "the `src` of the request"],
-            ),
-            (
-                "WrongClient",
-                "incorrect",
-                &["answer to 00", " has the MID ", " of a request by 00"],
-            ),
-            (
-                "OtherMid",
-                "incorrect",
-                &[" has the MID ", " of a request by 00"],
-            ),
+            ("AnswersPort", "incorrect", &["`dst` is not four hexadecimal digits but \"33000\""]),
+            ("AnswersItself", "misdirected_answer", &[" to itself at ", "the `src` of the request"]),
+            ("WrongClient", "incorrect", &["answer to 00", " has the MID ", " of a request by 00"]),
+            ("OtherMid", "incorrect", &[" has the MID ", " of a request by 00"]),
             ("NoMid", "incorrect", &["no `MID`: {"]),
             ("LowerCaseMid", "incorrect", &["no `MID`: {"]),
-            (
-                "LowerCaseClient",
-                "incorrect",
-                &["IDs have upper-case letters"],
-            ),
-            (
-                "WrongType",
-                "incorrect",
-                &["`success` is not ok, redirect or fail"],
-            ),
+            ("LowerCaseClient", "incorrect", &["IDs have upper-case letters"]),
+            ("WrongType", "incorrect", &["`success` is not ok, redirect or fail"]),
             ("NoValue", "incorrect", &["without a text as `value`"]),
-            (
-                "LeaderAsNumber",
-                "incorrect",
-                &["`leader` is not a text: {"],
-            ),
-            (
-                "AnswersOnlyPuts",
-                "unanswered",
-                &["answers puts, but left "],
-            ),
+            ("LeaderAsNumber", "incorrect", &["`leader` is not a text: {"]),
+            ("AnswersOnlyPuts", "unanswered", &["answers puts, but left "]),
         ],
     );
 }
@@ -156,58 +100,22 @@ fn mistakes_in_replication() {
     check(
         &json!({}),
         &[
-            (
-                "AnswersBeforeQuorum",
-                "early_answer",
-                &["3 of 5 replicas must have a put"],
-            ),
-            (
-                "StopsAnswering",
-                "unanswered",
-                &["has answered no client since ", "though it still sends"],
-            ),
-            (
-                "OneValue",
-                "incorrect",
-                &["what the last put to the same key has stored"],
-            ),
-            (
-                "RepeatsPuts",
-                "incorrect",
-                &["the old value of put #", "carried out an old put again"],
-            ),
-            (
-                "ManyHeartbeats",
-                "message_storm",
-                &["which ended the run; 50 % `append` mostly by "],
-            ),
-            (
-                "SameTimeout",
-                "no_answers",
-                &["draw each election timeout at random"],
-            ),
-            (
-                "Exits",
-                "crash",
-                &[" without an error: a replica must run until it is killed"],
-            ),
+            ("AnswersBeforeQuorum", "early_answer", &["3 of 5 replicas must have a put"]),
+            ("StopsAnswering", "unanswered", &["has answered no client since ", "though it still sends"]),
+            ("OneValue", "incorrect", &["what the last put to the same key has stored"]),
+            ("RepeatsPuts", "incorrect", &["the old value of put #", "carried out an old put again"]),
+            ("ManyHeartbeats", "message_storm", &["which ended the run; 50 % `append` mostly by "]),
+            ("SameTimeout", "no_answers", &["draw each election timeout at random"]),
+            ("Exits", "crash", &[" without an error: a replica must run until it is killed"]),
         ],
     );
     let killed = json!({"events": [{"type": "kill_non_leader", "time": 1}]});
-    let waits: Mistake = (
-        "WaitsForAll",
-        "no_recovery",
-        &["without waiting for dead replicas"],
-    );
+    let waits: Mistake = ("WaitsForAll", "no_recovery", &["without waiting for dead replicas"]);
     check(&killed, &[waits]);
     let again: Mistake = ("SendsOnce", "unanswered", &["must be sent again"]);
     check(&json!({"drops": 0.2}), &[again]);
     let slow = json!({"latency": {"type": "exponential", "mean_ms": 5, "max_ms": 200}});
-    let two: Mistake = (
-        "QuorumOfTwo",
-        "early_answer",
-        &["only 0002 and 0003 can have had it"],
-    );
+    let two: Mistake = ("QuorumOfTwo", "early_answer", &["only 0002 and 0003 can have had it"]);
     check(&slow, &[two]);
 }
 
@@ -217,23 +125,11 @@ fn mistakes_in_elections() {
         &json!({"events": [{"type": "kill_leader", "time": 4}]}),
         &[
             ("NoElections", "no_recovery", &["must start an election"]),
-            (
-                "ForgetsLog",
-                "incorrect",
-                &["an empty value", "a new leader must keep its log"],
-            ),
-            (
-                "IgnoresClients",
-                "unanswered",
-                &["a non-leader must answer, too, with `redirect`"],
-            ),
+            ("ForgetsLog", "incorrect", &["an empty value", "a new leader must keep its log"]),
+            ("IgnoresClients", "unanswered", &["a non-leader must answer, too, with `redirect`"]),
             ("ErrorInSecondElection", "crash", &["KeyError: 'lastTerm'"]),
         ],
     );
-    let rare: Mistake = (
-        "RareHeartbeats",
-        "silent_leader",
-        &["leaders may send too few heartbeats"],
-    );
+    let rare: Mistake = ("RareHeartbeats", "silent_leader", &["leaders may send too few heartbeats"]);
     check(&json!({"requests": 4}), &[rare]);
 }

@@ -40,9 +40,7 @@ fn has_python() -> bool {
 }
 
 fn replica(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/python_virtual")
-        .join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python_virtual").join(name)
 }
 
 /// Runs the simulator on the Python replica `name`, in a new temporary folder. Returns the output and the folder.
@@ -116,10 +114,7 @@ fn replicas_are_slower_on_an_overloaded_machine() {
         return;
     }
     let latency = |arguments: &[&str]| {
-        let (_, folder) = play(
-            "plain.py",
-            &[arguments, &["--seed", "1", "--json", "r.jsonl"]].concat(),
-        );
+        let (_, folder) = play("plain.py", &[arguments, &["--seed", "1", "--json", "r.jsonl"]].concat());
         let result = fs::read_to_string(folder.path().join("r.jsonl")).unwrap();
         let result: Value = serde_json::from_str(&result).unwrap();
         result["mean_latency"].as_f64().unwrap()
@@ -165,12 +160,7 @@ fn a_replica_can_stop_in_the_debugger() {
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();
     let output = Command::new("python3")
-        .args([
-            "-c",
-            DEBUGGER_SCRIPT,
-            env!("CARGO_BIN_EXE_leasekv-sim"),
-            "short.json",
-        ])
+        .args(["-c", DEBUGGER_SCRIPT, env!("CARGO_BIN_EXE_leasekv-sim"), "short.json"])
         .args(["--virtual", "--seed", "1", "-r"])
         .arg(replica("debugged.py"))
         .current_dir(&folder)
@@ -229,10 +219,7 @@ fn what_cannot_be_played_is_refused_with_the_command_for_real_time() {
     for arguments in [["--seed", "4"], ["--seeds", "2"]] {
         let (output, _) = play("threads.py", &arguments);
         let said = text(&output.stderr);
-        assert!(
-            said.contains("virtual time: it uses threads. In real time: ./run -r "),
-            "{said}"
-        );
+        assert!(said.contains("virtual time: it uses threads. In real time: ./run -r "), "{said}");
         assert_eq!(output.status.code(), Some(2));
     }
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))

@@ -93,10 +93,7 @@ fn check_trace(trace: &[Value], result: &Value, history: &[Value]) {
 
 /// Returns the number of `ok` events in a history. Each of them is a successful answer to a request.
 fn count_ok(history: &[Value]) -> usize {
-    history
-        .iter()
-        .filter(|event| event["event"] == "ok")
-        .count()
+    history.iter().filter(|event| event["event"] == "ok").count()
 }
 
 #[test]

@@ -65,10 +65,7 @@ fn survives(kills: usize) {
     let acknowledged = operations.iter().filter(is_put).count();
     // The test proves something only if the cluster has acknowledged puts between the kills.
     assert!(acknowledged > 10 * kills, "{acknowledged}; {context}");
-    let all = directory
-        .path()
-        .join("replicas")
-        .join(format!("kills.seed-{seed}"));
+    let all = directory.path().join("replicas").join(format!("kills.seed-{seed}"));
     let keys = read_once_more(&all, &mut operations);
     match check(&operations) {
         Outcome::Linearizable { .. } => {}
@@ -152,9 +149,7 @@ fn read_once_more(directories: &Path, operations: &mut Vec<Operation>) -> usize 
     let mut keys: Vec<Arc<str>> = operations.iter().map(|it| Arc::clone(&it.key)).collect();
     keys.sort_unstable();
     keys.dedup();
-    let last = operations
-        .iter()
-        .map(|it| it.returned_ns.unwrap_or(it.invoked_ns));
+    let last = operations.iter().map(|it| it.returned_ns.unwrap_or(it.invoked_ns));
     let mut now = last.max().expect("there are operations");
     let mut net = Net::start(REPLICAS, "", Some(directories));
     for (number, key) in keys.iter().enumerate() {

@@ -52,14 +52,10 @@ fn a_leader_that_stands_still_is_replaced_and_one_that_never_goes_on_is_ended_wi
     assert_eq!(text.matches("pauses replica").count(), 2, "{text}");
     let paused = |note: &str| {
         let line = text.lines().find(|line| line.contains(note));
-        line.and_then(|line| line.split_whitespace().last())
-            .map(str::to_owned)
+        line.and_then(|line| line.split_whitespace().last()).map(str::to_owned)
     };
     assert_eq!(paused("pauses replica"), paused("resumes replica"));
-    assert!(
-        result["messages_by_type"]["vote"].as_u64() > Some(0),
-        "{result}"
-    );
+    assert!(result["messages_by_type"]["vote"].as_u64() > Some(0), "{result}");
 }
 
 #[test]
@@ -83,11 +79,7 @@ fn cuts_and_client_losses_break_nothing() {
     ]);
     let (result, text) = run(&json!({"events": events, "client_drops": 0.05}));
     assert!(result["unanswered"].as_u64() > Some(0), "{result}");
-    for note in [
-        "cuts messages from",
-        "isolates the leader",
-        "majority 0000 0001 0002",
-    ] {
+    for note in ["cuts messages from", "isolates the leader", "majority 0000 0001 0002"] {
         assert!(text.contains(note), "{note}: {text}");
     }
     assert!(text.contains("Lost to and from clients:"), "{text}");
@@ -102,10 +94,7 @@ fn replicas_that_start_again_are_taken_in_again() {
     ]);
     let (result, text) = run(&json!({ "events": events }));
     assert_eq!(text.matches("]: starts replica ").count(), 7, "{text}");
-    assert!(
-        text.contains("replica 0003 without its directory"),
-        "{text}"
-    );
+    assert!(text.contains("replica 0003 without its directory"), "{text}");
     // The cluster must recover from the power loss, and acknowledge new puts.
     assert_eq!(result["unended_outages"], 0, "{result}");
 }

@@ -21,11 +21,7 @@ pub(crate) fn simulator() -> PathBuf {
 /// Returns the path of `echo_replica`, a minimal replica for tests. Cargo builds it along with the tests.
 pub(crate) fn echo_replica() -> PathBuf {
     let echo = simulator().with_file_name("examples").join("echo_replica");
-    assert!(
-        echo.is_file(),
-        "{} is missing: run `cargo test` as a whole",
-        echo.display()
-    );
+    assert!(echo.is_file(), "{} is missing: run `cargo test` as a whole", echo.display());
     echo
 }
 
@@ -47,9 +43,7 @@ impl Bench {
         for (key, value) in changes.as_object().unwrap() {
             config[key] = value.clone();
         }
-        let bench = Bench {
-            directory: TempDir::new().unwrap(),
-        };
+        let bench = Bench { directory: TempDir::new().unwrap() };
         bench.write("short.json", &config.to_string());
         bench
     }
@@ -68,10 +62,7 @@ impl Bench {
     /// replica.
     pub(crate) fn script(&self, name: &str, text: &str) -> PathBuf {
         let echo = echo_replica();
-        let path = self.write(
-            name,
-            &format!("#!/bin/sh\nECHO='{}'\n{text}\n", echo.display()),
-        );
+        let path = self.write(name, &format!("#!/bin/sh\nECHO='{}'\n{text}\n", echo.display()));
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
         path
     }

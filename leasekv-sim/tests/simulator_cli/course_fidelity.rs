@@ -42,20 +42,14 @@ impl Puppets {
             socket
         };
         let sockets = (0..5).map(|replica| connect(port(replica))).collect();
-        Puppets {
-            bench,
-            simulator,
-            sockets,
-        }
+        Puppets { bench, simulator, sockets }
     }
 
     fn send(&self, replica: usize, dst: &str, kind: &str) {
         let message = json!({
             "src": format!("{replica:04X}"), "dst": dst, "leader": "FFFF", "type": kind
         });
-        self.sockets[replica]
-            .send(message.to_string().as_bytes())
-            .unwrap();
+        self.sockets[replica].send(message.to_string().as_bytes()).unwrap();
     }
 
     fn hello(&self, replica: usize) {
@@ -110,9 +104,7 @@ fn requests_come_in_bursts_a_tenth_of_a_second_apart_and_the_turn_of_a_kill_doom
     (0..5).for_each(|replica| puppets.hello(replica));
     // Send one message that names the leader, so that the simulator knows which replica to kill. Send nothing after
     // that: an idle simulator wakes only every 0.1 s, which makes it send its requests in bursts.
-    puppets.sockets[1]
-        .send(br#"{"src":"0001","dst":"0002","leader":"0000","type":"x"}"#)
-        .unwrap();
+    puppets.sockets[1].send(br#"{"src":"0001","dst":"0002","leader":"0000","type":"x"}"#).unwrap();
     let arrivals = puppets.serve(&[0, 1, 2, 3, 4]);
     let (text, result) = puppets.end();
     assert_eq!(arrivals.len(), 250, "{text}");
@@ -161,11 +153,7 @@ fn a_replica_counts_as_dead_if_it_sends_no_text_or_gets_a_message_too_soon() {
     puppets.send(0, "0004", "again");
     puppets.send(0, "0003", "to a closed one");
     std::thread::sleep(Duration::from_millis(50));
-    assert_eq!(
-        puppets.receive(4).unwrap()["type"],
-        "again",
-        "it is reached"
-    );
+    assert_eq!(puppets.receive(4).unwrap()["type"], "again", "it is reached");
     assert!(puppets.receive(3).is_none());
     puppets.serve(&[]);
     let (text, result) = puppets.end();

@@ -8,9 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::bench::{
-    Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stdout, wait_until,
-};
+use crate::bench::{Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stdout, wait_until};
 
 /// A shell script that runs the replica (`$ECHO`) as its child. It tests that the simulator kills more than the process
 /// that it has started: if only the shell were killed, the replica would keep running.
@@ -88,9 +86,7 @@ fn an_interrupted_run_shows_its_statistics_and_leaves_no_replica() {
         assert!(text.contains("# Simulation Interrupted"), "{text}");
         assert!(text.contains("Client get requests:"), "{text}");
         assert_eq!(temp_dir_count(&bench), 0);
-        wait_until("nobody is left", || {
-            processes_with(&bench.path("wrapper").display().to_string()).is_empty()
-        });
+        wait_until("nobody is left", || processes_with(&bench.path("wrapper").display().to_string()).is_empty());
     }
 }
 
@@ -159,9 +155,7 @@ fn a_second_request_to_stop_is_obeyed_at_once_even_if_nobody_reads() {
     std::thread::sleep(Duration::from_millis(1500));
     assert!(child.try_wait().unwrap().is_none(), "it waits for a reader");
     send_signal("-TERM", &child.id().to_string());
-    wait_until("the simulator is gone", || {
-        child.try_wait().unwrap().is_some()
-    });
+    wait_until("the simulator is gone", || child.try_wait().unwrap().is_some());
     assert_eq!(child.wait().unwrap().code(), Some(143));
     wait_until("nobody is left", || processes_with(&name).is_empty());
 }
@@ -174,12 +168,7 @@ fn a_replica_that_ignores_sigterm_is_killed_all_the_same() {
 exit"#;
     let stubborn = bench.script("stubborn", script);
     let name = stubborn.display().to_string();
-    let child = bench
-        .command(&stubborn)
-        .arg("-s")
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
+    let child = bench.command(&stubborn).arg("-s").stdout(Stdio::null()).spawn().unwrap();
     wait_until("eleven processes", || processes_with(&name).len() == 11);
     let begin = Instant::now();
     send_signal("-TERM", &child.id().to_string());
@@ -192,16 +181,8 @@ exit"#;
 #[test]
 fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     let bench = Bench::new(json!({"start_wait": 60}));
-    let chatty = bench.script(
-        "chatty",
-        r#"(sleep 1; while sleep 0.1; do echo chat; done) & exec "$ECHO" "$@""#,
-    );
-    let mut child = bench
-        .command(&chatty)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let chatty = bench.script("chatty", r#"(sleep 1; while sleep 0.1; do echo chat; done) & exec "$ECHO" "$@""#);
+    let mut child = bench.command(&chatty).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let first = lines.next().unwrap().unwrap();
     assert!(first.starts_with("# Running short.json with "), "{first}");
@@ -213,12 +194,7 @@ fn a_reader_that_goes_away_ends_the_run_without_a_panic() {
     assert_eq!(child.wait().unwrap().code(), Some(141));
     assert!(begin.elapsed() < Duration::from_secs(5));
     let mut said = String::new();
-    child
-        .stderr
-        .take()
-        .unwrap()
-        .read_to_string(&mut said)
-        .unwrap();
+    child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
     assert_eq!(said, "");
     let name = chatty.display().to_string();
     wait_until("nobody is left", || processes_with(&name).is_empty());
@@ -278,9 +254,7 @@ fn the_watchdog_has_another_name_and_is_not_the_only_guard() {
     };
     let named = |name: &str| {
         let started = started().into_iter();
-        started
-            .filter(|(_, found)| found == name)
-            .collect::<Vec<_>>()
+        started.filter(|(_, found)| found == name).collect::<Vec<_>>()
     };
     wait_until("five replicas", || named("echo_replica").len() == 5);
     let replicas = named("echo_replica");
@@ -304,11 +278,7 @@ fn an_interrupted_suite_shows_what_it_has_of_the_test_under_way() {
     let bench = Bench::new(json!({}));
     let configs = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs");
     let mut all = Command::new(simulator());
-    all.arg("all")
-        .arg("-c")
-        .arg(configs)
-        .arg("-r")
-        .arg(echo_replica());
+    all.arg("all").arg("-c").arg(configs).arg("-r").arg(echo_replica());
     all.args(["--seed", "3", "--json"]).arg(bench.path("out"));
     let child = all.stdout(Stdio::piped()).spawn().unwrap();
     std::thread::sleep(Duration::from_secs(1));
@@ -320,8 +290,5 @@ fn an_interrupted_suite_shows_what_it_has_of_the_test_under_way() {
     let table = text.find("Passed 0 out of 17 tests").expect("a table");
     assert!(statistics < table, "{text}");
     assert!(text.ends_with("Interrupted: 0 tests were run.\n"), "{text}");
-    assert!(
-        !bench.path("out").exists(),
-        "only complete runs are results"
-    );
+    assert!(!bench.path("out").exists(), "only complete runs are results");
 }

@@ -44,10 +44,7 @@ fn files_are_read_as_people_save_them() {
         ("short.json", "short.json --virtual --seed 3"),
         ("h.jsonl", "--check h.jsonl"),
         ("r.jsonl", "--merge r.jsonl"),
-        (
-            "r.jsonl",
-            "short.json --virtual --seed 3 --baseline r.jsonl",
-        ),
+        ("r.jsonl", "short.json --virtual --seed 3 --baseline r.jsonl"),
         ("t.jsonl", "--from t.jsonl --report page.html"),
     ] {
         let text = fs::read_to_string(bench.path(file)).unwrap();
@@ -57,12 +54,7 @@ fn files_are_read_as_people_save_them() {
         for saved in [windows.as_str(), text.trim_end()] {
             bench.write(file, saved);
             let output = run(&bench, command);
-            assert_eq!(
-                stable_stdout(&output),
-                stable_stdout(&expected),
-                "{}",
-                stderr(&output)
-            );
+            assert_eq!(stable_stdout(&output), stable_stdout(&expected), "{}", stderr(&output));
             assert_eq!(output.status, expected.status, "{command}");
         }
         let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes);
@@ -78,11 +70,7 @@ fn files_are_read_as_people_save_them() {
 #[test]
 fn a_minus_is_the_standard_output_and_nothing_else_is_printed_there() {
     let bench = finished_run();
-    for (option, file) in [
-        ("--json", "r.jsonl"),
-        ("--history", "h.jsonl"),
-        ("--trace", "t.jsonl"),
-    ] {
+    for (option, file) in [("--json", "r.jsonl"), ("--history", "h.jsonl"), ("--trace", "t.jsonl")] {
         let output = run(&bench, &format!("short.json --virtual --seed 3 {option} -"));
         let expected = fs::read_to_string(bench.path(file)).unwrap();
         assert_eq!(stdout(&output), expected, "{option}");
@@ -94,20 +82,13 @@ fn a_minus_is_the_standard_output_and_nothing_else_is_printed_there() {
     assert!(!bench.path("-").exists());
 
     let mut unread = command(&bench, "short.json --virtual --seed 3 --trace -");
-    let mut unread = unread
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut unread = unread.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(unread.stdout.take());
     let unread = unread.wait_with_output().unwrap();
     assert!(unread.status.code() <= Some(1), "{}", stderr(&unread));
 
     let two = run(&bench, "short.json --virtual --json - --report -");
-    assert_eq!(
-        stderr(&two),
-        "error: -: --json and --report need a file each\n"
-    );
+    assert_eq!(stderr(&two), "error: -: --json and --report need a file each\n");
     let all = run(&bench, "all --virtual --history - -c ../configs");
     assert_eq!(all.status.code(), Some(2));
 }
@@ -133,9 +114,8 @@ fn a_minus_is_the_standard_input_of_whatever_reads_a_file() {
 fn grades_are_written_for_gradescope_and_for_continuous_integration() {
     let bench = finished_run();
     bench.write("points.json", r#"{"short": 4}"#);
-    let grades = |name: &str| -> Value {
-        serde_json::from_str(&fs::read_to_string(bench.path(name)).unwrap()).unwrap()
-    };
+    let grades =
+        |name: &str| -> Value { serde_json::from_str(&fs::read_to_string(bench.path(name)).unwrap()).unwrap() };
     for how in ["--seed 3", "--seeds 3"] {
         let line = "--gradescope g.json --points points.json --junit j.xml";
         let output = run(&bench, &format!("short.json --virtual {how} {line}"));
@@ -156,9 +136,6 @@ fn grades_are_written_for_gradescope_and_for_continuous_integration() {
     assert!(said.contains("notes.txt: not executable"), "{said}");
     // A misspelt test name in the `--points` file must be reported before the first run.
     bench.write("points.json", r#"{"shrot": 4}"#);
-    let output = run(
-        &bench,
-        "short.json --gradescope g.json --points points.json",
-    );
+    let output = run(&bench, "short.json --gradescope g.json --points points.json");
     assert!(stderr(&output).contains("no points for short"));
 }

@@ -8,8 +8,7 @@ use std::process::{Command, Output, Stdio};
 use serde_json::{Value, json};
 
 use crate::bench::{
-    Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stderr, stdout,
-    wait_until,
+    Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stderr, stdout, wait_until,
 };
 
 /// Runs the simulator on `short.json` in virtual time. `options` configures the replicas, and `arguments` go to the
@@ -25,16 +24,12 @@ fn sweep(bench: &Bench, options: &str, arguments: &[&str]) -> Output {
 fn results(bench: &Bench, name: &str) -> Vec<Value> {
     let text = fs::read_to_string(bench.path(name)).unwrap();
     let lines = text.lines();
-    lines
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
+    lines.map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 fn files(bench: &Bench) -> BTreeSet<String> {
     let entries = fs::read_dir(bench.directory.path()).unwrap().flatten();
-    entries
-        .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .collect()
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
 #[test]
@@ -45,10 +40,7 @@ fn what_failed_how_often_is_told_and_the_worst_of_each_kind_is_kept() {
     let script = r#"[ "$2" = 0003 ] && ! mkdir first 2>/dev/null && (sleep 1; echo "oh no $$" >&2; kill -9 $$) &
 exec "$ECHO" "$@""#;
     let replica = bench.script("perhaps", script);
-    let output = bench.run(
-        &replica,
-        &["--runs", "3", "--jobs", "3", "--json", "out.jsonl"],
-    );
+    let output = bench.run(&replica, &["--runs", "3", "--jobs", "3", "--json", "out.jsonl"]);
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
     let text = stdout(&output);
     for part in [
@@ -65,21 +57,12 @@ exec "$ECHO" "$@""#;
         assert!(text.contains(part), "{part:?} in {text}");
     }
     assert!(!text.contains("  Replica "), "output is not shown: {text}");
-    let seeds: Vec<Value> = results(&bench, "out.jsonl")
-        .iter()
-        .map(|run| run["seed"].clone())
-        .collect();
+    let seeds: Vec<Value> = results(&bench, "out.jsonl").iter().map(|run| run["seed"].clone()).collect();
     assert_eq!(seeds, [json!(7), json!(8), json!(9)]);
-    assert!(
-        text.contains("\nmedian_latency (ms, 3 runs at a time)\n"),
-        "{text}"
-    );
+    assert!(text.contains("\nmedian_latency (ms, 3 runs at a time)\n"), "{text}");
     // For each kind of failure, the simulator saves one trace and prints a command that turns it into a report. Check
     // that this command works.
-    let suggested: Vec<&str> = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("  ./run --from "))
-        .collect();
+    let suggested: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("  ./run --from ")).collect();
     assert_eq!(suggested.len(), 2, "{text}");
     let kept = fs::read_dir(bench.path("failed-runs")).unwrap().count();
     assert_eq!(kept, suggested.len());
@@ -125,10 +108,7 @@ fn runs_at_the_same_time_are_told_in_their_order_and_their_times_are_marked() {
         assert!(text.contains(part), "{part:?} in {text}");
     }
     let runs = results(&bench, "out.jsonl");
-    let written_order: Vec<&str> = runs
-        .iter()
-        .filter_map(|run| run["config"].as_str())
-        .collect();
+    let written_order: Vec<&str> = runs.iter().filter_map(|run| run["config"].as_str()).collect();
     assert_eq!(written_order, order);
     assert!(runs.iter().all(|run| run["jobs"] == 8));
 }
@@ -140,9 +120,7 @@ fn ports_of(name: &str) -> BTreeSet<String> {
         .filter_map(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok())
         .filter_map(|line| {
             let line = String::from_utf8_lossy(&line).into_owned();
-            let mut words = line
-                .split('\0')
-                .skip_while(|word| !word.parse::<u16>().is_ok_and(|it| it > 999));
+            let mut words = line.split('\0').skip_while(|word| !word.parse::<u16>().is_ok_and(|it| it > 999));
             words.next().map(str::to_owned)
         })
         .collect()
@@ -157,12 +135,7 @@ exit"#;
         true => ("-TERM", 143),
         false => ("-INT", 130),
     };
-    for (is_built_in, signal) in [
-        (true, request),
-        (false, request),
-        (true, "-KILL"),
-        (false, "-KILL"),
-    ] {
+    for (is_built_in, signal) in [(true, request), (false, request), (true, "-KILL"), (false, "-KILL")] {
         let bench = Bench::new(json!({"lifetime": 60}));
         let replica = match is_built_in {
             // The simulator's binary acts as a replica when it is named `leasekv`, so copy it to that name. The copy's
@@ -171,10 +144,7 @@ exit"#;
                 let copy = bench.path("leasekv");
                 // Copy in a subprocess. With `fs::copy`, another test could fork and inherit the open file. Executing
                 // the copy would then fail with "Text file busy".
-                let copied = Command::new("cp")
-                    .arg(env!("CARGO_BIN_EXE_leasekv-sim"))
-                    .arg(&copy)
-                    .status();
+                let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_leasekv-sim")).arg(&copy).status();
                 assert!(copied.unwrap().success());
                 copy
             }
@@ -188,9 +158,7 @@ exit"#;
         // Expect 1 simulator and 15 replicas (3 runs of 5), plus 15 shells if a wrapper script starts the replicas.
         let expected = if is_built_in { 16 } else { 31 };
         // Wait for the ports too: a newly forked replica shows its port argument only after `exec`.
-        wait_until("all run", || {
-            processes_with(&name).len() == expected && ports_of(&name).len() == 15
-        });
+        wait_until("all run", || processes_with(&name).len() == expected && ports_of(&name).len() == 15);
         let ports = ports_of(&name);
         send_signal(signal, &child.id().to_string());
         let output = child.wait_with_output().unwrap();
@@ -220,10 +188,7 @@ fn a_run_that_cannot_be_made_ends_the_others_and_is_told_once() {
     let output = bench.run(&odd, &["--runs", "9", "--jobs", "4"]);
     assert_eq!(output.status.code(), Some(2));
     let said = stderr(&output);
-    assert!(
-        said.contains("cannot be started") && said.lines().count() == 1,
-        "{said}"
-    );
+    assert!(said.contains("cannot be started") && said.lines().count() == 1, "{said}");
 }
 
 #[test]
@@ -231,14 +196,7 @@ fn a_baseline_tells_what_is_worse_and_what_is_the_same() {
     let bench = Bench::new(json!({}));
     sweep(&bench, "", &["--seeds", "30", "--json", "old.jsonl"]);
     // `--baseline` may read the old results from the very file that `--json` overwrites with the new ones.
-    let same = [
-        "--seeds",
-        "30",
-        "--baseline",
-        "old.jsonl",
-        "--json",
-        "old.jsonl",
-    ];
+    let same = ["--seeds", "30", "--baseline", "old.jsonl", "--json", "old.jsonl"];
     let output = sweep(&bench, "", &same);
     assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
     let said = "Against old.jsonl: 0 worse, 0 better, ";
@@ -249,14 +207,7 @@ fn a_baseline_tells_what_is_worse_and_what_is_the_same() {
     assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
 
     let beating = "heartbeat_interval=20ms,leader_stickiness=30ms,suspected_stickiness=20ms";
-    let against_old = [
-        "--seeds",
-        "30",
-        "--baseline",
-        "old.jsonl",
-        "--json",
-        "new.jsonl",
-    ];
+    let against_old = ["--seeds", "30", "--baseline", "old.jsonl", "--json", "new.jsonl"];
     let output = sweep(&bench, beating, &against_old);
     assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
     let text = stdout(&output);
@@ -278,11 +229,7 @@ fn a_baseline_tells_what_is_worse_and_what_is_the_same() {
 #[test]
 fn merged_parts_are_the_whole() {
     let bench = Bench::new(json!({}));
-    for (seeds, file) in [
-        ("0..4", "a.jsonl"),
-        ("4..10", "b.jsonl"),
-        ("10", "whole.jsonl"),
-    ] {
+    for (seeds, file) in [("0..4", "a.jsonl"), ("4..10", "b.jsonl"), ("10", "whole.jsonl")] {
         sweep(&bench, "", &["--seeds", seeds, "--json", file]);
     }
     let merge = |arguments: &[&str]| {
@@ -307,20 +254,12 @@ fn merged_parts_are_the_whole() {
     };
     assert_eq!(page("merged.html"), page("whole.html"));
     let held = merge(&["a.jsonl", "b.jsonl", "--baseline", "whole.jsonl"]);
-    assert!(
-        stdout(&held).contains("0 worse, 0 better"),
-        "{}",
-        stdout(&held)
-    );
+    assert!(stdout(&held).contains("0 worse, 0 better"), "{}", stdout(&held));
 
     let twice = merge(&["a.jsonl", "whole.jsonl"]);
     assert_eq!(twice.status.code(), Some(2));
     assert_eq!(stderr(&twice), "error: short: seed 0 is there twice\n");
-    sweep(
-        &bench,
-        "lease=250ms",
-        &["--seeds", "4..6", "--json", "other.jsonl"],
-    );
+    sweep(&bench, "lease=250ms", &["--seeds", "4..6", "--json", "other.jsonl"]);
     let mixed = merge(&["a.jsonl", "other.jsonl"]);
     assert_eq!(mixed.status.code(), Some(2));
     let said = "error: other.jsonl: line 1: short was played otherwise before: ";
@@ -348,10 +287,7 @@ fn what_is_asked_for_in_vain_is_refused() {
 #[test]
 fn a_run_that_a_broken_invariant_aborts_is_a_failure_in_all_results() {
     let bench = Bench::new(json!({}));
-    bench.write(
-        "short.json",
-        include_str!("../../../configs/extra/beyond-bound.json"),
-    );
+    bench.write("short.json", include_str!("../../../configs/extra/beyond-bound.json"));
     let arguments = ["--seed=0", "--json=r", "--junit=j", "--gradescope=g"];
     let output = sweep(&bench, "", &arguments);
     let text = stdout(&output);

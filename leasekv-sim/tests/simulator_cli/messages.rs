@@ -8,9 +8,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::bench::{
-    Bench, echo_replica, processes_with, send_signal, simulator, stderr, stdout, wait_until,
-};
+use crate::bench::{Bench, echo_replica, processes_with, send_signal, simulator, stderr, stdout, wait_until};
 
 fn configs() -> PathBuf {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs")
@@ -22,12 +20,9 @@ fn every_file_that_was_written_is_told() {
     let mut command = Command::new(simulator());
     command.current_dir(bench.directory.path());
     command.args(["short.json", "--virtual", "--seed", "1"]);
-    for (option, file) in [
-        ("--report", "r.html"),
-        ("--json", "j.jsonl"),
-        ("--trace", "t.jsonl"),
-        ("--history", "h.jsonl"),
-    ] {
+    for (option, file) in
+        [("--report", "r.html"), ("--json", "j.jsonl"), ("--trace", "t.jsonl"), ("--history", "h.jsonl")]
+    {
         command.args([option, file]);
     }
     let text = stdout(&command.output().unwrap());
@@ -49,12 +44,7 @@ fn a_run_that_is_ended_at_once_leaves_no_empty_file_and_an_old_one_as_it_was() {
     let mut command = Command::new(simulator());
     command.current_dir(bench.directory.path());
     let replica = bench.script("named", r#"exec "$ECHO" "$@" "$0""#);
-    command
-        .arg("all")
-        .arg("-c")
-        .arg(configs())
-        .arg("-r")
-        .arg(&replica);
+    command.arg("all").arg("-c").arg(configs()).arg("-r").arg(&replica);
     command.args(["--trace", "t.jsonl", "--report", "old.html"]);
     let child = command.stdout(Stdio::null()).spawn().unwrap();
     let name = replica.display().to_string();
@@ -84,16 +74,9 @@ fn a_name_that_no_config_has_is_told_with_all_that_there_are() {
     assert!(said.starts_with(first), "{said}");
     assert!(said.contains("\n  extra: beyond-bound, ") && said.contains("\n  start: "));
     let far = stderr(&run("something-else"));
-    assert!(
-        far.starts_with("error: something-else: there is no such config\n"),
-        "{far}"
-    );
+    assert!(far.starts_with("error: something-else: there is no such config\n"), "{far}");
     // The "did you mean" hint must also work for a path, a prefix, and a name in upper case.
-    for (given, meant) in [
-        ("configs/advanced-9.json", "advanced-1"),
-        ("adv", "advanced-1"),
-        ("CRASH-3", "crash-3"),
-    ] {
+    for (given, meant) in [("configs/advanced-9.json", "advanced-1"), ("adv", "advanced-1"), ("CRASH-3", "crash-3")] {
         let said = stderr(&run(given));
         let hint = format!("error: {given}: there is no such config; did you mean {meant}?\n");
         assert!(said.starts_with(&hint), "{said}");
@@ -146,19 +129,13 @@ fn cores_in_virtual_time_say_what_they_think_with_its_time_and_their_names() {
     }
     // The run has three successive leaders. Each must print "first commit of term" exactly once.
     assert_eq!(first_commits.len(), 3, "{first_commits:?}");
-    assert!(
-        first_commits.values().all(|times| *times == 1),
-        "{first_commits:?}"
-    );
+    assert!(first_commits.values().all(|times| *times == 1), "{first_commits:?}");
     for (level, arguments) in [
         ("off", &["crash-4", "--seed", "3"][..]),
         ("info", &["crash-4", "--seed", "3", "--silence"]),
         ("info", &["crash-4", "--seeds", "3"]),
     ] {
-        assert!(
-            !run(level, arguments).contains("INFO"),
-            "{level} {arguments:?}"
-        );
+        assert!(!run(level, arguments).contains("INFO"), "{level} {arguments:?}");
     }
     let debug = run("debug", &["put", "--seed", "1"]);
     assert!(debug.contains("]: [DEBUG] <- ") && debug.contains("]: [DEBUG] -> "));
@@ -171,21 +148,11 @@ fn a_sweep_whose_files_cannot_be_written_still_shows_its_tables() {
     for option in ["--json", "--report", "--history"] {
         let mut command = Command::new(simulator());
         command.current_dir(bench.directory.path());
-        command.args([
-            "short.json",
-            "--virtual",
-            "--seeds",
-            "1",
-            option,
-            "/dev/full",
-        ]);
+        command.args(["short.json", "--virtual", "--seeds", "1", option, "/dev/full"]);
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{option}");
         let text = stdout(&output);
-        assert!(
-            text.contains("1 runs in ") && text.contains("total_msgs"),
-            "{text}"
-        );
+        assert!(text.contains("1 runs in ") && text.contains("total_msgs"), "{text}");
         let said = "error: /dev/full: No space left on device (os error 28)\n";
         assert_eq!(stderr(&output), said, "{option}");
     }
@@ -197,8 +164,7 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
     for entry in fs::read_dir(configs().join("start")).unwrap().flatten() {
         found += 1;
         let path = entry.path();
-        let config: serde_json::Value =
-            serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
+        let config: serde_json::Value = serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
         let purpose = config["purpose"].as_str().expect("a purpose");
         let mut command = Command::new(simulator());
         let output = command.arg(&path).args(["--virtual"]).output().unwrap();

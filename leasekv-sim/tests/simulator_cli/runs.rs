@@ -15,20 +15,11 @@ fn a_replica_that_exits_at_once_ends_the_run_with_its_last_words() {
     let replica = bench.script("exits", "echo no port for me >&2; echo at all >&2; exit 3");
     let begin = Instant::now();
     let output = bench.run(&replica, &["--silence"]);
-    assert!(
-        begin.elapsed() < Duration::from_secs(4),
-        "the run does not go on"
-    );
+    assert!(begin.elapsed() < Duration::from_secs(4), "the run does not go on");
     assert_eq!(output.status.code(), Some(1));
     let text = stdout(&output);
-    assert!(
-        text.contains("died before its hello: exit status 3"),
-        "{text}"
-    );
-    assert!(
-        text.contains("\n    no port for me\n    at all\n"),
-        "{text}"
-    );
+    assert!(text.contains("died before its hello: exit status 3"), "{text}");
+    assert!(text.contains("\n    no port for me\n    at all\n"), "{text}");
     assert!(text.contains("FAILED short"), "{text}");
 }
 
@@ -40,13 +31,9 @@ fn a_replica_that_dies_later_fails_a_run_that_goes_on() {
 exec "$ECHO" "$@""#;
     let output = bench.run(&bench.script("dies", script), &["--json", "out.jsonl"]);
     assert_eq!(output.status.code(), Some(1));
-    let result: Value =
-        serde_json::from_str(&fs::read_to_string(bench.path("out.jsonl")).unwrap()).unwrap();
+    let result: Value = serde_json::from_str(&fs::read_to_string(bench.path("out.jsonl")).unwrap()).unwrap();
     let error = result["errors"][0].as_str().unwrap();
-    assert_eq!(
-        error,
-        "replica 0003 died on its own: killed by signal 9 (SIGKILL)"
-    );
+    assert_eq!(error, "replica 0003 died on its own: killed by signal 9 (SIGKILL)");
     let causes = result["causes"].as_array().unwrap();
     let crash = causes.iter().find(|it| it["kind"] == "crash").unwrap();
     let text = crash["text"].as_str().unwrap();
@@ -75,10 +62,7 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
     assert_eq!(output.status.code(), Some(1));
     let text = stdout(&output);
     assert!(!text.contains('\x1b'), "no colour in a pipe");
-    assert!(
-        !stderr(&output).contains('\x1b'),
-        "no progress bar in a pipe"
-    );
+    assert!(!stderr(&output).contains('\x1b'), "no progress bar in a pipe");
     for part in [
         "  Replica 0004]: an echo says hello",
         "  Simulator]: kills the leader, replica 000",
@@ -98,10 +82,7 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
     }
     // The replicas are stubs that do not report their state. The trace must still have the simulator's own events.
     let trace = fs::read_to_string(bench.path("trace.jsonl")).unwrap();
-    let lines: Vec<Value> = trace
-        .lines()
-        .map(|it| serde_json::from_str(it).unwrap())
-        .collect();
+    let lines: Vec<Value> = trace.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
     let of = |event: &str| lines.iter().filter(|line| line["event"] == event).count();
     assert_eq!((of("start"), of("end"), of("fault")), (1, 1, 1));
     assert_eq!(of("state"), 0);
@@ -130,13 +111,8 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
     let (messages, doomed) = (of("message") as u64, result["doomed"].as_u64().unwrap());
     assert!(messages + doomed >= 200, "{messages} {doomed}");
 
-    check_history(
-        &fs::read_to_string(bench.path("history.jsonl")).unwrap(),
-        doomed,
-    );
-    wait_until("nobody is left", || {
-        processes_with(&bench.directory.path().to_string_lossy()).is_empty()
-    });
+    check_history(&fs::read_to_string(bench.path("history.jsonl")).unwrap(), doomed);
+    wait_until("nobody is left", || processes_with(&bench.directory.path().to_string_lossy()).is_empty());
 }
 
 #[test]
@@ -180,17 +156,11 @@ fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() 
 
 #[test]
 fn a_broken_promise_in_virtual_time_is_told_and_fails() {
-    let config = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-        .join("configs/extra/beyond-bound.json");
+    let config = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs/extra/beyond-bound.json");
     let broken = (0..20).find_map(|seed: u64| {
-        let output = Command::new(simulator())
-            .args(["--virtual", "--seed", &seed.to_string()])
-            .arg(&config)
-            .output()
-            .unwrap();
-        stdout(&output)
-            .contains("VIOLATION lease")
-            .then_some(output)
+        let output =
+            Command::new(simulator()).args(["--virtual", "--seed", &seed.to_string()]).arg(&config).output().unwrap();
+        stdout(&output).contains("VIOLATION lease").then_some(output)
     });
     let output = broken.expect("the config breaks a lease");
     assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
@@ -199,14 +169,8 @@ fn a_broken_promise_in_virtual_time_is_told_and_fails() {
 /// Checks that a history of client requests and answers is well-formed. `doomed` is the expected number of unanswered
 /// requests.
 fn check_history(text: &str, doomed: u64) {
-    let events: Vec<Value> = text
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
-    let times: Vec<u64> = events
-        .iter()
-        .map(|event| event["time_ns"].as_u64().unwrap())
-        .collect();
+    let events: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let times: Vec<u64> = events.iter().map(|event| event["time_ns"].as_u64().unwrap()).collect();
     assert!(times.is_sorted());
     let mut open = std::collections::HashMap::new();
     for event in &events {
@@ -237,23 +201,10 @@ fn all_runs_the_seventeen_tests_in_their_groups() {
     let bench = Bench::new(json!({}));
     let configs = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs");
     let mut command = Command::new(simulator());
-    command
-        .current_dir(bench.directory.path())
-        .arg("all")
-        .arg("-c")
-        .arg(configs);
+    command.current_dir(bench.directory.path()).arg("all").arg("-c").arg(configs);
     // The replicas exit immediately, so every run ends immediately.
-    command
-        .arg("-r")
-        .arg(bench.script("exits", "echo sorry >&2; exit 1"));
-    command.args([
-        "--seed",
-        "100",
-        "--json",
-        "out.jsonl",
-        "--history",
-        "h.jsonl",
-    ]);
+    command.arg("-r").arg(bench.script("exits", "echo sorry >&2; exit 1"));
+    command.args(["--seed", "100", "--json", "out.jsonl", "--history", "h.jsonl"]);
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
     let text = stdout(&output);
@@ -277,27 +228,16 @@ fn all_runs_the_seventeen_tests_in_their_groups() {
         "│ advanced-4 ",
         "Passed 0 out of 17 tests\n",
     ] {
-        let at = rest
-            .find(part)
-            .unwrap_or_else(|| panic!("no {part:?} in {rest}"));
+        let at = rest.find(part).unwrap_or_else(|| panic!("no {part:?} in {rest}"));
         rest = &rest[at + part.len()..];
     }
     let expected = "Wrote 17 files (history): h.simple-1.jsonl to h.advanced-4.jsonl\nWrote out.jsonl (results)\n";
     assert_eq!(rest, expected);
-    assert!(
-        !text.contains("Replica 0000]"),
-        "the replicas' output is not shown"
-    );
+    assert!(!text.contains("Replica 0000]"), "the replicas' output is not shown");
     let json = fs::read_to_string(bench.path("out.jsonl")).unwrap();
-    let results: Vec<Value> = json
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let results: Vec<Value> = json.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(results.len(), 17);
-    assert_eq!(
-        (&results[16]["config"], &results[16]["seed"]),
-        (&json!("advanced-4"), &json!(116))
-    );
+    assert_eq!((&results[16]["config"], &results[16]["seed"]), (&json!("advanced-4"), &json!(116)));
     assert!(bench.path("h.advanced-4.jsonl").is_file());
 }
 
@@ -313,9 +253,7 @@ setsid sleep 2 &
 echo oh no >&2
 exit 4"#;
     let at_the_end = json!({"start_wait": 0});
-    let kills: Vec<Value> = (0..5)
-        .map(|_| json!({"type": "kill_non_leader", "time": 1.05}))
-        .collect();
+    let kills: Vec<Value> = (0..5).map(|_| json!({"type": "kill_non_leader", "time": 1.05})).collect();
     let before_a_kill = json!({"start_wait": 0, "events": kills});
     for (changes, when) in [(at_the_end, "5.4"), (before_a_kill, "1")] {
         let bench = Bench::new(changes);
@@ -373,10 +311,7 @@ kill -9 $!
 (sleep 0.3; kill -CONT $PPID) &
 exit 1"#;
     let output = bench.run(&bench.script("dies", script), &["--silence"]);
-    for said in [
-        "replica 0004 died on its own: exit status 1",
-        "Simulator late:  ",
-    ] {
+    for said in ["replica 0004 died on its own: exit status 1", "Simulator late:  "] {
         assert!(stdout(&output).contains(said), "{}", stdout(&output));
     }
 }

@@ -23,11 +23,7 @@ fn bad_usage_is_said_in_a_few_lines_with_status_2() {
     ] {
         let output = run(arguments);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
-        assert!(
-            stderr(&output).starts_with("error: "),
-            "{}",
-            stderr(&output)
-        );
+        assert!(stderr(&output).starts_with("error: "), "{}", stderr(&output));
     }
     for arguments in [["-h"], ["--help"], ["-V"], ["--version"]] {
         let output = run(&arguments);
@@ -40,10 +36,7 @@ fn bad_usage_is_said_in_a_few_lines_with_status_2() {
 fn a_bad_option_for_embedded_cores_is_one_line_with_status_2() {
     let bench = Bench::new(json!({}));
     let config = bench.path("short.json");
-    for arguments in [
-        &["--virtual", "--seed", "1"][..],
-        &["--virtual", "--seeds", "2"],
-    ] {
+    for arguments in [&["--virtual", "--seed", "1"][..], &["--virtual", "--seeds", "2"]] {
         let run = |options: &str| {
             let mut command = Command::new(simulator());
             command.arg(&config).args(arguments);
@@ -53,8 +46,7 @@ fn a_bad_option_for_embedded_cores_is_one_line_with_status_2() {
         };
         let output = run("lease=soon");
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
-        let said =
-            "error: LEASEKV_OPTIONS: lease: \"soon\" is not a time such as 250us, 300ms or 2s\n";
+        let said = "error: LEASEKV_OPTIONS: lease: \"soon\" is not a time such as 250us, 300ms or 2s\n";
         assert_eq!(stderr(&output), said);
         assert!(output.stdout.is_empty());
 
@@ -66,8 +58,7 @@ fn a_bad_option_for_embedded_cores_is_one_line_with_status_2() {
         };
         let plain = results("");
         assert_eq!(plain, results("client_hold=20ms"));
-        let beating =
-            results("heartbeat_interval=20ms,leader_stickiness=30ms,suspected_stickiness=20ms");
+        let beating = results("heartbeat_interval=20ms,leader_stickiness=30ms,suspected_stickiness=20ms");
         assert_ne!(plain, beating);
     }
 }
@@ -93,9 +84,7 @@ fn a_bad_config_is_one_line_with_status_2() {
     assert!(stderr(&output).starts_with("error: short.json: there is no such config\n"));
 
     let mut all = Command::new(simulator());
-    all.args(["all", "-c", "nowhere", "-r"])
-        .arg(echo_replica())
-        .current_dir(bench.directory.path());
+    all.args(["all", "-c", "nowhere", "-r"]).arg(echo_replica()).current_dir(bench.directory.path());
     let output = all.output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).starts_with("error: nowhere/simple-1.json: "));
@@ -116,10 +105,7 @@ fn a_replica_that_cannot_be_started_is_one_line_with_status_2() {
         let output = bench.run(&replica, &["--silence"]);
         assert_eq!(output.status.code(), Some(2), "{said}");
         let error = stderr(&output);
-        assert!(
-            error.starts_with(&format!("error: replica {}: ", replica.display())),
-            "{error}"
-        );
+        assert!(error.starts_with(&format!("error: replica {}: ", replica.display())), "{error}");
         assert!(error.contains(said), "{error}");
         assert_eq!(error.lines().count(), 1, "{error}");
     }
@@ -143,14 +129,8 @@ fn a_config_is_found_around_the_config_directory() {
     fs::rename(bench.path("short.json"), bench.path("elsewhere/short.json")).unwrap();
     for name in ["elsewhere/short.json", "short.json", "short"] {
         let mut command = Command::new(simulator());
-        command
-            .env("LEASEKV_CONFIG_DIRECTORY", bench.path("elsewhere"))
-            .current_dir("/");
-        command
-            .arg("-s")
-            .arg(name)
-            .arg("-r")
-            .arg(bench.script("exits", "exit 1"));
+        command.env("LEASEKV_CONFIG_DIRECTORY", bench.path("elsewhere")).current_dir("/");
+        command.arg("-s").arg(name).arg("-r").arg(bench.script("exits", "exit 1"));
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(1), "{name}: {}", stderr(&output));
     }
@@ -181,26 +161,14 @@ fn a_bad_trace_is_named_with_its_line_and_keeps_the_report() {
         r#""replicas":["0000"],"clients":[],"options":{},"command":""}"#,
     );
     bench.write("cut.jsonl", &format!("{start}\n"));
-    bench.write(
-        "broken.jsonl",
-        &format!("{start}\n{{\"event\":\"fault\"}}\n"),
-    );
+    bench.write("broken.jsonl", &format!("{start}\n{{\"event\":\"fault\"}}\n"));
     for (from, said) in [
         ("none.jsonl", "none.jsonl: No such file"),
-        (
-            "short.json",
-            "short.json: line 1: no line of a trace: missing field `event`",
-        ),
+        ("short.json", "short.json: line 1: no line of a trace: missing field `event`"),
         ("cut.jsonl", "cut.jsonl: the trace is not whole"),
-        (
-            "broken.jsonl",
-            "broken.jsonl: line 2: `fault`: missing field `time_ns`",
-        ),
+        ("broken.jsonl", "broken.jsonl: line 2: `fault`: missing field `time_ns`"),
         (".", ".: a directory"),
-        (
-            "report.html",
-            "report.html: --from and --report need a file each",
-        ),
+        ("report.html", "report.html: --from and --report need a file each"),
     ] {
         let output = Command::new(simulator())
             .current_dir(bench.directory.path())

@@ -53,19 +53,8 @@ enum Clock {
     Real,
 }
 
-const fn stand_in(
-    name: &'static str,
-    cause: &'static str,
-    phrases: &'static [&'static str],
-) -> StandIn {
-    StandIn {
-        name,
-        cause,
-        phrases,
-        events: "[]",
-        fails: Some(true),
-        time: Clock::Virtual,
-    }
+const fn stand_in(name: &'static str, cause: &'static str, phrases: &'static [&'static str]) -> StandIn {
+    StandIn { name, cause, phrases, events: "[]", fails: Some(true), time: Clock::Virtual }
 }
 
 /// All replicas with a known bug. The two with the largest HTML pages come first, so that their slow rendering overlaps
@@ -77,10 +66,7 @@ const ALL: [StandIn; 13] = [
         ..stand_in(
             "redirect_to_dead",
             "no_recovery",
-            &[
-                "after the kill of the leader 0000 at ",
-                "no other replica has claimed the leadership",
-            ],
+            &["after the kill of the leader 0000 at ", "no other replica has claimed the leadership"],
         )
     },
     StandIn {
@@ -92,57 +78,33 @@ const ALL: [StandIn; 13] = [
         )
     },
     stand_in("never_hello", "no_hello", &["no replica ever said hello"]),
-    stand_in(
-        "late_hello",
-        "late_hello",
-        &["replica 0002 said hello too late: ", " spoke to 0002 at "],
-    ),
+    stand_in("late_hello", "late_hello", &["replica 0002 said hello too late: ", " spoke to 0002 at "]),
     stand_in(
         "crash_at_start",
         "crash_at_start",
-        &[
-            " crashed at the start, before its hello",
-            "AttributeError: 'Crash' object has no attribute 'greeting'",
-        ],
+        &[" crashed at the start, before its hello", "AttributeError: 'Crash' object has no attribute 'greeting'"],
     ),
     StandIn {
         time: Clock::Real,
         ..stand_in(
             "crash_later",
             "crash",
-            &[
-                "replica 0001 crashed at ",
-                "AttributeError: 'CrashLater' object has no attribute 'log'",
-            ],
+            &["replica 0001 crashed at ", "AttributeError: 'CrashLater' object has no attribute 'log'"],
         )
     },
     StandIn {
         fails: Some(false),
-        ..stand_in(
-            "answer_twice",
-            "duplicate_answers",
-            &["was answered by 000", "and again by 000"],
-        )
+        ..stand_in("answer_twice", "duplicate_answers", &["was answered by 000", "and again by 000"])
     },
     StandIn {
         fails: None,
         ..stand_in(
             "no_heartbeats",
             "silent_leader",
-            &[
-                "leaders may send too few heartbeats: 000",
-                " sent nothing for ",
-            ],
+            &["leaders may send too few heartbeats: 000", " sent nothing for "],
         )
     },
-    StandIn {
-        fails: None,
-        ..stand_in(
-            "storm",
-            "message_storm",
-            &["message storm: ", " % `echo` by all"],
-        )
-    },
+    StandIn { fails: None, ..stand_in("storm", "message_storm", &["message storm: ", " % `echo` by all"]) },
     StandIn {
         fails: None,
         ..stand_in(
@@ -154,11 +116,7 @@ const ALL: [StandIn; 13] = [
     StandIn {
         fails: None,
         time: Clock::Real,
-        ..stand_in(
-            "print_without_end",
-            "prints_without_end",
-            &[" prints without end: ", " MB in "],
-        )
+        ..stand_in("print_without_end", "prints_without_end", &[" prints without end: ", " MB in "])
     },
     StandIn {
         events: POWER_LOSS,
@@ -176,11 +134,7 @@ const ALL: [StandIn; 13] = [
         events: r#"[{"type": "restart", "time": 1, "replica": "0001", "down": 0.1}]"#,
         fails: Some(false),
         time: Clock::Real,
-        ..stand_in(
-            "ignores_sigterm",
-            "ignores_sigterm",
-            &["replica 0001 did not end on SIGTERM and had to be killed"],
-        )
+        ..stand_in("ignores_sigterm", "ignores_sigterm", &["replica 0001 did not end on SIGTERM and had to be killed"])
     },
 ];
 
@@ -253,11 +207,7 @@ fn check_tutorial_step(step: usize, outcome: &Option<&str>) {
     let page = fs::read_to_string(page).expect("the page");
     let programs = page.split("```python\n").skip(1);
     let programs: Vec<&str> = programs.filter_map(|it| it.split("```").next()).collect();
-    assert_eq!(
-        programs.len(),
-        TUTORIAL_STEPS.len(),
-        "one outcome for each program"
-    );
+    assert_eq!(programs.len(), TUTORIAL_STEPS.len(), "one outcome for each program");
     let lines = programs[step].lines().filter(|line| !line.is_empty());
     assert!(lines.count() <= 33, "it stays short");
     let directory = tempfile::tempdir().expect("a directory");
@@ -306,10 +256,8 @@ fn play(directory: &Path, program: &Path, events: &str, time: Clock) -> (Value, 
 fn check_stand_in(stand_in: &StandIn) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
-    let program = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/stand_ins")
-        .join(stand_in.name)
-        .with_extension("py");
+    let program =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stand_ins").join(stand_in.name).with_extension("py");
     let (results, terminal) = play(directory.path(), &program, stand_in.events, stand_in.time);
     if let Some(fails) = stand_in.fails {
         assert_eq!(results["passed"], !fails, "{terminal}");
@@ -389,10 +337,7 @@ fn assert_phrases(text: &str, stand_in: &StandIn, source: &str) {
     let mut rest = text;
     for part in stand_in.phrases {
         let Some((_, after)) = rest.split_once(part) else {
-            panic!(
-                "{source} does not say {part:?} of {}:\n{text}",
-                stand_in.name
-            );
+            panic!("{source} does not say {part:?} of {}:\n{text}", stand_in.name);
         };
         rest = after;
     }

@@ -45,8 +45,7 @@ impl Contact {
 
     /// Whether the leader has been waiting at least `timeout` for the follower to respond.
     pub(crate) fn is_silent(&self, now: Time, timeout: Duration) -> bool {
-        self.awaiting_since
-            .is_some_and(|since| now.since(since) >= timeout)
+        self.awaiting_since.is_some_and(|since| now.since(since) >= timeout)
     }
 
     /// Records a message to the follower.

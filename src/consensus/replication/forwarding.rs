@@ -22,12 +22,7 @@ use crate::id::Id;
 
 /// Forwards an append that is travelling along a chain of followers. A rejected append is forwarded too, because it may
 /// still match the next follower's log.
-pub(super) fn forward<C: Command>(
-    core: &mut Core<C>,
-    leader: Id,
-    outcome: AppendOutcome,
-    mut append: Append<C>,
-) {
+pub(super) fn forward<C: Command>(core: &mut Core<C>, leader: Id, outcome: AppendOutcome, mut append: Append<C>) {
     match outcome {
         // The entries are not durable yet. Do not make the next follower in the chain wait for this disk: forward the
         // append now, and acknowledge directly to the leader after the sync.
@@ -59,12 +54,7 @@ pub(super) fn forward<C: Command>(
 /// must be from the current term (Raft §5.4.2).
 ///
 /// If logs are stored on disk, the leader does not count towards the quorum, because its copy may not be durable yet.
-pub(super) fn commit_on_route<C: Command>(
-    core: &mut Core<C>,
-    leader: Id,
-    receipts: &[Receipt],
-    matched: Index,
-) {
+pub(super) fn commit_on_route<C: Command>(core: &mut Core<C>, leader: Id, receipts: &[Receipt], matched: Index) {
     // A follower may commit on its own only if membership is fixed. With an outdated list of voters, it could miscount
     // the quorum.
     if core.options.members_change && !core.options.makes(Mistake::RouteIsNoQuorum) {

@@ -34,11 +34,8 @@ pub(crate) fn receive_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Sn
         return receipts::acknowledge(core, pending);
     }
     let term = core.term;
-    core.incoming
-        .take_if(|incoming| incoming.gives_way_to(term, last));
-    let incoming = core
-        .incoming
-        .get_or_insert_with(|| IncomingSnapshot::begin(term, last));
+    core.incoming.take_if(|incoming| incoming.gives_way_to(term, last));
+    let incoming = core.incoming.get_or_insert_with(|| IncomingSnapshot::begin(term, last));
     if incoming.last() != last {
         // The message belongs to an older snapshot than the one being received. Ignore it.
         return;
@@ -47,11 +44,7 @@ pub(crate) fn receive_part<C: Command>(core: &mut Core<C>, leader: Id, part: &Sn
         return error!("ignoring a part of a snapshot from {leader}: {problem}");
     }
     if incoming.term_starts().is_none() {
-        let response = SnapshotResponse {
-            last,
-            have: incoming.received_items(),
-            sent_at: part.sent_at,
-        };
+        let response = SnapshotResponse { last, have: incoming.received_items(), sent_at: part.sent_at };
         core.send(leader, Body::SnapshotResponse(response));
     }
 }
@@ -74,12 +67,8 @@ pub(crate) fn install<C: Command>(core: &mut Core<C>, state: Arc<dyn SnapshotSta
     let is_needed = is_needed(core, last) && !core.is_leader();
     if is_needed {
         info!("installing a snapshot through {last}");
-        let snapshot = Snapshot {
-            last,
-            term_starts: term_starts.clone(),
-            configuration: incoming.configuration.clone(),
-            state,
-        };
+        let snapshot =
+            Snapshot { last, term_starts: term_starts.clone(), configuration: incoming.configuration.clone(), state };
         match core.options.makes(Mistake::InstallOverNewer) {
             true => core.log.reset_unchecked(core.now, &snapshot),
             false => core.log.reset_to_snapshot(core.now, &snapshot),

@@ -116,12 +116,7 @@ impl Progress {
     /// - A follower that has started an election gets a message at once.
     /// - Unacknowledged entries are resent early if the follower is far behind, or if the caller asks for it with
     ///   `resends`. The wait starts at twice the response timeout (`timeout`), and doubles with each attempt.
-    pub(crate) fn heartbeat_at(
-        &self,
-        interval: Duration,
-        resends: bool,
-        timeout: impl FnOnce() -> Duration,
-    ) -> Time {
+    pub(crate) fn heartbeat_at(&self, interval: Duration, resends: bool, timeout: impl FnOnce() -> Duration) -> Time {
         if let State::Snapshot(transfer) = &self.state {
             return transfer.next_send_at(timeout, interval);
         }
@@ -139,10 +134,7 @@ impl Progress {
     /// Whether the next heartbeat must ask the follower for a response. Unlike in standard Raft, followers do not
     /// answer heartbeats unless asked.
     pub(crate) fn needs_response(&self) -> bool {
-        self.contact.awaiting_since.is_some()
-            || self.has_backlog
-            || self.contact.seeks_leader
-            || !self.is_replicating()
+        self.contact.awaiting_since.is_some() || self.has_backlog || self.contact.seeks_leader || !self.is_replicating()
     }
 
     /// The index of the first entry that the follower should be sent now.
@@ -156,13 +148,7 @@ impl Progress {
 
     /// Records that the follower was sent an append that ends at index `end`. `log` is the leader's
     /// `(last index, commit index)`.
-    pub(crate) fn note_sent(
-        &mut self,
-        now: Time,
-        end: Index,
-        log: (Index, Index),
-        response_wanted: bool,
-    ) {
+    pub(crate) fn note_sent(&mut self, now: Time, end: Index, log: (Index, Index), response_wanted: bool) {
         let (last, commit) = log;
         match &mut self.state {
             State::Probe { is_refused } => *is_refused = false,
@@ -184,9 +170,7 @@ impl Progress {
 
     /// The last index that the follower already has, or will get from the snapshot that is being sent.
     pub(crate) fn has_through(&self) -> Index {
-        let through = self
-            .transfer()
-            .map_or(Index::ZERO, |transfer| transfer.last().index);
+        let through = self.transfer().map_or(Index::ZERO, |transfer| transfer.last().index);
         self.matched.max(through)
     }
 

@@ -12,12 +12,7 @@ use crate::consensus::types::Index;
 use crate::id::Id;
 
 /// Tells the leader the outcome of an append.
-pub(super) fn respond<C: Command>(
-    core: &mut Core<C>,
-    leader: Id,
-    outcome: AppendOutcome,
-    append: Append<C>,
-) {
+pub(super) fn respond<C: Command>(core: &mut Core<C>, leader: Id, outcome: AppendOutcome, append: Append<C>) {
     let AppendOutcome::Matched(matched) = outcome else {
         return send(core, leader, append.receipts, outcome, append.sent_at);
     };
@@ -64,11 +59,7 @@ pub(super) fn awaited_write<C: Command>(core: &Core<C>) -> Option<u64> {
 }
 
 pub(super) fn own_receipt<C: Command>(core: &Core<C>, outcome: AppendOutcome) -> Receipt {
-    Receipt {
-        follower: core.own_id(),
-        incarnation: core.incarnation(),
-        outcome,
-    }
+    Receipt { follower: core.own_id(), incarnation: core.incarnation(), outcome }
 }
 
 /// A receipt that acknowledges nothing.
@@ -82,28 +73,12 @@ fn send_pending<C: Command>(core: &mut Core<C>, pending: PendingReceipt) {
     }
     if pending.response_wanted {
         let outcome = AppendOutcome::Matched(pending.matched);
-        send(
-            core,
-            pending.leader,
-            pending.receipts,
-            outcome,
-            pending.sent_at,
-        );
+        send(core, pending.leader, pending.receipts, outcome, pending.sent_at);
     }
 }
 
-fn send<C: Command>(
-    core: &mut Core<C>,
-    leader: Id,
-    mut receipts: Vec<Receipt>,
-    outcome: AppendOutcome,
-    sent_at: Time,
-) {
+fn send<C: Command>(core: &mut Core<C>, leader: Id, mut receipts: Vec<Receipt>, outcome: AppendOutcome, sent_at: Time) {
     receipts.push(own_receipt(core, outcome));
-    let response = AppendResponse {
-        receipts,
-        commit: core.log.commit_index(),
-        sent_at,
-    };
+    let response = AppendResponse { receipts, commit: core.log.commit_index(), sent_at };
     core.send(leader, Body::AppendResponse(response));
 }

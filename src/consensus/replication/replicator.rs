@@ -47,9 +47,7 @@ impl Replicator {
         let inherited = core.log.last_index();
         let progress = |&peer: &Id| {
             let heard_at = core.heard_at(peer).unwrap_or(Time::ZERO);
-            let last = last_log_ids
-                .get(&peer)
-                .map_or(inherited, |last| last.index.min(inherited));
+            let last = last_log_ids.get(&peer).map_or(inherited, |last| last.index.min(inherited));
             let missing = !last_log_ids.contains_key(&peer);
             let contact = Contact::new(core.now, missing, heard_at);
             (peer, Progress::new(last, contact))
@@ -65,8 +63,7 @@ impl Replicator {
     /// Updates the list of followers after a membership change.
     pub(in crate::consensus) fn update_followers<C: Command>(&mut self, core: &Core<C>) {
         self.followers.retain(|(id, _)| core.members.is_peer(*id));
-        self.awaiting_snapshot
-            .retain(|id| core.members.is_peer(*id));
+        self.awaiting_snapshot.retain(|id| core.members.is_peer(*id));
         for (position, &peer) in core.members.peers().iter().enumerate() {
             if self.find(peer).is_none() {
                 let contact = Contact::new(core.now, true, Time::ZERO);
@@ -78,11 +75,9 @@ impl Replicator {
 
     /// The progress of each voting follower. Learners are left out.
     fn voters<C: Command>(&self, core: &Core<C>) -> impl Iterator<Item = &Progress> + Clone {
-        let all_count = core.members.voters().len() > self.followers.len()
-            || core.options.makes(Mistake::LearnersCount);
-        let voters = self
-            .followers()
-            .filter(move |(id, _)| all_count || core.members.is_voter(*id));
+        let all_count =
+            core.members.voters().len() > self.followers.len() || core.options.makes(Mistake::LearnersCount);
+        let voters = self.followers().filter(move |(id, _)| all_count || core.members.is_voter(*id));
         voters.map(|(_, progress)| progress)
     }
 
@@ -134,9 +129,7 @@ impl Replicator {
     /// How far the log can be compacted without removing entries that a follower still needs. Followers that have been
     /// silent for an election timeout are ignored.
     pub(crate) fn compactable_through(&self, now: Time, timing: &Timing) -> Index {
-        let living = self
-            .followers()
-            .filter(|(_, progress)| !progress.contact.is_silent(now, timing.election_timeout));
+        let living = self.followers().filter(|(_, progress)| !progress.contact.is_silent(now, timing.election_timeout));
         let has = living.map(|(_, progress)| progress.has_through());
         has.min().unwrap_or(Index(u64::MAX))
     }
@@ -144,16 +137,12 @@ impl Replicator {
     /// How long the leader waits for a response before it regards an append as lost.
     pub(crate) fn response_timeout(&self, timing: &Timing) -> Duration {
         let late = self.round_trips.timeout();
-        late.min(timing.max_response_timeout())
-            .max(timing.retry_min)
+        late.min(timing.max_response_timeout()).max(timing.retry_min)
     }
 
     /// The time at which the leader will suspect that it is cut off, unless its outstanding requests are answered
     /// first. `None` if the leader and the voters that owe it no response form a quorum.
-    pub(in crate::consensus) fn doubts_quorum_at<C: Command>(
-        &self,
-        core: &Core<C>,
-    ) -> Option<Time> {
+    pub(in crate::consensus) fn doubts_quorum_at<C: Command>(&self, core: &Core<C>) -> Option<Time> {
         let due = self.voters(core);
         let due = due.map(|progress| progress.contact.awaiting_since.unwrap_or(Time::NEVER));
         let since = nth_largest(core.members.quorum() - 1, due);
@@ -165,8 +154,7 @@ impl Replicator {
 
     /// Whether the leader has waited too long for a quorum to respond.
     pub(in crate::consensus) fn doubts_quorum<C: Command>(&self, core: &Core<C>) -> bool {
-        self.doubts_quorum_at(core)
-            .is_some_and(|from| core.listened_until() >= from)
+        self.doubts_quorum_at(core).is_some_and(|from| core.listened_until() >= from)
     }
 
     /// Lets the waits for a response that have begun at or after `from` begin at `now`.
@@ -244,9 +232,7 @@ impl Replicator {
     ) {
         let mut next = self.next_heartbeat(core, resends);
         if core.now >= next {
-            let due = self
-                .followers()
-                .filter(|(_, progress)| core.now >= self.heartbeat_at(core, progress, resends));
+            let due = self.followers().filter(|(_, progress)| core.now >= self.heartbeat_at(core, progress, resends));
             // Keep asking for a response until the follower has acknowledged all entries sent to it. Asking once is not
             // enough: the follower may respond before it has synced them, and its later acknowledgement may be lost.
             let wanted = |progress: &Progress| {
@@ -264,15 +250,11 @@ impl Replicator {
 
     fn heartbeat_at<C: Command>(&self, core: &Core<C>, progress: &Progress, resends: bool) -> Time {
         let timing = &core.options.timing;
-        progress.heartbeat_at(timing.heartbeat_interval, resends, || {
-            self.response_timeout(timing)
-        })
+        progress.heartbeat_at(timing.heartbeat_interval, resends, || self.response_timeout(timing))
     }
 
     fn next_heartbeat<C: Command>(&self, core: &Core<C>, resends: bool) -> Time {
-        let heartbeats = self
-            .followers()
-            .map(|(_, it)| self.heartbeat_at(core, it, resends));
+        let heartbeats = self.followers().map(|(_, it)| self.heartbeat_at(core, it, resends));
         let none = core.now + core.options.timing.heartbeat_interval;
         heartbeats.min().unwrap_or(none)
     }
@@ -291,10 +273,7 @@ impl Replicator {
         let Some((&first, rest)) = route.split_first() else {
             return;
         };
-        assert!(
-            response_wanted || rest.is_empty(),
-            "only what wants a response is passed on"
-        );
+        assert!(response_wanted || rest.is_empty(), "only what wants a response is passed on");
         if rest.is_empty() && self.follower(first).transfer().is_some() {
             return self.send_part(core, first, in_doubt);
         }
@@ -303,10 +282,7 @@ impl Replicator {
             true => self.unsent_entries(core, first, in_doubt),
             false => self.lacking_entries(core, route),
         };
-        let previous = core
-            .log
-            .id_at(start.previous())
-            .expect("a follower is not sent what the leader lacks");
+        let previous = core.log.id_at(start.previous()).expect("a follower is not sent what the leader lacks");
         let end = Index(previous.index.0 + entries.len() as u64);
         let log = (core.log.last_index(), core.log.commit_index());
         for &id in route {
@@ -327,18 +303,11 @@ impl Replicator {
     }
 
     /// The start and the entries of an append with what any follower in `route` may lack.
-    fn lacking_entries<C: Command>(
-        &mut self,
-        core: &Core<C>,
-        route: &[Id],
-    ) -> (Index, Vec<Entry<C>>) {
+    fn lacking_entries<C: Command>(&mut self, core: &Core<C>, route: &[Id]) -> (Index, Vec<Entry<C>>) {
         let timeout = self.response_timeout(&core.options.timing);
         let mut start = core.log.last_index().next();
         for &id in route {
-            start = start.min(
-                self.follower(id)
-                    .next_to_send(core.listened_until(), timeout),
-            );
+            start = start.min(self.follower(id).next_to_send(core.listened_until(), timeout));
         }
         // Compacted entries cannot be sent. A follower that needs them will reject this append, and then get a
         // snapshot.
@@ -347,12 +316,7 @@ impl Replicator {
     }
 
     /// The start and the entries of the next append on a reliable link. Adds the entries to the follower's window.
-    fn unsent_entries<C: Command>(
-        &mut self,
-        core: &Core<C>,
-        id: Id,
-        in_doubt: bool,
-    ) -> (Index, Vec<Entry<C>>) {
+    fn unsent_entries<C: Command>(&mut self, core: &Core<C>, id: Id, in_doubt: bool) -> (Index, Vec<Entry<C>>) {
         let limits = &core.options.limits;
         let progress = self.follower(id);
         let start = progress.next.max(core.log.base().index.next());
@@ -361,8 +325,7 @@ impl Replicator {
             progress.state = State::Probe { is_refused: false };
         }
         // The end of a doubt must not wait for a long append, because the follower's election timer is running.
-        let ends_doubt =
-            std::mem::replace(&mut progress.contact.was_told_doubt, in_doubt) && !in_doubt;
+        let ends_doubt = std::mem::replace(&mut progress.contact.was_told_doubt, in_doubt) && !in_doubt;
         if ends_doubt || !progress.takes_entries(limits) {
             return (start, Vec::new());
         }
@@ -434,9 +397,9 @@ impl Replicator {
                     progress.contact.note_heard(now);
                     progress.note_matched(index, last);
                 }
-                AppendOutcome::Matched(index) => error!(
-                    "ignoring {follower}, which claims to hold {index}, beyond our last {last}"
-                ),
+                AppendOutcome::Matched(index) => {
+                    error!("ignoring {follower}, which claims to hold {index}, beyond our last {last}")
+                }
                 AppendOutcome::Refused { .. }
                     if core.has_reliable_links && response.sent_at < progress.backed_off_at =>
                 {
@@ -520,21 +483,14 @@ impl Replicator {
     /// acknowledgements and can commit before the leader does.
     ///
     /// Returns `reported` if it is ahead of the leader's commit index and plausible, and 0 otherwise.
-    fn check_reported_commit<C: Command>(
-        &self,
-        core: &Core<C>,
-        from: Id,
-        reported: Index,
-    ) -> Index {
+    fn check_reported_commit<C: Command>(&self, core: &Core<C>, from: Id, reported: Index) -> Index {
         if reported <= core.log.commit_index() {
             return Index::ZERO;
         }
         let sent = self.voters(core).map(|progress| progress.sent_through);
         let possible = nth_largest(core.members.quorum() - 1, sent);
         if reported > possible || core.now < self.earliest_commit_time {
-            error!(
-                "ignoring {from}, which takes {reported} for committed; we have sent a quorum {possible}"
-            );
+            error!("ignoring {from}, which takes {reported} for committed; we have sent a quorum {possible}");
             return Index::ZERO;
         }
         reported
@@ -550,12 +506,7 @@ impl Replicator {
     }
 
     /// Hashes the replication state for the model checker.
-    pub(crate) fn fingerprint(
-        &self,
-        scale: TimeScale,
-        options: &Options,
-        hasher: &mut impl Hasher,
-    ) {
+    pub(crate) fn fingerprint(&self, scale: TimeScale, options: &Options, hasher: &mut impl Hasher) {
         let Replicator {
             followers,
             earliest_commit_time,

@@ -13,20 +13,14 @@ use crate::id::Id;
 
 /// Handles an append (Raft's AppendEntries) from the current leader.
 pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append: Append<C>) {
-    assert_eq!(
-        core.leader,
-        Some(leader),
-        "only appends of the current leader are stored"
-    );
+    assert_eq!(core.leader, Some(leader), "only appends of the current leader are stored");
     let (previous, entries) = skip_compacted(&core.log, append.previous, &append.entries);
     let outcome = if core.log.holds(previous) {
         let last_before = core.log.last();
         let matched = match store(core, previous, entries) {
             Ok(matched) => matched,
             Err(problem) => {
-                return error!(
-                    "ignoring an append from {leader} that no leader can have sent: {problem}"
-                );
+                return error!("ignoring an append from {leader} that no leader can have sent: {problem}");
             }
         };
         // Commit no further than the end of this append. Any later entries in this log may differ from the leader's.
@@ -39,10 +33,7 @@ pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append:
         }
         AppendOutcome::Matched(matched)
     } else {
-        AppendOutcome::Refused {
-            previous: append.previous.index,
-            hint: core.log.conflict_hint(append.previous),
-        }
+        AppendOutcome::Refused { previous: append.previous.index, hint: core.log.conflict_hint(append.previous) }
     };
     core.note_leader_commit(append.sent_at, append.commit);
     core.admit_if_caught_up();
@@ -56,11 +47,7 @@ pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append:
 /// check. Returns the trimmed append as (ID of the preceding entry, entries).
 ///
 /// An append that conflicts with the last compacted entry is returned unchanged, and then fails the consistency check.
-fn skip_compacted<'a, C>(
-    log: &Log<C>,
-    previous: LogId,
-    entries: &'a [Entry<C>],
-) -> (LogId, &'a [Entry<C>]) {
+fn skip_compacted<'a, C>(log: &Log<C>, previous: LogId, entries: &'a [Entry<C>]) -> (LogId, &'a [Entry<C>]) {
     let base = log.base();
     let Some(skipped) = base.index.0.checked_sub(previous.index.0 + 1) else {
         return (previous, entries);
@@ -75,18 +62,11 @@ fn skip_compacted<'a, C>(
 /// Stores the entries of an append, replacing any conflicting ones in the log. `previous` is Raft's `prevLogIndex` and
 /// `prevLogTerm`. Returns the index at which the append ends. If an entry is invalid, returns an error and leaves the
 /// log unchanged.
-fn store<C: Command>(
-    core: &mut Core<C>,
-    previous: LogId,
-    entries: &[Entry<C>],
-) -> Result<Index, String> {
+fn store<C: Command>(core: &mut Core<C>, previous: LogId, entries: &[Entry<C>]) -> Result<Index, String> {
     let mut last = previous;
     let mut first_new = None;
     for (position, entry) in entries.iter().enumerate() {
-        let id = LogId {
-            term: entry.term,
-            index: last.index.next(),
-        };
+        let id = LogId { term: entry.term, index: last.index.next() };
         if id.term < last.term || id.term > core.term {
             return Err(format!("{id} behind {last} in term {}", core.term));
         }
@@ -99,9 +79,7 @@ fn store<C: Command>(
             first_new = Some(position);
         }
         if first_new.is_some() {
-            entry
-                .check(id.index, &core.members)
-                .map_err(|problem| format!("{id}: {problem}"))?;
+            entry.check(id.index, &core.members).map_err(|problem| format!("{id}: {problem}"))?;
         }
         last = id;
     }
@@ -118,8 +96,7 @@ fn store<C: Command>(
         core.apply_configuration();
     }
     if core.options.makes(Mistake::TruncateMatching) {
-        core.log
-            .truncate_after(last.index.max(core.log.commit_index()));
+        core.log.truncate_after(last.index.max(core.log.commit_index()));
     }
     Ok(last.index)
 }

@@ -30,12 +30,7 @@ pub(crate) struct SnapshotTransfer {
 impl SnapshotTransfer {
     /// A transfer that has not sent anything yet.
     pub(crate) fn new(snapshot: Snapshot) -> SnapshotTransfer {
-        SnapshotTransfer {
-            snapshot,
-            confirmed_items: 0,
-            sent_at: None,
-            tries: 0,
-        }
+        SnapshotTransfer { snapshot, confirmed_items: 0, sent_at: None, tries: 0 }
     }
 
     /// The last log entry that the snapshot covers.
@@ -45,11 +40,7 @@ impl SnapshotTransfer {
 
     /// When to send the next message. After a response, that is immediately. Without one, the leader waits for
     /// `timeout` and then queries the follower. The wait doubles after each query, up to `longest`.
-    pub(crate) fn next_send_at(
-        &self,
-        timeout: impl FnOnce() -> Duration,
-        longest: Duration,
-    ) -> Time {
+    pub(crate) fn next_send_at(&self, timeout: impl FnOnce() -> Duration, longest: Duration) -> Time {
         match self.sent_at {
             None => Time::ZERO,
             Some(sent_at) => {
@@ -61,18 +52,8 @@ impl SnapshotTransfer {
 
     /// Returns the snapshot part to send at `now`. If the previous part is still unacknowledged, returns an empty part
     /// instead, which makes the follower report its progress.
-    pub(crate) fn next_part(
-        &mut self,
-        now: Time,
-        max_bytes: usize,
-        in_doubt: bool,
-    ) -> SnapshotPart {
-        let Snapshot {
-            last,
-            term_starts,
-            configuration,
-            state,
-        } = &self.snapshot;
+    pub(crate) fn next_part(&mut self, now: Time, max_bytes: usize, in_doubt: bool) -> SnapshotPart {
+        let Snapshot { last, term_starts, configuration, state } = &self.snapshot;
         self.sent_at = Some(now);
         self.tries = self.tries.saturating_add(1);
         if self.tries > 1 {
@@ -127,12 +108,7 @@ impl SnapshotTransfer {
 
     /// Hashes the transfer for the model checker.
     pub(crate) fn fingerprint(&self, scale: TimeScale, limit: Duration, hasher: &mut impl Hasher) {
-        let SnapshotTransfer {
-            snapshot,
-            confirmed_items,
-            sent_at,
-            tries,
-        } = self;
+        let SnapshotTransfer { snapshot, confirmed_items, sent_at, tries } = self;
         (snapshot, confirmed_items, tries).hash(hasher);
         sent_at.map(|at| scale.age(at, limit)).hash(hasher);
     }

@@ -23,8 +23,7 @@ pub(crate) struct Window {
 impl Window {
     pub(crate) fn has_room(&self, limits: &Limits) -> bool {
         let size = limits.max_append_bytes.saturating_mul(FULL_APPENDS);
-        self.appends.is_empty()
-            || self.appends.len() < MAX_APPENDS && self.bytes < size.max(MIN_BYTES)
+        self.appends.is_empty() || self.appends.len() < MAX_APPENDS && self.bytes < size.max(MIN_BYTES)
     }
 
     pub(crate) fn note_sent(&mut self, end: Index, bytes: usize) {

@@ -45,11 +45,7 @@ struct Campaign {
 }
 
 impl Campaign {
-    fn begin<C: Command>(
-        core: &mut Core<C>,
-        last_log_ids: BTreeMap<Id, LogId>,
-        leader_suspected: bool,
-    ) -> Campaign {
+    fn begin<C: Command>(core: &mut Core<C>, last_log_ids: BTreeMap<Id, LogId>, leader_suspected: bool) -> Campaign {
         core.timers.stop_all();
         let own = Some(core.own_id()).filter(|_| voter::may_vote_for(core, core.log.last()));
         Campaign {
@@ -73,14 +69,10 @@ impl Campaign {
         let retry_at = core.now + self.retry_delay + jitter;
         core.timers.start(Timer::Request, retry_at);
         self.back_off(core);
-        let request = VoteRequest {
-            last: core.log.last(),
-            leader_suspected: self.leader_suspected,
-        };
+        let request = VoteRequest { last: core.log.last(), leader_suspected: self.leader_suspected };
         // `recipients` may contain this replica, which needs no request.
         let own = core.own_id();
-        let is_silent =
-            |id: &&Id| **id != own && !self.supporters.contains(id) && !self.answered.contains(id);
+        let is_silent = |id: &&Id| **id != own && !self.supporters.contains(id) && !self.answered.contains(id);
         for &id in recipients.iter().filter(is_silent) {
             core.send(id, make_body(request));
         }
@@ -106,13 +98,7 @@ impl Campaign {
     }
 
     fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let Campaign {
-            supporters,
-            answered,
-            last_log_ids,
-            leader_suspected,
-            retry_delay,
-        } = self;
+        let Campaign { supporters, answered, last_log_ids, leader_suspected, retry_delay } = self;
         hash_set(supporters, hasher);
         hash_set(answered, hasher);
         (last_log_ids, leader_suspected, retry_delay).hash(hasher);
@@ -133,11 +119,7 @@ pub(crate) struct PreCandidate {
 }
 
 impl PreCandidate {
-    pub(crate) fn begin<C: Command>(
-        core: &mut Core<C>,
-        leader_suspected: bool,
-        votes: Vec<Id>,
-    ) -> PreCandidate {
+    pub(crate) fn begin<C: Command>(core: &mut Core<C>, leader_suspected: bool, votes: Vec<Id>) -> PreCandidate {
         let mut candidate = PreCandidate {
             campaign: Campaign::begin(core, BTreeMap::new(), leader_suspected),
             saw_longer_log: false,
@@ -164,8 +146,7 @@ impl PreCandidate {
         if is_request_due && has_quorum {
             // A quorum has granted the pre-vote, so there is nothing to resend. Restart the retry timer anyway: this
             // replica may yet give way to one with a longer log, and would then need another round.
-            core.timers
-                .start(Timer::Request, now + self.campaign.retry_delay);
+            core.timers.start(Timer::Request, now + self.campaign.retry_delay);
         } else if is_request_due {
             // If fewer than a quorum have responded, this replica is probably cut off. Back off to save messages.
             if self.campaign.answered.len() + 1 < core.members.quorum() {
@@ -211,9 +192,7 @@ impl PreCandidate {
         self.votes.push(from);
         core.members
             .is_quorum(|id| self.votes.contains(&id))
-            .then(|| Transition::Leader {
-                last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
-            })
+            .then(|| Transition::Leader { last_log_ids: std::mem::take(&mut self.campaign.last_log_ids) })
     }
 
     pub(crate) fn suspects_leader(&self) -> bool {
@@ -222,22 +201,14 @@ impl PreCandidate {
 
     /// Whether to leave the election to another pre-candidate, so that the two do not split the votes. The one with
     /// the longer log continues; if the logs are equal, the one with the higher ID.
-    pub(crate) fn yields_to<C: Command>(
-        &self,
-        core: &Core<C>,
-        other: Id,
-        request: VoteRequest,
-    ) -> bool {
+    pub(crate) fn yields_to<C: Command>(&self, core: &Core<C>, other: Id, request: VoteRequest) -> bool {
         let is_ahead = (request.last, other) > (core.log.last(), core.own_id());
         is_ahead && voter::may_vote_for(core, request.last)
     }
 
     /// Becomes a candidate if the pre-vote has succeeded. A quorum of grants is not enough: this replica also waits
     /// briefly for the other voters, and gives way if any has a longer log.
-    pub(crate) fn start_election_if_ready<C: Command>(
-        &mut self,
-        core: &Core<C>,
-    ) -> Option<Transition> {
+    pub(crate) fn start_election_if_ready<C: Command>(&mut self, core: &Core<C>) -> Option<Transition> {
         if !self.campaign.has_quorum(core) || self.saw_longer_log || !self.is_done_waiting(core) {
             return None;
         }
@@ -262,11 +233,7 @@ impl PreCandidate {
 
     /// Hashes the pre-candidate for the model checker.
     pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let PreCandidate {
-            campaign,
-            saw_longer_log,
-            votes,
-        } = self;
+        let PreCandidate { campaign, saw_longer_log, votes } = self;
         campaign.fingerprint(hasher);
         hash_set(votes, hasher);
         saw_longer_log.hash(hasher);
@@ -300,10 +267,7 @@ impl Candidate {
             Storage::Stable => core.members.other_voters(),
             Storage::Memory => voters,
         };
-        Candidate {
-            campaign: Campaign::begin(core, last_log_ids, leader_suspected),
-            voters,
-        }
+        Candidate { campaign: Campaign::begin(core, last_log_ids, leader_suspected), voters }
     }
 
     pub(crate) fn request_votes<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
@@ -352,9 +316,9 @@ impl Candidate {
     }
 
     fn lead_with_quorum<C: Command>(&mut self, core: &Core<C>) -> Option<Transition> {
-        self.campaign.has_quorum(core).then(|| Transition::Leader {
-            last_log_ids: std::mem::take(&mut self.campaign.last_log_ids),
-        })
+        self.campaign
+            .has_quorum(core)
+            .then(|| Transition::Leader { last_log_ids: std::mem::take(&mut self.campaign.last_log_ids) })
     }
 
     /// Hashes the candidate for the model checker.

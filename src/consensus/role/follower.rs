@@ -46,13 +46,7 @@ impl Follower {
     fn waiting<C: Command>(core: &mut Core<C>, suspected: bool, election_at: Time) -> Follower {
         core.timers.stop_all();
         core.timers.start(Timer::Election, election_at);
-        Follower {
-            heard_at: None,
-            suspected,
-            is_leader_sure: false,
-            reported_at: Time::ZERO,
-            receiving_at: None,
-        }
+        Follower { heard_at: None, suspected, is_leader_sure: false, reported_at: Time::ZERO, receiving_at: None }
     }
 
     /// Creates the follower state after a restart from disk. If there may be a leader elsewhere, the replica avoids
@@ -82,10 +76,7 @@ impl Follower {
 
     /// Starts a campaign if the election timeout has passed.
     pub(crate) fn advance<C: Command>(&self, core: &mut Core<C>) -> Option<Transition> {
-        if !core
-            .timers
-            .take_expired(Timer::Election, core.listened_until())
-        {
+        if !core.timers.take_expired(Timer::Election, core.listened_until()) {
             return None;
         }
         match core.leader {
@@ -93,10 +84,7 @@ impl Follower {
             Some(leader) => info!("nothing heard from leader {leader}: asking for pre-votes"),
             None => info!("no leader in term {}: asking for pre-votes", core.term),
         }
-        Some(Transition::PreCandidate {
-            leader_suspected: self.suspected,
-            votes: Vec::new(),
-        })
+        Some(Transition::PreCandidate { leader_suspected: self.suspected, votes: Vec::new() })
     }
 
     /// Called once this replica's vote has been stored and sent. Restarts the election timeout, to give the candidate
@@ -175,12 +163,7 @@ impl Follower {
     }
 
     /// Handles a request for a pre-vote, which asks whether this replica would vote for the sender in the next term.
-    pub(crate) fn on_pre_vote<C: Command>(
-        &mut self,
-        core: &mut Core<C>,
-        from: Id,
-        request: VoteRequest,
-    ) {
+    pub(crate) fn on_pre_vote<C: Command>(&mut self, core: &mut Core<C>, from: Id, request: VoteRequest) {
         let timing = &core.options.timing;
         let stickiness = match request.leader_suspected {
             true => timing.suspected_stickiness,
@@ -230,9 +213,7 @@ impl Follower {
             timing.suspicion_patience,
             timing.suspicion_patience * 4,
         ];
-        heard_at
-            .map(|at| limits.map(|limit| scale.until(at + limit)))
-            .hash(hasher);
+        heard_at.map(|at| limits.map(|limit| scale.until(at + limit))).hash(hasher);
         suspected.hash(hasher);
     }
 }

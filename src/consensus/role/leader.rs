@@ -32,10 +32,7 @@ pub(crate) struct Leader {
 
 impl Leader {
     /// Starts to lead the current term, in which a quorum has voted for this replica.
-    pub(crate) fn begin<C: Command>(
-        core: &mut Core<C>,
-        last_log_ids: &BTreeMap<Id, LogId>,
-    ) -> Leader {
+    pub(crate) fn begin<C: Command>(core: &mut Core<C>, last_log_ids: &BTreeMap<Id, LogId>) -> Leader {
         core.timers.stop_all();
         core.leader = Some(core.own_id());
         core.is_newcomer = false;
@@ -55,10 +52,7 @@ impl Leader {
             core.timers.start(Timer::Commit, earliest_commit_time);
         }
         core.append(Payload::Noop);
-        let mut leader = Leader {
-            replicator,
-            lease: Lease::default(),
-        };
+        let mut leader = Leader { replicator, lease: Lease::default() };
         leader.commit(core, Index::ZERO);
         leader
     }
@@ -79,12 +73,7 @@ impl Leader {
     }
 
     /// Handles an append response, and advances the commit index if possible.
-    pub(crate) fn on_response<C: Command>(
-        &mut self,
-        core: &mut Core<C>,
-        from: Id,
-        response: &AppendResponse,
-    ) {
+    pub(crate) fn on_response<C: Command>(&mut self, core: &mut Core<C>, from: Id, response: &AppendResponse) {
         let reported_commit = self.replicator.on_response(core, from, response);
         self.commit(core, reported_commit);
     }
@@ -119,8 +108,7 @@ impl Leader {
 
     /// The commit index as the next [`advance`](Self::advance) will leave it.
     pub(crate) fn next_commit<C: Command>(&self, core: &Core<C>) -> Index {
-        self.committable(core, Index::ZERO)
-            .unwrap_or(core.log.commit_index())
+        self.committable(core, Index::ZERO).unwrap_or(core.log.commit_index())
     }
 
     /// Whether the membership may change now (thesis §4.1). There are two conditions:
@@ -130,20 +118,15 @@ impl Leader {
     /// Without them, two changes could be in progress at once, and their quorums might not overlap.
     pub(crate) fn may_configure<C: Command>(core: &Core<C>) -> bool {
         let (log, options) = (&core.log, &core.options);
-        let has_committed = core.is_of_this_term(log.commit_index())
-            || options.makes(Mistake::ChangeBeforeOwnCommit);
-        let is_last_change_committed = log.configuration_index() <= log.commit_index()
-            || options.makes(Mistake::OverlappingChanges);
+        let has_committed = core.is_of_this_term(log.commit_index()) || options.makes(Mistake::ChangeBeforeOwnCommit);
+        let is_last_change_committed =
+            log.configuration_index() <= log.commit_index() || options.makes(Mistake::OverlappingChanges);
         options.members_change && has_committed && is_last_change_committed
     }
 
     /// Appends the configuration `next`, which may add or remove at most one voter. It must not remove this leader:
     /// transfer the leadership first.
-    pub(crate) fn propose_configuration<C: Command>(
-        &mut self,
-        core: &mut Core<C>,
-        next: Configuration,
-    ) -> LogId {
+    pub(crate) fn propose_configuration<C: Command>(&mut self, core: &mut Core<C>, next: Configuration) -> LogId {
         assert!(Leader::may_configure(core), "no change is allowed now");
         assert_eq!(next.check(), Ok(()));
         let before = core.members.clone();
@@ -161,11 +144,7 @@ impl Leader {
     /// Transfers the leadership: asks a voter that holds the whole log to start an election immediately (thesis §3.10).
     /// This leader gives up its lease, so the successor need not wait for the lease to end. Returns whether a voter was
     /// asked. If `wanted` names a voter, no other is asked.
-    pub(crate) fn transfer_leadership<C: Command>(
-        &mut self,
-        core: &mut Core<C>,
-        wanted: Option<Id>,
-    ) -> bool {
+    pub(crate) fn transfer_leadership<C: Command>(&mut self, core: &mut Core<C>, wanted: Option<Id>) -> bool {
         let last = core.log.last_index();
         if !self.lease.was_held() || core.log.commit_index() < last {
             return false;
@@ -192,10 +171,7 @@ impl Leader {
     /// Checks conditions that must hold after every step.
     pub(crate) fn assert_invariants<C: Command>(&self, core: &Core<C>) {
         assert_eq!(core.voted_for, Some(core.own_id()));
-        assert!(
-            core.is_of_this_term(core.log.last_index()),
-            "a leader's log ends in its own term"
-        );
+        assert!(core.is_of_this_term(core.log.last_index()), "a leader's log ends in its own term");
         assert!(
             !self.lease.was_held() || core.is_of_this_term(core.log.commit_index()),
             "a lease rests on a committed entry of the leader's own term"
@@ -204,12 +180,7 @@ impl Leader {
     }
 
     /// Hashes the leader for the model checker.
-    pub(crate) fn fingerprint<C: Command>(
-        &self,
-        scale: TimeScale,
-        core: &Core<C>,
-        hasher: &mut impl Hasher,
-    ) {
+    pub(crate) fn fingerprint<C: Command>(&self, scale: TimeScale, core: &Core<C>, hasher: &mut impl Hasher) {
         let Leader { replicator, lease } = self;
         replicator.fingerprint(scale, &core.options, hasher);
         lease.fingerprint(scale, core, hasher);

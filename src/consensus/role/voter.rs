@@ -29,8 +29,7 @@ pub(crate) fn may_vote_for<C: Command>(core: &Core<C>, last: LogId) -> bool {
 /// Decides on a candidate's request for a vote in the current term. If the result is `true`, the vote has been
 /// recorded.
 pub(crate) fn vote<C: Command>(core: &mut Core<C>, candidate: Id, request: VoteRequest) -> bool {
-    let free = core.voted_for.is_none_or(|other| other == candidate)
-        || core.options.makes(Mistake::VoteTwice);
+    let free = core.voted_for.is_none_or(|other| other == candidate) || core.options.makes(Mistake::VoteTwice);
     let granted = free && may_vote_for(core, request.last);
     if granted {
         info!("voting for {candidate} in term {}", core.term);

@@ -14,10 +14,7 @@ use crate::disk::simulated::{Faults, SimulatedDisk};
 const TRIALS: u64 = 40;
 
 fn settings() -> Settings {
-    Settings {
-        segment_bytes: 300,
-        ..Settings::default()
-    }
+    Settings { segment_bytes: 300, ..Settings::default() }
 }
 
 fn open(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
@@ -32,11 +29,7 @@ fn scenario(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
     for index in 1..=30 {
         let mut changes = vec![Change::Entry(index, 1, vec![index as u8; 40])];
         if index % 7 == 0 {
-            changes.push(Change::HardState(HardState {
-                term: index,
-                vote: Some(1),
-                incarnation: 9,
-            }));
+            changes.push(Change::HardState(HardState { term: index, vote: Some(1), incarnation: 9 }));
         }
         changes.iter().for_each(|change| state.apply(change));
         directory.write([&batch(&changes)]).expect("written");
@@ -51,17 +44,11 @@ fn store_snapshot(
     index: u64,
     valid: ValidLog,
 ) -> Result<(), crate::disk::Failure> {
-    let meta = SnapshotMeta {
-        index,
-        term: 1,
-        extra: vec![1, 2],
-    };
+    let meta = SnapshotMeta { index, term: 1, extra: vec![1, 2] };
     let bytes = vec![7; 2_000];
     state.snapshot(meta.clone(), bytes.clone(), valid);
     directory.begin_snapshot(&meta)?;
-    bytes
-        .chunks(700)
-        .try_for_each(|piece| directory.add_piece(piece))?;
+    bytes.chunks(700).try_for_each(|piece| directory.add_piece(piece))?;
     directory.finish_snapshot(valid)
 }
 
@@ -75,10 +62,7 @@ fn lose_power_everywhere(index: u64, valid: ValidLog) {
             let disk = SimulatedDisk::new(trial);
             let (mut directory, before) = scenario(&disk);
             let mut after = before.clone();
-            disk.set_faults(Faults {
-                stop_at: Some(stop_at),
-                ..Faults::default()
-            });
+            disk.set_faults(Faults { stop_at: Some(stop_at), ..Faults::default() });
             let result = store_snapshot(&mut directory, &mut after, index, valid);
             was_stopped = disk.is_stopped();
             disk.lose_power();
@@ -128,22 +112,13 @@ fn what_a_snapshot_makes_needless_is_removed() {
     let (mut directory, mut state) = scenario(&disk);
     let segments = |disk: &SimulatedDisk| {
         let lengths = disk.lengths();
-        lengths
-            .iter()
-            .filter(|(name, _)| name.starts_with("log-"))
-            .count()
+        lengths.iter().filter(|(name, _)| name.starts_with("log-")).count()
     };
     let many = segments(&disk);
     store_snapshot(&mut directory, &mut state, 29, ValidLog::EntriesAfter).expect("written");
-    assert!(
-        many > 4 && segments(&disk) <= 2,
-        "{many} before, {:?}",
-        disk.lengths()
-    );
+    assert!(many > 4 && segments(&disk) <= 2, "{many} before, {:?}", disk.lengths());
     let snapshots = disk.lengths();
-    let snapshots = snapshots
-        .iter()
-        .filter(|(name, _)| name.starts_with("snapshot-"));
+    let snapshots = snapshots.iter().filter(|(name, _)| name.starts_with("snapshot-"));
     assert_eq!(snapshots.count(), 1);
     drop(directory);
     assert_eq!(open(&disk).1, state);
@@ -171,10 +146,7 @@ fn a_sector_reaches_the_disk_wholly_or_not_at_all() {
         disk.sync_directory().expect("synced");
         disk.set_length(&mut file, 1_000).expect("longer");
         disk.write(&mut file, 50, &[2; 100]).expect("written");
-        disk.set_faults(Faults {
-            fail_at: Some(1),
-            ..Faults::default()
-        });
+        disk.set_faults(Faults { fail_at: Some(1), ..Faults::default() });
         disk.sync(&mut file).expect_err("it fails");
         disk.sync(&mut file).expect("it does nothing");
         disk.lose_power();

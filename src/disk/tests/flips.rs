@@ -13,10 +13,7 @@ use crate::disk::settings::Settings;
 use crate::disk::simulated::{Faults, SimulatedDisk};
 
 fn settings() -> Settings {
-    Settings {
-        segment_bytes: 400,
-        ..Settings::default()
-    }
+    Settings { segment_bytes: 400, ..Settings::default() }
 }
 
 /// Creates a directory with a snapshot and three segments. Some entries are small, some are large, and one consists of
@@ -28,22 +25,14 @@ fn small_directory(disk: &SimulatedDisk) -> (Directory<SimulatedDisk>, State) {
     for (index, length) in (1..).zip([30, 0, 1_400, 3, 300, 40, 20, 1_600, 10]) {
         let byte = if index == 8 { 0 } else { index as u8 };
         let changes = [
-            Change::HardState(HardState {
-                term: index,
-                vote: None,
-                incarnation: 5,
-            }),
+            Change::HardState(HardState { term: index, vote: None, incarnation: 5 }),
             Change::Entry(index, index, vec![byte; length]),
         ];
         changes.iter().for_each(|change| state.apply(change));
         directory.write([&batch(&changes)]).expect("written");
         if index == 4 {
             // The first segment contains only entries that this snapshot covers, so it is removed.
-            let meta = SnapshotMeta {
-                index: 3,
-                term: 3,
-                extra: vec![0; 9],
-            };
+            let meta = SnapshotMeta { index: 3, term: 3, extra: vec![0; 9] };
             let valid = ValidLog::EntriesAfter;
             state.snapshot(meta.clone(), b"all that".to_vec(), valid);
             directory.begin_snapshot(&meta).expect("written");
@@ -71,11 +60,7 @@ fn written(disk: &SimulatedDisk) -> Vec<(String, usize)> {
 
 /// Corrupts one byte at a time in the given file ranges, and reopens the directory. Opening must either fail or recover
 /// exactly `state`. Returns the counts `(failed, recovered)`.
-fn change_each(
-    disk: &SimulatedDisk,
-    state: &State,
-    files: impl Iterator<Item = (String, Range<usize>)>,
-) -> (u64, u64) {
+fn change_each(disk: &SimulatedDisk, state: &State, files: impl Iterator<Item = (String, Range<usize>)>) -> (u64, u64) {
     let (mut refused, mut cut) = (0, 0);
     for (name, bytes) in files {
         for byte in bytes {
@@ -130,14 +115,9 @@ fn a_changed_byte_beside_a_torn_tail_loses_nothing_durable() {
     let (mut directory, state) = small_directory(&disk);
     // Produce a torn write at the end of the log. Writing a batch takes two calls of the simulated disk: the first
     // extends the file, and the second writes the data. Stop the machine during the second.
-    disk.set_faults(Faults {
-        stop_at: Some(2),
-        ..Faults::default()
-    });
+    disk.set_faults(Faults { stop_at: Some(2), ..Faults::default() });
     let torn = [Change::Entry(10, 1, vec![3; 900])];
-    directory
-        .write([&batch(&torn)])
-        .expect_err("the machine stops");
+    directory.write([&batch(&torn)]).expect_err("the machine stops");
     disk.kill();
     let (opened, _, torn) = model::open(&disk.copy(0), settings()).expect("it is only torn");
     drop(opened);
@@ -205,19 +185,13 @@ fn a_segment_that_is_shorter_than_it_was_is_damage() {
     let disk = SimulatedDisk::new(4);
     drop(small_directory(&disk));
     let lengths = written(&disk);
-    let (name, length) = lengths
-        .iter()
-        .find(|(name, _)| name.starts_with("log-"))
-        .expect("one");
+    let (name, length) = lengths.iter().find(|(name, _)| name.starts_with("log-")).expect("one");
     for kept in 0..*length {
         let mut bad = disk.copy(0);
         let mut file = bad.open(name).expect("it is there");
         bad.set_length(&mut file, kept as u64).expect("cut");
         let result = reopen(&bad);
-        assert!(
-            matches!(result, Err(OpenError::Damaged(_))),
-            "{kept}: {result:?}"
-        );
+        assert!(matches!(result, Err(OpenError::Damaged(_))), "{kept}: {result:?}");
     }
 }
 
@@ -227,22 +201,17 @@ fn zeros_behind_the_end_are_room() {
     let (directory, state) = small_directory(&disk);
     drop(directory);
     let lengths = written(&disk);
-    let (name, length) = lengths
-        .iter()
-        .rfind(|(name, _)| name.starts_with("log-"))
-        .expect("one");
+    let (name, length) = lengths.iter().rfind(|(name, _)| name.starts_with("log-")).expect("one");
     for zeros in [1, 25, 26, 27, 511, 512, 5_000] {
         let mut torn = disk.copy(0);
         let mut file = torn.open(name).expect("it is there");
-        torn.write(&mut file, *length as u64, &vec![0; zeros])
-            .expect("written");
+        torn.write(&mut file, *length as u64, &vec![0; zeros]).expect("written");
         assert_eq!(reopen(&torn).expect("it is sound"), state, "{zeros} zeros");
     }
     // In contrast, nonzero garbage after the last frame must be reported as damage. It cannot be a torn write, which
     // would have left zeros where the data is missing.
     let mut bad = disk.copy(0);
     let mut file = bad.open(name).expect("it is there");
-    bad.write(&mut file, *length as u64, &[9; 600])
-        .expect("written");
+    bad.write(&mut file, *length as u64, &[9; 600]).expect("written");
     assert!(matches!(reopen(&bad), Err(OpenError::Damaged(_))));
 }

@@ -28,10 +28,7 @@ fn wherever_power_is_lost_no_new_entry_is_in_a_directory_of_the_old_format() {
         let disk = SimulatedDisk::new(seed);
         let (directory, _) = open(&disk);
         assert_eq!(format(&disk), Some(2));
-        disk.set_faults(Faults {
-            stop_at: Some(1 + seed % 14),
-            ..Faults::default()
-        });
+        disk.set_faults(Faults { stop_at: Some(1 + seed % 14), ..Faults::default() });
         let writer = Writer::start(directory, || {});
         let entry = |index| Job::Write(batch(&[Change::Entry(index, 1, b"entry".to_vec())]));
         writer.submit(1, vec![entry(1)]);
@@ -57,27 +54,18 @@ fn a_format_is_never_lowered() {
     let (mut directory, _) = open(&disk);
     let calls = disk.calls();
     directory.raise_format(2).expect("the disk works");
-    directory
-        .raise_format(LATEST_FORMAT)
-        .expect("the disk works");
+    directory.raise_format(LATEST_FORMAT).expect("the disk works");
     assert_eq!(disk.calls(), calls, "nothing is written again");
 }
 
 #[test]
 fn the_header_has_the_seed_from_format_4_on() {
     let disk = SimulatedDisk::new(0);
-    let owner = DirectoryOwner {
-        seed: Some(7),
-        ..model::OWNER
-    };
+    let owner = DirectoryOwner { seed: Some(7), ..model::OWNER };
     let (mut directory, _) =
-        Directory::open_in(disk.clone(), owner, Settings::default(), |_| Ok(()))
-            .expect("a new directory");
+        Directory::open_in(disk.clone(), owner, Settings::default(), |_| Ok(())).expect("a new directory");
     for (format, seed) in [(2, None), (3, None), (4, Some(7))] {
         directory.raise_format(format).expect("the disk works");
-        assert_eq!(
-            header::read_owner(disk.clone()).expect("a header"),
-            DirectoryOwner { seed, ..owner }
-        );
+        assert_eq!(header::read_owner(disk.clone()).expect("a header"), DirectoryOwner { seed, ..owner });
     }
 }

@@ -129,23 +129,14 @@ impl Lives {
 
     fn difference(&self, found: &State) -> String {
         let shown = |state: &State| {
-            let entries: Vec<(u64, usize)> = (state.log.iter())
-                .map(|(&index, (_, bytes))| (index, bytes.len()))
-                .collect();
+            let entries: Vec<(u64, usize)> =
+                (state.log.iter()).map(|(&index, (_, bytes))| (index, bytes.len())).collect();
             let snapshot = state.snapshot.as_ref().map(|(about, _)| about.index);
-            let State {
-                hard_state,
-                metadata,
-                ..
-            } = state;
+            let State { hard_state, metadata, .. } = state;
             format!("{hard_state:?}, kept {metadata:?}, snapshot {snapshot:?}, {entries:?}")
         };
         let maybe = self.maybe_durable.as_ref().map(shown);
-        format!(
-            "found {}\n  expected {}\n  or {maybe:?}",
-            shown(found),
-            shown(&self.durable)
-        )
+        format!("found {}\n  expected {}\n  or {maybe:?}", shown(found), shown(&self.durable))
     }
 
     /// Writes random changes and snapshots, for a random number of steps or until a write fails.
@@ -180,16 +171,10 @@ impl Lives {
 
     fn segments(&self) -> usize {
         let lengths = self.disk.lengths();
-        lengths
-            .iter()
-            .filter(|(name, _)| name.starts_with("log-"))
-            .count()
+        lengths.iter().filter(|(name, _)| name.starts_with("log-")).count()
     }
 
-    fn write(
-        &mut self,
-        directory: &mut Directory<SimulatedDisk>,
-    ) -> Result<(), crate::disk::Failure> {
+    fn write(&mut self, directory: &mut Directory<SimulatedDisk>) -> Result<(), crate::disk::Failure> {
         let mut state = self.durable.clone();
         let mut batches: Vec<Batch> = Vec::new();
         for _ in 0..self.rng.random_range(1..4) {
@@ -241,10 +226,7 @@ impl Lives {
     }
 
     /// Begins, continues or finishes a snapshot.
-    fn step_snapshot(
-        &mut self,
-        directory: &mut Directory<SimulatedDisk>,
-    ) -> Result<(), crate::disk::Failure> {
+    fn step_snapshot(&mut self, directory: &mut Directory<SimulatedDisk>) -> Result<(), crate::disk::Failure> {
         let rng = &mut self.rng;
         let Some((_, written)) = &mut self.writing else {
             let length = rng.random_range(0..30);

@@ -14,11 +14,7 @@ use crate::disk::simulated::SimulatedDisk;
 use crate::id::Id;
 
 /// The cluster and replica that the test directories belong to.
-pub(super) const OWNER: DirectoryOwner = DirectoryOwner {
-    seed: None,
-    cluster: 0xC1,
-    replica: Id(2),
-};
+pub(super) const OWNER: DirectoryOwner = DirectoryOwner { seed: None, cluster: 0xC1, replica: Id(2) };
 
 /// A change to the hard state or the log.
 #[derive(Clone, Debug)]
@@ -56,9 +52,7 @@ impl State {
                 assert!(index >= self.snapshot_index(), "a snapshot cannot be cut");
                 self.apply(&Change::TruncateAfter(index));
             }
-            RecoveredItem::Metadata(number, bytes) => {
-                self.apply(&Change::Metadata(number, bytes.to_vec()))
-            }
+            RecoveredItem::Metadata(number, bytes) => self.apply(&Change::Metadata(number, bytes.to_vec())),
         }
     }
 

@@ -12,9 +12,8 @@ const SEEDS_FOR_MISTAKES: u64 = 400;
 
 #[test]
 fn what_was_durable_survives_every_misfortune() {
-    let seeds = std::env::var(SEEDS_VARIABLE).map_or(SEEDS, |text| {
-        text.parse().expect("a number of seeds in the variable")
-    });
+    let seeds =
+        std::env::var(SEEDS_VARIABLE).map_or(SEEDS, |text| text.parse().expect("a number of seeds in the variable"));
     let mut all = Counts::default();
     for seed in 0..seeds {
         let counts = play(seed, None).unwrap_or_else(|said| panic!("{said}"));

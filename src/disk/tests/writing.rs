@@ -73,11 +73,7 @@ fn what_was_handed_over_is_written_before_the_end() {
 fn a_snapshot_is_written_beside_batches() {
     let disk = SimulatedDisk::new(0);
     let (writer, wakes) = start(open(&disk).0);
-    let meta = SnapshotMeta {
-        index: 5,
-        term: 1,
-        extra: vec![4],
-    };
+    let meta = SnapshotMeta { index: 5, term: 1, extra: vec![4] };
     for index in 1..=10 {
         writer.submit(index, write(index));
         if index == 5 {
@@ -103,15 +99,8 @@ fn a_snapshot_that_replaces_the_log_does_so_in_the_order_of_batches() {
     for index in 1..=30 {
         writer.submit(index, write(index));
     }
-    let meta = SnapshotMeta {
-        index: 20,
-        term: 9,
-        extra: Vec::new(),
-    };
-    let mut jobs = vec![Job::InstallSnapshot(
-        meta,
-        Box::new(std::iter::once(vec![1; 10])),
-    )];
+    let meta = SnapshotMeta { index: 20, term: 9, extra: Vec::new() };
+    let mut jobs = vec![Job::InstallSnapshot(meta, Box::new(std::iter::once(vec![1; 10])))];
     jobs.extend((21..=25).flat_map(write));
     writer.submit(31, jobs);
     assert_eq!(writer.close().failure, None);
@@ -126,10 +115,7 @@ fn a_failure_is_final_and_told_in_a_line() {
     let disk = SimulatedDisk::new(0);
     let (directory, _) = open(&disk);
     // Fail the second batch's sync. The disk operations are: 1 extend the file, 2 write, 3 sync, 4 write, 5 sync.
-    disk.set_faults(Faults {
-        fail_at: Some(5),
-        ..Faults::default()
-    });
+    disk.set_faults(Faults { fail_at: Some(5), ..Faults::default() });
     let (mut writer, wakes) = start(directory);
     writer.submit(1, write(1));
     while writer.progress().durable < 1 {
@@ -146,10 +132,7 @@ fn a_failure_is_final_and_told_in_a_line() {
     writer.submit(3, write(3));
     assert_eq!(writer.newly_durable(), Err(failure.clone()));
     let message = failure.to_string();
-    assert!(
-        message.starts_with("disk/log-000000000001: cannot sync it: "),
-        "{message}"
-    );
+    assert!(message.starts_with("disk/log-000000000001: cannot sync it: "), "{message}");
     assert!(!message.contains('\n'), "{message}");
     assert_eq!(writer.close().durable, 1);
     assert_eq!(disk.calls(), calls, "nothing was tried again");
@@ -159,10 +142,7 @@ fn a_failure_is_final_and_told_in_a_line() {
 fn a_full_disk_is_a_failure() {
     let disk = SimulatedDisk::new(0);
     let (directory, _) = open(&disk);
-    disk.set_faults(Faults {
-        capacity_bytes: Some(2_500),
-        ..Faults::default()
-    });
+    disk.set_faults(Faults { capacity_bytes: Some(2_500), ..Faults::default() });
     let (writer, wakes) = start(directory);
     writer.submit(1, write(1));
     while writer.progress().durable < 1 {
@@ -198,11 +178,7 @@ fn a_segment_may_be_as_long_as_anybody_wants() {
 
 /// A batch that takes up a sixteenth of the writer's queue. It is too large to share a sync with another batch.
 fn large() -> Job {
-    Job::Write(batch(&[Change::Entry(
-        1,
-        1,
-        vec![0; MAX_WAITING_BYTES / 16],
-    )]))
+    Job::Write(batch(&[Change::Entry(1, 1, vec![0; MAX_WAITING_BYTES / 16])]))
 }
 
 /// Starts a writer that pauses after each sync. Also returns two channels: the first reports each pause, and the second
@@ -236,10 +212,7 @@ fn a_full_queue_blocks_until_the_disk_continues_or_fails() {
         let (writer, wakes, go) = start_stepwise(&disk);
         writer.submit(1, write(1));
         wakes.recv_timeout(TIMEOUT).expect("the first sync");
-        disk.set_faults(Faults {
-            fail_at,
-            ..Faults::default()
-        });
+        disk.set_faults(Faults { fail_at, ..Faults::default() });
         writer.submit(2, (0..count).map(|_| large()).collect());
         let (submitted, returned) = mpsc::channel();
         std::thread::spawn(move || {
@@ -259,10 +232,7 @@ fn a_snapshot_is_finished_while_batches_never_stop_coming() {
     let disk = SimulatedDisk::new(0);
     let (writer, wakes) = start(open(&disk).0);
     writer.submit(1, write(1));
-    let meta = SnapshotMeta {
-        index: 1,
-        ..SnapshotMeta::default()
-    };
+    let meta = SnapshotMeta { index: 1, ..SnapshotMeta::default() };
     let pieces: Vec<_> = (0..80).map(|number| vec![number; 100_000]).collect();
     writer.compact(meta, Box::new(pieces.into_iter()));
     let mut last = 1;
@@ -282,22 +252,12 @@ fn a_snapshot_is_finished_while_batches_never_stop_coming() {
 #[test]
 fn a_waiting_replacement_does_not_cancel_a_newer_snapshot() {
     let (writer, wakes, go) = start_stepwise(&SimulatedDisk::new(0));
-    let through = |index| SnapshotMeta {
-        index,
-        term: 1,
-        extra: Vec::new(),
-    };
+    let through = |index| SnapshotMeta { index, term: 1, extra: Vec::new() };
     let pieces = || Box::new(std::iter::once(vec![1; 10]));
     writer.submit(1, write(1));
     wakes.recv_timeout(TIMEOUT).expect("the first sync");
     writer.submit(2, write(2));
-    writer.submit(
-        3,
-        vec![
-            Job::InstallSnapshot(through(20), pieces()),
-            Job::Write(entry(21)),
-        ],
-    );
+    writer.submit(3, vec![Job::InstallSnapshot(through(20), pieces()), Job::Write(entry(21))]);
     writer.compact(through(21), pieces());
     drop(go);
     while writer.progress().is_compacting {

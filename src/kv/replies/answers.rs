@@ -138,21 +138,11 @@ impl Replies {
     /// - that entry is not on this replica's disk yet,
     /// - an uncommitted `TakeOver` names another replica, or
     /// - this replica is a follower and may have answered before a restart. The leader will then answer instead.
-    fn must_delay_answer(
-        &self,
-        log: &Log<Command>,
-        (index, item): (Index, &TrackedPut),
-        since: Index,
-    ) -> bool {
-        let own = Assignment {
-            answerer: self.own,
-            since,
-        };
-        let is_due = item.assignment_as_of(log.commit_index()) == own
-            && index > self.reported_settled
-            && !item.is_answered;
-        let is_safe =
-            since <= log.durable_index() && (since > self.own_forgotten || self.is_leader);
+    fn must_delay_answer(&self, log: &Log<Command>, (index, item): (Index, &TrackedPut), since: Index) -> bool {
+        let own = Assignment { answerer: self.own, since };
+        let is_due =
+            item.assignment_as_of(log.commit_index()) == own && index > self.reported_settled && !item.is_answered;
+        let is_safe = since <= log.durable_index() && (since > self.own_forgotten || self.is_leader);
         is_due && !is_safe || self.is_contested(item, since, log.commit_index())
     }
 
@@ -163,24 +153,17 @@ impl Replies {
     /// `x = 2` is another replica's job.
     fn is_superseded(&self, index: Index, put: &Put, commit: Index) -> bool {
         let later = self.ledger.of_key(&put.key).rev();
-        later
-            .take_while(|(put_index, _)| *put_index > index)
-            .filter(|(put_index, _)| *put_index <= commit)
-            .any(|(_, item)| {
+        later.take_while(|(put_index, _)| *put_index > index).filter(|(put_index, _)| *put_index <= commit).any(
+            |(_, item)| {
                 let is_own = item.assignment_as_of(commit).answerer == self.own;
                 item.put.client == put.client && (!is_own || item.is_answered)
-            })
+            },
+        )
     }
 
     /// Whether replica `from` may still have puts to answer. Log entries assign each put to the replica that must
     /// answer it; only assignments at indices in `(after, through]` are considered.
-    fn owes_answers(
-        &self,
-        consensus: &Consensus<Command>,
-        from: Id,
-        after: Index,
-        through: Index,
-    ) -> bool {
+    fn owes_answers(&self, consensus: &Consensus<Command>, from: Id, after: Index, through: Index) -> bool {
         let mut open = self.ledger.unsettled_through(consensus.log().last_index());
         open.any(|(_, item)| {
             let Assignment { answerer, since } = item.assignment();
@@ -232,15 +215,9 @@ impl Replies {
     ///
     /// Returns `None` if all puts are answered, or if the leader has never heard from that replica. The caller may then
     /// choose any replica.
-    pub(in crate::kv) fn answerer(
-        &self,
-        consensus: &Consensus<Command>,
-        routes: &Routes,
-    ) -> Option<Id> {
+    pub(in crate::kv) fn answerer(&self, consensus: &Consensus<Command>, routes: &Routes) -> Option<Id> {
         let last = self.ledger.last_unsettled()?.assignment().answerer;
-        let is_missing = routes
-            .silence(consensus, last)
-            .is_some_and(|it| it.is_missing);
+        let is_missing = routes.silence(consensus, last).is_some_and(|it| it.is_missing);
         (!is_missing).then_some(last)
     }
 
@@ -257,15 +234,10 @@ impl Replies {
 
     /// Updates the table of unanswered puts to match the log. After a truncation, pass the last surviving index as
     /// `truncated_after`.
-    pub(in crate::kv) fn sync_with_log(
-        &mut self,
-        consensus: &Consensus<Command>,
-        truncated_after: Option<Index>,
-    ) {
+    pub(in crate::kv) fn sync_with_log(&mut self, consensus: &Consensus<Command>, truncated_after: Option<Index>) {
         self.is_leader = consensus.is_leader();
         // Entries that replace truncated ones are new, so this replica cannot have answered them before its restart.
-        self.own_forgotten =
-            truncated_after.map_or(self.own_forgotten, |kept| self.own_forgotten.min(kept));
+        self.own_forgotten = truncated_after.map_or(self.own_forgotten, |kept| self.own_forgotten.min(kept));
         self.ledger.sync_with_log(consensus.log(), truncated_after);
         self.settle(consensus.is_leader());
     }
@@ -280,9 +252,7 @@ impl Replies {
     /// Records what a peer reports: how far it has applied the log, and which puts it knows to be answered.
     pub(in crate::kv) fn receive_report(&mut self, from: Id, report: AnswerReport) {
         if report.settled > report.applied {
-            return error!(
-                "ignoring {from}, which takes for settled what it has not applied: {report:?}"
-            );
+            return error!("ignoring {from}, which takes for settled what it has not applied: {report:?}");
         }
         let applied = self.applied.entry(from).or_default();
         self.needs_settling |= report.applied > *applied || report.settled > self.reported_settled;
@@ -302,11 +272,7 @@ impl Replies {
         AnswerReport {
             applied,
             settled: self.settled_through(),
-            forgotten: if has_passed {
-                Index::ZERO
-            } else {
-                self.own_forgotten
-            },
+            forgotten: if has_passed { Index::ZERO } else { self.own_forgotten },
         }
     }
 
@@ -333,10 +299,7 @@ impl Replies {
         self.applied.insert(self.own, index);
         self.needs_settling = true;
         let commit = log.commit_index();
-        let own = Assignment {
-            answerer: self.own,
-            since: index,
-        };
+        let own = Assignment { answerer: self.own, since: index };
         let is_due = |&(put_index, item): &(Index, &TrackedPut)| {
             let is_open = put_index > self.reported_settled && !item.is_answered;
             is_open && item.assignment_as_of(commit) == own
@@ -345,10 +308,7 @@ impl Replies {
             None => Vec::new(),
             Some(Command::Put(_)) => {
                 let item = self.ledger.get(index).map(|item| (index, item));
-                item.filter(is_due)
-                    .map(|(put_index, _)| put_index)
-                    .into_iter()
-                    .collect()
+                item.filter(is_due).map(|(put_index, _)| put_index).into_iter().collect()
             }
             Some(Command::TakeOver(_)) => {
                 let due = self.ledger.unsettled_through(index).filter(is_due);
@@ -455,8 +415,7 @@ impl Replies {
                 continue;
             };
             let is_gone = take_over_timeout(silence, timing).is_some_and(|timeout| time >= timeout);
-            let is_too_long =
-                time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
+            let is_too_long = time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
                 // Replica `from` seems dead. Take over only the current term's puts. `from` has probably answered those
@@ -480,10 +439,7 @@ impl Replies {
         options: &Options,
     ) -> Option<Time> {
         let timing = &options.timing;
-        let answerers = self
-            .ledger
-            .answerers()
-            .filter(|&answerer| answerer != self.own);
+        let answerers = self.ledger.answerers().filter(|&answerer| answerer != self.own);
         let deadlines = answerers.filter_map(|answerer| {
             let silence = routes.silence(consensus, answerer)?;
             let since = silence.since?;

@@ -99,10 +99,7 @@ impl Ledger {
     }
 
     /// The puts up to `index` that may not have been answered yet, in the order of the log.
-    pub(super) fn unsettled_through(
-        &self,
-        index: Index,
-    ) -> impl Iterator<Item = (Index, &TrackedPut)> {
+    pub(super) fn unsettled_through(&self, index: Index) -> impl Iterator<Item = (Index, &TrackedPut)> {
         self.items
             .iter()
             .take_while(move |(at, _)| *at <= index)
@@ -127,10 +124,7 @@ impl Ledger {
     }
 
     /// Iterates over the puts that write `key`, in log order.
-    pub(super) fn of_key(
-        &self,
-        key: &str,
-    ) -> impl DoubleEndedIterator<Item = (Index, &TrackedPut)> {
+    pub(super) fn of_key(&self, key: &str) -> impl DoubleEndedIterator<Item = (Index, &TrackedPut)> {
         let wanted = hash(0, key);
         let hashes = self.key_hashes.iter().enumerate();
         hashes
@@ -141,8 +135,7 @@ impl Ledger {
 
     /// Whether `client` has sent a put for `key` that may still be unanswered.
     pub(super) fn has_unsettled(&self, client: Id, key: &str) -> bool {
-        self.unsettled_by_client_key
-            .contains_key(&client_key_hash(client, hash(0, key)))
+        self.unsettled_by_client_key.contains_key(&client_key_hash(client, hash(0, key)))
     }
 
     /// Brings the table up to date with the log: drops truncated entries, and adds new ones.
@@ -176,44 +169,26 @@ impl Ledger {
             let (answerer, client) = (item.assignment().answerer, item.put.client);
             self.decrement_unsettled(answerer, client, self.key_hashes[position]);
         }
-        while self
-            .items
-            .pop_front_if(|(_, item)| item.is_settled)
-            .is_some()
-        {
+        while self.items.pop_front_if(|(_, item)| item.is_settled).is_some() {
             self.key_hashes.pop_front();
         }
     }
 
     fn add(&mut self, index: Index, put: &Arc<Put>) {
-        let first = Assignment {
-            answerer: put.answerer,
-            since: index,
-        };
+        let first = Assignment { answerer: put.answerer, since: index };
         add_one(&mut self.answerers, first.answerer);
         let key = hash(0, &put.key);
         self.key_hashes.push_back(key);
-        *self
-            .unsettled_by_client_key
-            .entry(client_key_hash(put.client, key))
-            .or_default() += 1;
-        let item = TrackedPut {
-            put: Arc::clone(put),
-            first,
-            taken_over: Vec::new(),
-            is_answered: false,
-            is_settled: false,
-        };
+        *self.unsettled_by_client_key.entry(client_key_hash(put.client, key)).or_default() += 1;
+        let item =
+            TrackedPut { put: Arc::clone(put), first, taken_over: Vec::new(), is_answered: false, is_settled: false };
         self.items.push_back((index, item));
     }
 
     /// Decrements the counts of unanswered puts, after a put was answered or truncated from the log.
     fn decrement_unsettled(&mut self, answerer: Id, client: Id, key: u64) {
         take_one(&mut self.answerers, answerer);
-        if let Entry::Occupied(mut open) = self
-            .unsettled_by_client_key
-            .entry(client_key_hash(client, key))
-        {
+        if let Entry::Occupied(mut open) = self.unsettled_by_client_key.entry(client_key_hash(client, key)) {
             *open.get_mut() -= 1;
             if *open.get() == 0 {
                 open.remove();
@@ -226,10 +201,7 @@ impl Ledger {
         for (_, item) in self.items.iter_mut().filter(|(_, item)| !item.is_settled) {
             let assignment = item.assignment();
             if assignment.answerer == from && assignment.since > after {
-                item.taken_over.push(Assignment {
-                    answerer: by,
-                    since,
-                });
+                item.taken_over.push(Assignment { answerer: by, since });
                 move_one(&mut self.answerers, from, by);
             }
         }
@@ -245,18 +217,14 @@ impl Ledger {
         }
         for (_, item) in self.items.iter_mut().filter(|(_, item)| !item.is_settled) {
             let before = item.assignment().answerer;
-            item.taken_over
-                .retain(|assignment| assignment.since <= kept);
+            item.taken_over.retain(|assignment| assignment.since <= kept);
             move_one(&mut self.answerers, before, item.assignment().answerer);
         }
     }
 
     /// Empties the table, because a snapshot has replaced the log up to and including `base`.
     pub(super) fn reset_to_snapshot(&mut self, base: Index) {
-        *self = Ledger {
-            seen: base,
-            ..Ledger::default()
-        };
+        *self = Ledger { seen: base, ..Ledger::default() };
     }
 
     /// Hashes the table for the model checker.
@@ -316,20 +284,12 @@ mod tests {
         let (mut open, mut answerers) = (BTreeMap::new(), BTreeMap::new());
         for (_, item) in ledger.items.iter().filter(|(_, item)| !item.is_settled) {
             let key = hash(0, &item.put.key);
-            *open
-                .entry(client_key_hash(item.put.client, key))
-                .or_insert(0) += 1;
+            *open.entry(client_key_hash(item.put.client, key)).or_insert(0) += 1;
             *answerers.entry(item.assignment().answerer).or_insert(0) += 1;
         }
-        let counted = ledger
-            .unsettled_by_client_key
-            .iter()
-            .map(|(own, count)| (*own, *count));
+        let counted = ledger.unsettled_by_client_key.iter().map(|(own, count)| (*own, *count));
         assert_eq!(counted.collect::<BTreeMap<_, _>>(), open);
-        assert_eq!(
-            ledger.answerers.iter().copied().collect::<BTreeMap<_, _>>(),
-            answerers
-        );
+        assert_eq!(ledger.answerers.iter().copied().collect::<BTreeMap<_, _>>(), answerers);
         assert_eq!(ledger.key_hashes.len(), ledger.items.len());
     }
 

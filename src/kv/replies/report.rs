@@ -22,11 +22,7 @@ pub struct AnswerReport {
 
 impl fmt::Debug for AnswerReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let AnswerReport {
-            applied,
-            settled,
-            forgotten,
-        } = self;
+        let AnswerReport { applied, settled, forgotten } = self;
         let mut note = f.debug_struct("AnswerReport");
         note.field("applied", applied).field("settled", settled);
         if *forgotten > Index::ZERO {

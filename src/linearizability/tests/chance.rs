@@ -15,10 +15,7 @@ fn has_an_order<'a>(
     hopeless: &mut HashSet<(u32, &'a str)>,
 ) -> bool {
     let rest = || (0..operations.len()).filter(|index| placed >> index & 1 == 0);
-    let Some(first_end) = rest()
-        .filter_map(|index| operations[index].returned_ns)
-        .min()
-    else {
+    let Some(first_end) = rest().filter_map(|index| operations[index].returned_ns).min() else {
         return true;
     };
     if !hopeless.insert((placed, value)) {
@@ -35,10 +32,8 @@ fn has_an_order<'a>(
 
 /// Checks linearizability by trying all orders. Supports at most 32 operations.
 fn brute_force(operations: &[Operation]) -> bool {
-    let relevant: Vec<&Operation> = operations
-        .iter()
-        .filter(|o| o.kind == Kind::Put || o.returned_ns.is_some())
-        .collect();
+    let relevant: Vec<&Operation> =
+        operations.iter().filter(|o| o.kind == Kind::Put || o.returned_ns.is_some()).collect();
     has_an_order(&relevant, 0, "", &mut HashSet::new())
 }
 
@@ -63,9 +58,8 @@ prop_compose! {
 }
 
 fn any_history() -> impl Strategy<Value = Vec<Operation>> {
-    (2..=5_usize, 4..60_u64).prop_flat_map(|(values, instants)| {
-        prop::collection::vec(any_operation(values, instants), 1..17)
-    })
+    (2..=5_usize, 4..60_u64)
+        .prop_flat_map(|(values, instants)| prop::collection::vec(any_operation(values, instants), 1..17))
 }
 
 /// Generates a history that is linearizable or nearly so: it starts from a linearizable history, and sometimes
@@ -73,8 +67,7 @@ fn any_history() -> impl Strategy<Value = Vec<Operation>> {
 fn likely_history() -> impl Strategy<Value = Vec<Operation>> {
     let falsified = prop::option::of((any::<prop::sample::Index>(), 0..5_usize));
     (any_history(), falsified).prop_map(|(mut operations, falsified)| {
-        operations
-            .sort_by_key(|o| o.invoked_ns + o.returned_ns.map_or(3, |end| end - o.invoked_ns) / 2);
+        operations.sort_by_key(|o| o.invoked_ns + o.returned_ns.map_or(3, |end| end - o.invoked_ns) / 2);
         let mut value: Arc<str> = "".into();
         for operation in &mut operations {
             match operation.kind {

@@ -12,12 +12,7 @@ impl<C: Command> RaftChecker<C> {
     }
 
     fn configuration_at(&self, index: Index) -> Option<&Configuration> {
-        self.configuration_in(
-            *self
-                .configuration_indices
-                .iter()
-                .rfind(|at| **at <= index)?,
-        )
+        self.configuration_in(*self.configuration_indices.iter().rfind(|at| **at <= index)?)
     }
 
     fn configuration_in(&self, index: Index) -> Option<&Configuration> {
@@ -29,23 +24,15 @@ impl<C: Command> RaftChecker<C> {
 
     /// Checks that the membership changes committed after the index `checked` are valid. Also checks that `replica`
     /// agrees with the cluster on the membership as of the replica's commit index.
-    pub(super) fn check_configurations(
-        &mut self,
-        replica: &Consensus<C>,
-        checked: Index,
-    ) -> CheckResult {
+    pub(super) fn check_configurations(&mut self, replica: &Consensus<C>, checked: Index) -> CheckResult {
         for index in (checked.next().0..=self.committed().0).map(Index) {
             if let Some(next) = self.configuration_in(index) {
-                self.configuration()
-                    .map_or(Ok(()), |before| check_change(before, next))?;
+                self.configuration().map_or(Ok(()), |before| check_change(before, next))?;
                 self.configuration_indices.push(index);
             }
         }
         let (id, commit) = (replica.members().own_id(), replica.log().commit_index());
-        let (own, expected) = (
-            replica.log().configuration_at(commit),
-            self.configuration_at(commit),
-        );
+        let (own, expected) = (replica.log().configuration_at(commit), self.configuration_at(commit));
         if own != expected {
             return broken(
                 "all have the same configuration",
@@ -60,8 +47,7 @@ impl<C: Command> RaftChecker<C> {
         let id = replica.members().own_id();
         // A replica with a wiped disk counts as holding the entry, because it may have stored and acknowledged the
         // entry before the wipe.
-        let holds =
-            |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_lost_state;
+        let holds = |id: Id| !self.disks.lacks(id, at) || self.replicas[usize::from(id.0)].has_lost_state;
         let suffice = |members: &Members| members.is_quorum(holds);
         // The leader may have changed the membership since it committed the entry. So accept a quorum of the current
         // members, or a quorum of the members as of the entry's index.
@@ -73,10 +59,7 @@ impl<C: Command> RaftChecker<C> {
         let holders = voters.iter().filter(|id| holds(**id)).count();
         broken(
             "a quorum holds what is committed",
-            format!(
-                "{id} commits {at}, which is on the disks of {holders} of {} voters",
-                voters.len()
-            ),
+            format!("{id} commits {at}, which is on the disks of {holders} of {} voters", voters.len()),
         )
     }
 }
@@ -84,22 +67,11 @@ impl<C: Command> RaftChecker<C> {
 fn check_change(before: &Configuration, next: &Configuration) -> CheckResult {
     let returns = |id: &Id| before.removed.contains(id) && next.seats.contains_key(id);
     if let Some(id) = before.ids().find(|id| returns(id) || !next.has_used(*id)) {
-        return broken(
-            "a removed ID never returns",
-            format!("{id} is a member again, or free for one, in: {next}"),
-        );
+        return broken("a removed ID never returns", format!("{id} is a member again, or free for one, in: {next}"));
     }
     let votes = |it: &Configuration, id| it.voters().any(|voter| voter == id);
-    if next
-        .ids()
-        .filter(|id| votes(before, *id) != votes(next, *id))
-        .count()
-        > 1
-    {
-        return broken(
-            "one voter changes at a time",
-            format!("({before}) is followed by ({next})"),
-        );
+    if next.ids().filter(|id| votes(before, *id) != votes(next, *id)).count() > 1 {
+        return broken("one voter changes at a time", format!("({before}) is followed by ({next})"));
     }
     Ok(())
 }

@@ -25,10 +25,7 @@ pub(super) struct Disks<C>(Vec<Disk<C>>);
 
 impl<C> Default for Disk<C> {
     fn default() -> Self {
-        Disk {
-            image: StorageImage::default(),
-            votes: BTreeMap::new(),
-        }
+        Disk { image: StorageImage::default(), votes: BTreeMap::new() }
     }
 }
 
@@ -72,16 +69,12 @@ impl<C: Command> Disks<C> {
         let now = (restored.hard_state.term, restored.hard_state.voted_for);
         disk.image = image;
         match kept {
-            Some((term, vote))
-                if now.0 < term || now.0 == term && vote.is_some() && vote != now.1 =>
-            {
-                broken(
-                    "what is durable is there after a crash",
-                    format!(
-                        "{id} had {term} and a vote for {vote:?} on its disk, and starts again with {now:?}; its log went through {before}"
-                    ),
-                )
-            }
+            Some((term, vote)) if now.0 < term || now.0 == term && vote.is_some() && vote != now.1 => broken(
+                "what is durable is there after a crash",
+                format!(
+                    "{id} had {term} and a vote for {vote:?} on its disk, and starts again with {now:?}; its log went through {before}"
+                ),
+            ),
             _ => Ok(()),
         }
     }
@@ -93,12 +86,7 @@ impl<C: Command> Disks<C> {
     }
 
     /// If a message casts a vote or acknowledges entries, checks that the vote or the entries are on the sender's disk.
-    pub(super) fn check_claims(
-        &mut self,
-        sender: &Consensus<C>,
-        to: Id,
-        message: &Message<C>,
-    ) -> CheckResult {
+    pub(super) fn check_claims(&mut self, sender: &Consensus<C>, to: Id, message: &Message<C>) -> CheckResult {
         let id = sender.members().own_id();
         let Some(disk) = self.0.get_mut(usize::from(id.0)) else {
             return Ok(());
@@ -145,15 +133,10 @@ impl<C: Command> Disk<C> {
     fn check_vote(&mut self, id: Id, term: Term, vote: Id) -> CheckResult {
         let first = *self.votes.entry(term).or_insert(vote);
         if first != vote {
-            return broken(
-                "one vote a term",
-                format!("{id} has voted for {first} in term {term}, and now for {vote}"),
-            );
+            return broken("one vote a term", format!("{id} has voted for {first} in term {term}, and now for {vote}"));
         }
-        let knows = self
-            .image
-            .hard_state()
-            .is_some_and(|it| it.term > term || it.term == term && it.voted_for == Some(vote));
+        let knows =
+            self.image.hard_state().is_some_and(|it| it.term > term || it.term == term && it.voted_for == Some(vote));
         match knows {
             true => Ok(()),
             false => broken(

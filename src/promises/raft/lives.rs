@@ -14,10 +14,7 @@ impl<C: Command> RaftChecker<C> {
     ///
     /// For the same reasons as [`new`](Self::new).
     pub fn with_disks(replicas: usize) -> RaftChecker<C> {
-        RaftChecker {
-            disks: Disks::empty(replicas),
-            ..RaftChecker::new(replicas)
-        }
+        RaftChecker { disks: Disks::empty(replicas), ..RaftChecker::new(replicas) }
     }
 
     /// Records that a write of replica `id` is durable, whether or not the disk has notified the replica yet.
@@ -54,10 +51,7 @@ impl<C: Command> RaftChecker<C> {
 
     /// Records that a replica has restarted without its stored state.
     pub fn note_state_lost(&mut self, id: Id) {
-        self.replicas[usize::from(id.0)] = ReplicaState {
-            has_lost_state: true,
-            ..ReplicaState::default()
-        };
+        self.replicas[usize::from(id.0)] = ReplicaState { has_lost_state: true, ..ReplicaState::default() };
         let nothing = self.disks.restarted(id, None);
         nothing.expect("nothing is kept");
     }

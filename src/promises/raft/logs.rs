@@ -24,10 +24,7 @@ struct Seen<C> {
 
 impl<C> Default for Entries<C> {
     fn default() -> Self {
-        Entries {
-            seen: Vec::new(),
-            last_prefix_id: 0,
-        }
+        Entries { seen: Vec::new(), last_prefix_id: 0 }
     }
 }
 
@@ -48,11 +45,7 @@ impl<C: Command> Entries<C> {
             return (seen.before == before && seen.entry == *entry).then_some(seen.prefix_id);
         }
         self.last_prefix_id += 1;
-        here.push(Seen {
-            entry: entry.clone(),
-            before,
-            prefix_id: self.last_prefix_id,
-        });
+        here.push(Seen { entry: entry.clone(), before, prefix_id: self.last_prefix_id });
         Some(self.last_prefix_id)
     }
 
@@ -99,11 +92,7 @@ impl Mirror {
     /// # Errors
     ///
     /// The index and term of the first entry that violates Raft's Log Matching property.
-    pub(super) fn update<C: Command>(
-        &mut self,
-        log: &Log<C>,
-        entries: &mut Entries<C>,
-    ) -> Result<(), LogId> {
+    pub(super) fn update<C: Command>(&mut self, log: &Log<C>, entries: &mut Entries<C>) -> Result<(), LogId> {
         let length = log.last_index();
         self.0.truncate(length.0 as usize);
         let base = log.base().index;
@@ -137,10 +126,7 @@ mod tests {
     use crate::kv::{Command, Put};
 
     fn noop(term: u64) -> Entry<Command> {
-        Entry {
-            term: Term(term),
-            payload: Payload::Noop,
-        }
+        Entry { term: Term(term), payload: Payload::Noop }
     }
 
     fn put(term: u64, value: &str) -> Entry<Command> {

@@ -20,9 +20,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use crate::consensus::{
-    Body, Command, Consensus, Entry, Index, LogId, Message, RoleName, Term, Time,
-};
+use crate::consensus::{Body, Command, Consensus, Entry, Index, LogId, Message, RoleName, Term, Time};
 use crate::id::Id;
 
 pub(super) use broken::broken;
@@ -167,12 +165,7 @@ impl<C: Command> RaftChecker<C> {
     /// # Errors
     ///
     /// If the message claims something that is not true.
-    pub fn check_message(
-        &mut self,
-        sender: &Consensus<C>,
-        to: Id,
-        message: &Message<C>,
-    ) -> CheckResult {
+    pub fn check_message(&mut self, sender: &Consensus<C>, to: Id, message: &Message<C>) -> CheckResult {
         let [before, _] = self.known(sender).step_times;
         check_leader_stickiness(sender, before, to, message)?;
         self.disks.check_claims(sender, to, message)
@@ -184,25 +177,17 @@ impl<C: Command> RaftChecker<C> {
 
     /// Checks that a replica votes at most once in a term, and that its term never decreases.
     fn check_vote(&mut self, replica: &Consensus<C>) -> CheckResult {
-        let (id, term, vote) = (
-            replica.members().own_id(),
-            replica.term(),
-            replica.voted_for(),
-        );
+        let (id, term, vote) = (replica.members().own_id(), replica.term(), replica.voted_for());
         let known = self.known(replica);
         let (before, voted) = (known.term, known.vote);
         (known.term, known.vote) = (term, vote);
         if term < before {
-            return broken(
-                "terms rise",
-                format!("{id} went from term {before} back to {term}"),
-            );
+            return broken("terms rise", format!("{id} went from term {before} back to {term}"));
         }
         match voted {
-            Some(other) if term == before && vote != voted => broken(
-                "one vote a term",
-                format!("{id} has voted for {other} in term {term}, and then for {vote:?}"),
-            ),
+            Some(other) if term == before && vote != voted => {
+                broken("one vote a term", format!("{id} has voted for {other} in term {term}, and then for {vote:?}"))
+            }
             _ => Ok(()),
         }
     }
@@ -219,10 +204,7 @@ impl<C: Command> RaftChecker<C> {
         let known = &mut self.replicas[usize::from(replica.members().own_id().0)];
         let followed = known.mirror.update(replica.log(), &mut self.entries);
         followed.or_else(|id| {
-            let what = format!(
-                "{}'s log differs from another's at or before {id}",
-                replica.members().own_id()
-            );
+            let what = format!("{}'s log differs from another's at or before {id}", replica.members().own_id());
             broken("log matching", what)
         })
     }
@@ -231,8 +213,7 @@ impl<C: Command> RaftChecker<C> {
     fn check_installed(&mut self, replica: &Consensus<C>) -> CheckResult {
         let (id, base) = (replica.members().own_id(), replica.log().base());
         let covered = self.committed.get(..base.index.0 as usize);
-        let Some(covered) = covered.filter(|it| it.last().map(|last| last.0) == Some(base.term))
-        else {
+        let Some(covered) = covered.filter(|it| it.last().map(|last| last.0) == Some(base.term)) else {
             return broken(
                 "a snapshot covers what is committed",
                 format!("{id} has installed one through {base}, which is not committed"),
@@ -264,10 +245,7 @@ impl<C: Command> RaftChecker<C> {
         }
         let other = *self.leaders.entry(term).or_insert(id);
         if other != id {
-            return broken(
-                "election safety",
-                format!("{other} and {id} both lead term {term}"),
-            );
+            return broken("election safety", format!("{other} and {id} both lead term {term}"));
         }
         let committed = self.committed.last().copied();
         let through = Index(self.committed.len() as u64);
@@ -275,9 +253,7 @@ impl<C: Command> RaftChecker<C> {
         if lacking && term > self.last_commit_term {
             return broken(
                 "leader completeness",
-                format!(
-                    "leader {id} of term {term} lacks what is committed through index {through}"
-                ),
+                format!("leader {id} of term {term} lacks what is committed through index {through}"),
             );
         }
         Ok(())
@@ -325,10 +301,7 @@ impl<C: Command> RaftChecker<C> {
             return Ok(());
         }
         known.commit = commit;
-        let own = known
-            .mirror
-            .at(commit)
-            .expect("what is committed is in the log");
+        let own = known.mirror.at(commit).expect("what is committed is in the log");
         let through = Index(self.committed.len() as u64);
         // The entries that this replica commits must match those that any replica committed before. Compare the two
         // sequences up to the end of the shorter one.
@@ -349,15 +322,9 @@ impl<C: Command> RaftChecker<C> {
                 ),
             );
         }
-        let at = LogId {
-            term: own.0,
-            index: commit,
-        };
+        let at = LogId { term: own.0, index: commit };
         for index in (through.next().0..=commit.0).map(Index) {
-            let entry = known
-                .mirror
-                .at(index)
-                .expect("what is committed is in the log");
+            let entry = known.mirror.at(index).expect("what is committed is in the log");
             self.committed.push(entry);
         }
         // The lease check needs the latest term with a committed entry. Update it for followers too, because the last
@@ -399,9 +366,7 @@ impl<C: Command> RaftChecker<C> {
             Some(leader) => format!("{leader}, the leader of term {term},"),
             None => format!("a leader of term {term}"),
         };
-        let command = self
-            .committed_entry(through)
-            .and_then(|entry| entry.command());
+        let command = self.committed_entry(through).and_then(|entry| entry.command());
         match command.and_then(self.name) {
             Some(name) => format!("{leader} has committed {name} at index {through}"),
             None => format!("{leader} has committed through index {through}"),
@@ -454,10 +419,7 @@ fn check_leader_stickiness<C: Command>(
     match &message.body {
         Body::PreVoteResponse(response) if response.granted && is_loyal => broken(
             "no pre-vote against a leader that is heard",
-            format!(
-                "{} is for {candidate}, having heard the leader {heard_ago:?} ago",
-                sender.members().own_id()
-            ),
+            format!("{} is for {candidate}, having heard the leader {heard_ago:?} ago", sender.members().own_id()),
         ),
         _ => Ok(()),
     }

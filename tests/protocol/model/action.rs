@@ -75,10 +75,7 @@ impl fmt::Display for Action {
             Action::Wipe(id) => write!(f, "{id} starts again without its memory"),
             Action::Sync(id) => write!(f, "the disk of {id} has stored everything"),
             Action::Crash(id, parts) => {
-                write!(
-                    f,
-                    "{id} crashes and starts again, with {parts} of its last parts stored"
-                )
+                write!(f, "{id} crashes and starts again, with {parts} of its last parts stored")
             }
         }
     }

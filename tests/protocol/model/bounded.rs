@@ -147,11 +147,7 @@ impl BoundedModel {
         if state.counts.elections >= self.max_elections {
             return;
         }
-        for &id in self
-            .candidates
-            .iter()
-            .filter(|id| !state.is_disconnected(**id))
-        {
+        for &id in self.candidates.iter().filter(|id| !state.is_disconnected(**id)) {
             let possible = self.electorates.iter();
             let possible = possible.filter(|voters| state.may_be_elected(id, voters));
             actions.extend(possible.map(|voters| Action::Elect(id, voters.clone())));
@@ -162,10 +158,7 @@ impl BoundedModel {
         let leave = self.may_disconnect.iter();
         let leave = leave.filter(|id| !state.counts.ever_disconnected.contains(id));
         actions.extend(leave.copied().map(Action::Disconnect));
-        let come_back = self
-            .may_reconnect
-            .iter()
-            .filter(|id| state.is_disconnected(**id));
+        let come_back = self.may_reconnect.iter().filter(|id| state.is_disconnected(**id));
         actions.extend(come_back.copied().map(Action::Reconnect));
         if state.counts.wipes < self.max_wipes {
             actions.extend(self.may_wipe.iter().copied().map(Action::Wipe));
@@ -200,11 +193,7 @@ impl Model for BoundedModel {
         }
         let in_flight: Vec<&Arc<Envelope>> = state.in_flight().collect();
         if in_flight.len() > self.max_in_flight {
-            actions.extend(
-                losses(&in_flight, self.max_in_flight)
-                    .into_iter()
-                    .map(Action::Lose),
-            );
+            actions.extend(losses(&in_flight, self.max_in_flight).into_iter().map(Action::Lose));
             return;
         }
         actions.extend(state.in_flight().cloned().map(Action::Deliver));
@@ -234,9 +223,7 @@ impl Model for BoundedModel {
 
     fn within_boundary(&self, state: &State) -> bool {
         let mut views = state.views();
-        views.all(|view| {
-            view.term() <= Term(self.max_term) && view.last().index.0 <= self.max_entries as u64
-        })
+        views.all(|view| view.term() <= Term(self.max_term) && view.last().index.0 <= self.max_entries as u64)
     }
 }
 
@@ -252,9 +239,7 @@ fn losses(in_flight: &[&Arc<Envelope>], kept: usize) -> Vec<Vec<Arc<Envelope>>> 
     }
     if in_flight.len() > kept {
         let mut without = losses(rest, kept);
-        without
-            .iter_mut()
-            .for_each(|lost| lost.push(Arc::clone(first)));
+        without.iter_mut().for_each(|lost| lost.push(Arc::clone(first)));
         all.extend(without);
     }
     all

@@ -29,9 +29,7 @@ fn voting() -> BoundedModel {
         active: vec![Id(0), Id(1), Id(2)],
         may_crash: vec![Id(0), Id(1), Id(2)],
         max_crashes: 1,
-        ..BoundedModel::from(vec![
-            with_leader(&with_disks(coarse()), false).with_slow_disks(&[0, 1, 2]),
-        ])
+        ..BoundedModel::from(vec![with_leader(&with_disks(coarse()), false).with_slow_disks(&[0, 1, 2])])
     }
 }
 
@@ -55,9 +53,7 @@ fn leading(mistake: Option<Mistake>) -> BoundedModel {
         max_puts: 1,
         may_crash: vec![Id(0)],
         max_crashes: 1,
-        ..BoundedModel::from(vec![
-            with_leader(&options_with(coarse(), mistake), false).with_slow_disks(&[0]),
-        ])
+        ..BoundedModel::from(vec![with_leader(&options_with(coarse(), mistake), false).with_slow_disks(&[0])])
     }
 }
 
@@ -78,12 +74,7 @@ fn following() -> BoundedModel {
 fn leasing(mistake: Option<Mistake>) -> BoundedModel {
     let options = options_with(leased(), mistake);
     BoundedModel {
-        must_happen: vec![
-            Event::Read,
-            Event::ReadFromDeposed,
-            Event::LeaderRestarted,
-            Event::Elected,
-        ],
+        must_happen: vec![Event::Read, Event::ReadFromDeposed, Event::LeaderRestarted, Event::Elected],
         max_term: 3,
         max_entries: 4,
         max_timeouts: 1,
@@ -93,10 +84,7 @@ fn leasing(mistake: Option<Mistake>) -> BoundedModel {
         max_time: 2 * TICK,
         may_crash: vec![Id(0)],
         max_crashes: 1,
-        ..BoundedModel::from(vec![
-            just_leased(&options),
-            leased_by_one_that_restarted(&options),
-        ])
+        ..BoundedModel::from(vec![just_leased(&options), leased_by_one_that_restarted(&options)])
     }
 }
 
@@ -136,16 +124,8 @@ fn mistakes_about_disks_are_found() {
         };
         expect_violation(&format!("{mistake:?}"), model, EARLY);
     }
-    expect_violation(
-        "commits",
-        leading(Some(Mistake::LeaderCountsUnsynced)),
-        LOST,
-    );
-    expect_violation(
-        "restarts",
-        leasing(Some(Mistake::LeaseSurvivesRestart)),
-        LOST,
-    );
+    expect_violation("commits", leading(Some(Mistake::LeaderCountsUnsynced)), LOST);
+    expect_violation("restarts", leasing(Some(Mistake::LeaseSurvivesRestart)), LOST);
     expect_violation("ages", leasing(Some(Mistake::RestoredTooOld)), "lease");
 }
 
@@ -153,21 +133,11 @@ fn mistakes_about_disks_are_found() {
 #[ignore = "takes minutes"]
 fn crashes_do_no_harm_widely() {
     let wide = |name, bounded| check_widely(name, bounded);
-    let both = |bounded: BoundedModel| BoundedModel {
-        max_crashes: 2,
-        may_crash: vec![Id(0), Id(1)],
-        ..bounded
-    };
+    let both = |bounded: BoundedModel| BoundedModel { max_crashes: 2, may_crash: vec![Id(0), Id(1)], ..bounded };
     wide("disks, voting", both(voting()));
     wide("disks, leading", both(leading(None)));
     wide("disks, following", both(following()));
     wide("disks, leasing", both(leasing(None)));
     let slow = with_leader(&with_disks(coarse()), false).with_slow_disks(&[0, 1, 2]);
-    wide(
-        "disks, all slow",
-        BoundedModel {
-            scenes: vec![slow],
-            ..both(leading(None))
-        },
-    );
+    wide("disks, all slow", BoundedModel { scenes: vec![slow], ..both(leading(None)) });
 }

@@ -93,12 +93,7 @@ impl fmt::Debug for EventCounts {
 }
 
 /// Compares a replica before and after a step of the model checker, and calls `note` for each event that occurred.
-pub(crate) fn detect_events(
-    before: &State,
-    after: &View<'_>,
-    outputs: &[Output],
-    note: &mut impl FnMut(Event),
-) {
+pub(crate) fn detect_events(before: &State, after: &View<'_>, outputs: &[Output], note: &mut impl FnMut(Event)) {
     let id = after.id();
     let past = before.view(id);
     let leads = after.role() == RoleName::Leader;
@@ -106,14 +101,13 @@ pub(crate) fn detect_events(
         note(Event::Elected);
     }
     let others = || before.views().filter(move |view| view.id() != id);
-    let is_first = after.commit_index() > past.commit_index()
-        && others().all(|view| view.commit_index() < after.commit_index());
+    let is_first =
+        after.commit_index() > past.commit_index() && others().all(|view| view.commit_index() < after.commit_index());
     if is_first && !leads {
         note(Event::CommittedOnRoute);
     }
-    let is_behind = |view: View<'_>| {
-        view.role() == RoleName::Leader && view.log().durable_index() < after.commit_index()
-    };
+    let is_behind =
+        |view: View<'_>| view.role() == RoleName::Leader && view.log().durable_index() < after.commit_index();
     if is_first && others().any(is_behind) {
         note(Event::CommittedBeforeLeader);
     }
@@ -128,8 +122,7 @@ pub(crate) fn detect_events(
             note(Event::Waits);
         }
     }
-    let applies =
-        |index: Index| index > past.service().applied() && index <= after.service().applied();
+    let applies = |index: Index| index > past.service().applied() && index <= after.service().applied();
     let is_answered = |mid: &str| {
         let mut answers = outputs.iter();
         answers.any(|output| matches!(output, Output::Answer(answer) if answer.mid == mid))
@@ -154,9 +147,7 @@ pub(crate) fn detect_events(
     for output in outputs {
         match output {
             Output::Send { peer_message, .. } => match &peer_message.message.body {
-                Body::Append(append) if !leads && !append.entries.is_empty() => {
-                    note(Event::Relayed)
-                }
+                Body::Append(append) if !leads && !append.entries.is_empty() => note(Event::Relayed),
                 Body::AppendResponse(_) if before.starts(id) > 1 => note(Event::Returned),
                 _ => {}
             },
@@ -176,16 +167,13 @@ pub(crate) fn detect_events(
                 }
                 Outcome::Value(_) => {
                     note(Event::Read);
-                    let is_newer_leader = |view: View<'_>| {
-                        view.role() == RoleName::Leader && view.term() > after.term()
-                    };
+                    let is_newer_leader =
+                        |view: View<'_>| view.role() == RoleName::Leader && view.term() > after.term();
                     if others().any(is_newer_leader) {
                         note(Event::ReadFromDeposed);
                     }
                 }
-                Outcome::Redirect
-                    if after.service().pending_proposals() < past.service().pending_proposals() =>
-                {
+                Outcome::Redirect if after.service().pending_proposals() < past.service().pending_proposals() => {
                     note(Event::Overwritten);
                 }
                 Outcome::Redirect | Outcome::Fail => {}

@@ -11,9 +11,7 @@ use leasekv::id::Id;
 use super::bounded::BoundedModel;
 use super::event::Event;
 use super::options::{batched, coarse, slow_take_over};
-use super::scenes::five::{
-    Reached, answerer_absent, contested, taking_over, two_answerers_absent, with_leader,
-};
+use super::scenes::five::{Reached, answerer_absent, contested, taking_over, two_answerers_absent, with_leader};
 use super::state::State;
 use super::{check, check_widely};
 
@@ -105,10 +103,7 @@ fn answerer_returns() -> BoundedModel {
         candidates: ids(&[2, 3]),
         may_disconnect: ids(&[1]),
         may_reconnect: ids(&[2]),
-        ..bounded(vec![
-            answerer_absent(&batched(), Reached::First),
-            answerer_absent(&batched(), Reached::Last),
-        ])
+        ..bounded(vec![answerer_absent(&batched(), Reached::First), answerer_absent(&batched(), Reached::Last)])
     }
 }
 
@@ -142,11 +137,7 @@ fn two_answerers_return() -> BoundedModel {
 /// Follower 2 is cut off while it has the job of answering a put's client. The search starts once replica 0 is
 /// connected again. It may reconnect follower 2 and elect it, and 2 may then fail again before committing anything.
 fn absent_answerer_leads() -> BoundedModel {
-    let scene = |reached| {
-        answerer_absent(&batched(), reached)
-            .reconnect(0)
-            .into_scene()
-    };
+    let scene = |reached| answerer_absent(&batched(), reached).reconnect(0).into_scene();
     BoundedModel {
         must_happen: vec![Event::TookOver, Event::AnsweredByAnother, Event::KeptQuiet],
         max_term: 4,
@@ -186,11 +177,7 @@ fn take_over_is_overwritten() -> BoundedModel {
 /// followers forward that entry to each other.
 fn contest() -> BoundedModel {
     BoundedModel {
-        must_happen: vec![
-            Event::CommittedOnRoute,
-            Event::CommittedInherited,
-            Event::Overwritten,
-        ],
+        must_happen: vec![Event::CommittedOnRoute, Event::CommittedInherited, Event::Overwritten],
         max_term: 5,
         max_timeouts: 2,
         max_elections: 1,
@@ -239,149 +226,67 @@ fn a_contest_with_routes_is_safe() {
 #[ignore = "takes minutes"]
 fn a_put_is_safe_along_its_route_widely() {
     let wide = |bounded| check_widely("route", bounded);
-    wide(BoundedModel {
-        max_timeouts: 2,
-        ..route()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        electorates: electorates(2..=2),
-        ..route()
-    });
-    wide(BoundedModel {
-        scenes: vec![with_leader(&coarse())],
-        max_timeouts: 2,
-        ..route()
-    });
-    wide(BoundedModel {
-        max_puts: 2,
-        ..route()
-    });
-    wide(BoundedModel {
-        max_duplicates: 1,
-        ..route()
-    });
+    wide(BoundedModel { max_timeouts: 2, ..route() });
+    wide(BoundedModel { max_in_flight: 2, electorates: electorates(2..=2), ..route() });
+    wide(BoundedModel { scenes: vec![with_leader(&coarse())], max_timeouts: 2, ..route() });
+    wide(BoundedModel { max_puts: 2, ..route() });
+    wide(BoundedModel { max_duplicates: 1, ..route() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn a_put_is_safe_though_its_route_forgets_widely() {
     let wide = |bounded| check_widely("route forgets", bounded);
-    wide(BoundedModel {
-        candidates: ids(&[1, 2, 3]),
-        electorates: electorates(2..=4),
-        ..wiped_on_route()
-    });
-    wide(BoundedModel {
-        max_timeouts: 2,
-        ..wiped_on_route()
-    });
-    wide(BoundedModel {
-        max_wipes: 2,
-        ..wiped_on_route()
-    });
+    wide(BoundedModel { candidates: ids(&[1, 2, 3]), electorates: electorates(2..=4), ..wiped_on_route() });
+    wide(BoundedModel { max_timeouts: 2, ..wiped_on_route() });
+    wide(BoundedModel { max_wipes: 2, ..wiped_on_route() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn an_answerer_returns_safely_widely() {
     let wide = |bounded| check_widely("answerer returns", bounded);
-    wide(BoundedModel {
-        max_timeouts: 3,
-        ..answerer_returns()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        ..answerer_returns()
-    });
-    wide(BoundedModel {
-        max_elections: 2,
-        max_term: 4,
-        ..answerer_returns()
-    });
+    wide(BoundedModel { max_timeouts: 3, ..answerer_returns() });
+    wide(BoundedModel { max_in_flight: 2, ..answerer_returns() });
+    wide(BoundedModel { max_elections: 2, max_term: 4, ..answerer_returns() });
     let scene = |reached| answerer_absent(&slow_take_over(), reached);
     let scenes = vec![scene(Reached::First), scene(Reached::Last)];
-    wide(BoundedModel {
-        scenes,
-        max_timeouts: 3,
-        ..answerer_returns()
-    });
+    wide(BoundedModel { scenes, max_timeouts: 3, ..answerer_returns() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn two_answerers_return_safely_widely() {
     let wide = |bounded| check_widely("two answerers return", bounded);
-    wide(BoundedModel {
-        max_timeouts: 2,
-        ..two_answerers_return()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        ..two_answerers_return()
-    });
-    wide(BoundedModel {
-        max_elections: 2,
-        max_term: 4,
-        ..two_answerers_return()
-    });
+    wide(BoundedModel { max_timeouts: 2, ..two_answerers_return() });
+    wide(BoundedModel { max_in_flight: 2, ..two_answerers_return() });
+    wide(BoundedModel { max_elections: 2, max_term: 4, ..two_answerers_return() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn an_absent_answerer_leads_safely_widely() {
     let wide = |bounded| check_widely("absent answerer leads", bounded);
-    wide(BoundedModel {
-        max_timeouts: 2,
-        ..absent_answerer_leads()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        ..absent_answerer_leads()
-    });
-    wide(BoundedModel {
-        electorates: electorates(2..=4),
-        ..absent_answerer_leads()
-    });
+    wide(BoundedModel { max_timeouts: 2, ..absent_answerer_leads() });
+    wide(BoundedModel { max_in_flight: 2, ..absent_answerer_leads() });
+    wide(BoundedModel { electorates: electorates(2..=4), ..absent_answerer_leads() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn a_take_over_is_overwritten_safely_widely() {
     let wide = |bounded| check_widely("take-over overwritten", bounded);
-    wide(BoundedModel {
-        max_timeouts: 2,
-        ..take_over_is_overwritten()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        ..take_over_is_overwritten()
-    });
-    wide(BoundedModel {
-        max_elections: 2,
-        max_term: 4,
-        ..take_over_is_overwritten()
-    });
+    wide(BoundedModel { max_timeouts: 2, ..take_over_is_overwritten() });
+    wide(BoundedModel { max_in_flight: 2, ..take_over_is_overwritten() });
+    wide(BoundedModel { max_elections: 2, max_term: 4, ..take_over_is_overwritten() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn a_contest_with_routes_is_safe_widely() {
     let wide = |bounded| check_widely("contest with routes", bounded);
-    let all = || BoundedModel {
-        candidates: ids(&[1, 3, 4]),
-        may_disconnect: ids(&[0]),
-        ..contest()
-    };
+    let all = || BoundedModel { candidates: ids(&[1, 3, 4]), may_disconnect: ids(&[0]), ..contest() };
     wide(all());
-    wide(BoundedModel {
-        max_timeouts: 1,
-        max_elections: 2,
-        ..all()
-    });
-    wide(BoundedModel {
-        max_timeouts: 1,
-        max_in_flight: 2,
-        ..all()
-    });
+    wide(BoundedModel { max_timeouts: 1, max_elections: 2, ..all() });
+    wide(BoundedModel { max_timeouts: 1, max_in_flight: 2, ..all() });
 }

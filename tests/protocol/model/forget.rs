@@ -65,10 +65,7 @@ fn a_wiped_replica_refuses_its_vote() {
 /// candidate that lacks the entry.
 #[test]
 fn a_wiped_replica_that_has_stood_for_election_votes() {
-    let bounded = BoundedModel {
-        active: vec![Id(1), Id(2)],
-        ..not_introduced()
-    };
+    let bounded = BoundedModel { active: vec![Id(1), Id(2)], ..not_introduced() };
     expect_violation("forgotten, stood", bounded, "leader completeness");
 }
 
@@ -80,10 +77,7 @@ fn a_wiped_replica_believes_an_old_letter() {
     let envelopes = old.in_flight().filter(|it| it.to == Id(1));
     let envelopes = envelopes.cloned().collect();
     old = with_committed_put(&coarse(), false).with_in_flight(envelopes);
-    let bounded = BoundedModel {
-        scenes: vec![old],
-        ..not_introduced()
-    };
+    let bounded = BoundedModel { scenes: vec![old], ..not_introduced() };
     expect_violation("forgotten, old letter", bounded, "leader completeness");
 }
 
@@ -91,16 +85,7 @@ fn a_wiped_replica_believes_an_old_letter() {
 #[ignore = "takes minutes"]
 fn a_wiped_replica_does_no_harm_widely() {
     let wide = |bounded| check_widely("forgotten", bounded);
-    wide(BoundedModel {
-        max_timeouts: 3,
-        ..introduced()
-    });
-    wide(BoundedModel {
-        max_timeouts: 4,
-        ..not_introduced()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        ..not_introduced()
-    });
+    wide(BoundedModel { max_timeouts: 3, ..introduced() });
+    wide(BoundedModel { max_timeouts: 4, ..not_introduced() });
+    wide(BoundedModel { max_in_flight: 2, ..not_introduced() });
 }

@@ -101,11 +101,7 @@ impl History {
             if *attempt == (Attempt::Put { is_stored: false }) {
                 return Err(Broken {
                     promise: "what is settled has been answered",
-                    what: format!(
-                        "{} takes {} at {index} for settled, and nobody has answered it",
-                        view.id(),
-                        put.mid
-                    ),
+                    what: format!("{} takes {} at {index} for settled, and nobody has answered it", view.id(), put.mid),
                 });
             }
         }

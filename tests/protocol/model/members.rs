@@ -10,8 +10,7 @@ use std::time::Duration;
 use leasekv::consensus::image::StorageImage;
 use leasekv::consensus::mistakes::Mistake;
 use leasekv::consensus::{
-    self, Body, Change, Configuration, Consensus, Envelope, Index, LogId, Members, Options, Term,
-    Time,
+    self, Body, Change, Configuration, Consensus, Envelope, Index, LogId, Members, Options, Term, Time,
 };
 use leasekv::id::Id;
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -170,9 +169,7 @@ impl Cluster {
         let mut senders = vec![id];
         while let Some(from) = senders.pop() {
             for envelope in self.output(from).into_iter().filter(&arrives) {
-                self.replica(envelope.to)
-                    .consensus
-                    .receive(now, from, envelope.message);
+                self.replica(envelope.to).consensus.receive(now, from, envelope.message);
                 senders.push(envelope.to);
             }
         }
@@ -187,8 +184,7 @@ impl Cluster {
         // Campaign twice. A candidate with an outdated term loses the first round, but learns the current term from it.
         for _ in 0..2 {
             self.exchange(id, |it| {
-                !matches!(it.message.body, Body::Append(_))
-                    && (it.to == id || voters.contains(&it.to))
+                !matches!(it.message.body, Body::Append(_)) && (it.to == id || voters.contains(&it.to))
             });
         }
     }
@@ -203,11 +199,7 @@ impl Cluster {
                 // Prune this step if the candidate lost. Other model checks cover lost elections.
                 self.replica(id).consensus.is_leader().then_some(())?;
             }
-            Step::Replicate {
-                leader,
-                to,
-                is_receipt_lost: false,
-            } => self.replicate(leader, to),
+            Step::Replicate { leader, to, is_receipt_lost: false } => self.replicate(leader, to),
             Step::Replicate { leader, to, .. } => {
                 spend(&mut self.budget.lost_receipts)?;
                 self.exchange(leader, |it| it.to == to);
@@ -219,23 +211,16 @@ impl Cluster {
             }
             Step::Change(id, change) => {
                 let consensus = &mut self.replica(id).consensus;
-                consensus.propose_configuration(
-                    configuration(consensus)
-                        .with_change(&change)
-                        .expect("a possible change"),
-                );
+                consensus
+                    .propose_configuration(configuration(consensus).with_change(&change).expect("a possible change"));
                 self.output(id);
             }
             Step::Crash(id) => {
                 spend(&mut self.budget.crashes)?;
                 let Replica { consensus, disk } = self.replica(id);
-                let (options, stored) = (
-                    consensus.options().clone(),
-                    disk.restored().expect("a state"),
-                );
-                *consensus =
-                    Consensus::restore(initial_members(id), options, stored, 0, consensus.now())
-                        .expect("its own state");
+                let (options, stored) = (consensus.options().clone(), disk.restored().expect("a state"));
+                *consensus = Consensus::restore(initial_members(id), options, stored, 0, consensus.now())
+                    .expect("its own state");
             }
             Step::Wait => {
                 spend(&mut self.budget.waits)?;
@@ -247,9 +232,7 @@ impl Cluster {
     }
 
     fn has_lease(&self, replica: &Consensus<Put>) -> bool {
-        replica
-            .lease_left()
-            .is_some_and(|left| replica.now() + left > self.now)
+        replica.lease_left().is_some_and(|left| replica.now() + left > self.now)
     }
 
     fn observe(&mut self) {
@@ -261,24 +244,13 @@ impl Cluster {
                 self.leaders.push(leader);
             }
             for index in self.committed.len() as u64 + 1..=log.commit_index().0 {
-                self.committed
-                    .push((log.id_at(Index(index)).expect("an entry"), consensus.term()));
+                self.committed.push((log.id_at(Index(index)).expect("an entry"), consensus.term()));
             }
-            (
-                consensus.term(),
-                consensus.voted_for(),
-                consensus.role(),
-                log.commit_index(),
-                log.last(),
-            )
+            (consensus.term(), consensus.voted_for(), consensus.role(), log.commit_index(), log.last())
                 .hash(&mut hasher);
-            consensus
-                .match_indices()
-                .for_each(|receipt| receipt.hash(&mut hasher));
+            consensus.match_indices().for_each(|receipt| receipt.hash(&mut hasher));
             for (index, entry) in log.entries() {
-                let waits = log
-                    .held_since(index)
-                    .map(|at| at.since_epoch().as_secs() / WAIT.as_secs());
+                let waits = log.held_since(index).map(|at| at.since_epoch().as_secs() / WAIT.as_secs());
                 (entry, waits).hash(&mut hasher);
             }
         }
@@ -288,10 +260,7 @@ impl Cluster {
 }
 
 fn configuration(replica: &Consensus<Put>) -> &Configuration {
-    replica
-        .log()
-        .configuration()
-        .expect("each scene begins with one")
+    replica.log().configuration().expect("each scene begins with one")
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -307,32 +276,16 @@ impl Model for Search {
 
     /// Builds the initial state: replica 0 is the leader, and all replicas have its log.
     fn init_states(&self) -> Vec<Cluster> {
-        let options = Options {
-            members_change: true,
-            mistake: self.mistake,
-            ..with_disks(batched()).consensus
-        };
-        let first =
-            |lease| Configuration::initial(INITIAL_MEMBERS.map(|id| (id, String::new())), lease);
-        let join = Change::Join {
-            id: NEW_MEMBER,
-            address: String::new(),
-            ticket: 0,
-        };
+        let options = Options { members_change: true, mistake: self.mistake, ..with_disks(batched()).consensus };
+        let first = |lease| Configuration::initial(INITIAL_MEMBERS.map(|id| (id, String::new())), lease);
+        let join = Change::Join { id: NEW_MEMBER, address: String::new(), ticket: 0 };
         let first = match self.scene {
             Scene::Lease(from, _) => first(from),
-            _ => first(options.timing.lease)
-                .with_change(&join)
-                .expect("an unused ID"),
+            _ => first(options.timing.lease).with_change(&join).expect("an unused ID"),
         };
         let start = |id| {
             Arc::new(Replica {
-                consensus: Consensus::with_members(
-                    initial_members(id),
-                    options.clone(),
-                    id.0.into(),
-                    Time::ZERO,
-                ),
+                consensus: Consensus::with_members(initial_members(id), options.clone(), id.0.into(), Time::ZERO),
                 disk: StorageImage::default(),
             })
         };
@@ -347,10 +300,7 @@ impl Model for Search {
         first.ids().for_each(|id| drop(cluster.output(id)));
         cluster.campaign(Id(0), &INITIAL_MEMBERS);
         cluster.exchange(Id(0), |_| true);
-        cluster
-            .replica(Id(0))
-            .consensus
-            .propose_configuration(first);
+        cluster.replica(Id(0)).consensus.propose_configuration(first);
         (0..2).for_each(|_| cluster.exchange(Id(0), |_| true));
         assert!(cluster.all().all(|it| it.log().commit_index() == Index(2)));
         cluster.observe();
@@ -363,32 +313,21 @@ impl Model for Search {
             let (id, others) = (replica.members().own_id(), replica.members().other_voters());
             steps.push(Step::Crash(id));
             // Let this replica run for election, once with each set of voters that is just large enough to elect it.
-            for chosen in (0..1_u32 << others.len())
-                .filter(|it| it.count_ones() as usize + 1 == replica.members().quorum())
+            for chosen in
+                (0..1_u32 << others.len()).filter(|it| it.count_ones() as usize + 1 == replica.members().quorum())
             {
-                let voters = others
-                    .iter()
-                    .zip(0..)
-                    .filter(|(_, bit)| chosen >> bit & 1 == 1);
+                let voters = others.iter().zip(0..).filter(|(_, bit)| chosen >> bit & 1 == 1);
                 steps.push(Step::Campaign(id, voters.map(|(id, _)| *id).collect()));
             }
             if replica.is_leader() {
                 steps.push(Step::Put(id));
             }
             for (to, _) in replica.match_indices() {
-                steps.extend([false, true].map(|is_receipt_lost| Step::Replicate {
-                    leader: id,
-                    to,
-                    is_receipt_lost,
-                }));
+                steps.extend([false, true].map(|is_receipt_lost| Step::Replicate { leader: id, to, is_receipt_lost }));
             }
             if replica.may_configure() {
                 let changes = self.scene.changes(configuration(replica)).into_iter();
-                steps.extend(
-                    changes
-                        .filter(|it| *it != Change::Remove(id))
-                        .map(|it| Step::Change(id, it)),
-                );
+                steps.extend(changes.filter(|it| *it != Change::Remove(id)).map(|it| Step::Change(id, it)));
             }
         }
     }
@@ -401,42 +340,29 @@ impl Model for Search {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(ONE_LEADER, |_, cluster: &Cluster| {
-                cluster.leaders.iter().all(|(term, id)| {
-                    cluster
-                        .leaders
-                        .iter()
-                        .all(|other| other.0 != *term || other.1 == *id)
-                })
+                cluster
+                    .leaders
+                    .iter()
+                    .all(|(term, id)| cluster.leaders.iter().all(|other| other.0 != *term || other.1 == *id))
             }),
             Property::always(COMMITTED_KEPT, |_, cluster: &Cluster| {
                 cluster.committed.iter().all(|(entry, term)| {
                     let must_hold = |it: &&Consensus<Put>| {
-                        it.log().commit_index() >= entry.index
-                            || it.is_leader() && it.term() >= *term
+                        it.log().commit_index() >= entry.index || it.is_leader() && it.term() >= *term
                     };
-                    cluster
-                        .all()
-                        .filter(must_hold)
-                        .all(|it| it.log().holds(*entry))
+                    cluster.all().filter(must_hold).all(|it| it.log().holds(*entry))
                 })
             }),
             Property::always(LEASE_SAFE, |_, cluster: &Cluster| {
                 let mut leased = cluster.all().filter(|it| cluster.has_lease(it));
                 leased.all(|it| cluster.committed.iter().all(|(_, term)| *term <= it.term()))
             }),
-            Property::always(
-                "the members are those in the log",
-                |_, cluster: &Cluster| {
-                    cluster
-                        .all()
-                        .all(|it| *it.members() == configuration(it).members(it.members().own_id()))
-                },
-            ),
+            Property::always("the members are those in the log", |_, cluster: &Cluster| {
+                cluster.all().all(|it| *it.members() == configuration(it).members(it.members().own_id()))
+            }),
             Property::sometimes(CHANGE_COMPLETES, |search: &Search, cluster: &Cluster| {
                 cluster.all().any(|it| {
-                    it.term() > Term(1)
-                        && it.may_configure()
-                        && search.scene.changes(configuration(it)).is_empty()
+                    it.term() > Term(1) && it.may_configure() && search.scene.changes(configuration(it)).is_empty()
                 })
             }),
         ]
@@ -445,11 +371,7 @@ impl Model for Search {
 
 impl Search {
     fn run(self) -> impl Checker<Search> {
-        let checker = self
-            .checker()
-            .finish_when(HasDiscoveries::AnyFailures)
-            .spawn_bfs()
-            .join();
+        let checker = self.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
         println!(
             "{self:?}: {} states, {} different, depth {}",
             checker.state_count(),
@@ -462,29 +384,14 @@ impl Search {
 
 /// Fails if a guarantee is violated. Returns the number of different states.
 fn check(scene: Scene, budget: Budget) -> usize {
-    let search = Search {
-        scene,
-        budget,
-        mistake: None,
-    };
+    let search = Search { scene, budget, mistake: None };
     let checker = search.run();
     checker.assert_properties();
     checker.unique_state_count()
 }
 
-const FAULTS: Budget = Budget {
-    campaigns: 1,
-    crashes: 1,
-    puts: 0,
-    lost_receipts: 1,
-    waits: 0,
-};
-const CONTEST: Budget = Budget {
-    campaigns: 2,
-    crashes: 0,
-    lost_receipts: 0,
-    ..FAULTS
-};
+const FAULTS: Budget = Budget { campaigns: 1, crashes: 1, puts: 0, lost_receipts: 1, waits: 0 };
+const CONTEST: Budget = Budget { campaigns: 2, crashes: 0, lost_receipts: 0, ..FAULTS };
 const WAITS: Budget = Budget { waits: 2, ..FAULTS };
 
 #[test]
@@ -510,46 +417,14 @@ fn changes_of_the_lease_are_safe() {
 #[test]
 fn mistakes_about_configurations_are_found() {
     for (mistake, scene, budget, promise) in [
-        (
-            Mistake::LearnersCount,
-            Scene::RemoveFirst,
-            FAULTS,
-            COMMITTED_KEPT,
-        ),
-        (
-            Mistake::OverlappingChanges,
-            Scene::AddFirst,
-            FAULTS,
-            COMMITTED_KEPT,
-        ),
-        (
-            Mistake::ChangeBeforeOwnCommit,
-            Scene::AddFirst,
-            CONTEST,
-            COMMITTED_KEPT,
-        ),
-        (
-            Mistake::LongerLeaseTooEarly,
-            Scene::Lease(SHORT_LEASE, LONG_LEASE),
-            WAITS,
-            LEASE_SAFE,
-        ),
-        (
-            Mistake::ShorterLeaseTooLate,
-            Scene::Lease(LONG_LEASE, SHORT_LEASE),
-            WAITS,
-            LEASE_SAFE,
-        ),
+        (Mistake::LearnersCount, Scene::RemoveFirst, FAULTS, COMMITTED_KEPT),
+        (Mistake::OverlappingChanges, Scene::AddFirst, FAULTS, COMMITTED_KEPT),
+        (Mistake::ChangeBeforeOwnCommit, Scene::AddFirst, CONTEST, COMMITTED_KEPT),
+        (Mistake::LongerLeaseTooEarly, Scene::Lease(SHORT_LEASE, LONG_LEASE), WAITS, LEASE_SAFE),
+        (Mistake::ShorterLeaseTooLate, Scene::Lease(LONG_LEASE, SHORT_LEASE), WAITS, LEASE_SAFE),
     ] {
-        let search = Search {
-            scene,
-            budget,
-            mistake: Some(mistake),
-        };
-        println!(
-            "  {:?}",
-            search.run().assert_any_discovery(promise).into_actions()
-        );
+        let search = Search { scene, budget, mistake: Some(mistake) };
+        println!("  {:?}", search.run().assert_any_discovery(promise).into_actions());
     }
 }
 
@@ -558,12 +433,6 @@ fn mistakes_about_configurations_are_found() {
 fn replacements_are_safe_within_wider_bounds() {
     for scene in [Scene::RemoveFirst, Scene::AddFirst] {
         check(scene, Budget { puts: 1, ..FAULTS });
-        check(
-            scene,
-            Budget {
-                crashes: 1,
-                ..CONTEST
-            },
-        );
+        check(scene, Budget { crashes: 1, ..CONTEST });
     }
 }

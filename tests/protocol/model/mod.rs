@@ -44,10 +44,7 @@ fn check(name: &str, bounded: BoundedModel) {
         panic!("{name}: {broken}");
     }
     for event in &bounded.must_happen {
-        assert!(
-            bounded.event_counts.has(*event),
-            "{name}: {event:?} never happens"
-        );
+        assert!(bounded.event_counts.has(*event), "{name}: {event:?} never happens");
     }
     assert!(found.is_complete, "{name}: not all was searched");
     assert_on_page(name, &found.cells);
@@ -56,10 +53,7 @@ fn check(name: &str, bounded: BoundedModel) {
 /// Fails unless a table in `docs/model-check.md` has these cells. Commas in the page are ignored.
 fn assert_on_page(name: &str, cells: &str) {
     let page = include_str!("../../../docs/model-check.md").replace(',', "");
-    assert!(
-        page.contains(cells),
-        "{name}: update its row in docs/model-check.md to {cells}"
-    );
+    assert!(page.contains(cells), "{name}: update its row in docs/model-check.md to {cells}");
 }
 
 /// Like [`check`], but for large searches, which may end before they are complete.
@@ -115,9 +109,5 @@ fn search(name: &str, bounded: &BoundedModel, threads: usize, timeout: Duration)
         last.broken.expect("that is the property")
     });
     let (states, different) = (checker.state_count(), checker.unique_state_count());
-    SearchResult {
-        cells: format!("| {states} | {different} | {} |", checker.max_depth()),
-        is_complete,
-        broken,
-    }
+    SearchResult { cells: format!("| {states} | {different} | {} |", checker.max_depth()), is_complete, broken }
 }

@@ -84,12 +84,7 @@ impl Node {
         let mut hasher = DefaultHasher::new();
         replica.fingerprint(now, TICK, &mut hasher);
         disk.fingerprint(&mut hasher);
-        Node {
-            replica,
-            disk,
-            fingerprint: hasher.finish(),
-            starts,
-        }
+        Node { replica, disk, fingerprint: hasher.finish(), starts }
     }
 
     fn start(id: Id, size: u16, options: &Options, now: Time, starts: u64) -> Node {
@@ -168,9 +163,7 @@ impl State {
 
     /// The simulated time since the start of the search; zero if the replicas share no clock.
     pub(crate) fn elapsed(&self) -> Duration {
-        self.now
-            .zip(self.began)
-            .map_or(Duration::ZERO, |(now, began)| now.since(began))
+        self.now.zip(self.began).map_or(Duration::ZERO, |(now, began)| now.since(began))
     }
 
     /// Whether a replica's next timer can fire now. Always true if each replica has its own clock, because such a clock
@@ -184,10 +177,7 @@ impl State {
     pub(crate) fn into_scene(mut self) -> State {
         assert_eq!(self.broken, None, "{self:?}");
         self.in_flight.clear();
-        self.counts = Counts {
-            ever_disconnected: self.disconnected.clone(),
-            ..Counts::default()
-        };
+        self.counts = Counts { ever_disconnected: self.disconnected.clone(), ..Counts::default() };
         self.began = self.now;
         self
     }
@@ -263,12 +253,7 @@ impl State {
         let then = due.filter(|&at| at > now).min()?;
         self.now = Some(then);
         for node in &mut self.nodes {
-            let Node {
-                replica,
-                disk,
-                starts,
-                fingerprint: _,
-            } = Node::clone(node);
+            let Node { replica, disk, starts, fingerprint: _ } = Node::clone(node);
             *node = Arc::new(Node::new(replica, disk, then, starts));
         }
         Some(())
@@ -315,10 +300,7 @@ impl State {
             mid: number.to_string(),
             operation: match kind {
                 Kind::Get => Operation::Get { key: KEY.into() },
-                Kind::Put => Operation::Put {
-                    key: KEY.into(),
-                    value: number.to_string(),
-                },
+                Kind::Put => Operation::Put { key: KEY.into(), value: number.to_string() },
             },
         };
         self.call(to, self.time_at(to), Input::Request(request));
@@ -327,20 +309,14 @@ impl State {
     /// Passes an input to a replica, and syncs the resulting writes unless the replica has a slow disk.
     fn call(&mut self, id: Id, now: Time, input: Input) {
         self.call_once(id, now, input);
-        while !self.slow_disks.contains(&id) && self.unsynced_parts(id) > 0 && self.broken.is_none()
-        {
+        while !self.slow_disks.contains(&id) && self.unsynced_parts(id) > 0 && self.broken.is_none() {
             self.sync(id);
         }
     }
 
     /// Passes one input to a replica, checks all invariants, and handles the replica's outputs.
     fn call_once(&mut self, id: Id, now: Time, input: Input) {
-        let Node {
-            mut replica,
-            mut disk,
-            starts,
-            fingerprint: _,
-        } = self.node(id).clone();
+        let Node { mut replica, mut disk, starts, fingerprint: _ } = self.node(id).clone();
         let outputs = catch_unwind(AssertUnwindSafe(|| {
             replica.reseed(SEED);
             match input {
@@ -359,9 +335,7 @@ impl State {
             Err(panic) => return self.broken = Some(panic_as_violation(panic.as_ref())),
         };
         let mut events = std::mem::take(&mut self.events);
-        event::detect_events(self, &replica.view(), &outputs, &mut |event| {
-            events.push(event)
-        });
+        event::detect_events(self, &replica.view(), &outputs, &mut |event| events.push(event));
         self.events = events;
         if let Err(broken) = self.check(&replica.view(), &outputs)
             && !self.is_tolerated(&broken)
@@ -382,10 +356,7 @@ impl State {
     /// Whether to tolerate a violated guarantee. A replica that loses its data forgets which puts it has answered, so
     /// duplicate answers are tolerated after such a loss.
     fn is_tolerated(&self, broken: &Broken) -> bool {
-        let answers = [
-            "one answer an attempt",
-            "a second ok only after a take-over",
-        ];
+        let answers = ["one answer an attempt", "a second ok only after a take-over"];
         self.counts.wipes > 0 && answers.contains(&broken.promise)
     }
 
@@ -420,27 +391,18 @@ impl State {
         //   indices is the newest. A commit index never decreases, so it gives the same order.
         // - In a response, by zero. The leader uses the time only to measure round trips, which the model ignores.
         match &mut peer_message.message.body {
-            Body::Append(append) => {
-                append.sent_at = Time::ZERO + Duration::from_nanos(append.commit.0)
-            }
+            Body::Append(append) => append.sent_at = Time::ZERO + Duration::from_nanos(append.commit.0),
             Body::AppendResponse(response) => response.sent_at = Time::ZERO,
             _ => {}
         }
-        self.add_in_flight(Arc::new(Envelope {
-            from,
-            to,
-            peer_message,
-        }));
+        self.add_in_flight(Arc::new(Envelope { from, to, peer_message }));
     }
 
     fn add_in_flight(&mut self, envelope: Arc<Envelope>) {
         let mut hasher = DefaultHasher::new();
         envelope.hash(&mut hasher);
         let hash = hasher.finish();
-        if let Err(position) = self
-            .in_flight
-            .binary_search_by_key(&hash, |(hash, _)| *hash)
-        {
+        if let Err(position) = self.in_flight.binary_search_by_key(&hash, |(hash, _)| *hash) {
             self.in_flight.insert(position, (hash, envelope));
         }
     }
@@ -450,10 +412,7 @@ impl State {
 fn panic_as_violation(panic: &(dyn std::any::Any + Send)) -> Broken {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or(panic.downcast_ref::<&str>().copied());
-    Broken {
-        promise: "the core's own assertions",
-        what: text.unwrap_or("?").to_owned(),
-    }
+    Broken { promise: "the core's own assertions", what: text.unwrap_or("?").to_owned() }
 }
 
 fn fingerprint(promises: &Promises) -> u64 {

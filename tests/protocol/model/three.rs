@@ -44,12 +44,7 @@ fn succession() -> BoundedModel {
 /// Explores Figure 8 of the Raft paper: two replicas with conflicting log entries compete for the leadership.
 fn contest() -> BoundedModel {
     BoundedModel {
-        must_happen: vec![
-            Event::CommittedInherited,
-            Event::LostTakeOver,
-            Event::KeptQuiet,
-            Event::Overwritten,
-        ],
+        must_happen: vec![Event::CommittedInherited, Event::LostTakeOver, Event::KeptQuiet, Event::Overwritten],
         max_term: 4,
         max_entries: 4,
         max_timeouts: 5,
@@ -99,76 +94,35 @@ fn reads_are_safe() {
 #[ignore = "takes minutes"]
 fn elections_are_safe_widely() {
     let wide = |bounded| check_widely("elections", bounded);
-    wide(BoundedModel {
-        max_duplicates: 1,
-        ..elections()
-    });
-    wide(BoundedModel {
-        max_in_flight: 3,
-        ..elections()
-    });
-    wide(BoundedModel {
-        max_timeouts: 3,
-        ..elections()
-    });
+    wide(BoundedModel { max_duplicates: 1, ..elections() });
+    wide(BoundedModel { max_in_flight: 3, ..elections() });
+    wide(BoundedModel { max_timeouts: 3, ..elections() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn succession_is_safe_widely() {
     let wide = |bounded| check_widely("succession", bounded);
-    wide(BoundedModel {
-        max_timeouts: 3,
-        ..succession()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        ..succession()
-    });
-    wide(BoundedModel {
-        max_puts: 2,
-        max_entries: 4,
-        ..succession()
-    });
+    wide(BoundedModel { max_timeouts: 3, ..succession() });
+    wide(BoundedModel { max_in_flight: 2, ..succession() });
+    wide(BoundedModel { max_puts: 2, max_entries: 4, ..succession() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn a_contest_is_safe_widely() {
     let wide = |bounded| check_widely("contest", bounded);
-    wide(BoundedModel {
-        max_timeouts: 6,
-        max_entries: 5,
-        ..contest()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        ..contest()
-    });
+    wide(BoundedModel { max_timeouts: 6, max_entries: 5, ..contest() });
+    wide(BoundedModel { max_in_flight: 2, ..contest() });
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn reads_are_safe_widely() {
     let wide = |bounded| check_widely("reads", bounded);
-    wide(BoundedModel {
-        max_duplicates: 1,
-        ..reads()
-    });
-    wide(BoundedModel {
-        max_gets: 2,
-        ..reads()
-    });
-    wide(BoundedModel {
-        max_time: 3 * TICK,
-        ..reads()
-    });
-    wide(BoundedModel {
-        max_timeouts: 2,
-        ..reads()
-    });
-    wide(BoundedModel {
-        max_in_flight: 2,
-        ..reads()
-    });
+    wide(BoundedModel { max_duplicates: 1, ..reads() });
+    wide(BoundedModel { max_gets: 2, ..reads() });
+    wide(BoundedModel { max_time: 3 * TICK, ..reads() });
+    wide(BoundedModel { max_timeouts: 2, ..reads() });
+    wide(BoundedModel { max_in_flight: 2, ..reads() });
 }

@@ -41,11 +41,7 @@ fn id(position: usize) -> Id {
 impl Machines {
     /// Creates machines and starts their members.
     pub(super) fn new(count: usize) -> Machines {
-        let machine = || Machine {
-            member: None,
-            disk: StorageImage::default(),
-            wall_offset_ms: 0,
-        };
+        let machine = || Machine { member: None, disk: StorageImage::default(), wall_offset_ms: 0 };
         let mut machines = Machines {
             members: (0..count).map(|_| machine()).collect(),
             now: Duration::ZERO,
@@ -89,23 +85,11 @@ impl Machines {
                 let (items, _) = snapshot.state.encode_part(0, usize::MAX);
                 store.load_chunk(&items).expect("it was frozen by a member");
             }
-            Recovered {
-                consensus,
-                store,
-                attachment: Vec::new(),
-            }
+            Recovered { consensus, store, attachment: Vec::new() }
         });
         let addresses: BTreeMap<Id, String> = all.iter().map(|id| (*id, id.to_string())).collect();
         let (seed, now) = (position as u64 + self.request_count, self.clock(position));
-        let member = Member::start(
-            id(position),
-            addresses,
-            7,
-            Options::default(),
-            recovered,
-            seed,
-            now,
-        );
+        let member = Member::start(id(position), addresses, 7, Options::default(), recovered, seed, now);
         let mut member = member.expect("it has left that itself");
         member.allow_version(self.allowed_version);
         self.members[position].member = Some(member);
@@ -222,8 +206,7 @@ impl Machines {
         for _ in 0..100_000 {
             let leads = |machine: &Machine| {
                 let member = machine.member.as_ref();
-                member
-                    .is_some_and(|it| it.consensus().is_leader() && it.consensus().is_up_to_date())
+                member.is_some_and(|it| it.consensus().is_leader() && it.consensus().is_up_to_date())
             };
             if let Some(leader) = self.members.iter().position(leads) {
                 return leader;
@@ -244,8 +227,6 @@ impl Machines {
     }
 
     pub(super) fn age(&self, position: usize) -> Option<Duration> {
-        self.members[position]
-            .member()
-            .staleness(self.clock(position))
+        self.members[position].member().staleness(self.clock(position))
     }
 }

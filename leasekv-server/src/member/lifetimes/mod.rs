@@ -33,10 +33,7 @@ fn a_new_cluster_accepts_newer_commands_that_arrive_before_its_first_commit() {
     let is_served = |reply: &String| reply == ":1";
     let is_redirected = |reply: &String| reply.starts_with("-MOVED");
     assert!(replies.iter().any(is_served), "{replies:?}");
-    assert!(
-        replies.iter().all(|it| is_served(it) || is_redirected(it)),
-        "{replies:?}"
-    );
+    assert!(replies.iter().all(|it| is_served(it) || is_redirected(it)), "{replies:?}");
 }
 
 #[test]
@@ -44,16 +41,8 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
     let mut machines = Machines::new(3);
     machines.run(2 * SECOND);
     machines.submit("set a 1 ex 100");
-    let old = machines.members[0]
-        .member()
-        .keyspace()
-        .freeze()
-        .encode_chunk(0, 1_000)
-        .0;
-    assert!(
-        old.starts_with(b"\x03\x01t\x08"),
-        "as 3f83848 has it: {old:?}"
-    );
+    let old = machines.members[0].member().keyspace().freeze().encode_chunk(0, 1_000).0;
+    assert!(old.starts_with(b"\x03\x01t\x08"), "as 3f83848 has it: {old:?}");
     assert_eq!(machines.versions(), [FIRST_VERSION; 3]);
     assert_eq!(machines.formats(), [2; 3]);
     machines.allow_version(99);
@@ -75,14 +64,8 @@ fn the_switch_waits_for_permission_and_reaches_every_member() {
 /// leader must refuse those commands until the cluster has switched to log format 2.
 #[test]
 fn writes_that_the_last_release_does_not_know_wait_for_the_switch() {
-    const LATER: [&str; 6] = [
-        "getex a",
-        "incrbyfloat a 1.5",
-        "rename a b",
-        "renamenx b a",
-        "setrange a 0 2",
-        "watch a 12345678",
-    ];
+    const LATER: [&str; 6] =
+        ["getex a", "incrbyfloat a 1.5", "rename a b", "renamenx b a", "setrange a 0 2", "watch a 12345678"];
     const TRANSACTION: &str = "exec \x02\x04incr\x01n\x02\x03get\x01n";
     let mut machines = Machines::new(3);
     machines.submit("set a 1");
@@ -99,9 +82,7 @@ fn writes_that_the_last_release_does_not_know_wait_for_the_switch() {
     let log = machines.members[leader].member().consensus().log();
     let batches = log.entries().filter_map(|(_, entry)| entry.command());
     let requests = batches.flat_map(|batch| batch.requests());
-    let names: Vec<String> = requests
-        .map(|args| String::from_utf8_lossy(args[0]).into_owned())
-        .collect();
+    let names: Vec<String> = requests.map(|args| String::from_utf8_lossy(args[0]).into_owned()).collect();
     assert_eq!(names.len(), 2 + 2 * LATER.len());
     assert!(names.iter().all(|name| name == "set" || name == "once"));
 
@@ -186,10 +167,7 @@ fn absolute_ends_are_those_of_the_leaders_wall_clock() {
         let keyspace = member.member().keyspace();
         let (log_ms, frozen) = (keyspace.time_ms(), keyspace.freeze());
         let reported_ms = frozen.to_unix_ms(log_ms + 10_000);
-        assert!(
-            reported_ms.abs_diff(end_ms) < 100,
-            "{reported_ms} for {end_ms}"
-        );
+        assert!(reported_ms.abs_diff(end_ms) < 100, "{reported_ms} for {end_ms}");
     }
     machines.submit(&format!("expireat b {}", end_ms / 1_000 - 20));
     assert_eq!(machines.submit("exists b"), ":0");
@@ -207,10 +185,7 @@ fn a_new_leader_goes_on_with_the_time_whatever_its_wall_clock_shows() {
         machines.run(HOUR);
         machines.kill(leader);
         let ttl = ttl(&mut machines, "a");
-        assert!(
-            (3_590..=3_600).contains(&ttl),
-            "{ttl} after a leader off by {wrong_ms} ms"
-        );
+        assert!((3_590..=3_600).contains(&ttl), "{ttl} after a leader off by {wrong_ms} ms");
         assert_ne!(machines.leader(), leader);
     }
 }
@@ -279,11 +254,7 @@ fn a_follower_says_that_it_has_no_current_keys_yet() {
         machines.kill(position);
     }
     machines.run(SECOND);
-    assert_eq!(
-        machines.submit_to(follower, "get a"),
-        "$1 1",
-        "an election takes as long"
-    );
+    assert_eq!(machines.submit_to(follower, "get a"), "$1 1", "an election takes as long");
     machines.run(10 * SECOND);
     assert_eq!(machines.submit_to(follower, "get a"), loading);
 }

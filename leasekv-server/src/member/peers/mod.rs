@@ -228,11 +228,7 @@ impl Peers {
         let (mut history, is_bootstrapped): (History, bool) = read(metadata, HISTORY)?;
         history.set_count(read(metadata, COUNT)?);
         let stamps: Vec<(Id, VersionStamp)> = read(metadata, STAMPS)?;
-        let mut peers: BTreeMap<Id, Peer> = members
-            .peers()
-            .iter()
-            .map(|id| (*id, Peer::default()))
-            .collect();
+        let mut peers: BTreeMap<Id, Peer> = members.peers().iter().map(|id| (*id, Peer::default())).collect();
         for (id, stamp) in stamps {
             peers.entry(id).or_default().stamp = Some(stamp);
         }
@@ -314,9 +310,7 @@ impl Peers {
     pub(super) fn update_from(&mut self, consensus: &Consensus<Batch>) {
         let (log, members) = (consensus.log(), consensus.members());
         self.is_configured = log.configuration().is_some();
-        let removed = log
-            .configuration_at(log.commit_index())
-            .map(|it| &it.removed);
+        let removed = log.configuration_at(log.commit_index()).map(|it| &it.removed);
         let removed = removed.filter(|removed| removed.len() > self.removed.len());
         if *members != self.members || removed.is_some() {
             self.members = members.clone();
@@ -329,10 +323,7 @@ impl Peers {
                 self.peers.entry(*id).or_default();
             }
         }
-        let end = |index: Index| LogEnd {
-            term: consensus.term().0,
-            index: index.0,
-        };
+        let end = |index: Index| LogEnd { term: consensus.term().0, index: index.0 };
         self.state.has_log = consensus.has_log();
         self.set_log(end(log.last_index()));
         for (id, index) in consensus.match_indices() {
@@ -360,9 +351,7 @@ impl Peers {
         let is_other = from != self.members.own_id() && !from.is_unknown();
         let has_room = self.peers.len() < 2 * MAX_MEMBERS;
         self.knows(from)
-            || handshake.is_some_and(|it| {
-                self.removed.contains(&from) || is_other && has_room && it.address.is_some()
-            })
+            || handshake.is_some_and(|it| self.removed.contains(&from) || is_other && has_room && it.address.is_some())
     }
 
     pub fn own_address(&self) -> &str {
@@ -374,11 +363,7 @@ impl Peers {
     pub fn announced(&self) -> impl Iterator<Item = (Id, &str, bool)> {
         let others = self.peers.iter().filter_map(|(id, peer)| {
             let address = peer.process.address.as_deref()?;
-            Some((
-                *id,
-                address,
-                peer.is_reachable() && peer.reached_address == address,
-            ))
+            Some((*id, address, peer.is_reachable() && peer.reached_address == address))
         });
         others.chain([(self.members.own_id(), self.own_address(), true)])
     }
@@ -386,10 +371,7 @@ impl Peers {
     /// Whether this member was removed from the cluster. If so, the process must exit.
     pub fn is_removed(&self) -> bool {
         self.removed.contains(&self.members.own_id())
-            || self
-                .peers
-                .values()
-                .any(|peer| peer.refusal == Some(Refusal::Removed))
+            || self.peers.values().any(|peer| peer.refusal == Some(Refusal::Removed))
     }
 
     /// Sets the status that this member reports to its peers.
@@ -410,11 +392,7 @@ impl Peers {
     /// Accepts or rejects a peer's handshake, and returns the answer to send.
     ///
     /// A peer that runs an old release sends no handshake. If it is accepted, it gets no answer.
-    pub fn receive_handshake(
-        &mut self,
-        from: Id,
-        handshake: Option<&Handshake>,
-    ) -> Option<HandshakeResponse> {
+    pub fn receive_handshake(&mut self, from: Id, handshake: Option<&Handshake>) -> Option<HandshakeResponse> {
         let refusal = self.refusal_reason(from, handshake);
         match (refusal, self.peers.get_mut(&from)) {
             (None, _) => self.accept(from, handshake),
@@ -429,10 +407,7 @@ impl Peers {
         if refusal != Some(Refusal::Removed) {
             self.note_log(handshake.is_some_and(|it| it.state.has_log));
         }
-        (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse {
-            refusal,
-            lineage: Some(self.lineage()),
-        })
+        (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse { refusal, lineage: Some(self.lineage()) })
     }
 
     fn accept(&mut self, from: Id, handshake: Option<&Handshake>) {
@@ -476,10 +451,7 @@ impl Peers {
         let relation = handshake.map_or(Relation::Unknown, |it| match &it.lineage {
             Some(theirs) => self.relation(from, theirs),
             None => {
-                let theirs = Lineage {
-                    origin: it.history.origin().filter(|_| it.state.has_log),
-                    ..Lineage::default()
-                };
+                let theirs = Lineage { origin: it.history.origin().filter(|_| it.state.has_log), ..Lineage::default() };
                 self.relation(from, &theirs)
             }
         });
@@ -518,13 +490,11 @@ impl Peers {
         if !self.state.has_log && !handshake.state.has_log {
             return None;
         }
-        let lacks_stamp = peer
-            .stamp
-            .is_some_and(|it| !handshake.history.includes(&it));
+        let lacks_stamp = peer.stamp.is_some_and(|it| !handshake.history.includes(&it));
         // The peer has lost data if its log lacks entries that it has acknowledged. The exception is a peer that has
         // seen a later term: a new leader may have truncated its log.
-        let lacks_entries = handshake.log.term <= peer.acknowledged.term
-            && handshake.log.index < peer.acknowledged.index;
+        let lacks_entries =
+            handshake.log.term <= peer.acknowledged.term && handshake.log.index < peer.acknowledged.index;
         (lacks_stamp || lacks_entries).then_some(match handshake.state.has_log {
             true => Refusal::OldCopy,
             false => Refusal::Emptied,
@@ -537,11 +507,7 @@ impl Peers {
     /// # Errors
     ///
     /// The reason, if the peer has rejected this member or is a stranger.
-    pub fn receive_response(
-        &mut self,
-        from: Id,
-        answer: Option<&HandshakeResponse>,
-    ) -> Result<(), String> {
+    pub fn receive_response(&mut self, from: Id, answer: Option<&HandshakeResponse>) -> Result<(), String> {
         let refusal = answer.and_then(|answer| answer.refusal);
         let theirs = answer.and_then(|answer| answer.lineage.as_ref());
         let relation = theirs.map(|theirs| self.relation(from, theirs));
@@ -549,15 +515,12 @@ impl Peers {
         // peer that has not heard of it yet.
         let is_joining = !self.members.is_voter(self.members.own_id());
         self.peer(from).is_refusal_temporary = refusal == Some(Refusal::Stranger)
-            && (relation == Some(Relation::SameCluster)
-                || relation == Some(Relation::Unknown) && is_joining);
+            && (relation == Some(Relation::SameCluster) || relation == Some(Relation::Unknown) && is_joining);
         let is_stranger = match relation {
             Some(Relation::Strangers) => true,
             Some(Relation::Forked) => !self.is_single(),
             Some(Relation::SameCluster | Relation::Unknown) => false,
-            None => {
-                self.committed_id.is_some() || self.peer(from).shut_out() == Some(Refusal::Stranger)
-            }
+            None => self.committed_id.is_some() || self.peer(from).shut_out() == Some(Refusal::Stranger),
         };
         let peer = self.peer(from);
         peer.has_stranger_answered = is_stranger || refusal == Some(Refusal::Stranger);
@@ -607,9 +570,7 @@ impl Peers {
 
     /// Whether a peer's release understands [`request_failover`](Self::request_failover).
     pub fn takes_failover_requests(&self, peer: Id) -> bool {
-        self.peers
-            .get(&peer)
-            .is_some_and(|peer| peer.process.has_lineage)
+        self.peers.get(&peer).is_some_and(|peer| peer.process.has_lineage)
     }
 
     /// Asks the leader of the present term to hand over. Returns `false` if such a request is about to be sent already.
@@ -627,10 +588,7 @@ impl Peers {
     pub fn note_message(&mut self, from: Id, has_log: bool) {
         let peer = self.peer(from);
         if peer.process.version.is_none() {
-            peer.state = Some(Status {
-                has_log,
-                lacks_room: false,
-            });
+            peer.state = Some(Status { has_log, lacks_room: false });
             self.note_log(has_log);
         }
     }
@@ -693,18 +651,14 @@ impl Peers {
 
     /// Whether this member and its reachable peers form a majority.
     pub fn reaches_majority(&self) -> bool {
-        self.members
-            .is_quorum(|id| id == self.members.own_id() || self.is_reachable(id))
+        self.members.is_quorum(|id| id == self.members.own_id() || self.is_reachable(id))
     }
 
     /// If no majority is reachable, returns a peer that this member has rejected, as a possible cause.
     pub fn refused_peer_without_majority(&self) -> Option<Id> {
         let mut peers = self.peers.iter();
-        let refused =
-            peers.find(|(_, peer)| peer.shut_out().is_some_and(|it| it != Refusal::Stranger));
-        refused
-            .map(|(id, _)| *id)
-            .filter(|_| !self.reaches_majority())
+        let refused = peers.find(|(_, peer)| peer.shut_out().is_some_and(|it| it != Refusal::Stranger));
+        refused.map(|(id, _)| *id).filter(|_| !self.reaches_majority())
     }
 
     /// Whether a peer is reachable, but has not accepted this member's handshake.
@@ -722,15 +676,8 @@ impl Peers {
 
     /// Returns a member that is known not to support `version` of the log format.
     pub(super) fn below_version(&self, version: u32) -> Option<Id> {
-        let is_below = |peer: &Peer| {
-            peer.process
-                .version
-                .map_or(peer.is_reachable(), |supported| supported < version)
-        };
-        let other = self
-            .peers
-            .iter()
-            .find_map(|(id, peer)| is_below(peer).then_some(*id));
+        let is_below = |peer: &Peer| peer.process.version.map_or(peer.is_reachable(), |supported| supported < version);
+        let other = self.peers.iter().find_map(|(id, peer)| is_below(peer).then_some(*id));
         other.or((self.version < version).then_some(self.members.own_id()))
     }
 
@@ -760,15 +707,10 @@ impl Peers {
     /// connections would be reported as full disks.
     pub fn lacks_disk_space(&self) -> bool {
         let is_short = |id: Id| match self.peers.get(&id) {
-            Some(peer) => peer
-                .is_reachable()
-                .then(|| peer.state.is_some_and(|state| state.lacks_room)),
+            Some(peer) => peer.is_reachable().then(|| peer.state.is_some_and(|state| state.lacks_room)),
             None => Some(self.state.lacks_room),
         };
-        self.members
-            .voters()
-            .iter()
-            .any(|id| is_short(*id) == Some(true))
+        self.members.voters().iter().any(|id| is_short(*id) == Some(true))
             && !self.members.is_quorum(|id| is_short(id) == Some(false))
     }
 
@@ -804,15 +746,13 @@ impl Peers {
     /// At startup, it must first wait a limited time for its peers to answer its handshakes. It must also stay out of
     /// Raft while a peer rejects it for having lost data or having been removed.
     pub fn takes_part(&self, now: Time) -> bool {
-        let is_awaited =
-            |peer: &Peer| matches!(peer.link, LinkState::Connecting | LinkState::Unaccepted);
+        let is_awaited = |peer: &Peer| matches!(peer.link, LinkState::Connecting | LinkState::Unaccepted);
         let awaits_answer = self.is_in_startup_wait(now) && self.peers.values().any(is_awaited);
         !awaits_answer && self.refused().is_none()
     }
 
     fn is_in_startup_wait(&self, now: Time) -> bool {
-        self.started_at
-            .is_none_or(|started| now.since(started) < HANDSHAKE_TIMEOUT)
+        self.started_at.is_none_or(|started| now.since(started) < HANDSHAKE_TIMEOUT)
     }
 
     /// Records that Raft state is about to be written to disk. Writes are tracked so that peers can recognize an
@@ -869,11 +809,7 @@ impl Peers {
     pub fn deadline(&self, now: Time) -> Option<Time> {
         let timeout_at = self.started_at.map(|started| started + HANDSHAKE_TIMEOUT);
         let timeout_at = timeout_at.filter(|end| *end > now);
-        self.save_schedule
-            .deadline()
-            .into_iter()
-            .chain(timeout_at)
-            .min()
+        self.save_schedule.deadline().into_iter().chain(timeout_at).min()
     }
 }
 
@@ -892,9 +828,9 @@ fn read<T: DeserializeOwned + Default>(metadata: &Metadata, key: u8) -> Result<T
 /// Returns a log message that explains why this member rejects the member `from`.
 pub fn refusal_message(from: Id, refusal: Refusal) -> String {
     match refusal {
-        Refusal::OldCopy => format!(
-            "member {from} runs with an older copy of its directory; see its log for the remedy"
-        ),
+        Refusal::OldCopy => {
+            format!("member {from} runs with an older copy of its directory; see its log for the remedy")
+        }
         Refusal::Removed => format!("member {from} was removed from the cluster"),
         Refusal::Stranger => format!(
             "member {from} belongs to another cluster with the same member IDs, or runs a release that cannot read this cluster's log"

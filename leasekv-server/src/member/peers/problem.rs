@@ -34,10 +34,9 @@ impl fmt::Display for Problem {
                 "this directory is empty, but member {id} has a record of an earlier one. Stop this member, put its old \
                  directory back, and start it again. If that is lost, {REJOIN}"
             ),
-            Problem::Refused(id, Refusal::Removed) => write!(
-                f,
-                "member {id} reports that this member was removed from the cluster"
-            ),
+            Problem::Refused(id, Refusal::Removed) => {
+                write!(f, "member {id} reports that this member was removed from the cluster")
+            }
             Problem::Refused(id, Refusal::Stranger) | Problem::Stranger(id) => write!(
                 f,
                 "the server that runs as member {id} belongs to another cluster with the same member IDs. Check the addresses, \

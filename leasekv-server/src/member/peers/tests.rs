@@ -23,28 +23,16 @@ impl Member {
     /// this startup, which a real server chooses at random.
     fn start(id: u16, metadata: &Metadata, mark: u32) -> Member {
         let peers: Vec<Id> = (1..=3).filter(|it| *it != id).map(Id).collect();
-        let peers = Peers::start(
-            &Members::new(Id(id), &peers),
-            String::new(),
-            2,
-            metadata,
-            NOW,
-        );
-        let mut member = Member {
-            id: Id(id),
-            peers: peers.expect("it has left that itself"),
-            metadata: metadata.clone(),
-        };
+        let peers = Peers::start(&Members::new(Id(id), &peers), String::new(), 2, metadata, NOW);
+        let mut member =
+            Member { id: Id(id), peers: peers.expect("it has left that itself"), metadata: metadata.clone() };
         member.peers.record_start(mark);
         member.save(NOW);
         member
     }
 
     fn with_log(mut self) -> Member {
-        let state = Status {
-            has_log: true,
-            lacks_room: false,
-        };
+        let state = Status { has_log: true, lacks_room: false };
         self.peers.set_state(state);
         self
     }
@@ -115,14 +103,8 @@ fn a_version_is_used_once_all_members_have_said_that_they_read_it() {
     // Member 3 reconnects without a handshake, as an old release would.
     assert_eq!(one.peers.receive_handshake(Id(3), None), None);
     assert_eq!(one.peers.version(), FIRST_VERSION);
-    let alone = Peers::start(
-        &Members::new(Id(1), &[]),
-        String::new(),
-        2,
-        &Metadata::new(),
-        NOW,
-    )
-    .expect("nothing is kept");
+    let alone =
+        Peers::start(&Members::new(Id(1), &[]), String::new(), 2, &Metadata::new(), NOW).expect("nothing is kept");
     assert_eq!(alone.version(), 2);
 }
 
@@ -162,8 +144,7 @@ fn an_older_copy_is_refused_and_knows_why() {
 #[test]
 fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before() {
     for is_refused_first in [false, true] {
-        let [mut one, mut two, mut three] =
-            [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+        let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
         assert!(two.join(&mut one) && two.join(&mut three));
         let copy = two.metadata.clone();
         let mut two = Member::start(2, &two.metadata, 2).with_log();
@@ -182,8 +163,7 @@ fn the_latest_directory_is_welcome_also_where_an_older_copy_was_accepted_before(
 
 #[test]
 fn a_member_takes_part_once_all_that_it_reaches_have_accepted_it() {
-    let [mut one, mut two, mut three] =
-        [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+    let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
     assert!(one.link(&mut two));
     assert!(!one.peers.takes_part(NOW));
     assert!(one.peers.takes_part(after(1)), "the other gives no answer");
@@ -215,9 +195,7 @@ fn an_introduction_that_arrives_late_is_no_older_copy() {
 fn a_leader_refuses_a_member_that_lacks_what_it_has_acknowledged() {
     let mut leader = Member::start(1, &Metadata::new(), 1).with_log();
     let mut two = Member::start(2, &Metadata::new(), 2).with_log();
-    leader
-        .peers
-        .note_acknowledged(two.id, LogEnd { term: 3, index: 9 });
+    leader.peers.note_acknowledged(two.id, LogEnd { term: 3, index: 9 });
     two.peers.set_log(LogEnd { term: 3, index: 8 });
     assert!(!two.link(&mut leader));
     two.peers.set_log(LogEnd { term: 3, index: 9 });
@@ -290,10 +268,7 @@ fn a_member_of_the_first_version_is_judged_by_what_it_sends() {
 
 #[test]
 fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
-    let state = |lacks_room| Status {
-        has_log: true,
-        lacks_room,
-    };
+    let state = |lacks_room| Status { has_log: true, lacks_room };
     // The columns: whether member 1's disk is full; whether each peer's disk is full (`None` if unreachable); whether
     // the cluster should count as out of space.
     for (own, others, is_lacking) in [
@@ -316,11 +291,7 @@ fn room_is_lacking_if_a_member_is_short_of_it_and_no_majority_has_some() {
                 one.peers.note_link(other.id, LinkState::Unreachable);
             }
         }
-        assert_eq!(
-            one.peers.lacks_disk_space(),
-            is_lacking,
-            "{own}, {others:?}"
-        );
+        assert_eq!(one.peers.lacks_disk_space(), is_lacking, "{own}, {others:?}");
     }
 }
 
@@ -350,8 +321,7 @@ fn the_counter_goes_up_while_the_member_writes_and_more_rarely_on_a_slow_disk() 
 
 #[test]
 fn a_refused_handshake_leaves_the_connected_member_as_it_is() {
-    let [mut one, mut two, mut three] =
-        [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+    let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
     let (mut late, copy) = (two.peers.handshake(), two.metadata.clone());
     late.version = FIRST_VERSION;
     late.state.lacks_room = true;
@@ -383,8 +353,7 @@ fn a_voter_that_is_connected_in_one_direction_is_named() {
 
 /// Three members that have all met. Their random IDs for startups begin after `marks`.
 fn acquainted(marks: u32, cluster_id: Option<u64>) -> [Member; 3] {
-    let mut members =
-        [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), marks + u32::from(id)).with_log());
+    let mut members = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), marks + u32::from(id)).with_log());
     for pair in [[0, 1], [0, 2], [1, 0], [1, 2], [2, 0], [2, 1]] {
         let [from, to] = members.get_disjoint_mut(pair).expect("two members");
         assert!(from.join(to));
@@ -427,26 +396,15 @@ fn a_stranger_of_an_earlier_release_takes_no_member_out() {
         let [mut one, ..] = acquainted(10, cluster_id);
         let [_, _, stranger] = acquainted(20, None);
         one.peers.note_disconnected(stranger.id);
-        let answer = HandshakeResponse {
-            refusal: Some(refusal),
-            lineage: None,
-        };
-        assert!(
-            one.peers
-                .receive_response(stranger.id, Some(&answer))
-                .is_err()
-        );
+        let answer = HandshakeResponse { refusal: Some(refusal), lineage: None };
+        assert!(one.peers.receive_response(stranger.id, Some(&answer)).is_err());
         // Without a logged ID, only the stranger's own handshake shows what it is.
         assert_eq!(one.peers.refused().is_none(), cluster_id.is_some());
         let mut handshake = stranger.peers.handshake();
         handshake.lineage = None;
         let verdict = one.peers.receive_handshake(stranger.id, Some(&handshake));
         assert_eq!(verdict.and_then(|it| it.refusal), Some(Refusal::Stranger));
-        assert!(
-            one.peers
-                .receive_response(stranger.id, Some(&answer))
-                .is_err()
-        );
+        assert!(one.peers.receive_response(stranger.id, Some(&answer)).is_err());
         assert!(one.peers.takes_part(after(5)) && !one.peers.is_removed());
     }
 }
@@ -458,9 +416,7 @@ fn a_member_that_has_missed_the_cluster_id_is_accepted_but_no_unknown_one() {
     three.peers.set_log(LogEnd { term: 9, index: 2 });
     assert!(meet(&mut one, &mut three));
     let unknown = Member::start(4, &Metadata::new(), 4).with_log();
-    let verdict = one
-        .peers
-        .receive_handshake(unknown.id, Some(&unknown.peers.handshake()));
+    let verdict = one.peers.receive_handshake(unknown.id, Some(&unknown.peers.handshake()));
     assert_eq!(verdict.and_then(|it| it.refusal), Some(Refusal::Stranger));
     assert!(!one.peers.knows(unknown.id));
 }
@@ -489,8 +445,7 @@ fn a_member_that_is_emptied_before_the_first_election_is_welcome_later() {
 
 #[test]
 fn an_accepted_late_handshake_does_not_describe_the_member_for_good() {
-    let [mut one, earlier, mut three] =
-        [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
+    let [mut one, earlier, mut three] = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 1).with_log());
     let mut late = earlier.peers.handshake();
     late.version = FIRST_VERSION;
     let mut two = Member::start(2, &earlier.metadata, 2).with_log();

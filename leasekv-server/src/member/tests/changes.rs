@@ -4,19 +4,13 @@ use super::cluster::id;
 use super::operators::{RETRY_PAUSE, add_machine};
 use super::scenarios::{SECOND, calm_world_of};
 use super::world::{Plan, World};
-use super::{
-    assert_mistake_found_in, assert_no_violations, judge, members_from_env, seeds_from_env,
-};
+use super::{assert_mistake_found_in, assert_no_violations, judge, members_from_env, seeds_from_env};
 use crate::member::goal::{Goal, GoalError};
 use leasekv::consensus::mistakes::Mistake;
 use leasekv::id::Id;
 
 fn plan_with_changes(members: usize) -> Plan {
-    Plan {
-        members,
-        has_changes: true,
-        ..Plan::default()
-    }
+    Plan { members, has_changes: true, ..Plan::default() }
 }
 
 #[test]
@@ -43,11 +37,7 @@ fn thousands_of_seeds_with_changes() {
 /// Injects deliberate bugs into membership changes. The simulation must detect each of them.
 #[test]
 fn mistakes_in_changes_are_found() {
-    for mistake in [
-        Mistake::LearnersCount,
-        Mistake::ChangeBeforeOwnCommit,
-        Mistake::OverlappingChanges,
-    ] {
+    for mistake in [Mistake::LearnersCount, Mistake::ChangeBeforeOwnCommit, Mistake::OverlappingChanges] {
         assert_mistake_found_in(plan_with_changes(3), mistake, 300);
     }
 }
@@ -73,15 +63,7 @@ fn join(world: &mut World) -> Id {
 fn assert_works_with(mut world: World, voters: usize) {
     world.run_for(3 * SECOND);
     assert_eq!(world.cluster.members().voters().len(), voters);
-    assert_eq!(
-        world
-            .cluster
-            .nodes
-            .iter()
-            .filter(|it| it.member.is_some())
-            .count(),
-        voters
-    );
+    assert_eq!(world.cluster.nodes.iter().filter(|it| it.member.is_some()).count(), voters);
     assert_eq!(judge::judge(&mut world), Ok(()));
 }
 
@@ -119,13 +101,7 @@ fn all_members_are_replaced_whether_lost_or_living() {
 
 #[test]
 fn a_founder_that_never_started_is_replaced() {
-    let mut world = World::new(
-        1,
-        &Plan {
-            has_faults: false,
-            ..plan_with_changes(3)
-        },
-    );
+    let mut world = World::new(1, &Plan { has_faults: false, ..plan_with_changes(3) });
     world.cluster.switch_off(2);
     world.run_for(2 * SECOND);
     let new = join(&mut world);

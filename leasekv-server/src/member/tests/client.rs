@@ -167,22 +167,12 @@ impl Client {
     fn record_outcome(&mut self, pending: PendingRequest, outcome: WriteOutcome) {
         match pending {
             // A follower's reply may be stale, so it is no part of the linearizable history.
-            PendingRequest::Register(operation)
-                if self.is_readonly && operation.kind == Kind::Get => {}
-            PendingRequest::Register(operation) if outcome != WriteOutcome::NotDone => {
-                self.operations.push(operation)
-            }
-            PendingRequest::AcquireLock | PendingRequest::ReleaseLock => {
-                self.locker.is_waiting = false
-            }
+            PendingRequest::Register(operation) if self.is_readonly && operation.kind == Kind::Get => {}
+            PendingRequest::Register(operation) if outcome != WriteOutcome::NotDone => self.operations.push(operation),
+            PendingRequest::AcquireLock | PendingRequest::ReleaseLock => self.locker.is_waiting = false,
             PendingRequest::Push { list, element } => {
                 let connection = self.connection;
-                self.pushed.push(Pushed {
-                    list,
-                    element,
-                    connection,
-                    outcome,
-                });
+                self.pushed.push(Pushed { list, element, connection, outcome });
             }
             _ => {}
         }
@@ -193,9 +183,7 @@ impl Client {
 /// format.
 fn supports_transactions(cluster: &Cluster, client: usize) -> bool {
     let node = &cluster.nodes[cluster.client_links[client].member];
-    node.member
-        .as_ref()
-        .is_some_and(|it| it.version() > FIRST_VERSION)
+    node.member.as_ref().is_some_and(|it| it.version() > FIRST_VERSION)
 }
 
 /// All clients of a run, and the keys that they have written.
@@ -227,9 +215,7 @@ impl Clients {
             longest_pause: match plan {
                 Plan { is_short: true, .. } => BUSY_PAUSE,
                 // Some locks are to expire while they are held.
-                Plan {
-                    has_locks: true, ..
-                } => Duration::from_millis(200),
+                Plan { has_locks: true, .. } => Duration::from_millis(200),
                 _ => Duration::from_millis(40),
             },
             written_at: Duration::ZERO,
@@ -242,8 +228,7 @@ impl Clients {
     /// The number of write-once keys whose write was sent at `since` or later, and was acknowledged.
     pub(super) fn written_since(&self, since: Duration) -> usize {
         let once_keys = self.once_keys.iter();
-        let written =
-            once_keys.filter(|it| it.sent_at >= since && it.outcome == WriteOutcome::Done);
+        let written = once_keys.filter(|it| it.sent_at >= since && it.outcome == WriteOutcome::Done);
         written.count()
     }
 
@@ -275,26 +260,15 @@ impl Clients {
             0 => cluster.rng.random_range(5..300),
             _ => cluster.rng.random_range(1..5),
         };
-        let mut requests: Vec<Request> = (0..length)
-            .map(|_| self.make_request(cluster, client))
-            .collect();
+        let mut requests: Vec<Request> = (0..length).map(|_| self.make_request(cluster, client)).collect();
         requests.extend(self.script_requests(cluster, client));
         requests.extend(self.watch_requests(cluster, client));
-        let (index, connection) = (
-            cluster.client_links[client].member,
-            self.all[client].connection,
-        );
+        let (index, connection) = (cluster.client_links[client].member, self.all[client].connection);
         let life = cluster.nodes[index].life;
         if cluster.nodes[index].member.is_none() {
             return self.on_answer(cluster, client, connection, None);
         }
-        let asked = Event::Requests {
-            index,
-            life,
-            connection,
-            is_readonly: self.all[client].is_readonly,
-            requests,
-        };
+        let asked = Event::Requests { index, life, connection, is_readonly: self.all[client].is_readonly, requests };
         let delay = cluster.network_delay();
         cluster.schedule(delay, asked);
     }
@@ -302,10 +276,7 @@ impl Clients {
     /// Returns some requests with scripts, now and then, if the run has scripts.
     fn script_requests(&mut self, cluster: &mut Cluster, client: usize) -> Vec<Request> {
         let node = &cluster.nodes[cluster.client_links[client].member];
-        let version = node
-            .member
-            .as_ref()
-            .map_or(FIRST_VERSION, |it| it.version());
+        let version = node.member.as_ref().map_or(FIRST_VERSION, |it| it.version());
         let client = &mut self.all[client];
         let may_send = version > FIRST_VERSION && !client.is_readonly;
         let scripts = self.scripts.as_mut();
@@ -338,9 +309,7 @@ impl Clients {
         let mut watch = request(&["watch", WATCHED_LIST]);
         watch.push(number);
         client.waiting.push_back(PendingRequest::Watch);
-        client
-            .waiting
-            .push_back(PendingRequest::ReadLength(watch.clone()));
+        client.waiting.push_back(PendingRequest::ReadLength(watch.clone()));
         vec![watch, request(&["LLEN", WATCHED_LIST])]
     }
 
@@ -364,28 +333,19 @@ impl Clients {
                 true => self.once_keys.len() - 1 - ago,
                 false => cluster.rng.random_range(0..self.once_keys.len()),
             };
-            self.all[client]
-                .waiting
-                .push_back(PendingRequest::ReadOnce(KeyRead {
-                    position,
-                    sent_at: now,
-                    is_readonly,
-                }));
+            self.all[client].waiting.push_back(PendingRequest::ReadOnce(KeyRead {
+                position,
+                sent_at: now,
+                is_readonly,
+            }));
             return self.once_keys[position].read_request();
         }
         if kind > 1 && cluster.rng.random() {
             let number = self.once_keys.len();
-            let once_key = OnceKey::random(
-                format!("thing{number}"),
-                now,
-                self.has_large,
-                &mut cluster.rng,
-            );
+            let once_key = OnceKey::random(format!("thing{number}"), now, self.has_large, &mut cluster.rng);
             let request = once_key.write_request();
             self.once_keys.push(once_key);
-            self.all[client]
-                .waiting
-                .push_back(PendingRequest::WriteOnce(number));
+            self.all[client].waiting.push_back(PendingRequest::WriteOnce(number));
             return request;
         }
         let has_transactions = supports_transactions(cluster, client);
@@ -407,9 +367,7 @@ impl Clients {
                 if key == 0 && has_transactions {
                     let request = push_to_pair(&element);
                     let list = PAIR.0.to_owned();
-                    client
-                        .waiting
-                        .push_back(PendingRequest::Push { list, element });
+                    client.waiting.push_back(PendingRequest::Push { list, element });
                     return request;
                 }
                 let request = ["RPUSH", &*list, &*element].map(str::to_owned).to_vec();
@@ -471,9 +429,9 @@ impl Clients {
         it.served_at = now;
         match &pending {
             PendingRequest::Register(operation) if operation.kind == Kind::Get => {}
-            PendingRequest::Register(_)
-            | PendingRequest::Push { .. }
-            | PendingRequest::WriteOnce(_) => self.written_at = now,
+            PendingRequest::Register(_) | PendingRequest::Push { .. } | PendingRequest::WriteOnce(_) => {
+                self.written_at = now
+            }
             _ => {}
         }
         match &mut pending {

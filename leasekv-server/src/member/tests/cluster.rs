@@ -35,11 +35,7 @@ pub(super) struct ClientLink {
 }
 
 impl ClientLink {
-    const NONE: ClientLink = ClientLink {
-        member: 0,
-        connection: ConnectionId(0),
-        last_arrival: Duration::ZERO,
-    };
+    const NONE: ClientLink = ClientLink { member: 0, connection: ConnectionId(0), last_arrival: Duration::ZERO };
 }
 
 /// The members and their network, in virtual time. Raft's invariants are checked after each step of a member.
@@ -91,10 +87,7 @@ impl Cluster {
             true => rng.random_range(1 << 20..4 << 20),
             false => rng.random_range(500..20_000),
         };
-        let mut options = Options {
-            log_bytes,
-            ..Options::default()
-        };
+        let mut options = Options { log_bytes, ..Options::default() };
         options.consensus.limits.max_append_bytes = rng.random_range(200..5_000);
         options.consensus.mistake = plan.mistake;
         if plan.has_scripts && rng.random_bool(0.8) {
@@ -110,12 +103,7 @@ impl Cluster {
             events: BTreeMap::new(),
             last_number: 0,
             nodes: (0..plan.members)
-                .map(|index| {
-                    Node::new(
-                        Members::new(id(index), &peers(index, plan.members)),
-                        &mut rng,
-                    )
-                })
+                .map(|index| Node::new(Members::new(id(index), &peers(index, plan.members)), &mut rng))
                 .collect(),
             client_links: [ClientLink::NONE; CLIENTS],
             initial_members: plan.members,
@@ -152,26 +140,19 @@ impl Cluster {
     pub(super) fn members(&self) -> Members {
         let initial_members = (0..self.initial_members).map(|index| (id(index), String::new()));
         let first = Configuration::initial(initial_members, Duration::ZERO);
-        self.promises
-            .configuration()
-            .unwrap_or(&first)
-            .members(Id::UNKNOWN)
+        self.promises.configuration().unwrap_or(&first).members(Id::UNKNOWN)
     }
 
     /// The present members that have never lost data.
     pub(super) fn sound_members(&self) -> Vec<usize> {
         let members = self.members();
         let indices = members.peers().iter().map(|id| usize::from(id.0));
-        indices
-            .filter(|it| !self.nodes[*it].has_lost_data)
-            .collect()
+        indices.filter(|it| !self.nodes[*it].has_lost_data).collect()
     }
 
     /// Whether the removal of a member is committed.
     pub(super) fn is_removed(&self, id: Id) -> bool {
-        self.promises
-            .configuration()
-            .is_some_and(|it| it.removed.contains(&id))
+        self.promises.configuration().is_some_and(|it| it.removed.contains(&id))
     }
 
     pub(super) fn next_number(&mut self) -> u64 {
@@ -197,20 +178,11 @@ impl Cluster {
             && self.violation.is_none()
         {
             let ((at, number), event) = first.remove_entry();
-            self.events_this_instant = if at > self.now {
-                0
-            } else {
-                self.events_this_instant + 1
-            };
-            assert!(
-                self.events_this_instant < 10_000,
-                "time stands still at {at:?}"
-            );
+            self.events_this_instant = if at > self.now { 0 } else { self.events_this_instant + 1 };
+            assert!(self.events_this_instant < 10_000, "time stands still at {at:?}");
             self.now = at;
             // Events for a paused process are delayed until the pause ends, as if they waited in its sockets.
-            let paused_until = event
-                .handling_member()
-                .map(|it| self.nodes[it].paused_until);
+            let paused_until = event.handling_member().map(|it| self.nodes[it].paused_until);
             match paused_until.filter(|until| *until > at) {
                 Some(until) => {
                     // When the pause ends, the process should handle its waiting input before its timer fires. So delay
@@ -237,30 +209,16 @@ impl Cluster {
                     self.receive(socket, input);
                 }
             }
-            Event::Disk { index } if self.nodes[index].disk.next_event_at() == self.now => {
-                self.on_disk(index)
-            }
-            Event::Durable {
-                index,
-                life,
-                number,
-            } if self.nodes[index].life == life => {
+            Event::Disk { index } if self.nodes[index].disk.next_event_at() == self.now => self.on_disk(index),
+            Event::Durable { index, life, number } if self.nodes[index].life == life => {
                 self.with_member(index, |member, now| member.note_durable(now, number));
             }
             Event::Timer { index, alarm } if self.nodes[index].alarm.1 == alarm => self.step(index),
-            Event::Requests {
-                index,
-                life,
-                connection,
-                is_readonly,
-                requests,
-            } if self.nodes[index].life == life => {
+            Event::Requests { index, life, connection, is_readonly, requests } if self.nodes[index].life == life => {
                 self.submit(index, connection, is_readonly, &requests)
             }
             Event::Start { index, life } if self.nodes[index].life == life => self.start(index),
-            Event::Heal { partition_id } if self.partition_id == partition_id => {
-                self.sides.fill(true)
-            }
+            Event::Heal { partition_id } if self.partition_id == partition_id => self.sides.fill(true),
             _ => {}
         }
     }
@@ -270,14 +228,8 @@ impl Cluster {
             return;
         }
         let now = self.now;
-        let initial_members = if index < self.initial_members {
-            self.initial_members
-        } else {
-            0
-        };
-        let addresses = (0..initial_members)
-            .map(|index| (id(index), id(index).to_string()))
-            .collect();
+        let initial_members = if index < self.initial_members { self.initial_members } else { 0 };
+        let addresses = (0..initial_members).map(|index| (id(index), id(index).to_string())).collect();
         let seed = self.rng.random();
         let node = &mut self.nodes[index];
         let found = node.recover(now, &mut self.rng);
@@ -290,15 +242,7 @@ impl Cluster {
         };
         let restored = recovered.as_ref().map(|memory| memory.consensus.clone());
         let (clock, options) = (node.now(now), self.options.clone());
-        let member = Member::start(
-            id(index),
-            addresses,
-            KEYSPACE_SEED,
-            options,
-            recovered,
-            seed,
-            clock,
-        );
+        let member = Member::start(id(index), addresses, KEYSPACE_SEED, options, recovered, seed, clock);
         let mut member = member.expect("it has left that itself");
         if self.plan.has_scripts {
             member.set_limits(scripts::limits());
@@ -361,11 +305,7 @@ impl Cluster {
             if self.client_links[client].member == index {
                 let connection = self.client_links[client].connection;
                 let delay = self.network_delay();
-                let closed = Event::Reply {
-                    client,
-                    connection,
-                    reply: None,
-                };
+                let closed = Event::Reply { client, connection, reply: None };
                 self.schedule(delay, closed);
             }
         }
@@ -373,11 +313,7 @@ impl Cluster {
 
     /// Passes an input to a member through a closure, and wakes the member shortly afterwards. The delay lets it
     /// process several inputs as a batch. With an empty closure, this only wakes the member.
-    pub(super) fn with_member(
-        &mut self,
-        index: usize,
-        act: impl FnOnce(&mut Member, leasekv::consensus::Time),
-    ) {
+    pub(super) fn with_member(&mut self, index: usize, act: impl FnOnce(&mut Member, leasekv::consensus::Time)) {
         let node = &mut self.nodes[index];
         let now = node.now(self.now);
         if let Some(member) = &mut node.member {
@@ -423,14 +359,7 @@ impl Cluster {
         self.schedule_disk(index);
         if let Some(number) = last {
             let life = self.nodes[index].life;
-            self.schedule(
-                Duration::ZERO,
-                Event::Durable {
-                    index,
-                    life,
-                    number,
-                },
-            );
+            self.schedule(Duration::ZERO, Event::Durable { index, life, number });
         }
     }
 
@@ -444,13 +373,7 @@ impl Cluster {
         self.schedule(time - self.now, Event::Timer { index, alarm });
     }
 
-    fn submit(
-        &mut self,
-        index: usize,
-        connection: ConnectionId,
-        is_readonly: bool,
-        requests: &[Request],
-    ) {
+    fn submit(&mut self, index: usize, connection: ConnectionId, is_readonly: bool, requests: &[Request]) {
         self.with_member(index, |member, now| {
             for request in requests {
                 let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
@@ -479,10 +402,7 @@ impl Cluster {
         let read = self.log_reader.read(member, &mut self.coverage);
         // A server takes a snapshot whenever its disk needs one.
         let density = if self.plan.is_short { 4.0 } else { 1.0 };
-        if member.keyspace().has_parts()
-            && self.plan.has_scripts
-            && self.rng.random_bool(0.002 * density)
-        {
+        if member.keyspace().has_parts() && self.plan.has_scripts && self.rng.random_bool(0.002 * density) {
             member.store.take_snapshot(&mut member.consensus);
             self.coverage.count(Case::SnapshotBetweenParts);
         }
@@ -521,11 +441,7 @@ impl Cluster {
         self.schedule_disk(index);
         self.note_check(checked);
         read.unwrap_or_else(|what| self.record_violation(what));
-        if is_in_outcome
-            && self.plan.has_scripts
-            && self.plan.has_faults
-            && self.rng.random_bool(0.01 * density)
-        {
+        if is_in_outcome && self.plan.has_scripts && self.plan.has_faults && self.rng.random_bool(0.01 * density) {
             self.schedule(Duration::ZERO, Event::Interruption { index });
         }
         if before != present {
@@ -544,17 +460,10 @@ impl Cluster {
             self.trusted_since.get_or_insert(self.now);
         }
         for (connection, reply) in answers {
-            let client = self
-                .client_links
-                .iter()
-                .position(|it| it.connection == connection);
+            let client = self.client_links.iter().position(|it| it.connection == connection);
             if let Some(client) = client {
                 let arrives = self.reply_delay(client);
-                let answered = Event::Reply {
-                    client,
-                    connection,
-                    reply,
-                };
+                let answered = Event::Reply { client, connection, reply };
                 self.schedule(arrives, answered);
             }
         }
@@ -625,9 +534,7 @@ impl Cluster {
 
     /// Returns a random machine that is in use.
     pub(super) fn any_machine(&mut self) -> usize {
-        let used: Vec<usize> = (0..self.nodes.len())
-            .filter(|index| !self.nodes[*index].is_off)
-            .collect();
+        let used: Vec<usize> = (0..self.nodes.len()).filter(|index| !self.nodes[*index].is_off).collect();
         used[self.rng.random_range(0..used.len())]
     }
 
@@ -659,9 +566,7 @@ impl Cluster {
 
     pub(super) fn leader_count(&self) -> usize {
         let members = self.nodes.iter().filter_map(|node| node.member.as_ref());
-        members
-            .filter(|member| member.consensus().is_leader())
-            .count()
+        members.filter(|member| member.consensus().is_leader()).count()
     }
 
     /// Ends all faults but stalls of connections, and starts all members that do not run. In 30 % of the runs, all members crash once more first.
@@ -678,9 +583,8 @@ impl Cluster {
             // `inject_fault` completes a shutdown, so the member would otherwise stay in that state, in which it
             // accepts no writes.
             let member = self.nodes[index].member.as_ref();
-            if member.is_some_and(|member| {
-                lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none()
-            }) {
+            if member.is_some_and(|member| lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none())
+            {
                 self.crash(index);
             }
         }

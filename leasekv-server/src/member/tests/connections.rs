@@ -91,18 +91,14 @@ pub(super) fn is_whole(cluster: &Cluster) -> bool {
     let views = views(cluster);
     views.iter().all(|it| it.1.is_some() && *it == views[0])
         && sound.iter().all(|&from| {
-            cluster.nodes[from].takes_part(cluster.now)
-                && sound.iter().all(|&to| to == from || is_linked(from, to))
+            cluster.nodes[from].takes_part(cluster.now) && sound.iter().all(|&to| to == from || is_linked(from, to))
         })
 }
 
 /// The term and the leader of each member that has kept its data.
 fn views(cluster: &Cluster) -> Vec<(Term, Option<Id>)> {
     let view = |index: usize| {
-        let consensus = cluster.nodes[index]
-            .member
-            .as_ref()
-            .map(|it| it.consensus());
+        let consensus = cluster.nodes[index].member.as_ref().map(|it| it.consensus());
         consensus.map_or((Term(0), None), |it| (it.term(), it.leader()))
     };
     cluster.sound_members().into_iter().map(view).collect()
@@ -120,10 +116,7 @@ fn without_election(
     world.wait_for(&what, 3 * SECOND, |it| is_whole(&it.cluster))?;
     match views(&world.cluster) == before {
         true => Ok(()),
-        false => Err(format!(
-            "by {:?}, an election after {cause}",
-            world.cluster.now
-        )),
+        false => Err(format!("by {:?}, an election after {cause}", world.cluster.now)),
     }
 }
 
@@ -171,11 +164,7 @@ pub(super) fn check_slow_links(world: &mut World, bytes_a_second: usize) -> Resu
 }
 
 fn plan(members: usize) -> Plan {
-    Plan {
-        members,
-        has_connection_faults: true,
-        ..Plan::default()
-    }
+    Plan { members, has_connection_faults: true, ..Plan::default() }
 }
 
 /// Returns a cluster without faults, its leader and a follower.
@@ -188,9 +177,7 @@ fn whole_world(seed: u64) -> (World, usize, usize) {
 
 fn assert_writes_within(world: &mut World, limit: Duration) {
     let since = world.cluster.now;
-    let waited = world.wait_for("a write", limit, |it| {
-        it.clients.written_at > since + SECOND / 100
-    });
+    let waited = world.wait_for("a write", limit, |it| it.clients.written_at > since + SECOND / 100);
     assert_eq!(waited, Ok(()));
 }
 
@@ -223,13 +210,7 @@ fn slow_links_carry_each_entry_once() {
 #[test]
 fn writes_are_back_two_seconds_after_a_long_cut() {
     for (seed, seconds) in [(0, 15), (1, 30), (2, 60), (3, 61), (4, 62)] {
-        let mut world = calm_world_of(
-            seed,
-            Plan {
-                members: 2,
-                ..plan(3)
-            },
-        );
+        let mut world = calm_world_of(seed, Plan { members: 2, ..plan(3) });
         world.cluster.sides[0] = false;
         world.run_for(seconds * SECOND);
         world.cluster.sides.fill(true);

@@ -95,9 +95,7 @@ impl LogReader {
                 None | Some(Record::Part(0)) if is_same_term => {
                     return Err(format!("entry {} interrupts an outcome", self.last));
                 }
-                None | Some(Record::Part(0)) if self.unfinished.is_some() => {
-                    coverage.count(Case::DiscardedOutcome)
-                }
+                None | Some(Record::Part(0)) if self.unfinished.is_some() => coverage.count(Case::DiscardedOutcome),
                 Some(Record::LastPart(_)) => coverage.count(Case::OutcomeOfSeveralParts),
                 _ => {}
             }

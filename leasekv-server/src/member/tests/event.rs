@@ -72,9 +72,7 @@ impl Event {
     pub(super) fn handling_member(&self) -> Option<usize> {
         match self {
             Event::Arrival { socket, .. } => Some(socket.machine),
-            Event::Durable { index, .. }
-            | Event::Timer { index, .. }
-            | Event::Requests { index, .. } => Some(*index),
+            Event::Durable { index, .. } | Event::Timer { index, .. } | Event::Requests { index, .. } => Some(*index),
             _ => None,
         }
     }

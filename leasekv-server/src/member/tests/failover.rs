@@ -7,13 +7,7 @@ use super::slow_disks::{await_write, term};
 use super::world::{Plan, World};
 
 fn cluster(seed: u64) -> World {
-    let mut world = calm_world_of(
-        seed,
-        Plan {
-            has_changes: true,
-            ..Plan::default()
-        },
-    );
+    let mut world = calm_world_of(seed, Plan { has_changes: true, ..Plan::default() });
     set_sync_time(&mut world, 1);
     world.run_for(SECOND);
     world
@@ -47,15 +41,8 @@ fn a_frozen_leader_is_replaced_within_a_second() {
         let (leader, before) = (world.cluster.leader(), term(&mut world));
         world.cluster.nodes[leader].paused_until = world.cluster.now + 2 * SECOND;
         world.run_for(SECOND);
-        let mut all = world
-            .cluster
-            .nodes
-            .iter()
-            .filter_map(|it| Some(it.member.as_ref()?.consensus()));
-        assert!(
-            all.any(|it| it.is_leader() && it.term().0 > before && it.is_up_to_date()),
-            "seed {seed}"
-        );
+        let mut all = world.cluster.nodes.iter().filter_map(|it| Some(it.member.as_ref()?.consensus()));
+        assert!(all.any(|it| it.is_leader() && it.term().0 > before && it.is_up_to_date()), "seed {seed}");
     }
 }
 
@@ -67,19 +54,9 @@ fn slow_disks_lengthen_the_lease_and_cause_no_election() {
         for (sync_ms, lease_ms) in [(1, 80), (100, 350), (200, 350), (1, 80)] {
             set_sync_time(&mut world, sync_ms);
             world.run_for(4 * SECOND);
-            let member = world.cluster.nodes[leader]
-                .member
-                .as_ref()
-                .expect("it runs");
-            let found = (
-                member.consensus().lease_duration().as_millis(),
-                term(&mut world),
-            );
-            assert_eq!(
-                found,
-                (lease_ms, before),
-                "seed {seed}, syncs of {sync_ms} ms"
-            );
+            let member = world.cluster.nodes[leader].member.as_ref().expect("it runs");
+            let found = (member.consensus().lease_duration().as_millis(), term(&mut world));
+            assert_eq!(found, (lease_ms, before), "seed {seed}, syncs of {sync_ms} ms");
         }
     }
 }

@@ -13,9 +13,7 @@ use leasekv::consensus::Change;
 use leasekv::machine::disk::DiskFaults;
 
 /// Durations of a sync in microseconds: on fast disks, on busy ones, and on nearly unusable ones.
-const SYNC_TIMES_US: [u64; 8] = [
-    300, 300, 1_000, 20_000, 80_000, 100_000, 1_000_000, 3_000_000,
-];
+const SYNC_TIMES_US: [u64; 8] = [300, 300, 1_000, 20_000, 80_000, 100_000, 1_000_000, 3_000_000];
 
 /// Causes a random fault, and schedules the next one.
 pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
@@ -25,11 +23,7 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
     };
     let longest_ms = if cluster.plan.is_short { 600 } else { 1_500 };
     let for_a_while = Duration::from_millis(cluster.rng.random_range(1..longest_ms));
-    let kinds = if cluster.plan.has_connection_faults {
-        20
-    } else {
-        11
-    };
+    let kinds = if cluster.plan.has_connection_faults { 20 } else { 11 };
     match cluster.rng.random_range(0..kinds) {
         0 | 1 => cluster.crash_for(index, for_a_while),
         2 => {
@@ -62,9 +56,7 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
             node.paused_until = node.paused_until.max(cluster.now + for_a_while);
         }
         5 => {
-            let sync = Duration::from_micros(
-                SYNC_TIMES_US[cluster.rng.random_range(0..SYNC_TIMES_US.len())],
-            );
+            let sync = Duration::from_micros(SYNC_TIMES_US[cluster.rng.random_range(0..SYNC_TIMES_US.len())]);
             let disks = match cluster.rng.random_bool(0.3) {
                 true => 0..cluster.nodes.len(),
                 false => index..index + 1,
@@ -83,11 +75,7 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
         7 => {
             let share = cluster.rng.random_range(0.0..0.1);
             cluster.log(|| format!("{index}'s disk fails in {share:.3} of its syncs"));
-            cluster.nodes[index].disk.set_faults(DiskFaults {
-                fail: share,
-                full: share,
-                ..DiskFaults::default()
-            });
+            cluster.nodes[index].disk.set_faults(DiskFaults { fail: share, full: share, ..DiskFaults::default() });
         }
         8 => {
             // Crash the member and back up its directory. A later fault may restore this backup, which is stale by
@@ -148,21 +136,13 @@ pub(super) fn interrupt_outcome(cluster: &mut Cluster, index: usize) {
 
 /// Replaces a member's directory by an old copy or an empty directory. Does nothing if half of the members or
 /// more would then have lost data.
-fn replace_directory(
-    cluster: &mut Cluster,
-    operators: &mut Operators,
-    index: usize,
-    for_a_while: Duration,
-) {
+fn replace_directory(cluster: &mut Cluster, operators: &mut Operators, index: usize, for_a_while: Duration) {
     let members = cluster.members();
     let others = cluster.nodes.iter().enumerate();
     let others = others.filter(|(other, node)| *other != index && node.has_lost_data);
     // Skip this fault unless a majority of the voters would still have their data; otherwise the cluster could not
     // recover. During a membership change, members can disagree on the number of voters, so use the lowest number.
-    let voters = members
-        .voters()
-        .iter()
-        .map(|id| cluster.node(*id).voter_count);
+    let voters = members.voters().iter().map(|id| cluster.node(*id).voter_count);
     let voters = voters.fold(members.voters().len(), usize::min);
     if 2 * (others.count() + 1) >= voters || !members.is_voter(id(index)) {
         return;
@@ -185,9 +165,7 @@ fn replace_directory(
         Some((copy, _)) => nodes[index].disk.restore(copy),
         // Switch this member off for good, because it cannot return under its ID with an empty directory. A server that
         // was started with `--join` would take a new ID, and a cluster's only founder would found another cluster.
-        None if index >= cluster.initial_members || cluster.initial_members == 1 => {
-            cluster.switch_off(index)
-        }
+        None if index >= cluster.initial_members || cluster.initial_members == 1 => cluster.switch_off(index),
         None => nodes[index].disk.wipe(rng),
     }
 }

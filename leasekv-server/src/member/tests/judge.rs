@@ -33,10 +33,7 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
     let recently = world.cluster.now - Duration::from_secs(2);
     for (number, client) in world.clients.all.iter().enumerate() {
         if client.served_at < recently {
-            return Err(format!(
-                "all is well, but client {number} was last served at {:?}",
-                client.served_at
-            ));
+            return Err(format!("all is well, but client {number} was last served at {:?}", client.served_at));
         }
     }
     check_members_agree(world)?;
@@ -50,11 +47,7 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
 
 /// Returns the member that has applied the most entries.
 fn most_advanced(world: &World) -> Result<&Member, String> {
-    let accepted = world
-        .cluster
-        .nodes
-        .iter()
-        .filter(|node| node.takes_part(world.cluster.now));
+    let accepted = world.cluster.nodes.iter().filter(|node| node.takes_part(world.cluster.now));
     let members = accepted.filter_map(|it| it.member.as_ref());
     let member = members.max_by_key(|member| member.stats().applied);
     member.ok_or_else(|| "nobody is there".to_owned())
@@ -69,15 +62,9 @@ fn check_once_keys(world: &World) -> Result<(), String> {
         let spec = find(args[0]).expect("a command");
         let mut reply = Vec::new();
         keyspace.read(spec, &args, 0, &mut Reply::new(Protocol::Resp2, &mut reply));
-        let look = KeyRead {
-            position,
-            sent_at: world.cluster.now,
-            is_readonly: false,
-        };
+        let look = KeyRead { position, sent_at: world.cluster.now, is_readonly: false };
         // Pass `None` to skip checking that the key expires on time. The clients checked expiry during the run.
-        once_key
-            .clone()
-            .check(look, &reply, world.cluster.now, None)?;
+        once_key.clone().check(look, &reply, world.cluster.now, None)?;
     }
     Ok(())
 }
@@ -161,12 +148,7 @@ fn check_lists(world: &World) -> Result<(), String> {
     // connection may take effect.
     let mut ended: BTreeMap<ConnectionId, &str> = BTreeMap::new();
     for it in pushed() {
-        let Pushed {
-            list,
-            element,
-            connection,
-            outcome,
-        } = it;
+        let Pushed { list, element, connection, outcome } = it;
         let position = positions.get(&(list.clone(), element.clone())).copied();
         match (outcome, position) {
             (WriteOutcome::Done, None) => {

@@ -11,8 +11,8 @@ use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::{Handshake, StatusUpdate};
 use crate::member::{Batch, Member};
 use crate::server::process::links::{
-    CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, PATIENT_TIMEOUT, REFUSED_BACKOFF,
-    STABLE_AFTER, STALE_AFTER,
+    CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, PATIENT_TIMEOUT, REFUSED_BACKOFF, STABLE_AFTER,
+    STALE_AFTER,
 };
 use crate::server::process::liveness::{Incoming, Outgoing};
 use leasekv::consensus::{Body, Envelope, Index, Time};
@@ -133,20 +133,13 @@ impl Cluster {
         let links = &self.nodes[index].links;
         let opened = links.outgoing.values().filter_map(Link::socket);
         let theirs = self.nodes.iter().filter_map(|it| it.links.socket(index));
-        let unaccepted = theirs
-            .map(Socket::other_end)
-            .filter(|it| !links.has_accepted(*it));
+        let unaccepted = theirs.map(Socket::other_end).filter(|it| !links.has_accepted(*it));
         let accepted = links.accepted.keys().copied();
         opened.chain(accepted).chain(unaccepted).collect()
     }
 
     /// Sends the output of a member's step on those of its links that are open.
-    pub(super) fn send(
-        &mut self,
-        index: usize,
-        status: Option<StatusUpdate>,
-        messages: Vec<Envelope<Batch>>,
-    ) {
+    pub(super) fn send(&mut self, index: usize, status: Option<StatusUpdate>, messages: Vec<Envelope<Batch>>) {
         for to in 0..self.nodes.len() {
             if let Some(status) = status
                 && let Some(socket) = self.nodes[index].links.open_socket(to)
@@ -189,14 +182,9 @@ impl Cluster {
             let node = &mut self.nodes[index];
             if node.peers.knows(id(peer)) {
                 let has_address = |it: &Member| it.address(id(peer)).is_some();
-                if !node.links.outgoing.contains_key(&peer)
-                    && node.member.as_ref().is_some_and(has_address)
-                {
-                    let link = Link {
-                        state: State::Broken(Time::ZERO),
-                        backoff: MIN_BACKOFF,
-                        patient_until: Time::ZERO,
-                    };
+                if !node.links.outgoing.contains_key(&peer) && node.member.as_ref().is_some_and(has_address) {
+                    let link =
+                        Link { state: State::Broken(Time::ZERO), backoff: MIN_BACKOFF, patient_until: Time::ZERO };
                     node.links.outgoing.insert(peer, link);
                 }
             } else if let Some(link) = node.links.outgoing.remove(&peer) {
@@ -217,9 +205,7 @@ impl Cluster {
         for to in Vec::from_iter(due.map(|(to, _)| *to)) {
             match &mut self.link(index, to).state {
                 State::Broken(_) => self.open(index, to),
-                State::Opening(_, attempt) if attempt.is_connected => {
-                    self.close_and_retry(index, to, Problem::Silent)
-                }
+                State::Opening(_, attempt) if attempt.is_connected => self.close_and_retry(index, to, Problem::Silent),
                 State::Opening(..) => self.close_and_retry(index, to, Problem::Unreachable),
                 State::Open(_, liveness, _) if liveness.dead_at() <= now => {
                     self.close_and_retry(index, to, Problem::Silent)
@@ -243,18 +229,10 @@ impl Cluster {
     }
 
     fn open(&mut self, from: usize, to: usize) {
-        let socket = Socket {
-            connection: self.next_number(),
-            machine: from,
-            peer: to,
-        };
+        let socket = Socket { connection: self.next_number(), machine: from, peer: to };
         let now = self.nodes[from].now(self.now);
         let link = self.link(from, to);
-        let attempt = Attempt {
-            since: now,
-            is_connected: false,
-            is_patient: now < link.patient_until,
-        };
+        let attempt = Attempt { since: now, is_connected: false, is_patient: now < link.patient_until };
         link.state = State::Opening(socket, attempt);
         if !self.nodes[to].may_send {
             return self.transmit(socket, Input::End, 0);
@@ -330,9 +308,7 @@ impl Cluster {
     pub(super) fn receive(&mut self, socket: Socket, input: Input) {
         let node = &self.nodes[socket.machine];
         match input {
-            _ if node.links.socket(socket.peer) == Some(socket) => {
-                self.receive_on_link(socket, input)
-            }
+            _ if node.links.socket(socket.peer) == Some(socket) => self.receive_on_link(socket, input),
             _ if node.links.has_accepted(socket) => self.receive_frame(socket, input),
             Input::Handshake(handshake) if node.may_send => self.greet(socket, &handshake),
             Input::End | Input::Part => {}
@@ -397,9 +373,7 @@ impl Cluster {
         link.patient_until = now + PATIENT_TIMEOUT;
         match link.state {
             State::Broken(until) => link.state = State::Broken(now.min(until)),
-            State::Opening(stale, attempt)
-                if !attempt.is_patient && now.since(attempt.since) >= STALE_AFTER =>
-            {
+            State::Opening(stale, attempt) if !attempt.is_patient && now.since(attempt.since) >= STALE_AFTER => {
                 link.state = State::Broken(now);
                 self.close(stale);
             }

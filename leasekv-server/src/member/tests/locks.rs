@@ -178,14 +178,9 @@ impl Lock {
 /// Checks that no two clients held a lock at the same time, and that each lock's fencing numbers are unique and
 /// increasing.
 pub(super) fn check_locks_exclusive(world: &World) -> Result<(), String> {
-    let taken = world
-        .clients
-        .all
-        .iter()
-        .flat_map(|client| &client.locker.taken);
-    let mut taken: Vec<(u64, Duration, &Lock)> = taken
-        .filter_map(|lock| lock.grant.map(|(number, at)| (number, at, lock)))
-        .collect();
+    let taken = world.clients.all.iter().flat_map(|client| &client.locker.taken);
+    let mut taken: Vec<(u64, Duration, &Lock)> =
+        taken.filter_map(|lock| lock.grant.map(|(number, at)| (number, at, lock))).collect();
     taken.sort_unstable_by_key(|(number, ..)| *number);
     for (position, (number, _, lock)) in taken.iter().enumerate() {
         let mut higher = taken[position + 1..].iter();
@@ -202,10 +197,7 @@ pub(super) fn check_locks_exclusive(world: &World) -> Result<(), String> {
 
 /// Checks that no former lock holder appended to `list` after a newer holder did. Each element ends with its writer's
 /// fencing number, so these numbers must never decrease. A list that no lock guards is not checked.
-pub(super) fn check_fencing_order<'e>(
-    list: &str,
-    elements: impl Iterator<Item = &'e str>,
-) -> Result<(), String> {
+pub(super) fn check_fencing_order<'e>(list: &str, elements: impl Iterator<Item = &'e str>) -> Result<(), String> {
     let mut last = 0;
     for element in elements.filter(|_| is_guarded(list)) {
         let number = element.rsplit(':').next().and_then(|it| it.parse().ok());
@@ -219,10 +211,7 @@ pub(super) fn check_fencing_order<'e>(
 }
 
 fn plan() -> Plan {
-    Plan {
-        has_locks: true,
-        ..Plan::default()
-    }
+    Plan { has_locks: true, ..Plan::default() }
 }
 
 #[test]
@@ -241,10 +230,7 @@ fn a_split_vote_on_stalled_disks_ends_in_time() {
 #[test]
 #[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
 fn thousands_of_seeds() {
-    assert_eq!(
-        find_failures(seeds_from_env().unwrap_or(0..10_000), 3, &plan()),
-        []
-    );
+    assert_eq!(find_failures(seeds_from_env().unwrap_or(0..10_000), 3, &plan()), []);
 }
 
 /// Checks that the simulation exercises fencing: clients must often try to write after they have lost their lock.
@@ -254,8 +240,7 @@ fn writes_of_earlier_holders_are_refused() {
         let mut world = World::new(seed, &plan());
         world.run_until(Duration::from_secs(6));
         let pushed = world.clients.all.iter().flat_map(|client| &client.pushed);
-        let refused = pushed
-            .filter(|it| is_guarded(&it.list) && it.outcome == super::client::WriteOutcome::Fenced);
+        let refused = pushed.filter(|it| is_guarded(&it.list) && it.outcome == super::client::WriteOutcome::Fenced);
         refused.count()
     };
     let refused: usize = (0..5).map(refused).sum();

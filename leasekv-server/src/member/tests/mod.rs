@@ -83,11 +83,7 @@ fn find_failures(seeds: Range<u64>, max_failures: usize, plan: &Plan) -> Vec<(u6
 }
 
 /// Like [`find_failures`], but also returns the cases that the other runs have met.
-fn play_many(
-    seeds: Range<u64>,
-    max_failures: usize,
-    plan: &Plan,
-) -> (Vec<(u64, String)>, Coverage) {
+fn play_many(seeds: Range<u64>, max_failures: usize, plan: &Plan) -> (Vec<(u64, String)>, Coverage) {
     let coverage = Mutex::new(Coverage::default());
     let (next, broken) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
     let work = || {
@@ -115,10 +111,7 @@ fn play_many(
 
 /// Runs the simulation of a cluster with these seeds, and asserts that there is no violation.
 fn play_all(members: usize, seeds: Range<u64>) {
-    let plan = Plan {
-        members,
-        ..Plan::default()
-    };
+    let plan = Plan { members, ..Plan::default() };
     assert_no_violations(seeds, &plan);
 }
 
@@ -126,16 +119,9 @@ fn play_all(members: usize, seeds: Range<u64>) {
 fn assert_no_violations(seeds: Range<u64>, plan: &Plan) -> Coverage {
     let members = plan.members;
     let (broken, coverage) = play_many(seeds, usize::MAX, plan);
-    let broken: Vec<String> = broken
-        .into_iter()
-        .map(|(seed, what)| format!("{members} members, seed {seed}: {what}"))
-        .collect();
-    assert!(
-        broken.is_empty(),
-        "{} broken\n{}",
-        broken.len(),
-        broken.join("\n")
-    );
+    let broken: Vec<String> =
+        broken.into_iter().map(|(seed, what)| format!("{members} members, seed {seed}: {what}")).collect();
+    assert!(broken.is_empty(), "{} broken\n{}", broken.len(), broken.join("\n"));
     coverage
 }
 
@@ -183,10 +169,7 @@ fn one_seed() {
         ..Plan::default()
     };
     if env::var("DENSE").is_ok() {
-        plan = Plan {
-            is_verbose: true,
-            ..short_runs::plan(plan.members, plan.has_changes)
-        };
+        plan = Plan { is_verbose: true, ..short_runs::plan(plan.members, plan.has_changes) };
     }
     if let Ok(ms) = env::var("LEASE_MS") {
         plan.lease = Some(Duration::from_millis(ms.parse().expect("LEASE_MS=N")));
@@ -209,21 +192,14 @@ fn members_from_env() -> usize {
 
 #[test]
 fn followers_show_what_the_leader_had_some_seconds_ago() {
-    let plan = Plan {
-        checks_follower_reads: true,
-        ..Plan::default()
-    };
+    let plan = Plan { checks_follower_reads: true, ..Plan::default() };
     assert_eq!(find_failures(0..40, 3, &plan), []);
 }
 
 /// Tests that the simulation detects bugs that are deliberately injected into consensus.
 #[test]
 fn mistakes_are_found() {
-    let mistakes = [
-        Mistake::NoDeferral,
-        Mistake::ReceiptBeforeSync,
-        Mistake::LeaderCountsUnsynced,
-    ];
+    let mistakes = [Mistake::NoDeferral, Mistake::ReceiptBeforeSync, Mistake::LeaderCountsUnsynced];
     for mistake in mistakes {
         assert_mistake_found(mistake, 1_000);
     }
@@ -269,23 +245,14 @@ fn search_for_the_rarest_mistakes() {
 /// Injects the bug `mistake`, and asserts that the simulation fails for at least one seed. That seed must pass without
 /// the bug. The runs use a long leader lease, which makes bugs more likely to show.
 fn assert_mistake_found(mistake: Mistake, seeds: u64) {
-    let plan = Plan {
-        lease: Some(Duration::from_millis(1_500)),
-        ..Plan::default()
-    };
+    let plan = Plan { lease: Some(Duration::from_millis(1_500)), ..Plan::default() };
     assert_mistake_found_in(plan, mistake, seeds);
 }
 
 fn assert_mistake_found_in(plan: Plan, mistake: Mistake, seeds: u64) {
     let plan = |mistake| Plan { mistake, ..plan };
     let found = find_failures(0..seeds, 1, &plan(Some(mistake)));
-    let (seed, what) = found
-        .first()
-        .unwrap_or_else(|| panic!("{mistake:?} was not found"));
+    let (seed, what) = found.first().unwrap_or_else(|| panic!("{mistake:?} was not found"));
     println!("{mistake:?}, seed {seed}: {what}");
-    assert_eq!(
-        play(*seed, &plan(None)),
-        Ok(()),
-        "without {mistake:?}, seed {seed}"
-    );
+    assert_eq!(play(*seed, &plan(None)), Ok(()), "without {mistake:?}, seed {seed}");
 }

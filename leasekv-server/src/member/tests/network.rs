@@ -27,11 +27,7 @@ pub(super) struct Socket {
 
 impl Socket {
     pub(super) fn other_end(self) -> Socket {
-        Socket {
-            machine: self.peer,
-            peer: self.machine,
-            ..self
-        }
+        Socket { machine: self.peer, peer: self.machine, ..self }
     }
 }
 
@@ -91,10 +87,7 @@ pub(super) struct Network {
 
 impl Network {
     pub(super) fn new(retransmits: bool) -> Network {
-        Network {
-            retransmits,
-            ..Network::default()
-        }
+        Network { retransmits, ..Network::default() }
     }
 
     /// Lets nothing arrive at `socket` before `until`.
@@ -116,8 +109,7 @@ impl Network {
     /// Whether a handshake is still going to arrive.
     pub(super) fn has_handshakes(&self) -> bool {
         let live = (self.pipes.values()).filter(|pipe| pipe.held_until < Duration::MAX);
-        live.flat_map(|pipe| &pipe.queue)
-            .any(|it| matches!(it.input, Input::Handshake(_)))
+        live.flat_map(|pipe| &pipe.queue).any(|it| matches!(it.input, Input::Handshake(_)))
     }
 
     /// Drops everything that is on its way to a machine.
@@ -131,10 +123,7 @@ impl Network {
 
     /// Makes the ways between all of `machines` equally slow.
     pub(super) fn limit_bandwidth(&mut self, machines: usize, bytes_a_second: usize) {
-        let speed = Speed {
-            bytes_a_second,
-            latency: Duration::ZERO,
-        };
+        let speed = Speed { bytes_a_second, latency: Duration::ZERO };
         for from in 0..machines {
             (self.speeds).extend((0..machines).map(|to| ((from, to), speed)));
         }
@@ -148,11 +137,7 @@ impl Cluster {
         let latency = speed.map_or(Duration::ZERO, |it| it.latency);
         let due = self.now + latency + self.network_delay();
         let queue = &mut self.network.pipes.entry(socket).or_default().queue;
-        queue.push_back(InTransit {
-            due,
-            bytes_left: bytes,
-            input,
-        });
+        queue.push_back(InTransit { due, bytes_left: bytes, input });
         if queue.len() == 1 {
             self.schedule_arrival(socket);
         }

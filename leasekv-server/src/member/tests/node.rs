@@ -73,12 +73,7 @@ impl Node {
             is_off: false,
             voter_count: 0,
             was_sole_voter: false,
-            peers: start_peers(
-                &initial_members,
-                FIRST_VERSION,
-                &Metadata::new(),
-                Time::ZERO,
-            ),
+            peers: start_peers(&initial_members, FIRST_VERSION, &Metadata::new(), Time::ZERO),
             metadata: Metadata::new(),
             may_send: false,
             has_lost_data: false,
@@ -88,9 +83,7 @@ impl Node {
                 start: Duration::from_millis(rng.random_range(0..10_000)),
                 rate_ppb: rng.random_range(rates),
             },
-            wall_clock: TimeOfDay {
-                ahead_ms: random_offset_ms(rng),
-            },
+            wall_clock: TimeOfDay { ahead_ms: random_offset_ms(rng) },
             disk: Disk::new(initial_members, DiskFaults::default(), None, rng),
             disk_at: Duration::MAX,
             restored_index: Index::ZERO,
@@ -163,14 +156,7 @@ impl Node {
     ///
     /// Uses only what this member has on disk, so the result also holds after a power loss.
     pub(super) fn refuses(&self, peer: Id, copy: &Metadata) -> bool {
-        let start = |metadata| {
-            start_peers(
-                &Members::new(Id::UNKNOWN, &[peer]),
-                FIRST_VERSION,
-                metadata,
-                Time::ZERO,
-            )
-        };
+        let start = |metadata| start_peers(&Members::new(Id::UNKNOWN, &[peer]), FIRST_VERSION, metadata, Time::ZERO);
         let mut introduction = start(copy).handshake();
         introduction.state.has_log = true;
         let answer = start(&self.metadata).receive_handshake(peer, Some(&introduction));
@@ -191,9 +177,7 @@ impl Node {
     pub(super) fn note_voters(&mut self) {
         if let Some(member) = &self.member {
             let (members, log) = (member.consensus().members(), member.consensus().log());
-            let committed = log
-                .configuration_at(log.commit_index())
-                .map_or(usize::MAX, |it| it.voters().count());
+            let committed = log.configuration_at(log.commit_index()).map_or(usize::MAX, |it| it.voters().count());
             self.voter_count = members.voters().len().min(committed);
             self.was_sole_voter |= members.is_sole_voter();
         }
@@ -211,31 +195,15 @@ impl Node {
     }
 
     /// Recovers the member's state from its simulated disk, as at startup.
-    pub(super) fn recover(
-        &mut self,
-        now: Duration,
-        rng: &mut Xoshiro256PlusPlus,
-    ) -> StartOutcome<Batch, Keyspace> {
+    pub(super) fn recover(&mut self, now: Duration, rng: &mut Xoshiro256PlusPlus) -> StartOutcome<Batch, Keyspace> {
         let store = Keyspace::new(KEYSPACE_SEED);
         self.disk.start(now, store, rng)
     }
 }
 
 /// Creates the `Peers` for a starting member. `metadata` is the metadata found in its data directory.
-pub(super) fn start_peers(
-    members: &Members,
-    version: u32,
-    metadata: &Metadata,
-    now: Time,
-) -> Peers {
-    Peers::start(
-        members,
-        members.own_id().to_string(),
-        version,
-        metadata,
-        now,
-    )
-    .expect("it was written by a member")
+pub(super) fn start_peers(members: &Members, version: u32, metadata: &Metadata, now: Time) -> Peers {
+    Peers::start(members, members.own_id().to_string(), version, metadata, now).expect("it was written by a member")
 }
 
 /// Picks a random offset for a wall clock, in milliseconds: often small, sometimes hours.

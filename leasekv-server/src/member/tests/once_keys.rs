@@ -44,12 +44,7 @@ pub(super) struct KeyRead {
 impl OnceKey {
     /// Creates a key with a random value and expiry time. Values of several megabytes are rare, and only chosen if
     /// `has_large` is set.
-    pub(super) fn random(
-        key: String,
-        now: Duration,
-        has_large: bool,
-        rng: &mut Xoshiro256PlusPlus,
-    ) -> OnceKey {
+    pub(super) fn random(key: String, now: Duration, has_large: bool, rng: &mut Xoshiro256PlusPlus) -> OnceKey {
         let most = match rng.random_range(0..1_000) {
             0..5 if has_large => MAX_BYTES,
             0..30 if has_large => 3 << 20,
@@ -150,9 +145,7 @@ impl OnceKey {
             true => MAX_AGE,
             false => Duration::ZERO,
         };
-        let made_before = self
-            .exists_since
-            .filter(|made_at| *made_at + age <= read.sent_at);
+        let made_before = self.exists_since.filter(|made_at| *made_at + age <= read.sent_at);
         let (sent_at, shown) = (read.sent_at, |at: Duration| format!("{at:?}"));
         if is_there {
             if self.outcome == WriteOutcome::NotDone {
@@ -161,10 +154,7 @@ impl OnceKey {
             let made_at = *self.exists_since.get_or_insert(now);
             let ended = self.ttl.map(|lives| made_at + lives + age + TOLERANCE);
             return match ended.filter(|ended| is_trusted && *ended < sent_at) {
-                Some(_) => Err(format!(
-                    "{self:?} has ended, and was read at {}",
-                    shown(sent_at)
-                )),
+                Some(_) => Err(format!("{self:?} has ended, and was read at {}", shown(sent_at))),
                 None => Ok(()),
             };
         }
@@ -174,10 +164,7 @@ impl OnceKey {
         let may_end = self.ttl.map(|lives| self.sent_at + lives);
         match may_end {
             Some(ends) if !is_trusted || ends < now + TOLERANCE => Ok(()),
-            Some(_) => Err(format!(
-                "{self:?} has ended too early, before {}",
-                shown(now)
-            )),
+            Some(_) => Err(format!("{self:?} has ended too early, before {}", shown(now))),
             None => Err(format!("{self:?} is gone at {}", shown(now))),
         }
     }

@@ -45,10 +45,7 @@ impl Operators {
                 if reason != self.all[operator].reason {
                     cluster.log(|| format!("{goal:?} waits: {reason}"));
                 }
-                self.all[operator] = Operator {
-                    goal: Some(goal),
-                    reason,
-                };
+                self.all[operator] = Operator { goal: Some(goal), reason };
                 RETRY_PAUSE
             }
             outcome => {
@@ -63,10 +60,7 @@ impl Operators {
     /// Sends a membership request to the leader. The leader's ID comes from a random member, so it may be outdated.
     pub(super) fn attempt(&mut self, cluster: &mut Cluster, goal: &Goal) -> Result<Id, GoalError> {
         let first = cluster.ready_member();
-        let leader = cluster.nodes[first]
-            .member
-            .as_ref()
-            .and_then(|it| it.consensus().leader());
+        let leader = cluster.nodes[first].member.as_ref().and_then(|it| it.consensus().leader());
         let index = leader.map_or(first, |id| usize::from(id.0));
         let node = &mut cluster.nodes[index];
         let responds = node.may_send && node.paused_until <= cluster.now;
@@ -82,13 +76,9 @@ impl Operators {
         // no other check would notice.
         if member.consensus().log().configuration_index() != before {
             if !has_committed {
-                cluster.record_violation(format!(
-                    "{index} changes the members before a commit in term {term}"
-                ));
+                cluster.record_violation(format!("{index} changes the members before a commit in term {term}"));
             } else if before > commit {
-                cluster.record_violation(format!(
-                    "{index} changes the members before change {before} is committed"
-                ));
+                cluster.record_violation(format!("{index} changes the members before change {before} is committed"));
             }
         }
         cluster.with_member(index, |_, _| {});
@@ -106,9 +96,7 @@ impl Operators {
     /// lost its data, because the requests might then never complete.
     pub(super) fn cancel_goals(&mut self) {
         for operator in &mut self.all {
-            operator
-                .goal
-                .take_if(|goal| !matches!(goal, Goal::Join { .. }));
+            operator.goal.take_if(|goal| !matches!(goal, Goal::Join { .. }));
         }
     }
 
@@ -132,9 +120,7 @@ impl Operators {
         let members = cluster.members();
         let has_voted = |id| members.is_voter(id) || cluster.is_removed(id);
         let holds = |goal: &Goal| match *goal {
-            Goal::Join { id, .. } => {
-                id.is_some_and(|id| members.is_peer(id) || cluster.is_removed(id))
-            }
+            Goal::Join { id, .. } => id.is_some_and(|id| members.is_peer(id) || cluster.is_removed(id)),
             Goal::Add(new) => has_voted(new),
             Goal::Remove(old) => cluster.is_removed(old),
             Goal::Replace { old, new } => cluster.is_removed(old) && has_voted(new),
@@ -200,9 +186,5 @@ pub(super) fn add_machine(cluster: &mut Cluster) -> Goal {
 }
 
 fn join_as(cluster: &mut Cluster, id: Id) -> Goal {
-    Goal::Join {
-        id: Some(id),
-        address: id.to_string(),
-        ticket: cluster.next_number(),
-    }
+    Goal::Join { id: Some(id), address: id.to_string(), ticket: cluster.next_number() }
 }

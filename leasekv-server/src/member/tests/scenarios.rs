@@ -8,20 +8,11 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 /// Creates a cluster without random faults, and runs it for a second.
 fn calm_world(members: usize) -> World {
-    calm_world_of(
-        1,
-        Plan {
-            members,
-            ..Plan::default()
-        },
-    )
+    calm_world_of(1, Plan { members, ..Plan::default() })
 }
 
 pub(super) fn calm_world_of(seed: u64, plan: Plan) -> World {
-    let plan = Plan {
-        has_faults: false,
-        ..plan
-    };
+    let plan = Plan { has_faults: false, ..plan };
     let mut world = World::new(seed, &plan);
     world.run_until(SECOND);
     assert!(world.clients.written_since(Duration::ZERO) > 0);
@@ -77,10 +68,7 @@ fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
     world.cluster.nodes[old].has_lost_data = true;
     (0..3).for_each(|index| world.cluster.start(index));
     world.run_for(2 * SECOND);
-    assert!(
-        !world.cluster.nodes[old].takes_part(world.cluster.now),
-        "seed {seed}, after {ran:?}"
-    );
+    assert!(!world.cluster.nodes[old].takes_part(world.cluster.now), "seed {seed}, after {ran:?}");
 }
 
 #[test]
@@ -90,9 +78,7 @@ fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_
         let leader = world.cluster.leader();
         let follower = (leader + 1) % 3;
         world.cluster.crash((leader + 2) % 3);
-        world.cluster.nodes[follower]
-            .disk
-            .set_sync_duration(SECOND / 2);
+        world.cluster.nodes[follower].disk.set_sync_duration(SECOND / 2);
         world.run_for(SECOND * 3 / 4);
         // Stop right after the follower's last disk sync, before its acknowledgement reaches the leader.
         while world.cluster.nodes[follower].disk.next_event_at() < Duration::MAX {
@@ -127,11 +113,7 @@ fn two_empty_members_beside_one_with_data_elect_nobody() {
         world.run_for(5 * SECOND);
         let since = world.cluster.now;
         world.run_for(5 * SECOND);
-        assert_eq!(
-            world.clients.written_since(since),
-            0,
-            "the old leader survives: {leads}"
-        );
+        assert_eq!(world.clients.written_since(since), 0, "the old leader survives: {leads}");
     }
 }
 
@@ -159,14 +141,9 @@ fn an_idle_leader_hands_over_to_members_that_have_restarted() {
         world.cluster.start(index);
         world.run_for(SECOND / 4);
     }
-    world
-        .cluster
-        .with_member(leader, |member, now| member.resign(now));
+    world.cluster.with_member(leader, |member, now| member.resign(now));
     world.run_for(SECOND);
-    let member = world.cluster.nodes[leader]
-        .member
-        .as_ref()
-        .expect("it runs");
+    let member = world.cluster.nodes[leader].member.as_ref().expect("it runs");
     assert!(member.has_resigned());
     assert_eq!(world.cluster.leader_count(), 1);
 }

@@ -167,12 +167,7 @@ impl Scripts {
         }
     }
 
-    fn mark(
-        &mut self,
-        token: Option<&str>,
-        has_trials: bool,
-        rng: &mut Xoshiro256PlusPlus,
-    ) -> (Request, Expected) {
+    fn mark(&mut self, token: Option<&str>, has_trials: bool, rng: &mut Xoshiro256PlusPlus) -> (Request, Expected) {
         let (number, copies) = (self.markings.len(), rng.random_range(1..20_usize));
         let mut call = match has_trials && !self.loaded.is_empty() && rng.random() {
             true => {
@@ -198,11 +193,7 @@ impl Scripts {
     }
 
     /// Repeats a recent script if it has a token.
-    fn repeat(
-        &mut self,
-        has_trials: bool,
-        rng: &mut Xoshiro256PlusPlus,
-    ) -> Option<(Request, Expected)> {
+    fn repeat(&mut self, has_trials: bool, rng: &mut Xoshiro256PlusPlus) -> Option<(Request, Expected)> {
         let number = self.markings.len().checked_sub(rng.random_range(1..20))?;
         let marking = &mut self.markings[number];
         let needs_trial = marking.request.last().is_some_and(|it| it == b"true");
@@ -310,10 +301,7 @@ impl Scripts {
             }
             added.extend([format!("{list}a"), format!("{list}b")]);
         }
-        let (pool, taken) = (
-            elements(&["SMEMBERS", "pool"]),
-            elements(&["SMEMBERS", "taken"]),
-        );
+        let (pool, taken) = (elements(&["SMEMBERS", "pool"]), elements(&["SMEMBERS", "taken"]));
         let is_halved = pool.len() == taken.len() && 2 * pool.len() == added.len();
         if !is_halved || added != pool.into_iter().chain(taken).collect() {
             return Err("the scripts have not moved what SPOP has removed".to_owned());
@@ -329,22 +317,12 @@ impl Scripts {
 /// Returns a script that writes and then reaches a limit, and that limit.
 fn excessive_script(rng: &mut Xoshiro256PlusPlus) -> (Request, Case) {
     let (end, limit) = match rng.random_range(0..20) {
-        0 => (
-            format!("redis.call('SETRANGE', 'wide', {MAX_MEMORY}, 'x')"),
-            Case::KeyMemoryLimit,
-        ),
-        1..6 => (
-            "pcall(string.rep, 'x', 2^28)".to_owned(),
-            Case::WorkingMemoryLimit,
-        ),
-        6..13 => (
-            "while true do pcall(function() while true do end end) end".to_owned(),
-            Case::TimeLimit,
-        ),
-        _ => (
-            "for _ = 1, 5 do redis.pcall('APPEND', 'long', string.rep('x', 5000)) end".to_owned(),
-            Case::OutcomeLimit,
-        ),
+        0 => (format!("redis.call('SETRANGE', 'wide', {MAX_MEMORY}, 'x')"), Case::KeyMemoryLimit),
+        1..6 => ("pcall(string.rep, 'x', 2^28)".to_owned(), Case::WorkingMemoryLimit),
+        6..13 => ("while true do pcall(function() while true do end end) end".to_owned(), Case::TimeLimit),
+        _ => {
+            ("for _ = 1, 5 do redis.pcall('APPEND', 'long', string.rep('x', 5000)) end".to_owned(), Case::OutcomeLimit)
+        }
     };
     let (text, flushes) = (format!("{DAMAGE} {end}"), rng.random_bool(0.3).to_string());
     (request(&["EVAL", &text, "0", &flushes]), limit)
@@ -371,12 +349,7 @@ fn excessive_transaction(watch: &Request, rng: &mut Xoshiro256PlusPlus) -> (Requ
 }
 
 fn plan(members: usize, has_changes: bool) -> Plan {
-    Plan {
-        members,
-        has_changes,
-        has_scripts: true,
-        ..Plan::default()
-    }
+    Plan { members, has_changes, has_scripts: true, ..Plan::default() }
 }
 
 #[test]

@@ -40,9 +40,7 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
     world.wait_for("a write", limit, |it| it.clients.written_at > FAULTS_END)?;
 
     world.clients.longest_pause = CALM_PAUSE;
-    world.wait_for("the end of the changes", REPAIR_TIME, |it| {
-        it.operators.is_done(&it.cluster)
-    })?;
+    world.wait_for("the end of the changes", REPAIR_TIME, |it| it.operators.is_done(&it.cluster))?;
     world.finish_changes()?;
     world.wait_for("working links between all members", REPAIR_TIME, |it| {
         is_whole(&it.cluster) && !it.cluster.network.has_handshakes()
@@ -69,25 +67,13 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
 }
 
 pub(super) fn plan(members: usize, has_changes: bool) -> Plan {
-    Plan {
-        members,
-        has_changes,
-        has_scripts: true,
-        has_connection_faults: true,
-        is_short: true,
-        ..Plan::default()
-    }
+    Plan { members, has_changes, has_scripts: true, has_connection_faults: true, is_short: true, ..Plan::default() }
 }
 
 /// Plays the seeds up to `count`: half with three members, the others with five, with changes of members, or both.
 fn play_mix(count: u64) -> Coverage {
     let mut coverage = Coverage::default();
-    for (tenths, members, has_changes) in [
-        (0..5, 3, false),
-        (5..7, 5, false),
-        (7..9, 3, true),
-        (9..10, 5, true),
-    ] {
+    for (tenths, members, has_changes) in [(0..5, 3, false), (5..7, 5, false), (7..9, 3, true), (9..10, 5, true)] {
         let seeds = count * tenths.start / 10..count * tenths.end / 10;
         coverage.add(&assert_no_violations(seeds, &plan(members, has_changes)));
     }

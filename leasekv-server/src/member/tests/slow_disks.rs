@@ -17,15 +17,10 @@ const MAX_OUTAGE_SYNCS: u32 = 12;
 
 /// Creates a cluster without faults. `syncs` has the duration of a sync for each member, in milliseconds.
 fn cluster(seed: u64, syncs: &[u64]) -> World {
-    let plan = Plan {
-        members: syncs.len(),
-        has_faults: false,
-        ..Plan::default()
-    };
+    let plan = Plan { members: syncs.len(), has_faults: false, ..Plan::default() };
     let mut world = World::new(seed, &plan);
     for (node, &sync) in world.cluster.nodes.iter_mut().zip(syncs) {
-        node.disk
-            .set_sync_duration(Duration::from_micros(1_000 * sync + 300));
+        node.disk.set_sync_duration(Duration::from_micros(1_000 * sync + 300));
     }
     world
 }
@@ -37,11 +32,7 @@ pub(super) fn await_write(world: &mut World) {
         let values = values.filter(|it| it.kind == Kind::Put && it.returned_ns.is_some());
         let elements = world.clients.all.iter().flat_map(|it| &it.pushed);
         let elements = elements.filter(|it| it.outcome == WriteOutcome::Done);
-        let things = world
-            .clients
-            .once_keys
-            .iter()
-            .filter(|it| it.outcome == WriteOutcome::Done);
+        let things = world.clients.once_keys.iter().filter(|it| it.outcome == WriteOutcome::Done);
         values.count() + elements.count() + things.count()
     };
     // Let replies that are already in flight arrive, so that a reply from the previous leader does not end the wait.
@@ -98,9 +89,7 @@ fn assert_serves(syncs: &[u64]) {
                 world.cluster.crash(index);
             }
             let life = world.cluster.nodes[index].life;
-            world
-                .cluster
-                .schedule(Duration::from_millis(10), Event::Start { index, life });
+            world.cluster.schedule(Duration::from_millis(10), Event::Start { index, life });
         }
         assert_short_outage(&mut world, syncs, "power loss");
     }

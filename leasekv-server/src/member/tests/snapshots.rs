@@ -13,16 +13,10 @@ const VALUE_BYTES: usize = 1_000_000;
 /// Sends a snapshot of 12 MB to a follower, and asserts that almost nothing is sent twice. `sync` is the follower's
 /// fsync latency, and `bandwidth` is in bytes per second.
 fn assert_sent_once(sync: Duration, bandwidth: Option<usize>) {
-    let plan = Plan {
-        has_faults: false,
-        ..Plan::default()
-    };
+    let plan = Plan { has_faults: false, ..Plan::default() };
     let mut world = World::new(1, &plan);
     // Compact the log as far as possible, so that the follower can only catch up from a snapshot.
-    world.cluster.options = Options {
-        log_bytes: 0,
-        ..Options::default()
-    };
+    world.cluster.options = Options { log_bytes: 0, ..Options::default() };
     world.run_until(SECOND);
     world.clients.is_idle = true;
     let leader = world.cluster.leader();

@@ -84,22 +84,16 @@ impl World {
                 cluster.schedule(Duration::from_millis(300), Event::OperatorTurn { operator });
             }
         }
-        World {
-            cluster,
-            clients: Clients::new(plan, has_large),
-            operators: Operators::default(),
-        }
+        World { cluster, clients: Clients::new(plan, has_large), operators: Operators::default() }
     }
 
     pub(super) fn run_until(&mut self, end: Duration) {
         let cluster = &mut self.cluster;
         while let Some(event) = cluster.next_event(end) {
             match event {
-                Event::Reply {
-                    client,
-                    connection,
-                    reply,
-                } => self.clients.on_answer(cluster, client, connection, reply),
+                Event::Reply { client, connection, reply } => {
+                    self.clients.on_answer(cluster, client, connection, reply)
+                }
                 Event::ClientTurn { .. } if self.clients.is_idle => {}
                 Event::ClientTurn { client } => self.clients.send_requests(cluster, client),
                 Event::OperatorTurn { operator } => self.operators.operate(cluster, operator),

@@ -27,10 +27,7 @@ pub(super) fn integer_or(arg: &[u8], text: &'static str) -> Result<i64, Error> {
 
 /// Parses an integer that must be at least `least`. `text` is the error message.
 pub(super) fn at_least(least: usize, arg: &[u8], text: &'static str) -> Result<usize, Error> {
-    usize::try_from(integer_or(arg, text)?)
-        .ok()
-        .filter(|it| *it >= least)
-        .ok_or(Error::constant(text))
+    usize::try_from(integer_or(arg, text)?).ok().filter(|it| *it >= least).ok_or(Error::constant(text))
 }
 
 /// Converts a limit of 0, which means unlimited, to `usize::MAX`.
@@ -56,11 +53,7 @@ pub(super) fn signed(arg: &[u8]) -> Result<i64, Error> {
 
 /// Parses a choice between two keywords: `false` for the first, `true` for the second.
 pub(super) fn is_second_keyword(arg: &[u8], words: [&str; 2]) -> Result<bool, Error> {
-    words
-        .iter()
-        .position(|word| is(arg, word))
-        .map(|at| at == 1)
-        .ok_or(Error::SYNTAX)
+    words.iter().position(|word| is(arg, word)).map(|at| at == 1).ok_or(Error::SYNTAX)
 }
 
 /// Consumes an option's value, such as the `5` in `COUNT 5`. Fails if `rest` is empty.
@@ -87,14 +80,9 @@ pub(super) fn first_or_last(all: Range<usize>, count: usize, is_at_end: bool) ->
 
 /// Parses the timeout of a blocking command, in seconds. Zero means no timeout.
 pub(super) fn timeout(arg: &[u8]) -> Result<Duration, Error> {
-    let seconds = float(arg).ok_or(Error::constant(
-        "ERR timeout is not a float or out of range",
-    ))?;
+    let seconds = float(arg).ok_or(Error::constant("ERR timeout is not a float or out of range"))?;
     let ms = (seconds * 1000.0).ceil();
-    require(
-        (0.0..i64::MAX as f64).contains(&ms),
-        "ERR timeout is negative",
-    )?;
+    require((0.0..i64::MAX as f64).contains(&ms), "ERR timeout is negative")?;
     Ok(Duration::from_millis(ms as u64))
 }
 
@@ -117,10 +105,7 @@ impl<'a> MpopArgs<'a> {
         if let [word, number, after @ ..] = rest
             && is(word, "count")
         {
-            (count, rest) = (
-                at_least(1, number, "ERR count should be greater than 0")?,
-                after,
-            );
+            (count, rest) = (at_least(1, number, "ERR count should be greater than 0")?, after);
         }
         if !rest.is_empty() {
             return Err(Error::SYNTAX);
@@ -128,10 +113,6 @@ impl<'a> MpopArgs<'a> {
         if blocks {
             timeout(args[1])?;
         }
-        Ok(MpopArgs {
-            keys,
-            is_at_end,
-            count,
-        })
+        Ok(MpopArgs { keys, is_at_end, count })
     }
 }

@@ -33,12 +33,7 @@ pub struct Clock {
 
 impl Default for Clock {
     fn default() -> Clock {
-        Clock {
-            ms: 0,
-            unix_offset_ms: 0,
-            version: FIRST_VERSION,
-            cluster_id: None,
-        }
+        Clock { ms: 0, unix_offset_ms: 0, version: FIRST_VERSION, cluster_id: None }
     }
 }
 
@@ -97,9 +92,7 @@ impl Clock {
     /// Converts Unix time to a reading of this clock, both in milliseconds. Returns 0 for a time before this clock's
     /// zero, and `u64::MAX` on overflow.
     pub fn to_log_ms(self, unix_ms: u64) -> u64 {
-        let ms = i64::try_from(unix_ms)
-            .ok()
-            .and_then(|ms| self.to_signed_log_ms(ms));
+        let ms = i64::try_from(unix_ms).ok().and_then(|ms| self.to_signed_log_ms(ms));
         ms.map_or(u64::MAX, |ms| ms.max(0).cast_unsigned())
     }
 

@@ -30,19 +30,9 @@ impl<'a> Source<'a> {
 
     /// The members with their weighted scores.
     fn members(&self) -> impl Iterator<Item = (&'a Text, f64)> {
-        let plain = self
-            .set
-            .into_iter()
-            .flat_map(|set| set.slots().iter())
-            .map(|it| (&it.name, 1.0));
-        let sorted = self
-            .sorted
-            .into_iter()
-            .flat_map(|set| set.scores().slots().iter())
-            .map(|it| (&it.name, it.value));
-        plain
-            .chain(sorted)
-            .map(|(name, score)| (name, or_zero(score * self.weight)))
+        let plain = self.set.into_iter().flat_map(|set| set.slots().iter()).map(|it| (&it.name, 1.0));
+        let sorted = self.sorted.into_iter().flat_map(|set| set.scores().slots().iter()).map(|it| (&it.name, it.value));
+        plain.chain(sorted).map(|(name, score)| (name, or_zero(score * self.weight)))
     }
 
     /// The score of the member `name`, multiplied by this set's weight. The product may be NaN (infinity times 0).
@@ -79,20 +69,9 @@ impl<'a> SetOperation<'a> {
     /// Looks up the input sets at `keys`. `command` is the command's name, such as SINTERCARD or ZUNION.
     fn of(items: &'a Items, command: &[u8], keys: &[&[u8]]) -> Result<Self, Error> {
         let source = |key: &&[u8]| {
-            let sorted = items
-                .collection(key)
-                .unwrap_or(None)
-                .filter(|_| is(&command[..1], "z"));
-            let set = if sorted.is_some() {
-                None
-            } else {
-                items.collection(key)?
-            };
-            Ok(Source {
-                set,
-                sorted,
-                weight: 1.0,
-            })
+            let sorted = items.collection(key).unwrap_or(None).filter(|_| is(&command[..1], "z"));
+            let set = if sorted.is_some() { None } else { items.collection(key)? };
+            Ok(Source { set, sorted, weight: 1.0 })
         };
         let operation = match command[1].to_ascii_lowercase() {
             b'u' => Operation::Union,
@@ -114,9 +93,7 @@ impl<'a> SetOperation<'a> {
     fn parse(items: &'a Items, command: &[u8], args: &[&[u8]]) -> Result<Self, Error> {
         let name = String::from_utf8_lossy(command).to_lowercase();
         let Ok(count @ 1..) = usize::try_from(integer(args[0])?) else {
-            return Err(Error::new(format!(
-                "ERR at least 1 input key is needed for '{name}' command"
-            )));
+            return Err(Error::new(format!("ERR at least 1 input key is needed for '{name}' command")));
         };
         let (keys, mut rest) = args[1..].split_at_checked(count).ok_or(Error::SYNTAX)?;
         let mut all = SetOperation::of(items, command, keys)?;
@@ -126,8 +103,8 @@ impl<'a> SetOperation<'a> {
             match &*option.to_ascii_lowercase() {
                 b"weights" if aggregates && rest.len() >= count => {
                     for source in &mut all.sources {
-                        source.weight = float(next_value(&mut rest)?)
-                            .ok_or(Error::constant("ERR weight value is not a float"))?;
+                        source.weight =
+                            float(next_value(&mut rest)?).ok_or(Error::constant("ERR weight value is not a float"))?;
                     }
                 }
                 b"aggregate" if aggregates => {
@@ -155,11 +132,7 @@ impl<'a> SetOperation<'a> {
         if self.operation != Operation::Difference {
             self.sources.sort_by_key(Source::len);
         }
-        let visited = if self.operation == Operation::Union {
-            self.sources.len()
-        } else {
-            1
-        };
+        let visited = if self.operation == Operation::Union { self.sources.len() } else { 1 };
         let (visited, others) = self.sources.split_at(visited);
         let (mut taken, mut unchecked_bytes) = (0, 0_usize);
         for (name, score) in visited.iter().flat_map(Source::members) {
@@ -172,10 +145,7 @@ impl<'a> SetOperation<'a> {
                 unchecked_bytes += VISIT_BYTES + name.len();
             };
             note_visit();
-            let mut scores = others
-                .iter()
-                .inspect(|_| note_visit())
-                .map(|it| it.score(name));
+            let mut scores = others.iter().inspect(|_| note_visit()).map(|it| it.score(name));
             let score = match self.operation {
                 Operation::Difference => scores.all(|it| it.is_none()).then_some(score),
                 _ => scores.try_fold(score, |all, next| Some((self.aggregate)(all, next?))),
@@ -208,9 +178,7 @@ impl<'a> SetOperation<'a> {
     fn sorted_set(self, reply: &Reply) -> Result<SortedSet, Error> {
         let (mut result, aggregate) = (SortedSet::default(), self.aggregate);
         self.visit(reply, |name, score| {
-            result.update(name.clone(), |old| {
-                Some(old.map_or(score, |old| aggregate(old, score)))
-            });
+            result.update(name.clone(), |old| Some(old.map_or(score, |old| aggregate(old, score))));
         })?;
         Ok(result)
     }
@@ -222,10 +190,7 @@ fn limit(arg: &[u8]) -> Result<usize, Error> {
 
 /// SUNION, SINTER and SDIFF.
 pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    sets::write(
-        &SetOperation::of(items, args[0], &args[1..])?.set(reply)?,
-        reply,
-    )
+    sets::write(&SetOperation::of(items, args[0], &args[1..])?.set(reply)?, reply)
 }
 
 /// SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
@@ -237,22 +202,14 @@ pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) ->
 
 pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let count = at_least(1, args[1], "ERR numkeys should be greater than 0")?;
-    let (keys, options) = args[2..].split_at_checked(count).ok_or(Error::constant(
-        "ERR Number of keys can't be greater than number of args",
-    ))?;
-    let limit = options
-        .chunks(2)
-        .try_fold(usize::MAX, |_, option| match option {
-            [word, number] if is(word, "limit") => limit(number),
-            _ => Err(Error::SYNTAX),
-        })?;
-    reply.count(
-        SetOperation {
-            limit,
-            ..SetOperation::of(items, args[0], keys)?
-        }
-        .count(reply)?,
-    );
+    let (keys, options) = args[2..]
+        .split_at_checked(count)
+        .ok_or(Error::constant("ERR Number of keys can't be greater than number of args"))?;
+    let limit = options.chunks(2).try_fold(usize::MAX, |_, option| match option {
+        [word, number] if is(word, "limit") => limit(number),
+        _ => Err(Error::SYNTAX),
+    })?;
+    reply.count(SetOperation { limit, ..SetOperation::of(items, args[0], keys)? }.count(reply)?);
     Ok(())
 }
 
@@ -260,12 +217,7 @@ pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let all = SetOperation::parse(items, args[0], &args[1..])?;
     let (with_scores, result) = (all.with_scores, all.sorted_set(reply)?);
-    Selection {
-        ranks: 0..result.len(),
-        is_reversed: false,
-        with_scores,
-    }
-    .write(&result, reply)
+    Selection { ranks: 0..result.len(), is_reversed: false, with_scores }.write(&result, reply)
 }
 
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.

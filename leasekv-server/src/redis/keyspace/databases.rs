@@ -21,11 +21,7 @@ pub(super) struct Databases {
 
 impl Databases {
     pub(super) fn new(seed: u64) -> Databases {
-        Databases {
-            first: Items::new(seed),
-            others: BTreeMap::new(),
-            journals: 0,
-        }
+        Databases { first: Items::new(seed), others: BTreeMap::new(), journals: 0 }
     }
 
     pub(super) fn seed(&self) -> u64 {

@@ -75,14 +75,10 @@ fn conditions(words: &[&[u8]]) -> Result<Conditions, Error> {
     }
     let Conditions { nx, xx, gt, lt } = conditions;
     if nx && (xx || gt || lt) {
-        return Err(Error::constant(
-            "ERR NX and XX, GT or LT options at the same time are not compatible",
-        ));
+        return Err(Error::constant("ERR NX and XX, GT or LT options at the same time are not compatible"));
     }
     if gt && lt {
-        return Err(Error::constant(
-            "ERR GT and LT options at the same time are not compatible",
-        ));
+        return Err(Error::constant("ERR GT and LT options at the same time are not compatible"));
     }
     Ok(conditions)
 }
@@ -108,11 +104,7 @@ pub(super) fn expire(items: &mut Items, spec: &Spec, args: &[&[u8]], reply: &mut
         Command::Expireat => Unit::UnixSeconds,
         _ => Unit::UnixMs,
     };
-    let expiry_ms = Expiry {
-        unit,
-        number: args[2],
-    }
-    .ms(items.clock, spec.name)?;
+    let expiry_ms = Expiry { unit, number: args[2] }.ms(items.clock, spec.name)?;
     let position = items.locate_for_write(args[1]);
     let is_changed = items.at(&position).is_some_and(|item| {
         let old_ms = item.expiry_ms().map(|old_ms| old_ms as i64);
@@ -141,9 +133,7 @@ pub(crate) fn persist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
 
 /// Removes the expiry time of a key. Returns whether there was one.
 pub(super) fn clear_expiry(items: &mut Items, position: &Position) -> bool {
-    let has_expiry = items
-        .at(position)
-        .is_some_and(|item| item.expiry_ms().is_some());
+    let has_expiry = items.at(position).is_some_and(|item| item.expiry_ms().is_some());
     if has_expiry {
         items.change(position, |item| item.set_expiry_ms(None));
     }
@@ -152,13 +142,7 @@ pub(super) fn clear_expiry(items: &mut Items, position: &Position) -> bool {
 
 /// Runs TTL, PTTL, EXPIRETIME or PEXPIRETIME. The reply is -2 if the key does not exist, and -1 if it has no expiry
 /// time.
-pub(super) fn ttl(
-    items: &Items,
-    spec: &Spec,
-    args: &[&[u8]],
-    now_ms: u64,
-    reply: &mut Reply,
-) -> Outcome {
+pub(super) fn ttl(items: &Items, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) -> Outcome {
     reply.integer(match items.get(args[1]).map(|item| item.expiry_ms()) {
         None => -2,
         Some(None) => -1,

@@ -31,9 +31,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::Keyspace;
-use super::clock::{
-    Clock, FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION, TYPES_VERSION, unknown_version,
-};
+use super::clock::{Clock, FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION, TYPES_VERSION, unknown_version};
 use super::databases::Databases;
 use super::item::{Item, Value};
 use super::items::Items;
@@ -99,11 +97,7 @@ impl Frozen {
     /// header, each key and each other record take one place. Old formats never split a collection, so they use 0
     /// bits.
     fn row_bits(&self) -> u32 {
-        if self.clock.version() < TYPES_VERSION {
-            0
-        } else {
-            32
-        }
+        if self.clock.version() < TYPES_VERSION { 0 } else { 32 }
     }
 
     /// Encodes the next chunk of the snapshot: as many records as fit into `max_bytes`, but at least one. `start` is
@@ -136,8 +130,8 @@ impl Frozen {
             };
         }
         let first = start.saturating_sub(1) as usize;
-        let has_room = (self.tokens.iter().skip(first))
-            .all(|answered| add(&[b"o", &answered.token, &answered.reply], None));
+        let has_room =
+            (self.tokens.iter().skip(first)).all(|answered| add(&[b"o", &answered.token, &answered.reply], None));
         if has_room {
             let mut skipped = (start as usize).saturating_sub(tokens);
             let has_room = self.databases.iter().all(|(database, keys)| {
@@ -146,11 +140,9 @@ impl Frozen {
                 let mut items = keys.iter_from_index(first);
                 let item_bytes = if bits > 0 { ITEM_BYTES } else { usize::MAX };
                 items.all(|(_, item)| {
-                    encode_key(item, std::mem::take(&mut row), item_bytes, |args, rest| {
-                        match database {
-                            0 => add(args, rest),
-                            _ => add(&with_prefix(*database, args), rest),
-                        }
+                    encode_key(item, std::mem::take(&mut row), item_bytes, |args, rest| match database {
+                        0 => add(args, rest),
+                        _ => add(&with_prefix(*database, args), rest),
                     })
                 })
             });
@@ -238,9 +230,7 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
         let (database, args) = split_prefix(&args);
         let is_empty = database == 0 && databases.len() == 0;
         match *args {
-            [b"t", time_ms, seed, ref version_fields @ ..]
-                if is_empty && tokens.all().is_empty() =>
-            {
+            [b"t", time_ms, seed, ref version_fields @ ..] if is_empty && tokens.all().is_empty() => {
                 let mut clock = Clock::default();
                 clock.advance_to(number(time_ms).ok_or("a time without eight bytes")?);
                 if !version_fields.is_empty() {
@@ -252,25 +242,17 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
             }
             [b"o", token, reply] if is_empty => {
                 if token.len() > MAX_TOKEN_BYTES || tokens.reply(token).is_some() {
-                    return Err(format!(
-                        "a token that is too long, or there twice: {}",
-                        quoted(token)
-                    ));
+                    return Err(format!("a token that is too long, or there twice: {}", quoted(token)));
                 }
                 tokens.add(token, reply);
             }
             [b"s", expiry, key, value] => {
                 let items = databases.get_mut(database);
-                add_key(items, key, value.len(), expiry, |expiry_ms| {
-                    Item::string(key, value, expiry_ms)
-                })?;
+                add_key(items, key, value.len(), expiry, |expiry_ms| Item::string(key, value, expiry_ms))?;
             }
-            [
-                tag @ (b"l" | b"e" | b"h" | b"z" | b"x"),
-                expiry,
-                key,
-                ref rows @ ..,
-            ] if !rows.is_empty() => add_rows(databases.get_mut(database), tag, expiry, key, rows)?,
+            [tag @ (b"l" | b"e" | b"h" | b"z" | b"x"), expiry, key, ref rows @ ..] if !rows.is_empty() => {
+                add_rows(databases.get_mut(database), tag, expiry, key, rows)?
+            }
             [b"w", database, hash, watch] => {
                 let database = number(database).filter(|it| *it < DATABASES as u64);
                 let database = database.ok_or("a watched key in no database")?;
@@ -286,10 +268,7 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
             [b"p", bytes] => keyspace.parts.push(Part::new(bytes.into(), 0)),
             _ => {
                 let count = args.len();
-                return Err(format!(
-                    "{count} words that are no item here, from {} on",
-                    quoted(args[0])
-                ));
+                return Err(format!("{count} words that are no item here, from {} on", quoted(args[0])));
             }
         }
     }
@@ -315,19 +294,11 @@ fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
 }
 
 /// Adds elements from a snapshot to a key's collection, and creates the collection if the key is new.
-fn add_rows(
-    items: &mut Items,
-    tag: &[u8],
-    expiry: &[u8],
-    key: &[u8],
-    rows: &[&[u8]],
-) -> Result<(), String> {
+fn add_rows(items: &mut Items, tag: &[u8], expiry: &[u8], key: &[u8], rows: &[&[u8]]) -> Result<(), String> {
     let invalid = || format!("invalid elements of key {}", quoted(key));
     if !items.locate(key).is_occupied() || items.clock.version() < TYPES_VERSION {
         let empty = Collection::from_type_tag(tag).ok_or_else(invalid)?;
-        add_key(items, key, 0, expiry, |expiry_ms| {
-            Item::from_collection(key, empty, expiry_ms)
-        })?;
+        add_key(items, key, 0, expiry, |expiry_ms| Item::from_collection(key, empty, expiry_ms))?;
     }
     let added = items.change(&items.locate(key), |item| {
         let collection = item.collection_mut().filter(|it| it.type_tag() == tag)?;
@@ -344,27 +315,18 @@ fn add_key(
     item: impl FnOnce(Option<u64>) -> Item,
 ) -> Result<(), String> {
     if key.len().max(value_bytes) > MAX_VALUE_BYTES {
-        return Err(format!(
-            "a key or a value of more than {MAX_VALUE_BYTES} bytes: {}",
-            quoted(key)
-        ));
+        return Err(format!("a key or a value of more than {MAX_VALUE_BYTES} bytes: {}", quoted(key)));
     }
     let expiry_ms = match (expiry, number(expiry)) {
         (b"", _) => None,
         (_, Some(expiry_ms)) => Some(expiry_ms),
         (_, None) => {
-            return Err(format!(
-                "an end without eight bytes, of key {}",
-                quoted(key)
-            ));
+            return Err(format!("an end without eight bytes, of key {}", quoted(key)));
         }
     };
     let position = items.locate(key);
     if !items.is_last(&position) {
-        return Err(format!(
-            "key {} is there twice, or not in order",
-            quoted(key)
-        ));
+        return Err(format!("key {} is there twice, or not in order", quoted(key)));
     }
     items.put(&position, item(expiry_ms));
     Ok(())
@@ -396,9 +358,7 @@ mod tests {
             let frozen = keyspace.freeze();
             assert_eq!(frozen.to_unix_ms(ms + 10), unix_ms + 10);
             let mut other = Keyspace::new(0);
-            other
-                .load_chunk(&frozen.encode_chunk(0, 1_000).0)
-                .expect("it was frozen here");
+            other.load_chunk(&frozen.encode_chunk(0, 1_000).0).expect("it was frozen here");
             assert_eq!(other.clock(), clock);
         }
     }
@@ -407,10 +367,7 @@ mod tests {
     fn a_snapshot_of_a_later_version_is_refused_by_name() {
         let later = u64::from(LATEST_VERSION) + 1;
         let mut item = Vec::new();
-        pack(
-            &[b"t", &[1; 8], &[0; 8], &later.to_le_bytes(), b"more"],
-            &mut item,
-        );
+        pack(&[b"t", &[1; 8], &[0; 8], &later.to_le_bytes(), b"more"], &mut item);
         let refused = Keyspace::new(0).load_chunk(&item);
         let refused = refused.expect_err("a later version");
         assert!(refused.starts_with("this has version 6 of"), "{refused}");

@@ -33,10 +33,7 @@ pub(crate) fn hset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         return Err(Error::wrong_arity_of(args));
     };
     items.edit(args[1], |hash: &mut Hash| {
-        let added = pairs
-            .iter()
-            .filter(|[name, value]| hash.set(name, value))
-            .count();
+        let added = pairs.iter().filter(|[name, value]| hash.set(name, value)).count();
         match is(args[0], "hmset") {
             true => reply.ok(),
             false => reply.count(added),
@@ -47,32 +44,27 @@ pub(crate) fn hset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 }
 
 pub(crate) fn hsetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.edit(args[1], |hash: &mut Hash| {
-        Ok((hash.get(args[2]).is_none() && hash.set(args[2], args[3])).into())
-    })?);
+    reply.count(
+        items
+            .edit(args[1], |hash: &mut Hash| Ok((hash.get(args[2]).is_none() && hash.set(args[2], args[3])).into()))?,
+    );
     Ok(())
 }
 
 pub(crate) fn hdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.edit(args[1], |hash: &mut Hash| {
-        Ok(args[2..]
-            .iter()
-            .filter_map(|name| hash.fields.remove(name))
-            .count())
-    })?);
+    reply.count(
+        items.edit(args[1], |hash: &mut Hash| {
+            Ok(args[2..].iter().filter_map(|name| hash.fields.remove(name)).count())
+        })?,
+    );
     Ok(())
 }
 
 pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let by = integer(args[3])?;
     items.edit(args[1], |hash: &mut Hash| {
-        let old = integer_or(
-            hash.get(args[2]).unwrap_or(b"0"),
-            "ERR hash value is not an integer",
-        )?;
-        let sum = old
-            .checked_add(by)
-            .ok_or(Error::constant("ERR increment or decrement would overflow"))?;
+        let old = integer_or(hash.get(args[2]).unwrap_or(b"0"), "ERR hash value is not an integer")?;
+        let sum = old.checked_add(by).ok_or(Error::constant("ERR increment or decrement would overflow"))?;
         hash.set(args[2], itoa::Buffer::new().format(sum).as_bytes());
         reply.integer(sum);
         Ok(1)
@@ -83,15 +75,10 @@ pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
 pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let reworded = |from: Error, to| {
         move |error| {
-            if error == from {
-                Error::constant(to)
-            } else {
-                error
-            }
+            if error == from { Error::constant(to) } else { error }
         }
     };
-    decimal::sum(b"0", args[3])
-        .map_err(reworded(decimal::TOO_LARGE, "ERR value is NaN or Infinity"))?;
+    decimal::sum(b"0", args[3]).map_err(reworded(decimal::TOO_LARGE, "ERR value is NaN or Infinity"))?;
     items.edit(args[1], |hash: &mut Hash| {
         let sum = decimal::sum(hash.get(args[2]).unwrap_or(b"0"), args[3]);
         let sum = sum.map_err(reworded(decimal::INVALID, "ERR hash value is not a float"))?;
@@ -103,12 +90,7 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
 }
 
 pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(
-        items
-            .collection_or_empty::<Hash>(args[1])?
-            .get(args[2])
-            .map_or(0, <[u8]>::len),
-    );
+    reply.count(items.collection_or_empty::<Hash>(args[1])?.get(args[2]).map_or(0, <[u8]>::len));
     Ok(())
 }
 
@@ -124,15 +106,11 @@ pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
 pub(crate) fn hkeys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.array(hash.fields.len());
-    write_each(hash.members(), reply, |field, reply| {
-        reply.bulk(&field.name)
-    })
+    write_each(hash.members(), reply, |field, reply| reply.bulk(&field.name))
 }
 
 pub(crate) fn hvals(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     reply.array(hash.fields.len());
-    write_each(hash.members(), reply, |field, reply| {
-        reply.bulk(&field.value.text)
-    })
+    write_each(hash.members(), reply, |field, reply| reply.bulk(&field.value.text))
 }

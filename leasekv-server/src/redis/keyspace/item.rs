@@ -88,20 +88,12 @@ impl Item {
         Item::Packed(bytes)
     }
 
-    pub(super) fn from_collection(
-        key: &[u8],
-        collection: Collection,
-        expiry_ms: Option<u64>,
-    ) -> Item {
+    pub(super) fn from_collection(key: &[u8], collection: Collection, expiry_ms: Option<u64>) -> Item {
         Item::large(key, OwnedValue::Collection(collection), expiry_ms)
     }
 
     fn large(key: &[u8], value: OwnedValue, expiry_ms: Option<u64>) -> Item {
-        Item::Large(Arc::new(Large {
-            key: key.into(),
-            expiry_ms,
-            value,
-        }))
+        Item::Large(Arc::new(Large { key: key.into(), expiry_ms, value }))
     }
 
     /// The expiry time, the key and the value in a packed item.
@@ -200,9 +192,7 @@ impl Item {
                 Item::string(key, value, expiry_ms)
             }
             Item::Large(large) => {
-                let Large {
-                    expiry_ms, value, ..
-                } = Arc::unwrap_or_clone(large);
+                let Large { expiry_ms, value, .. } = Arc::unwrap_or_clone(large);
                 match value {
                     OwnedValue::String(value) if key.len() + value.len() <= MAX_PACKED_BYTES => {
                         Item::string(key, &value, expiry_ms)
@@ -266,9 +256,7 @@ mod tests {
                 assert_eq!(item.overwrite(bytes, b"w"), bytes + 1);
                 item.set_expiry_ms(Some(9));
                 assert_eq!((item.key(), item.expiry_ms()), (&b"key"[..], Some(9)));
-                assert!(
-                    matches!(item.value(), Value::String(new) if new == [&value[..], b"w"].concat())
-                );
+                assert!(matches!(item.value(), Value::String(new) if new == [&value[..], b"w"].concat()));
                 assert!(matches!(frozen.value(), Value::String(old) if old == value));
                 assert_eq!(frozen.expiry_ms(), expiry_ms);
             }

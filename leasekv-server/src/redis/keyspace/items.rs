@@ -117,12 +117,8 @@ impl Items {
     /// The average expiry time, in milliseconds on `self.clock`; 0 if no key has a TTL.
     pub(super) fn average_expiry_ms(&self) -> u64 {
         let (first, last) = (self.expiries.iter(), self.expiries.iter().rev());
-        let some = first
-            .take(AVERAGE_SAMPLES)
-            .chain(last.take(AVERAGE_SAMPLES));
-        let (count, sum) = some.fold((0, 0), |(count, sum), (expiry_ms, _)| {
-            (count + 1, sum + u128::from(*expiry_ms))
-        });
+        let some = first.take(AVERAGE_SAMPLES).chain(last.take(AVERAGE_SAMPLES));
+        let (count, sum) = some.fold((0, 0), |(count, sum), (expiry_ms, _)| (count + 1, sum + u128::from(*expiry_ms)));
         u64::try_from(sum / u128::max(count, 1)).unwrap_or(u64::MAX)
     }
 
@@ -145,9 +141,7 @@ impl Items {
     pub(super) fn iter_from_cursor(&self, cursor: u64) -> impl Iterator<Item = (u64, &Item)> {
         let unused = u64::BITS - HASH_BITS;
         let hash = (cursor < 1 << HASH_BITS).then_some(cursor << unused);
-        let items = hash
-            .into_iter()
-            .flat_map(|hash| self.trie.iter_from_hash(hash));
+        let items = hash.into_iter().flat_map(|hash| self.trie.iter_from_hash(hash));
         items.map(move |(hash, item)| (hash >> unused, item))
     }
 
@@ -202,20 +196,12 @@ impl Items {
     }
 
     /// Calls `change` on the item at `position`. Keeps watches, the memory total and the expiry index up to date.
-    pub(super) fn change<R>(
-        &mut self,
-        position: &Position,
-        change: impl FnOnce(&mut Item) -> R,
-    ) -> R {
+    pub(super) fn change<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
         self.watched.note_change(position.hash());
         self.change_unwatched(position, change)
     }
 
-    fn change_unwatched<R>(
-        &mut self,
-        position: &Position,
-        change: impl FnOnce(&mut Item) -> R,
-    ) -> R {
+    fn change_unwatched<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
         self.record(position.hash());
         let item = self.trie.get_mut(position);
         let was_collection = item.collection().is_some();
@@ -229,8 +215,7 @@ impl Items {
         self.note_collection(was_collection || is_collection, position);
         if expiry_ms != old_expiry_ms {
             self.unindex_expiry(old_expiry_ms, position.hash());
-            self.expiries
-                .extend(expiry_ms.map(|end_ms| (end_ms, position.hash())));
+            self.expiries.extend(expiry_ms.map(|end_ms| (end_ms, position.hash())));
         }
         result
     }
@@ -261,8 +246,7 @@ impl Items {
 
     /// Returns the position of a key with this hash and this expiry time.
     fn locate_by_expiry(&self, expiry_ms: u64, hash: u64) -> Option<Position> {
-        self.trie
-            .find_by(hash, |item| item.expiry_ms() == Some(expiry_ms))
+        self.trie.find_by(hash, |item| item.expiry_ms() == Some(expiry_ms))
     }
 
     /// Removes up to `max_removed` expired keys, the earliest first, and frees some of the memory left over from
@@ -276,9 +260,7 @@ impl Items {
             if expiry_ms > self.clock.ms {
                 break;
             }
-            let position = self
-                .locate_by_expiry(expiry_ms, hash)
-                .expect("each end is a key's");
+            let position = self.locate_by_expiry(expiry_ms, hash).expect("each end is a key's");
             self.remove(position);
         }
         if let Some(Contents { trie, expiries, .. }) = self.cleared.last_mut() {
@@ -292,13 +274,9 @@ impl Items {
     }
 
     pub(super) fn clear(&mut self) {
-        self.watched
-            .note_clear(|hash| self.trie.find_by(hash, |_| true).is_some());
-        let contents = Contents {
-            trie: take(&mut self.trie),
-            expiries: take(&mut self.expiries),
-            bytes: take(&mut self.bytes),
-        };
+        self.watched.note_clear(|hash| self.trie.find_by(hash, |_| true).is_some());
+        let contents =
+            Contents { trie: take(&mut self.trie), expiries: take(&mut self.expiries), bytes: take(&mut self.bytes) };
         match self.journals.last_mut() {
             Some(journal) if journal.flushed.is_none() => journal.flushed = Some(contents),
             _ => self.cleared.push(contents),
@@ -316,18 +294,14 @@ impl Items {
 /// Undoing changes.
 impl Items {
     pub(super) fn begin_journal(&mut self) {
-        self.journals.push(Journal {
-            watched: self.watched.clone(),
-            ..Journal::default()
-        });
+        self.journals.push(Journal { watched: self.watched.clone(), ..Journal::default() });
     }
 
     /// Records the items with this hash before one of them changes, if a journal is open.
     #[inline]
     fn record(&mut self, hash: u64) {
         if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none()) {
-            (journal.items.entry(hash))
-                .or_insert_with(|| self.trie.with_hash(hash).cloned().collect());
+            (journal.items.entry(hash)).or_insert_with(|| self.trie.with_hash(hash).cloned().collect());
         }
     }
 
@@ -345,14 +319,10 @@ impl Items {
         let mut journals = take(&mut self.journals);
         let journal = journals.pop().expect("a journal is open");
         if let Some(flushed) = journal.flushed {
-            (self.trie, self.expiries, self.bytes) =
-                (flushed.trie, flushed.expiries, flushed.bytes);
+            (self.trie, self.expiries, self.bytes) = (flushed.trie, flushed.expiries, flushed.bytes);
         }
         for (hash, items) in journal.items {
-            while let Some(new) = self
-                .trie
-                .find_by(hash, |item| items.iter().all(|old| old.key() != item.key()))
-            {
+            while let Some(new) = self.trie.find_by(hash, |item| items.iter().all(|old| old.key() != item.key())) {
                 self.remove(new);
             }
             for old in items {
@@ -371,21 +341,13 @@ impl Items {
     }
 
     /// The collection of a key, or an empty one if the key is missing.
-    pub(super) fn collection_or_empty<T: CollectionType>(
-        &self,
-        key: &[u8],
-    ) -> Result<Cow<'_, T>, Error> {
+    pub(super) fn collection_or_empty<T: CollectionType>(&self, key: &[u8]) -> Result<Cow<'_, T>, Error> {
         Ok(self.collection(key)?.map(Cow::Borrowed).unwrap_or_default())
     }
 
     /// Returns the first of `keys` that exists. Fails if its value is not a `T`.
-    pub(super) fn first_existing<'k, T: CollectionType>(
-        &self,
-        keys: &[&'k [u8]],
-    ) -> Result<Option<&'k [u8]>, Error> {
-        keys.iter()
-            .find_map(|key| Some(typed::<T>(self.get(key)?).map(|_| *key)))
-            .transpose()
+    pub(super) fn first_existing<'k, T: CollectionType>(&self, keys: &[&'k [u8]]) -> Result<Option<&'k [u8]>, Error> {
+        keys.iter().find_map(|key| Some(typed::<T>(self.get(key)?).map(|_| *key))).transpose()
     }
 
     /// Calls `change` on a key's collection. A missing key counts as an empty collection, and a collection that becomes
@@ -408,10 +370,7 @@ impl Items {
         }
         let (changes, rows) = self.change_unwatched(&position, |item| {
             let collection = item.collection_mut().ok_or(Error::WRONG_TYPE)?;
-            Ok((
-                change(T::downcast_mut(collection).ok_or(Error::WRONG_TYPE)?)?,
-                collection.row_count(),
-            ))
+            Ok((change(T::downcast_mut(collection).ok_or(Error::WRONG_TYPE)?)?, collection.row_count()))
         })?;
         if rows == 0 {
             self.remove(position);
@@ -436,26 +395,19 @@ impl Items {
     /// A random number below `end`, which must not be 0.
     pub(super) fn random(&self, end: usize) -> usize {
         let draw = self.random_counter.fetch_add(1, Relaxed);
-        (SipHasher13::new_with_keys(self.clock.ms, draw).hash(&(end as u64).to_le_bytes())
-            % end as u64) as usize
+        (SipHasher13::new_with_keys(self.clock.ms, draw).hash(&(end as u64).to_le_bytes()) % end as u64) as usize
     }
 
     /// Counts the work of examining `element`. If a Lua script has called the current command, this work counts towards
     /// the script's limit.
     pub(super) fn note_visit(&self, element: &[u8]) {
-        self.visit_steps.store(
-            self.visit_steps
-                .load(Relaxed)
-                .wrapping_add(1 + element.len() / BYTES_PER_STEP),
-            Relaxed,
-        );
+        self.visit_steps
+            .store(self.visit_steps.load(Relaxed).wrapping_add(1 + element.len() / BYTES_PER_STEP), Relaxed);
     }
 }
 
 fn typed<T: CollectionType>(item: &Item) -> Result<&T, Error> {
-    item.collection()
-        .and_then(T::downcast)
-        .ok_or(Error::WRONG_TYPE)
+    item.collection().and_then(T::downcast).ok_or(Error::WRONG_TYPE)
 }
 
 #[cfg(test)]

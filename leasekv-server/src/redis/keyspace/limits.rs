@@ -11,8 +11,7 @@ pub const MAX_TOKEN_BYTES: usize = 128;
 /// times.
 pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
 
-pub(super) const TOO_LONG: Error =
-    Error::constant("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+pub(super) const TOO_LONG: Error = Error::constant("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
 /// The result of a command. On failure, any partly written reply is discarded, and the client gets only the error.
 pub(super) type Outcome = Result<(), Error>;
@@ -28,9 +27,7 @@ pub(super) fn check_length(bytes: usize, reply: &Reply) -> Outcome {
         guard.check_reply(bytes)?;
     }
     match bytes > MAX_REPLY_BYTES {
-        true => Err(Error::new(format!(
-            "ERR the reply would have more than {MAX_REPLY_BYTES} bytes"
-        ))),
+        true => Err(Error::new(format!("ERR the reply would have more than {MAX_REPLY_BYTES} bytes"))),
         false => Ok(()),
     }
 }

@@ -2,8 +2,8 @@
 //! element. `waiting.rs` explains how the client is then made to wait.
 
 use super::arguments::{
-    MpopArgs, at_least, count, first_or_last, integer, is, is_second_keyword, next_value,
-    positions, require, timeout, zero_as_unlimited,
+    MpopArgs, at_least, count, first_or_last, integer, is, is_second_keyword, next_value, positions, require, timeout,
+    zero_as_unlimited,
 };
 use super::clock::TYPES_VERSION;
 use super::items::Items;
@@ -33,17 +33,10 @@ fn add(list: &mut List, is_right: bool, element: Text) {
 pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (elements, is_limited) = (&args[2..], items.clock.version() < TYPES_VERSION);
     items.edit(args[1], |list: &mut List| {
-        if is_limited
-            && legacy_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>()
-                > MAX_VALUE_BYTES
-        {
-            return Err(Error::new(format!(
-                "ERR a list cannot have more than {MAX_VALUE_BYTES} bytes"
-            )));
+        if is_limited && legacy_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>() > MAX_VALUE_BYTES {
+            return Err(Error::new(format!("ERR a list cannot have more than {MAX_VALUE_BYTES} bytes")));
         }
-        elements
-            .iter()
-            .for_each(|element| add(list, is_right(args[0]), Text::new(element)));
+        elements.iter().for_each(|element| add(list, is_right(args[0]), Text::new(element)));
         reply.count(list.len());
         Ok(elements.len())
     })?;
@@ -59,23 +52,13 @@ pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
 }
 
 /// Pops elements from one end of a list. The reply is an array if `count` is given, and a single element otherwise.
-fn pop_elements(
-    items: &mut Items,
-    key: &[u8],
-    is_right: bool,
-    count: Option<usize>,
-    reply: &mut Reply,
-) -> Outcome {
+fn pop_elements(items: &mut Items, key: &[u8], is_right: bool, count: Option<usize>, reply: &mut Reply) -> Outcome {
     items.edit(key, |list: &mut List| {
         let taken = first_or_last(0..list.len(), count.unwrap_or(1), is_right);
         if count.is_some() {
             reply.array(taken.len());
         }
-        write_each(
-            list.range(taken.clone()).reversed_if(is_right),
-            reply,
-            |it, reply| reply.bulk(it),
-        )?;
+        write_each(list.range(taken.clone()).reversed_if(is_right), reply, |it, reply| reply.bulk(it))?;
         list.remove_range(taken.clone());
         Ok(taken.len())
     })?;
@@ -115,13 +98,7 @@ fn pop_from_first(
 /// BLPOP and BRPOP.
 pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     timeout(args[args.len() - 1])?;
-    pop_from_first(
-        items,
-        &args[1..args.len() - 1],
-        is_right(args[0]),
-        None,
-        reply,
-    )
+    pop_from_first(items, &args[1..args.len() - 1], is_right(args[0]), None, reply)
 }
 
 /// LMPOP and BLMPOP.
@@ -133,19 +110,12 @@ pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 /// LMOVE, BLMOVE, RPOPLPUSH and BRPOPLPUSH.
 pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (from_right, to_right, rest) = match &args[3..] {
-        [from, to, rest @ ..] => (
-            is_second_keyword(from, ENDS)?,
-            is_second_keyword(to, ENDS)?,
-            rest,
-        ),
+        [from, to, rest @ ..] => (is_second_keyword(from, ENDS)?, is_second_keyword(to, ENDS)?, rest),
         rest => (true, false, rest),
     };
     rest.first().copied().map(timeout).transpose()?;
     let source = items.collection::<List>(args[1])?;
-    let Some(element) = source
-        .and_then(|list| list.iter().reversed_if(from_right).next())
-        .cloned()
-    else {
+    let Some(element) = source.and_then(|list| list.iter().reversed_if(from_right).next()).cloned() else {
         reply.null();
         return Ok(());
     };
@@ -178,11 +148,7 @@ fn position(list: &List, arg: &[u8]) -> Result<Option<usize>, Error> {
 
 pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     match items.collection::<List>(args[1])? {
-        Some(list) => reply.bulk_or_null(
-            position(list, args[2])?
-                .and_then(|at| list.get(at))
-                .map(|it| &**it),
-        ),
+        Some(list) => reply.bulk_or_null(position(list, args[2])?.and_then(|at| list.get(at)).map(|it| &**it)),
         None => reply.null(),
     }
     Ok(())
@@ -222,11 +188,7 @@ fn matches(
 ) -> impl Iterator<Item = usize> {
     /// If a Lua script runs this search, the script's work budget is charged once per this many elements scanned.
     const PER_VISIT: usize = 16;
-    let seen = list
-        .iter()
-        .reversed_if(from_right)
-        .take(max_scanned)
-        .enumerate();
+    let seen = list.iter().reversed_if(from_right).take(max_scanned).enumerate();
     let found = seen.filter(move |(at, it)| {
         if at % PER_VISIT == 0 {
             items.note_visit(wanted);
@@ -256,15 +218,8 @@ pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
 pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let count = integer(args[2])?;
     let most = zero_as_unlimited(count.unsigned_abs() as usize);
-    let mut found: Vec<usize> = matches(
-        items,
-        &*items.collection_or_empty(args[1])?,
-        args[3],
-        count < 0,
-        usize::MAX,
-    )
-    .take(most)
-    .collect();
+    let mut found: Vec<usize> =
+        matches(items, &*items.collection_or_empty(args[1])?, args[3], count < 0, usize::MAX).take(most).collect();
     found.sort_unstable();
     reply.count(items.edit(args[1], |list: &mut List| {
         for run in found.chunk_by(|a, b| a + 1 == *b).rev() {
@@ -291,8 +246,8 @@ pub(crate) fn lpos(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
         )?;
     }
     let list = items.collection_or_empty(args[1])?;
-    let found = matches(items, &list, args[2], rank < 0, zero_as_unlimited(most))
-        .skip(rank.unsigned_abs() as usize - 1);
+    let found =
+        matches(items, &list, args[2], rank < 0, zero_as_unlimited(most)).skip(rank.unsigned_abs() as usize - 1);
     let found: Vec<usize> = found.take(count.map_or(1, zero_as_unlimited)).collect();
     match count {
         Some(_) => reply.array(found.len()),

@@ -148,11 +148,7 @@ impl Keyspace {
     /// [`new`](Self::new) rejects newer commands until a log entry enables them.
     pub fn latest(seed: u64) -> Keyspace {
         let mut keyspace = Keyspace::new(seed);
-        keyspace
-            .databases
-            .get_mut(0)
-            .clock
-            .upgrade_to(clock::LATEST_VERSION);
+        keyspace.databases.get_mut(0).clock.upgrade_to(clock::LATEST_VERSION);
         keyspace
     }
 
@@ -204,16 +200,10 @@ impl Keyspace {
     /// From log version 5 on, entries have no scripts and no transactions with commands. A caller without a log can
     /// still pass them. They then run under the [limits](Self::set_limits).
     pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
-        let has_inner = matches!(
-            spec.command,
-            Command::Eval | Command::Evalsha | Command::Exec | Command::Once
-        );
+        let has_inner = matches!(spec.command, Command::Eval | Command::Evalsha | Command::Exec | Command::Once);
         let is_script_or_transaction = || {
             let (inner, _) = spec.inner(split_prefix(args).1);
-            matches!(
-                inner.command,
-                Command::Eval | Command::Evalsha | Command::Exec
-            ) && spec.is_costly(args)
+            matches!(inner.command, Command::Eval | Command::Evalsha | Command::Exec) && spec.is_costly(args)
         };
         match has_inner && self.clock().version() >= OUTCOME_VERSION && is_script_or_transaction() {
             true => self.run_unlogged(spec, args, reply),
@@ -271,13 +261,7 @@ impl Keyspace {
         }
     }
 
-    fn run_write(
-        &mut self,
-        database: usize,
-        spec: &Spec,
-        args: &[&[u8]],
-        reply: &mut Reply,
-    ) -> Outcome {
+    fn run_write(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         spec.check_arity(args)?;
         if args.iter().any(|arg| arg.len() > MAX_VALUE_BYTES) {
             return Err(TOO_LONG);
@@ -304,9 +288,7 @@ impl Keyspace {
                     reply.null_array();
                     return Ok(());
                 }
-                transactions::run(args, reply, |spec, args, reply| {
-                    self.write_as_logged(spec, args, reply)
-                })
+                transactions::run(args, reply, |spec, args, reply| self.write_as_logged(spec, args, reply))
             }
             Command::Eval => self.eval(database, args, reply),
             Command::Evalsha => Err(NO_SCRIPT),
@@ -318,10 +300,7 @@ impl Keyspace {
     }
 
     /// Checks `ONCE token command …`, and returns its token, its command, and the words of that command.
-    fn parse_once<'a>(
-        &self,
-        args: Words<'a>,
-    ) -> Result<(&'a [u8], &'static Spec, Words<'a>), Error> {
+    fn parse_once<'a>(&self, args: Words<'a>) -> Result<(&'a [u8], &'static Spec, Words<'a>), Error> {
         let [_, token, args @ ..] = args else {
             return Err(Error::wrong_arity("once"));
         };
@@ -329,9 +308,7 @@ impl Keyspace {
             return Err(Error::wrong_arity("once"));
         }
         if token.len() > MAX_TOKEN_BYTES {
-            return Err(Error::new(format!(
-                "ERR the token has more than {MAX_TOKEN_BYTES} bytes"
-            )));
+            return Err(Error::new(format!("ERR the token has more than {MAX_TOKEN_BYTES} bytes")));
         }
         let spec = look_up(args)?;
         // Reject a command that is newer than the cluster's log format. Some members may still run a release without
@@ -340,10 +317,7 @@ impl Keyspace {
             return Err(spec.too_new_error());
         }
         if spec.kind != Kind::Write || spec.command == Command::Once {
-            return Err(Error::new(format!(
-                "ERR ONCE runs writes, and '{}' is none",
-                spec.name
-            )));
+            return Err(Error::new(format!("ERR ONCE runs writes, and '{}' is none", spec.name)));
         }
         Ok((token, spec, args))
     }
@@ -407,11 +381,7 @@ impl Keyspace {
         let items = self.databases.get(database);
         let outcome = |reply: &mut Reply| {
             spec.check_arity(args)?;
-            let spec = if spec.command == Command::Container {
-                look_up(args)?
-            } else {
-                spec
-            };
+            let spec = if spec.command == Command::Container { look_up(args)? } else { spec };
             if let Handler::Read(run) = spec.handler {
                 return run(items, args, reply);
             }
@@ -429,9 +399,7 @@ impl Keyspace {
                     self.run_read(spec, args, now_ms, reply);
                 }),
                 Command::Script => self.answer_script(args, reply),
-                Command::EvalRo | Command::EvalshaRo
-                    if self.clock().version() >= OUTCOME_VERSION =>
-                {
+                Command::EvalRo | Command::EvalshaRo if self.clock().version() >= OUTCOME_VERSION => {
                     self.read_by_script(database, spec, args, now_ms, reply)
                 }
                 Command::EvalRo => self.eval_ro(database, args, now_ms, reply),
@@ -453,9 +421,7 @@ impl Keyspace {
         if matches!(spec.name, "xpending" | "xinfo|consumers") && now_ms > self.time_ms() {
             return true;
         }
-        let is_any = items
-            .next_expiry_ms()
-            .is_some_and(|expiry_ms| expiry_ms <= now_ms);
+        let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
         let reads_all = spec.keys.0 == 0;
         is_any
             && (reads_all
@@ -471,10 +437,7 @@ impl Keyspace {
     /// Expired keys are removed only when a log entry is applied, and only a limited number per entry. So as long as
     /// the returned time is in the past, another entry is needed.
     pub fn next_expiry_ms(&self) -> Option<u64> {
-        let expiries = self
-            .databases
-            .all()
-            .filter_map(|(_, items)| items.next_expiry_ms());
+        let expiries = self.databases.all().filter_map(|(_, items)| items.next_expiry_ms());
         expiries.min()
     }
 
@@ -519,9 +482,7 @@ impl Keyspace {
 
     /// Locks this member's script cache, which holds the source code of scripts that were run or loaded.
     pub fn script_cache(&self) -> MutexGuard<'_, ScriptCache> {
-        self.script_cache
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.script_cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks this member's Pub/Sub subscriptions.
@@ -548,9 +509,7 @@ impl Keyspace {
     /// # Errors
     /// If the chunk is invalid. The keyspace is then incomplete and must not be used.
     pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), String> {
-        self.databases
-            .all_mut()
-            .for_each(|items| items.changed.clear());
+        self.databases.all_mut().for_each(|items| items.changed.clear());
         frozen::load_chunk(chunk, self)
     }
 }

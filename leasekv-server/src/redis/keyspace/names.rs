@@ -44,11 +44,7 @@ pub(crate) fn exists(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
 }
 
 pub(crate) fn type_of(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.simple(
-        items
-            .get(args[1])
-            .map_or("none", |item| item.value().type_name()),
-    );
+    reply.simple(items.get(args[1]).map_or("none", |item| item.value().type_name()));
     Ok(())
 }
 

@@ -32,13 +32,7 @@ impl Keyspace {
 
     /// Runs EVAL_RO. Commands such as TTL and TIME need the current time, but the clock that expires keys advances only
     /// with log entries. So the caller passes `now_ms`, an estimate of what that clock would read now.
-    pub(super) fn eval_ro(
-        &self,
-        database: usize,
-        args: &[&[u8]],
-        now_ms: u64,
-        reply: &mut Reply,
-    ) -> Outcome {
+    pub(super) fn eval_ro(&self, database: usize, args: &[&[u8]], now_ms: u64, reply: &mut Reply) -> Outcome {
         self.script_cache().add(args[1]);
         let version = self.clock().version();
         let unix_ms = self.clock().to_unix_ms(now_ms);
@@ -51,10 +45,7 @@ impl Keyspace {
     }
 
     fn visit_steps(&self, database: usize) -> usize {
-        self.databases
-            .get(database)
-            .visit_steps
-            .load(Ordering::Relaxed)
+        self.databases.get(database).visit_steps.load(Ordering::Relaxed)
     }
 
     /// Returns the size-dependent part of a command's cost, such as for visiting all keys or copying a long value. The
@@ -70,9 +61,7 @@ impl Keyspace {
                         None => item.bytes(),
                         // In entries of an older log format, a command costs more steps the larger the list is. Keep
                         // that rule, so that a replayed script runs out of steps where it first did.
-                        Some(all @ Collection::List(list))
-                            if self.clock().version() < TYPES_VERSION =>
-                        {
+                        Some(all @ Collection::List(list)) if self.clock().version() < TYPES_VERSION => {
                             item.bytes() - all.memory() + legacy_bytes(list)
                         }
                         Some(_) => 0,

@@ -20,10 +20,7 @@ pub(super) struct OutcomeWriter {
 
 impl OutcomeWriter {
     pub(super) fn new(part_bytes: usize) -> OutcomeWriter {
-        OutcomeWriter {
-            parts: vec![Vec::new()],
-            part_bytes,
-        }
+        OutcomeWriter { parts: vec![Vec::new()], part_bytes }
     }
 
     pub(super) fn len(&self) -> usize {

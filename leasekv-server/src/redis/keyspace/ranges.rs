@@ -44,12 +44,8 @@ impl<'a> Boundary<'a> {
     fn parse(by: By, arg: &'a [u8], is_max: bool) -> Result<Boundary<'a>, Error> {
         // Redis reads an empty bound as 0.
         let score = |text: &[u8]| {
-            float(if text.is_empty() {
-                b"0"
-            } else {
-                text.trim_ascii_start()
-            })
-            .ok_or(Error::constant("ERR min or max is not a float"))
+            float(if text.is_empty() { b"0" } else { text.trim_ascii_start() })
+                .ok_or(Error::constant("ERR min or max is not a float"))
         };
         Ok(match (by, arg) {
             (By::Score, [b'(', rest @ ..]) => Boundary::Score(score(rest)?, !is_max),
@@ -59,9 +55,7 @@ impl<'a> Boundary<'a> {
             (_, b"-") => Boundary::BelowAll,
             (_, b"+") => Boundary::AboveAll,
             _ => {
-                return Err(Error::constant(
-                    "ERR min or max not valid string range item",
-                ));
+                return Err(Error::constant("ERR min or max not valid string range item"));
             }
         })
     }
@@ -69,16 +63,15 @@ impl<'a> Boundary<'a> {
     /// The number of members below the boundary.
     fn rank(self, set: &SortedSet) -> usize {
         match self {
-            Boundary::Score(score, with_equal) => set
-                .ranked()
-                .partition_point(|it| it.score < score || with_equal && it.score == score),
+            Boundary::Score(score, with_equal) => {
+                set.ranked().partition_point(|it| it.score < score || with_equal && it.score == score)
+            }
             Boundary::Name(name, with_equal) => {
                 // Members are sorted by score first, so their names are in order only if all scores are equal.
                 // Otherwise the result of a binary search depends on which members it examines. `partition_point`
                 // chooses those by the tree's shape, which varies between servers. Search by rank instead, so that all
                 // servers get the same result.
-                let is_below =
-                    |it: &ScoredMember| *it.name < *name || with_equal && *it.name == *name;
+                let is_below = |it: &ScoredMember| *it.name < *name || with_equal && *it.name == *name;
                 let mut rest = 0..set.len();
                 while !rest.is_empty() {
                     let middle = rest.start.midpoint(rest.end);
@@ -98,16 +91,9 @@ impl<'a> Boundary<'a> {
 /// The ranks that the arguments `key min max` select.
 fn ranks(items: &Items, by: By, [key, min, max]: [&[u8]; 3]) -> Result<Range<usize>, Error> {
     if by == By::Rank {
-        return Ok(positions(
-            integer(min)?,
-            integer(max)?,
-            items.collection_or_empty::<SortedSet>(key)?.len(),
-        ));
+        return Ok(positions(integer(min)?, integer(max)?, items.collection_or_empty::<SortedSet>(key)?.len()));
     }
-    let (min, max) = (
-        Boundary::parse(by, min, false)?,
-        Boundary::parse(by, max, true)?,
-    );
+    let (min, max) = (Boundary::parse(by, min, false)?, Boundary::parse(by, max, true)?);
     let set = items.collection_or_empty(key)?;
     let start = min.rank(&set);
     Ok(start..max.rank(&set).max(start))
@@ -141,17 +127,13 @@ impl Selection {
     fn parse(items: &Items, command: &[u8], args: &[&[u8]]) -> Result<Selection, Error> {
         let stores = is(command, "zrangestore");
         let is_general = stores || is(command, "zrange");
-        let (mut by, mut is_reversed, mut with_scores) =
-            (By::of(command), is(&command[..4], "zrev"), false);
+        let (mut by, mut is_reversed, mut with_scores) = (By::of(command), is(&command[..4], "zrev"), false);
         let (mut offset, mut limit, mut rest) = (0, -1, &args[3..]);
         while let Some(option) = rest.split_off_first() {
             match &*option.to_ascii_lowercase() {
                 b"withscores" if !stores => with_scores = true,
                 b"limit" if rest.len() >= 2 => {
-                    (offset, limit) = (
-                        integer(next_value(&mut rest)?)?,
-                        integer(next_value(&mut rest)?)?,
-                    )
+                    (offset, limit) = (integer(next_value(&mut rest)?)?, integer(next_value(&mut rest)?)?)
                 }
                 b"rev" if is_general && !is_reversed => is_reversed = true,
                 b"byscore" if is_general && by == By::Rank => by = By::Score,
@@ -168,15 +150,8 @@ impl Selection {
             "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
         )?;
         let (key, first, second) = (args[0], args[1], args[2]);
-        let all = ranks(
-            items,
-            by,
-            if is_reversed && by != By::Rank {
-                [key, second, first]
-            } else {
-                [key, first, second]
-            },
-        )?;
+        let all =
+            ranks(items, by, if is_reversed && by != By::Rank { [key, second, first] } else { [key, first, second] })?;
         let ranks = match by {
             By::Rank if is_reversed => {
                 let len = items.collection_or_empty::<SortedSet>(key)?.len();
@@ -184,24 +159,16 @@ impl Selection {
             }
             By::Rank => all,
             By::Score | By::Name => {
-                let [offset, limit] =
-                    [offset, limit].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+                let [offset, limit] = [offset, limit].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
                 let left = all.len().saturating_sub(offset);
                 first_or_last(first_or_last(all, left, !is_reversed), limit, is_reversed)
             }
         };
-        Ok(Selection {
-            ranks,
-            is_reversed,
-            with_scores,
-        })
+        Ok(Selection { ranks, is_reversed, with_scores })
     }
 
     pub(super) fn write(self, set: &SortedSet, reply: &mut Reply) -> Outcome {
-        let members = set
-            .ranked()
-            .range(self.ranks.clone())
-            .reversed_if(self.is_reversed);
+        let members = set.ranked().range(self.ranks.clone()).reversed_if(self.is_reversed);
         if !self.with_scores {
             reply.array(self.ranks.len());
             return write_each(members, reply, |member, reply| reply.bulk(&member.name));
@@ -216,18 +183,13 @@ impl Selection {
 
 /// ZRANGE, ZREVRANGE, and their variants BYSCORE and BYLEX.
 pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    Selection::parse(items, args[0], &args[1..])?
-        .write(&*items.collection_or_empty(args[1])?, reply)
+    Selection::parse(items, args[0], &args[1..])?.write(&*items.collection_or_empty(args[1])?, reply)
 }
 
 pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let ranks = Selection::parse(items, args[0], &args[2..])?.ranks;
     let mut result = SortedSet::default();
-    for member in items
-        .collection_or_empty::<SortedSet>(args[2])?
-        .ranked()
-        .range(ranks)
-    {
+    for member in items.collection_or_empty::<SortedSet>(args[2])?.ranked().range(ranks) {
         items.note_visit(&member.name);
         result.update(member.name.clone(), |_| Some(member.score));
     }

@@ -23,9 +23,7 @@ pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
         )));
     }
     let all = items.iter_from_cursor(0).map(|(_, item)| item);
-    let keys = all
-        .filter(|item| items.is_alive(item))
-        .map(|item| item.key());
+    let keys = all.filter(|item| items.is_alive(item)).map(|item| item.key());
     write_keys(matching(Some(args[1]), keys, |key| key, reply)?, reply)
 }
 
@@ -72,12 +70,7 @@ pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
     let (found, next) = scan.next_page(items.iter_from_cursor(cursor));
     let wanted = found.into_iter().filter(|item| {
         items.is_alive(item)
-            && scan.kind.is_none_or(|kind| {
-                item.value()
-                    .type_name()
-                    .as_bytes()
-                    .eq_ignore_ascii_case(kind)
-            })
+            && scan.kind.is_none_or(|kind| item.value().type_name().as_bytes().eq_ignore_ascii_case(kind))
     });
     let keys = matching(scan.pattern, wanted.map(Item::key), |key| key, reply)?;
     reply.array(2);
@@ -86,10 +79,7 @@ pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
 }
 
 pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Error> {
-    str::from_utf8(arg)
-        .ok()
-        .and_then(|cursor| cursor.parse().ok())
-        .ok_or(Error::constant("ERR invalid cursor"))
+    str::from_utf8(arg).ok().and_then(|cursor| cursor.parse().ok()).ok_or(Error::constant("ERR invalid cursor"))
 }
 
 /// The options of SCAN, HSCAN, SSCAN and ZSCAN.
@@ -101,11 +91,7 @@ pub(super) struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     pub(super) fn parse(options: &[&'a [u8]], has_types: bool) -> Result<Scan<'a>, Error> {
-        let mut scan = Scan {
-            count: DEFAULT_SCANNED,
-            pattern: None,
-            kind: None,
-        };
+        let mut scan = Scan { count: DEFAULT_SCANNED, pattern: None, kind: None };
         for option in options.chunks(2) {
             let &[name, value] = option else {
                 return Err(Error::SYNTAX);
@@ -149,9 +135,7 @@ pub(crate) fn dbsize(items: &Items, _: &[&[u8]], reply: &mut Reply) -> Outcome {
 /// Runs RANDOMKEY. `random` selects the key.
 pub(crate) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> Outcome {
     let start = random % u64::max(items.len() as u64, 1);
-    let mut all = items
-        .iter_from_index(start as usize)
-        .chain(items.iter_from_index(0));
+    let mut all = items.iter_from_index(start as usize).chain(items.iter_from_index(0));
     let found = all.find(|item| items.is_alive(item));
     reply.bulk_or_null(found.map(Item::key));
     Ok(())

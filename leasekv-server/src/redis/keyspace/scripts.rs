@@ -14,8 +14,7 @@ use crate::redis::script::{self, Failure, Runner, Script};
 use crate::redis::table::{Command, Spec, look_up};
 
 /// The error for an `EVALSHA` with an unknown SHA-1. The client then sends the script's source.
-pub(super) const NO_SCRIPT: Error =
-    Error::constant("NOSCRIPT No matching script. Please use EVAL.");
+pub(super) const NO_SCRIPT: Error = Error::constant("NOSCRIPT No matching script. Please use EVAL.");
 
 /// Where a script's commands run: in a trial, or in a keyspace that is only read.
 pub(super) trait Host {
@@ -104,11 +103,7 @@ pub(super) fn run_script(
     let unix_ms = host.keyspace().clock().to_unix_ms(host.now_ms());
     let guard = reply.guard.take();
     let guard = Some(guard.unwrap_or_else(|| Guard::new(&host.keyspace().limits)));
-    let mut run = Run {
-        host,
-        database,
-        guard,
-    };
+    let mut run = Run { host, database, guard };
     let (script, start) = (Script { sha1, text }, reply.position());
     let result = script::run(script, args, is_readonly, unix_ms, &mut run, reply);
     let guard = run.guard.expect("each command returns it");
@@ -133,11 +128,7 @@ impl Keyspace {
     }
 
     /// Returns the SHA-1 and the text of the script that EVAL, EVALSHA or a relative names by the argument `arg`.
-    pub(super) fn script_named(
-        &self,
-        spec: &Spec,
-        arg: &[u8],
-    ) -> Result<(String, Arc<[u8]>), Error> {
+    pub(super) fn script_named(&self, spec: &Spec, arg: &[u8]) -> Result<(String, Arc<[u8]>), Error> {
         let sha1 = match spec.command {
             Command::Eval | Command::EvalRo => self.script_cache().add(arg),
             _ => lower_case(arg),
@@ -156,10 +147,7 @@ impl Keyspace {
         reply: &mut Reply,
     ) -> Outcome {
         let (sha1, text) = self.script_named(spec, args[1])?;
-        let mut reader = Reader {
-            keyspace: self,
-            now_ms,
-        };
+        let mut reader = Reader { keyspace: self, now_ms };
         run_script(&mut reader, (&sha1, &text), database, args, true, reply)
     }
 
@@ -169,19 +157,14 @@ impl Keyspace {
             Command::ScriptExists => {
                 reply.array(args.len() - 2);
                 for sha1 in args[2..].iter().map(|arg| lower_case(arg)) {
-                    let is_known =
-                        self.scripts.get(&sha1).is_some() || self.script_cache().has(&sha1);
+                    let is_known = self.scripts.get(&sha1).is_some() || self.script_cache().has(&sha1);
                     reply.integer(is_known.into());
                 }
             }
             Command::ScriptFlush => {
-                let is_mode = |how: &[u8]| {
-                    how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync")
-                };
+                let is_mode = |how: &[u8]| how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync");
                 if args.len() > 3 || args.get(2).is_some_and(|how| !is_mode(how)) {
-                    return Err(Error::constant(
-                        "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
-                    ));
+                    return Err(Error::constant("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
                 }
                 self.script_cache().clear();
                 reply.ok();
@@ -191,9 +174,7 @@ impl Keyspace {
                 reply.bulk(self.script_cache().add(args[2]).as_bytes());
             }
             _ => {
-                return Err(Error::constant(
-                    "NOTBUSY No scripts in execution right now.",
-                ));
+                return Err(Error::constant("NOTBUSY No scripts in execution right now."));
             }
         }
         Ok(())
@@ -201,9 +182,7 @@ impl Keyspace {
 
     /// The reply to `INFO` in a script: the fields that do not concern the process or its connections.
     fn info(&self, wanted: &[&[u8]]) -> String {
-        let keys = self
-            .stats(self.clock().unix_ms())
-            .map(|it| format!("{it}\r\n"));
+        let keys = self.stats(self.clock().unix_ms()).map(|it| format!("{it}\r\n"));
         let memory = format!(
             "used_memory:{}\r\nmaxmemory_policy:noeviction\r\nmaxmemory:{}\r\n",
             self.key_bytes(),
@@ -215,13 +194,8 @@ impl Keyspace {
             ("Persistence", "loading:0\r\naof_enabled:1\r\n".to_owned()),
             ("Keyspace", keys.collect()),
         ];
-        let names = |name: &str| {
-            wanted
-                .iter()
-                .any(|it| it.eq_ignore_ascii_case(name.as_bytes()))
-        };
-        let wants_all =
-            wanted.is_empty() || ["all", "default", "everything"].into_iter().any(names);
+        let names = |name: &str| wanted.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        let wants_all = wanted.is_empty() || ["all", "default", "everything"].into_iter().any(names);
         let mut text = String::new();
         for (name, lines) in sections.iter().filter(|(name, _)| wants_all || names(name)) {
             let gap = if text.is_empty() { "" } else { "\r\n" };

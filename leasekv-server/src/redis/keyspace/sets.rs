@@ -26,26 +26,14 @@ impl TableBacked for Set {
 }
 
 pub(crate) fn sadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.edit(args[1], |set: &mut Set| {
-        Ok(args[2..]
-            .iter()
-            .filter(|name| set.add(Text::new(name)))
-            .count())
-    })?);
+    reply.count(
+        items.edit(args[1], |set: &mut Set| Ok(args[2..].iter().filter(|name| set.add(Text::new(name))).count()))?,
+    );
     Ok(())
 }
 
-fn remove<'a>(
-    items: &mut Items,
-    key: &[u8],
-    names: impl IntoIterator<Item = &'a [u8]>,
-) -> Result<usize, Error> {
-    items.edit(key, |set: &mut Set| {
-        Ok(names
-            .into_iter()
-            .filter_map(|name| set.remove(name))
-            .count())
-    })
+fn remove<'a>(items: &mut Items, key: &[u8], names: impl IntoIterator<Item = &'a [u8]>) -> Result<usize, Error> {
+    items.edit(key, |set: &mut Set| Ok(names.into_iter().filter_map(|name| set.remove(name)).count()))
 }
 
 pub(crate) fn srem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
@@ -74,10 +62,7 @@ pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     }
     let count = args.get(2).copied().map(count).transpose()?;
     let set = items.collection_or_empty::<Set>(args[1])?;
-    let drawn: Vec<Text> = tables::sample(items, &*set, count.unwrap_or(1))
-        .iter()
-        .map(|it| it.name.clone())
-        .collect();
+    let drawn: Vec<Text> = tables::sample(items, &*set, count.unwrap_or(1)).iter().map(|it| it.name.clone()).collect();
     match count {
         Some(_) => reply.set(drawn.len()),
         None if drawn.is_empty() => reply.null(),
@@ -99,7 +84,5 @@ pub(crate) fn smembers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 pub(super) fn write(set: &Set, reply: &mut Reply) -> Outcome {
     reply.set(set.len());
-    write_each(set.members(), reply, |member, reply| {
-        reply.bulk(&member.name)
-    })
+    write_each(set.members(), reply, |member, reply| reply.bulk(&member.name))
 }

@@ -21,11 +21,7 @@ pub struct DatabaseStats {
 impl std::fmt::Display for DatabaseStats {
     /// Writes the database's line in the reply to `INFO`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "db{}:keys={},expires={},avg_ttl={}",
-            self.database, self.keys, self.expiring_keys, self.ttl_ms
-        )
+        write!(f, "db{}:keys={},expires={},avg_ttl={}", self.database, self.keys, self.expiring_keys, self.ttl_ms)
     }
 }
 
@@ -60,29 +56,19 @@ impl Keyspace {
         // Estimate the total size of the values that the request accesses. `elements` limits how many elements of each
         // collection are included.
         let values = |elements: Option<usize>| {
-            let found = spec
-                .keys(args)
-                .filter_map(|key| items.at(&items.locate(key)));
+            let found = spec.keys(args).filter_map(|key| items.at(&items.locate(key)));
             let bytes = found.map(|item| match item.collection().map(Collection::row_count) {
-                Some(rows) => {
-                    MAX_VALUE_BYTES.min(item.bytes() / rows * rows.min(elements.unwrap_or(rows)))
-                }
+                Some(rows) => MAX_VALUE_BYTES.min(item.bytes() / rows * rows.min(elements.unwrap_or(rows))),
                 None => item.bytes(),
             });
             bytes.sum()
         };
         match spec.command {
-            Command::Getrange | Command::Substr => {
-                strings::range(items, args).map_or(0, <[u8]>::len)
-            }
+            Command::Getrange | Command::Substr => strings::range(items, args).map_or(0, <[u8]>::len),
             // For a script, assume that it returns the values of its keys. Few scripts return more.
-            Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => {
-                values(Some(args.len()))
-            }
+            Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => values(Some(args.len())),
             Command::Get | Command::Getex | Command::Mget => values(Some(args.len())),
-            Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => {
-                values(Some(1))
-            }
+            Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => values(Some(1)),
             Command::Lrange => values(None),
             // Assume that a command on a collection returns the whole collection. If the command is blocking or in
             // Redis's `@fast` category (such as HMGET), assume only one element per argument.
@@ -118,13 +104,9 @@ impl Keyspace {
     pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split_prefix(args);
         match spec.inner(args) {
-            (spec, [_, key, ..])
-                if matches!(spec.name, "rename" | "renamenx" | "lmove" | "rpoplpush") =>
-            {
+            (spec, [_, key, ..]) if matches!(spec.name, "rename" | "renamenx" | "lmove" | "rpoplpush") => {
                 let items = self.databases.get(database);
-                items
-                    .get(key)
-                    .map_or(0, |item| item.bytes().min(MAX_VALUE_BYTES))
+                items.get(key).map_or(0, |item| item.bytes().min(MAX_VALUE_BYTES))
             }
             (spec, args @ [_, _, ..]) if spec.command == Command::Exec => {
                 let values = commands(args).map(|(spec, args)| self.value_bytes(spec, &args));

@@ -23,11 +23,7 @@ impl TableBacked for SortedSet {
     }
 
     fn sort(members: &mut [&Slot<f64>]) {
-        members.sort_by(|a, b| {
-            (a.value, &*a.name)
-                .partial_cmp(&(b.value, &*b.name))
-                .unwrap_or(Ordering::Equal)
-        });
+        members.sort_by(|a, b| (a.value, &*a.name).partial_cmp(&(b.value, &*b.name)).unwrap_or(Ordering::Equal));
     }
 
     fn write(score: &f64, as_text: bool, reply: &mut Reply) {
@@ -47,28 +43,19 @@ pub(super) fn write(member: &ScoredMember, reply: &mut Reply) {
 /// ZADD and ZINCRBY.
 pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
-    let count = args[2..]
-        .iter()
-        .take_while(|arg| OPTIONS.iter().any(|it| is(arg, it)))
-        .count();
+    let count = args[2..].iter().take_while(|arg| OPTIONS.iter().any(|it| is(arg, it))).count();
     let (options, rest) = args[2..].split_at(count);
     let [nx, xx, gt, lt, ch, incr] = OPTIONS.map(|word| options.iter().any(|it| is(it, word)));
     let incr = incr || is(args[0], "zincrby");
     let (pairs @ [_, ..], []) = rest.as_chunks() else {
         return Err(Error::SYNTAX);
     };
-    require(
-        !(nx && xx),
-        "ERR XX and NX options at the same time are not compatible",
-    )?;
+    require(!(nx && xx), "ERR XX and NX options at the same time are not compatible")?;
     require(
         u8::from(nx) + u8::from(gt) + u8::from(lt) <= 1,
         "ERR GT, LT, and/or NX options at the same time are not compatible",
     )?;
-    require(
-        !incr || pairs.len() == 1,
-        "ERR INCR option supports a single increment-element pair",
-    )?;
+    require(!incr || pairs.len() == 1, "ERR INCR option supports a single increment-element pair")?;
     let scores: Option<Vec<f64>> = pairs.iter().map(|[score, _]| float(score)).collect();
     let scores = scores.ok_or(decimal::INVALID)?;
     let allowed = |score: f64, old: Option<f64>| {
@@ -84,16 +71,12 @@ pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         for (score, [_, name]) in scores.into_iter().zip(pairs) {
             added += usize::from(set.update(Text::new(name), |old| {
                 last = allowed(score, old);
-                last.filter(|new| !new.is_nan() && last != old)
-                    .inspect(|_| changed += 1)
+                last.filter(|new| !new.is_nan() && last != old).inspect(|_| changed += 1)
             }));
         }
         Ok(changed)
     })?;
-    require(
-        !last.is_some_and(f64::is_nan),
-        "ERR resulting score is not a number (NaN)",
-    )?;
+    require(!last.is_some_and(f64::is_nan), "ERR resulting score is not a number (NaN)")?;
     match (incr, last) {
         (true, Some(score)) => SortedSet::write(&score, false, reply),
         (true, None) => reply.null(),
@@ -103,9 +86,9 @@ pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 }
 
 pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.edit(args[1], |set: &mut SortedSet| {
-        Ok(args[2..].iter().filter(|name| set.remove(name)).count())
-    })?);
+    reply.count(
+        items.edit(args[1], |set: &mut SortedSet| Ok(args[2..].iter().filter(|name| set.remove(name)).count()))?,
+    );
     Ok(())
 }
 
@@ -133,14 +116,10 @@ fn pop_members(
     items.edit(key, |set: &mut SortedSet| {
         let ranks = first_or_last(0..set.len(), count, is_max);
         begin(reply, ranks.len());
-        write_each(
-            set.ranked().range(ranks.clone()).reversed_if(is_max),
-            reply,
-            |member, reply| {
-                before(reply);
-                write(member, reply);
-            },
-        )?;
+        write_each(set.ranked().range(ranks.clone()).reversed_if(is_max), reply, |member, reply| {
+            before(reply);
+            write(member, reply);
+        })?;
         set.remove_ranks(ranks.clone());
         Ok(ranks.len())
     })?;
@@ -151,22 +130,10 @@ fn pop_members(
 pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let is_max = is(args[0], "zpopmax");
     match *args {
-        [_, key] => pop_members(
-            items,
-            key,
-            (1, is_max),
-            reply,
-            |reply, len| reply.array(2 * len),
-            |_| {},
-        ),
-        [_, key, most] => pop_members(
-            items,
-            key,
-            (count(most)?, is_max),
-            reply,
-            |reply, len| reply.pairs(len),
-            |reply| reply.pair(),
-        ),
+        [_, key] => pop_members(items, key, (1, is_max), reply, |reply, len| reply.array(2 * len), |_| {}),
+        [_, key, most] => {
+            pop_members(items, key, (count(most)?, is_max), reply, |reply, len| reply.pairs(len), |reply| reply.pair())
+        }
         _ => Err(Error::SYNTAX),
     }
 }
@@ -179,14 +146,7 @@ pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         return Ok(());
     };
     reply.array(3);
-    pop_members(
-        items,
-        key,
-        (1, is(args[0], "bzpopmax")),
-        reply,
-        |reply, _| reply.bulk(key),
-        |_| {},
-    )
+    pop_members(items, key, (1, is(args[0], "bzpopmax")), reply, |reply, _| reply.bulk(key), |_| {})
 }
 
 /// ZMPOP and BZMPOP.
@@ -198,12 +158,5 @@ pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     };
     reply.array(2);
     reply.bulk(key);
-    pop_members(
-        items,
-        key,
-        (pops.count, pops.is_at_end),
-        reply,
-        |reply, len| reply.array(len),
-        |reply| reply.array(2),
-    )
+    pop_members(items, key, (pops.count, pops.is_at_end), reply, |reply, len| reply.array(len), |reply| reply.array(2))
 }

@@ -83,12 +83,8 @@ struct Options<'a> {
     expiry: Option<Expiry<'a>>,
 }
 
-const UNITS: [(&str, Unit); 4] = [
-    ("ex", Unit::Seconds),
-    ("px", Unit::Ms),
-    ("exat", Unit::UnixSeconds),
-    ("pxat", Unit::UnixMs),
-];
+const UNITS: [(&str, Unit); 4] =
+    [("ex", Unit::Seconds), ("px", Unit::Ms), ("exat", Unit::UnixSeconds), ("pxat", Unit::UnixMs)];
 
 fn unit(word: &[u8]) -> Option<Unit> {
     let mut units = UNITS.iter();
@@ -97,12 +93,7 @@ fn unit(word: &[u8]) -> Option<Unit> {
 }
 
 fn options<'a>(words: &[&'a [u8]]) -> Result<Options<'a>, Error> {
-    let mut options = Options {
-        condition: Condition::Always,
-        returns_old: false,
-        keeps_ttl: false,
-        expiry: None,
-    };
+    let mut options = Options { condition: Condition::Always, returns_old: false, keeps_ttl: false, expiry: None };
     let mut rest = words;
     while let [word, after @ ..] = rest {
         rest = after;
@@ -117,12 +108,8 @@ fn options<'a>(words: &[&'a [u8]]) -> Result<Options<'a>, Error> {
                 rest = after;
             }
             (Some(_), ..) => return Err(Error::SYNTAX),
-            (_, Condition::Always | Condition::IfAbsent, _) if is("nx") => {
-                options.condition = Condition::IfAbsent
-            }
-            (_, Condition::Always | Condition::IfPresent, _) if is("xx") => {
-                options.condition = Condition::IfPresent
-            }
+            (_, Condition::Always | Condition::IfAbsent, _) if is("nx") => options.condition = Condition::IfAbsent,
+            (_, Condition::Always | Condition::IfPresent, _) if is("xx") => options.condition = Condition::IfPresent,
             (_, Condition::Always, [value, after @ ..]) if is("ifeq") => {
                 options.condition = Condition::IfEqual(value);
                 rest = after;
@@ -177,10 +164,7 @@ pub(crate) fn setex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
         true => ("setex", Unit::Seconds),
         false => ("psetex", Unit::Ms),
     };
-    let expiry = Expiry {
-        unit,
-        number: args[2],
-    };
+    let expiry = Expiry { unit, number: args[2] };
     let expiry_ms = expiry.positive_ms(items.clock, name)?;
     let position = items.locate_for_write(args[1]);
     items.put(&position, Item::string(args[1], args[3], Some(expiry_ms)));
@@ -232,9 +216,7 @@ fn expiry_change<'a>(words: &[&'a [u8]]) -> Result<ExpiryChange<'a>, Error> {
             (ExpiryChange::At(expiry), Some(unit), [number, after @ ..]) if expiry.unit == unit => {
                 (ExpiryChange::At(Expiry { unit, number }), after)
             }
-            (ExpiryChange::Same | ExpiryChange::Never, None, _)
-                if word.eq_ignore_ascii_case(b"persist") =>
-            {
+            (ExpiryChange::Same | ExpiryChange::Never, None, _) if word.eq_ignore_ascii_case(b"persist") => {
                 (ExpiryChange::Never, after)
             }
             _ => return Err(Error::SYNTAX),
@@ -263,10 +245,7 @@ pub(crate) fn getex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
 }
 
 /// Splits the arguments of MSET or MSETNX into keys and values.
-fn pairs<'a>(
-    args: &'a [&'a [u8]],
-    name: &str,
-) -> Result<impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone, Error> {
+fn pairs<'a>(args: &'a [&'a [u8]], name: &str) -> Result<impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone, Error> {
     let (pairs, rest) = args[1..].as_chunks::<2>();
     match rest {
         [] => Ok(pairs.iter().map(|&[key, value]| (key, value))),

@@ -51,28 +51,20 @@ pub(crate) fn len<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Rep
 /// HEXISTS and SISMEMBER.
 pub(crate) fn has<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let all = items.collection_or_empty::<T>(args[1])?;
-    write_each(&args[2..], reply, |name, reply| {
-        reply.count(all.table().get(name).is_some().into())
-    })
+    write_each(&args[2..], reply, |name, reply| reply.count(all.table().get(name).is_some().into()))
 }
 
 /// HGET and ZSCORE.
 pub(crate) fn get<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let all = items.collection_or_empty::<T>(args[1])?;
-    write_each(&args[2..], reply, |name, reply| {
-        match all.table().get(name) {
-            Some(value) => T::write(value, false, reply),
-            None => reply.null(),
-        }
+    write_each(&args[2..], reply, |name, reply| match all.table().get(name) {
+        Some(value) => T::write(value, false, reply),
+        None => reply.null(),
     })
 }
 
 /// HMGET and ZMSCORE.
-pub(crate) fn get_many<T: TableBacked>(
-    items: &Items,
-    args: &[&[u8]],
-    reply: &mut Reply,
-) -> Outcome {
+pub(crate) fn get_many<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.array(args.len() - 2);
     get::<T>(items, args, reply)
 }
@@ -102,11 +94,7 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
 }
 
 /// Up to `count` different random members.
-pub(super) fn sample<'a, T: TableBacked>(
-    items: &Items,
-    all: &'a T,
-    count: usize,
-) -> Vec<&'a Slot<T::Value>> {
+pub(super) fn sample<'a, T: TableBacked>(items: &Items, all: &'a T, count: usize) -> Vec<&'a Slot<T::Value>> {
     let slots = all.table().slots();
     if count >= slots.len() {
         return all.members();
@@ -116,9 +104,7 @@ pub(super) fn sample<'a, T: TableBacked>(
     let mut moved = BTreeMap::new();
     let positions = (0..count).map(|first| {
         let drawn = first + items.random(slots.len() - first);
-        moved
-            .insert(drawn, *moved.get(&first).unwrap_or(&first))
-            .unwrap_or(drawn)
+        moved.insert(drawn, *moved.get(&first).unwrap_or(&first)).unwrap_or(drawn)
     });
     positions.filter_map(|at| slots.get(at)).collect()
 }
@@ -138,10 +124,7 @@ pub(crate) fn random<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut 
         ([option], Some(word)) if is(option, word) => true,
         _ => return Err(Error::SYNTAX),
     };
-    require(
-        !with_values || count.abs() <= i64::MAX / 2,
-        "ERR value is out of range",
-    )?;
+    require(!with_values || count.abs() <= i64::MAX / 2, "ERR value is out of range")?;
     let all = items.collection_or_empty::<T>(args[1])?;
     let slots = all.table().slots();
     let found = match count >= 0 || slots.is_empty() {
@@ -151,9 +134,7 @@ pub(crate) fn random<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut 
                 "ERR value is out of range, a negative count can be down to -{MAX_REPEATED}"
             )));
         }
-        false => (count..0)
-            .filter_map(|_| slots.get(items.random(slots.len())))
-            .collect(),
+        false => (count..0).filter_map(|_| slots.get(items.random(slots.len()))).collect(),
     };
     match with_values {
         true => reply.pairs(found.len()),

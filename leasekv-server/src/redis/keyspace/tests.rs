@@ -43,10 +43,7 @@ fn keyspace_after(lines: &[&str]) -> Keyspace {
 }
 
 fn check(keyspace: &Keyspace) {
-    keyspace
-        .databases
-        .all()
-        .for_each(|(_, items)| items.check());
+    keyspace.databases.all().for_each(|(_, items)| items.check());
 }
 
 /// The encoded snapshot of a keyspace, in chunks of up to `max_bytes`. Data that is larger and cannot be split, such as
@@ -65,16 +62,13 @@ fn snapshot_chunks(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
 
 fn restore(parts: &[Vec<u8>]) -> Result<Keyspace, String> {
     let mut keyspace = Keyspace::new(0);
-    parts
-        .iter()
-        .try_for_each(|part| keyspace.load_chunk(part))?;
+    parts.iter().try_for_each(|part| keyspace.load_chunk(part))?;
     Ok(keyspace)
 }
 
 #[test]
 fn a_key_ends_when_the_log_says_that_it_is_so_late() {
-    let mut keyspace =
-        keyspace_after(&["set a 1 ex 10", "rpush b x", "pexpire b 10001", "set c 1"]);
+    let mut keyspace = keyspace_after(&["set a 1 ex 10", "rpush b x", "pexpire b 10001", "set c 1"]);
     assert_eq!(keyspace.next_expiry_ms(), Some(1_010_000));
     keyspace.set_time(1_009_999);
     assert_eq!(run(&mut keyspace, "get a"), "$1 1");
@@ -140,11 +134,7 @@ fn writes_that_return_the_old_value_have_long_replies() {
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let spec = find(args[0]).expect("a command");
         assert_eq!(spec.returns_values(&args), is_long, "{line}");
-        assert_eq!(
-            keyspace.reply_bytes(spec, &args) >= 5_000,
-            is_long,
-            "{line}"
-        );
+        assert_eq!(keyspace.reply_bytes(spec, &args) >= 5_000, is_long, "{line}");
     }
 }
 
@@ -183,27 +173,14 @@ fn set_compares_only_if_asked() {
 fn a_command_runs_once_for_a_token() {
     let mut keyspace = keyspace_after(&["once t1 incr a", "once t1 incr a", "once t2 incr a"]);
     assert_eq!(run(&mut keyspace, "get a"), "$1 2");
-    assert_eq!(
-        run(&mut keyspace, "once t3 rpush a x"),
-        run(&mut keyspace, "rpush a x")
-    );
+    assert_eq!(run(&mut keyspace, "once t3 rpush a x"), run(&mut keyspace, "rpush a x"));
     run(&mut keyspace, "flushall");
     assert_eq!(run(&mut keyspace, "once t1 incr a"), ":1", "as before");
     let mut keyspace = restore(&snapshot_chunks(&keyspace, 100)).expect("a keyspace");
-    assert_eq!(
-        run(&mut keyspace, "once t2 incr a"),
-        ":2",
-        "known from a snapshot, too"
-    );
+    assert_eq!(run(&mut keyspace, "once t2 incr a"), ":2", "known from a snapshot, too");
     assert_eq!(keyspace.len(), 0);
-    assert_eq!(
-        run(&mut keyspace, "once t4 get a"),
-        "-ERR ONCE runs writes, and 'get' is none"
-    );
-    assert_eq!(
-        run(&mut keyspace, "once t4 set a"),
-        "-ERR wrong number of arguments for 'set' command"
-    );
+    assert_eq!(run(&mut keyspace, "once t4 get a"), "-ERR ONCE runs writes, and 'get' is none");
+    assert_eq!(run(&mut keyspace, "once t4 set a"), "-ERR wrong number of arguments for 'set' command");
 }
 
 #[test]
@@ -337,10 +314,7 @@ fn scan_sees_every_key_that_is_there_all_the_time() {
         // Disturb the scan: delete a key, add new keys, and reload the keyspace from a snapshot. Only odd-numbered keys
         // are deleted, so the scan must still return all even-numbered ones.
         run(&mut keyspace, &format!("del {}", changes * 2 + 1));
-        run(
-            &mut keyspace,
-            &format!("mset new{changes} x new{changes}{changes} x"),
-        );
+        run(&mut keyspace, &format!("mset new{changes} x new{changes}{changes} x"));
         changes += 1;
         keyspace = restore(&snapshot_chunks(&keyspace, 10_000)).expect("a keyspace");
     }
@@ -359,14 +333,7 @@ fn a_frozen_copy_stays_as_it_was() {
     let mut keyspace = keyspace_after(&["set a 1", "rpush l x", "set b 1 ex 10"]);
     let before = snapshot_chunks(&keyspace, 1000);
     let mut frozen = keyspace.freeze();
-    for line in [
-        "set a 2",
-        "rpush l y",
-        "persist b",
-        "set c 1",
-        "flushall",
-        "set a 3",
-    ] {
+    for line in ["set a 2", "rpush l y", "persist b", "set c 1", "flushall", "set a 3"] {
         run(&mut keyspace, line);
     }
     assert_eq!(frozen.encode_chunk(0, 1000).0, before.concat());
@@ -381,11 +348,7 @@ fn a_large_value_is_alone_in_its_part() {
     let parts = snapshot_chunks(&keyspace, 1_000);
     let large: Vec<&Vec<u8>> = parts.iter().filter(|part| part.len() > 1_000).collect();
     assert_eq!(large.len(), 1);
-    assert!(
-        large[0].starts_with(b"\x04\x01s\x00\x01d"),
-        "{:?}",
-        &large[0][..10]
-    );
+    assert!(large[0].starts_with(b"\x04\x01s\x00\x01d"), "{:?}", &large[0][..10]);
 }
 
 #[test]
@@ -396,36 +359,14 @@ fn what_is_wrong_with_a_snapshot_is_said() {
         restore(&[bytes]).expect_err("a fault")
     };
     let (time, key): (&[&[u8]], &[&[u8]]) = (&[b"t", &[1; 8], &[0; 8]], &[b"s", b"", b"a", b"1"]);
-    assert_eq!(
-        fault(&[time, key, key]),
-        "key \"a\" is there twice, or not in order"
-    );
-    assert_eq!(
-        fault(&[&[b"s", b"12", b"a", b"1"]]),
-        "an end without eight bytes, of key \"a\""
-    );
-    assert_eq!(
-        fault(&[&[b"x", b""]]),
-        "2 words that are no item here, from \"x\" on"
-    );
-    assert_eq!(
-        fault(&[key, time]),
-        "3 words that are no item here, from \"t\" on"
-    );
-    assert_eq!(
-        fault(&[&[b"l", b"", b"a"]]),
-        "3 words that are no item here, from \"l\" on"
-    );
+    assert_eq!(fault(&[time, key, key]), "key \"a\" is there twice, or not in order");
+    assert_eq!(fault(&[&[b"s", b"12", b"a", b"1"]]), "an end without eight bytes, of key \"a\"");
+    assert_eq!(fault(&[&[b"x", b""]]), "2 words that are no item here, from \"x\" on");
+    assert_eq!(fault(&[key, time]), "3 words that are no item here, from \"t\" on");
+    assert_eq!(fault(&[&[b"l", b"", b"a"]]), "3 words that are no item here, from \"l\" on");
     let large = vec![0; MAX_VALUE_BYTES + 1];
-    assert_eq!(
-        fault(&[&[b"s", b"", b"a", &large]]),
-        "a key or a value of more than 16777216 bytes: \"a\""
-    );
-    assert!(
-        restore(&[vec![9]])
-            .expect_err("a fault")
-            .starts_with("no packed request: ")
-    );
+    assert_eq!(fault(&[&[b"s", b"", b"a", &large]]), "a key or a value of more than 16777216 bytes: \"a\"");
+    assert!(restore(&[vec![9]]).expect_err("a fault").starts_with("no packed request: "));
 }
 
 #[test]
@@ -437,16 +378,10 @@ fn values_and_keys_have_limits() {
     }
     let too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)";
     assert_eq!(run(&mut keyspace, "append a x"), too_long);
-    assert_eq!(
-        run(&mut keyspace, &format!("set a {half}{half}x")),
-        too_long
-    );
+    assert_eq!(run(&mut keyspace, &format!("set a {half}{half}x")), too_long);
     assert_eq!(run(&mut keyspace, "strlen a"), ":16777216");
     run(&mut keyspace, &format!("rpush l {half}"));
-    assert_eq!(
-        run(&mut keyspace, &format!("rpush l {half}")),
-        "-ERR a list cannot have more than 16777216 bytes"
-    );
+    assert_eq!(run(&mut keyspace, &format!("rpush l {half}")), "-ERR a list cannot have more than 16777216 bytes");
 }
 
 /// Generates random commands, most of them valid.
@@ -474,10 +409,7 @@ fn command() -> impl Strategy<Value = String> {
         Just("flushall".to_owned()),
         (key(), key(), 1..3).prop_map(|(a, b, number)| format!("watch {a} {b} 1234567{number}")),
         (key(), key(), 1..3).prop_map(|(a, b, number)| {
-            exec(
-                &[&format!("append {a} y")],
-                &[&format!("watch {a} {b} 1234567{number}")],
-            )
+            exec(&[&format!("append {a} y")], &[&format!("watch {a} {b} 1234567{number}")])
         }),
     ]
 }
@@ -583,10 +515,7 @@ fn a_script_has_the_same_effects_on_every_member() {
          return redis.call('lrange', KEYS[1], 0, -1)";
     let [mut one, mut other] = [(); 2].map(|()| keyspace_after(&["mset a 1 b 2 c 3 d 4 e 5"]));
     for number in 0..500 {
-        let (key, arg) = (
-            format!("k{}", number % 7),
-            format!("one two {number} three four"),
-        );
+        let (key, arg) = (format!("k{}", number % 7), format!("one two {number} three four"));
         let replies = [&mut one, &mut other].map(|keyspace| {
             keyspace.set_time(1_000_000 + number * 10);
             eval(keyspace, TEXT, &key, &arg)
@@ -597,12 +526,7 @@ fn a_script_has_the_same_effects_on_every_member() {
         let mut bytes = Vec::new();
         let mut reply = Reply::new(Protocol::Resp3, &mut bytes);
         let randomkey: &[&[u8]] = &[b"randomkey"];
-        one.read(
-            look_up(randomkey).expect("a command"),
-            randomkey,
-            0,
-            &mut reply,
-        );
+        one.read(look_up(randomkey).expect("a command"), randomkey, 0, &mut reply);
         if number == 250 {
             other = restore(&snapshot_chunks(&other, 1_000)).expect("a keyspace");
         }
@@ -616,12 +540,7 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     let mut clock = keyspace.clock();
     clock.upgrade_to(clock::LATEST_VERSION);
     keyspace.set_clock(clock);
-    let script: &[&[u8]] = &[
-        b"eval",
-        b"return {redis.call('incr', KEYS[1]), false}",
-        b"1",
-        b"a",
-    ];
+    let script: &[&[u8]] = &[b"eval", b"return {redis.call('incr', KEYS[1]), false}", b"1", b"a"];
     let mut packed = Vec::new();
     pack(script, &mut packed);
     pack(&[b"evalsha", &[b'0'; 40], b"0"], &mut packed);
@@ -642,10 +561,7 @@ fn a_script_runs_in_transactions_and_once_for_a_token() {
     // `ONCE token command` runs only one of several requests with the same token. But an EVALSHA that fails with
     // NOSCRIPT must not use up its token (here `u`), because the client then retries with EVAL and the same token.
     let unknown: [&[u8]; 5] = [b"once", b"u", b"evalsha", &[b'0'; 40], b"0"];
-    assert_eq!(
-        write(spec, &unknown, Protocol::Resp2),
-        "-NOSCRIPT No matching script. Please use EVAL. "
-    );
+    assert_eq!(write(spec, &unknown, Protocol::Resp2), "-NOSCRIPT No matching script. Please use EVAL. ");
     let known = [&[&b"once"[..], b"u"], script].concat();
     assert_eq!(write(spec, &known, Protocol::Resp2), "*2 :3 $-1 ");
     assert_eq!(write(spec, &unknown, Protocol::Resp2), "*2 :3 $-1 ");
@@ -672,21 +588,11 @@ fn of_version(version: u32) -> Keyspace {
 fn with_collections(len: usize) -> Keyspace {
     let mut keyspace = of_version(clock::TYPES_VERSION);
     for number in 0..len {
-        for form in [
-            "lpush l element-N",
-            "hset h N N",
-            "sadd e member-N",
-            "zadd z N member-N",
-            "xadd x * a N",
-        ] {
+        for form in ["lpush l element-N", "hset h N N", "sadd e member-N", "zadd z N member-N", "xadd x * a N"] {
             run(&mut keyspace, &form.replace('N', &number.to_string()));
         }
     }
-    for line in [
-        "xgroup create x g 0",
-        "xreadgroup group g u streams x >",
-        "expire h 100",
-    ] {
+    for line in ["xgroup create x g 0", "xreadgroup group g u streams x >", "expire h 100"] {
         assert!(!run(&mut keyspace, line).starts_with('-'));
     }
     keyspace
@@ -732,8 +638,7 @@ fn changing_or_removing_a_large_shared_collection_takes_little_work() {
         "zremrangebyrank z 1 -1",
         "del l h e z x",
     ] {
-        let counted =
-            allocation_counter::measure(|| assert!(!run(&mut keyspace, line).starts_with('-')));
+        let counted = allocation_counter::measure(|| assert!(!run(&mut keyspace, line).starts_with('-')));
         assert!(counted.bytes_total < 50_000, "{line}: {counted:?}");
     }
 }
@@ -744,11 +649,7 @@ fn a_scan_returns_each_member_that_stays_in_a_changing_set() {
     let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
     loop {
         let reply = run(&mut keyspace, &format!("sscan e {cursor} match member-*"));
-        seen.extend(
-            reply
-                .split(' ')
-                .filter_map(|word| word.strip_prefix("member-")?.parse::<usize>().ok()),
-        );
+        seen.extend(reply.split(' ').filter_map(|word| word.strip_prefix("member-")?.parse::<usize>().ok()));
         cursor = reply.split(' ').nth(2).expect("a cursor").to_owned();
         run(&mut keyspace, &format!("sadd e {cursor}"));
         if cursor == "0" {
@@ -770,12 +671,7 @@ fn damaged_collections_in_a_snapshot_are_refused_or_usable() {
             refused += 1;
             continue;
         };
-        for line in [
-            "xinfo stream x full",
-            "xadd x * a b",
-            "zpopmin z",
-            "hgetall h",
-        ] {
+        for line in ["xinfo stream x full", "xadd x * a b", "zpopmin z", "hgetall h"] {
             run(&mut keyspace, line);
         }
         check(&keyspace);
@@ -788,22 +684,10 @@ fn damaged_collections_in_a_snapshot_are_refused_or_usable() {
 #[test]
 fn corrections_of_scripts_apply_from_version_4_on() {
     for (script, before, after) in [
-        (
-            "return(type(redis.call('lpop','none',2)))",
-            "$5 table",
-            "$7 boolean",
-        ),
-        (
-            "redis.setresp(3)return(redis.call('zincrby','z',0,'a'))",
-            "*0",
-            ",0",
-        ),
+        ("return(type(redis.call('lpop','none',2)))", "$5 table", "$7 boolean"),
+        ("redis.setresp(3)return(redis.call('zincrby','z',0,'a'))", "*0", ",0"),
         ("return'a\\\r\nb..c'", "__script_joint", "a\nb..c"),
-        (
-            "--comment\rlocal\t__script_x=1;return(1)",
-            ":1",
-            "is reserved",
-        ),
+        ("--comment\rlocal\t__script_x=1;return(1)", ":1", "is reserved"),
     ] {
         for (version, expected) in [(3, before), (4, after)] {
             let reply = run(&mut of_version(version), &format!("eval {script} 0"));
@@ -840,11 +724,7 @@ fn a_token_keeps_no_reply_that_is_too_long_for_a_snapshot() {
 
 #[test]
 fn the_length_at_which_a_write_fails_is_the_same_in_both_protocols() {
-    for line in [
-        "zpopmin z 3",
-        "xreadgroup group g u streams x 0",
-        "spop e 3",
-    ] {
+    for line in ["zpopmin z 3", "xreadgroup group g u streams x 0", "spop e 3"] {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let [second, third] = [Protocol::Resp2, Protocol::Resp3].map(|protocol| {
             let mut bytes = Vec::new();
@@ -870,19 +750,11 @@ fn entries_that_were_trimmed_unread_leave_a_groups_lag_from_version_5_on() {
             "xgroup create s g 0",
             "xreadgroup group g c count 1 streams s >",
         ];
-        before
-            .iter()
-            .for_each(|line| drop(run(&mut keyspace, line)));
-        for (line, lag) in ["xtrim s maxlen 1", "xreadgroup group g c streams s >"]
-            .into_iter()
-            .zip(lags)
-        {
+        before.iter().for_each(|line| drop(run(&mut keyspace, line)));
+        for (line, lag) in ["xtrim s maxlen 1", "xreadgroup group g c streams s >"].into_iter().zip(lags) {
             run(&mut keyspace, line);
             let groups = run(&mut keyspace, "xinfo groups s");
-            assert!(
-                groups.ends_with(&format!("lag {lag}")),
-                "version {version}: {groups}"
-            );
+            assert!(groups.ends_with(&format!("lag {lag}")), "version {version}: {groups}");
         }
     }
 }

@@ -14,8 +14,7 @@ const MAX_BYTES: usize = 16 * 1024 * 1024;
 /// of snapshots, and one reply cannot be split across messages.
 const MAX_REPLY_BYTES: usize = 32 << 20;
 /// The error that is stored instead of a reply that exceeds `MAX_REPLY_BYTES`.
-const TOO_LONG: &[u8] =
-    b"-ERR the command with this token was run, but its reply was too long to keep\r\n";
+const TOO_LONG: &[u8] = b"-ERR the command with this token was run, but its reply was too long to keep\r\n";
 /// The approximate memory that each idempotency token needs in addition to its own bytes and its reply.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -74,10 +73,7 @@ impl Tokens {
 
     /// Adds a new token without removing any, so that [`truncate`](Self::truncate) can undo it.
     pub(super) fn push(&mut self, token: &[u8], reply: &[u8]) {
-        let answered = StoredReply {
-            token: token.into(),
-            reply: reply.into(),
-        };
+        let answered = StoredReply { token: token.into(), reply: reply.into() };
         self.bytes += answered.bytes();
         let number = self.evicted + self.all.len() as u64;
         let old = self.numbers.insert(answered.token.clone(), number);

@@ -12,11 +12,7 @@ use crate::redis::transaction::commands;
 ///
 /// # Errors
 /// If the request has reached one of its limits. The remaining commands are then not run.
-pub(super) fn run(
-    args: &[&[u8]],
-    reply: &mut Reply,
-    mut run: impl FnMut(&Spec, &[&[u8]], &mut Reply),
-) -> Outcome {
+pub(super) fn run(args: &[&[u8]], reply: &mut Reply, mut run: impl FnMut(&Spec, &[&[u8]], &mut Reply)) -> Outcome {
     let start = reply.position();
     reply.array(commands(args).count());
     for (spec, args) in commands(args) {

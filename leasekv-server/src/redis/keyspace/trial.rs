@@ -59,12 +59,7 @@ impl Keyspace {
 
     /// Lets `run` try requests as a log entry that sets `clock` would run them. Returns the parts of their outcome, of
     /// `part_bytes` each. Afterwards, the keyspace is as it was before.
-    pub fn trial(
-        &mut self,
-        clock: Clock,
-        part_bytes: usize,
-        run: impl FnOnce(&mut Trial<'_>),
-    ) -> Vec<Vec<u8>> {
+    pub fn trial(&mut self, clock: Clock, part_bytes: usize, run: impl FnOnce(&mut Trial<'_>)) -> Vec<Vec<u8>> {
         let savepoint = self.save();
         self.set_clock(clock);
         let mut trial = Trial::new(self, part_bytes);
@@ -300,8 +295,7 @@ impl Trial<'_> {
         self.run(spec, &args, &mut first);
         reply.guard = first.guard.take();
         let kept = tokens::storable(&bytes);
-        self.outcome
-            .push(&[KEEP_TOKEN.name.as_bytes(), token, kept]);
+        self.outcome.push(&[KEEP_TOKEN.name.as_bytes(), token, kept]);
         self.keyspace.tokens.push(token, kept);
         reply.replay(&bytes);
         Ok(())
@@ -353,10 +347,7 @@ impl Host for Trial<'_> {
 
     fn held_bytes(&self) -> usize {
         let added = (self.keyspace.key_bytes()).saturating_sub(self.usage.key_bytes_before);
-        added
-            + 2 * added.min(self.usage.structure_bytes)
-            + self.usage.published_bytes
-            + self.outcome.len()
+        added + 2 * added.min(self.usage.structure_bytes) + self.usage.published_bytes + self.outcome.len()
             - self.usage.outcome_before
     }
 }

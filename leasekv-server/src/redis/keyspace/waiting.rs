@@ -31,8 +31,7 @@ pub struct BlockingRequest {
 
 /// The keys that a blocking command pops from. For `BLMOVE a b`, this is only `a`.
 fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-    spec.keys(args)
-        .take(if has_destination(spec) { 1 } else { usize::MAX })
+    spec.keys(args).take(if has_destination(spec) { 1 } else { usize::MAX })
 }
 
 /// Whether a blocking command pushes the element that it pops, as `BLMOVE` does.
@@ -53,13 +52,7 @@ impl Keyspace {
                 // In XREAD, `$` means the stream's last ID. Resolve it now, or a retry would skip the entries that were
                 // added during the wait.
                 if spec.kind == Kind::Read {
-                    ids.extend(
-                        reading
-                            .start_ids(items)
-                            .ok()?
-                            .iter()
-                            .map(ToString::to_string),
-                    );
+                    ids.extend(reading.start_ids(items).ok()?.iter().map(ToString::to_string));
                 }
                 group.extend(reading.group_and_consumer.unwrap_or_default().0);
                 reading.timeout?
@@ -73,15 +66,8 @@ impl Keyspace {
         pack(&words, &mut request);
         // All databases hash keys with the same seed, so use database 0, which always exists. For a database that does
         // not exist yet, `get` returns an empty placeholder whose hashes would not match the later ones.
-        let keys = sources(spec, args)
-            .map(|key| (database, self.databases.get(0).hash(key)))
-            .collect();
-        Some(BlockingRequest {
-            timeout,
-            keys,
-            group,
-            request,
-        })
+        let keys = sources(spec, args).map(|key| (database, self.databases.get(0).hash(key))).collect();
+        Some(BlockingRequest { timeout, keys, group, request })
     }
 
     /// Encodes a blocking request without those of its keys that hold another type, so that they do not keep it from the
@@ -127,8 +113,7 @@ impl Keyspace {
     /// Returns a `KeyId` (database number and hash) for each key in a request.
     pub fn key_ids<'a>(&'a self, spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = KeyId> {
         let (database, args) = split_prefix(args);
-        spec.keys(args)
-            .map(move |key| (database, self.databases.get(0).hash(key)))
+        spec.keys(args).map(move |key| (database, self.databases.get(0).hash(key)))
     }
 
     /// Returns an upper bound on how many clients could be served now if they all sent this blocking request. For
@@ -142,19 +127,11 @@ impl Keyspace {
         let items = self.databases.get(database);
         Ok(match spec.group {
             "stream" => XreadArgs::parse(args)?.servable_clients(items)?,
-            "list" => sources(spec, args)
-                .map(|key| {
-                    items
-                        .collection_or_empty::<List>(key)
-                        .map_or(0, |it| it.len())
-                })
-                .sum(),
+            "list" => {
+                sources(spec, args).map(|key| items.collection_or_empty::<List>(key).map_or(0, |it| it.len())).sum()
+            }
             _ => sources(spec, args)
-                .map(|key| {
-                    items
-                        .collection_or_empty::<SortedSet>(key)
-                        .map_or(0, |it| it.len())
-                })
+                .map(|key| items.collection_or_empty::<SortedSet>(key).map_or(0, |it| it.len()))
                 .sum(),
         })
     }
@@ -162,11 +139,8 @@ impl Keyspace {
     /// Lists the keys of the collections that the latest log entry changed. A `None` item stands for all keys, as after
     /// `FLUSHDB`.
     pub fn changed_keys(&self) -> impl Iterator<Item = Option<KeyId>> {
-        self.databases.all().flat_map(|(database, items)| {
-            items
-                .changed
-                .iter()
-                .map(move |hash| Some((database, (*hash)?)))
-        })
+        self.databases
+            .all()
+            .flat_map(|(database, items)| items.changed.iter().map(move |hash| Some((database, (*hash)?))))
     }
 }

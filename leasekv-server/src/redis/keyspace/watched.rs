@@ -99,8 +99,7 @@ pub(super) fn check_and_unwatch(databases: &mut Databases, args: &[&[u8]]) -> bo
         let hashes = keys.iter().map(|key| items.locate_for_write(key).hash());
         all.extend(hashes.map(|hash| (database, (hash, watch_id))));
     }
-    let is_there =
-        |&(database, it): &(usize, _)| databases.get(database).watched.search(it).is_ok();
+    let is_there = |&(database, it): &(usize, _)| databases.get(database).watched.search(it).is_ok();
     let are_unchanged = all.iter().all(is_there);
     for (database, it) in all {
         let watched = &mut databases.get_mut(database).watched;

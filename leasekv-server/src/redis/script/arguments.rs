@@ -134,9 +134,7 @@ impl<'a> Arguments<'a> {
     /// `self` of a method call.
     pub(super) fn bad_argument(&self, position: usize, problem: &str) -> Error {
         let name = self.name;
-        let is_method = self
-            .lua
-            .inspect_stack(0, |frame| frame.names().name_what == Some("method"));
+        let is_method = self.lua.inspect_stack(0, |frame| frame.names().name_what == Some("method"));
         let text = match (is_method == Some(true), position) {
             (true, 1) => format!("calling '{name}' on bad self ({problem})"),
             (true, _) => format!("bad argument #{} to '{name}' ({problem})", position - 1),

@@ -21,19 +21,15 @@ const MAX_LOGGED_BYTES: usize = 1024;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     // There is one user, who may run all commands.
-    ("acl_check_cmd", |args, host| {
-        match find_for(host, &args.text(1)?) {
-            Some(_) => true.into_lua_multi(args.lua),
-            None => raise("ERR Invalid command passed to redis.acl_check_cmd()"),
-        }
+    ("acl_check_cmd", |args, host| match find_for(host, &args.text(1)?) {
+        Some(_) => true.into_lua_multi(args.lua),
+        None => raise("ERR Invalid command passed to redis.acl_check_cmd()"),
     }),
     ("breakpoint", |args, _| false.into_lua_multi(args.lua)),
     ("debug", |_, _| Ok(MultiValue::new())),
     ("error_reply", error_reply),
     ("log", log),
-    ("replicate_commands", |args, _| {
-        true.into_lua_multi(args.lua)
-    }),
+    ("replicate_commands", |args, _| true.into_lua_multi(args.lua)),
     ("set_repl", set_repl),
     ("setresp", set_protocol),
     ("sha1hex", |args, host| {
@@ -146,9 +142,7 @@ fn set_repl(args: &Arguments, _: &Host) -> Result<MultiValue> {
     }
     match args.integer(1)? {
         0..=3 => Ok(MultiValue::new()),
-        _ => raise(
-            "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
-        ),
+        _ => raise("ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE."),
     }
 }
 
@@ -166,17 +160,12 @@ fn set_protocol(args: &Arguments, host: &Host) -> Result<MultiValue> {
 
 /// Finds a command by its name. For the scripts in old log entries, the operator's commands do not exist.
 fn find_for(host: &Host, name: &[u8]) -> Option<&'static Spec> {
-    find(name).filter(|spec| {
-        !(matches!(spec.command, Command::LeasekvDump | Command::LeasekvMember) && host.is_frozen())
-    })
+    find(name)
+        .filter(|spec| !(matches!(spec.command, Command::LeasekvDump | Command::LeasekvMember) && host.is_frozen()))
 }
 
 /// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
-fn allowed_command(
-    args: &[&[u8]],
-    is_readonly: bool,
-    host: &Host,
-) -> std::result::Result<&'static Spec, &'static str> {
+fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::result::Result<&'static Spec, &'static str> {
     let found = find_for(host, args[0]);
     let spec = found.and_then(|_| look_up(args).ok()).ok_or_else(|| {
         let has_subcommand = args.len() > 1 && found.is_some_and(|it| it.arity == -2);
@@ -193,9 +182,7 @@ fn allowed_command(
             Command::Select | Command::Info => !host.is_frozen(),
             _ => false,
         },
-        Kind::Read | Kind::Write => {
-            spec.command != Command::Once && !spec.flags.contains("noscript")
-        }
+        Kind::Read | Kind::Write => spec.command != Command::Once && !spec.flags.contains("noscript"),
     };
     match is_allowed {
         false => Err("ERR This Redis command is not allowed from script"),
@@ -236,12 +223,7 @@ pub(super) fn refused(args: &Arguments, problem: &str, raises: bool) -> Result<M
 }
 
 /// What `redis.call` does with a command's reply if `raises` is set, and otherwise what `redis.pcall` does.
-pub(super) fn returned(
-    args: &Arguments,
-    host: &Host,
-    mut reply: &[u8],
-    raises: bool,
-) -> Result<MultiValue> {
+pub(super) fn returned(args: &Arguments, host: &Host, mut reply: &[u8], raises: bool) -> Result<MultiValue> {
     match reply.strip_prefix(b"-") {
         Some(error) if raises => {
             let text = error.strip_suffix(b"\r\n").unwrap_or(error);
@@ -263,12 +245,7 @@ pub(super) struct Rules {
 impl Rules {
     /// Returns the command that the caller must run. If the call is refused, or needs no keys, this writes the reply
     /// instead.
-    pub(super) fn admit(
-        self,
-        words: &[&[u8]],
-        host: &Host,
-        reply: &mut Reply<'_>,
-    ) -> Option<&'static Spec> {
+    pub(super) fn admit(self, words: &[&[u8]], host: &Host, reply: &mut Reply<'_>) -> Option<&'static Spec> {
         match allowed_command(words, self.is_readonly, host) {
             Err(problem) => reply.error(&Error::constant(problem)),
             Ok(spec) if has_block_option(spec, words) => {
@@ -278,9 +255,9 @@ impl Rules {
             Ok(spec) => match (spec.command, words) {
                 (Command::Ping, [_]) => reply.simple("PONG"),
                 (Command::Ping | Command::Echo, [_, text]) => reply.bulk(text),
-                (Command::Ping, _) => reply.error(&Error::constant(
-                    "ERR Wrong number of args calling Redis command from script",
-                )),
+                (Command::Ping, _) => {
+                    reply.error(&Error::constant("ERR Wrong number of args calling Redis command from script"))
+                }
                 (Command::Time, _) => {
                     reply.array(2);
                     reply.bulk((self.unix_ms / 1000).to_string().as_bytes());

@@ -39,8 +39,7 @@ impl ScriptError {
             ScriptError::Text(text) => [b"ERR ", &text[..]].concat(),
             ScriptError::Reply(text) => text.clone(),
             ScriptError::BudgetExhausted => {
-                format!("ERR the script was stopped: it may take up to {MAX_STEPS} steps")
-                    .into_bytes()
+                format!("ERR the script was stopped: it may take up to {MAX_STEPS} steps").into_bytes()
             }
         }
     }
@@ -71,10 +70,7 @@ pub(super) struct Uncaught {
 impl Uncaught {
     /// Describes `problem`, which the running script has just thrown.
     pub(super) fn new(lua: &Lua, problem: &Value) -> Uncaught {
-        Uncaught {
-            error: from_lua_value(problem).unwrap_or_else(|| uncaught(problem)),
-            line: script_line(lua),
-        }
+        Uncaught { error: from_lua_value(problem).unwrap_or_else(|| uncaught(problem)), line: script_line(lua) }
     }
 
     /// Returns the error reply. `sha1` is that of the script.

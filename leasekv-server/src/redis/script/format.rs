@@ -59,11 +59,7 @@ impl Options {
 
     /// Writes an unsigned integer, as `%u`, `%o`, `%x` and `%X` do.
     pub(super) fn unsigned(self, kind: u8, number: u64) -> Vec<u8> {
-        let options = Options {
-            has_plus: false,
-            has_space: false,
-            ..self
-        };
+        let options = Options { has_plus: false, has_space: false, ..self };
         let digits = match kind {
             b'o' => format!("{number:o}"),
             b'x' => format!("{number:x}"),
@@ -137,24 +133,14 @@ impl Options {
 pub(crate) fn general(number: f64, precision: usize) -> Vec<u8> {
     // Most numbers are small integers, which need no rounding.
     if number.fract() == 0.0 && number.abs() < 1e14 && precision >= 14 && number != 0.0 {
-        return itoa::Buffer::new()
-            .format(number as i64)
-            .as_bytes()
-            .to_vec();
+        return itoa::Buffer::new().format(number as i64).as_bytes().to_vec();
     }
-    let options = Options {
-        precision: Some(precision),
-        ..Options::default()
-    };
+    let options = Options { precision: Some(precision), ..Options::default() };
     options.float(b'g', number)
 }
 
 fn fixed(number: f64, decimals: usize, keeps_point: bool) -> String {
-    let point = if keeps_point && decimals == 0 {
-        "."
-    } else {
-        ""
-    };
+    let point = if keeps_point && decimals == 0 { "." } else { "" };
     format!("{number:.decimals$}{point}")
 }
 
@@ -163,9 +149,7 @@ fn fixed(number: f64, decimals: usize, keeps_point: bool) -> String {
 fn exponent_of(number: f64, decimals: usize) -> i32 {
     let text = format!("{number:.decimals$e}");
     let exponent = text.rsplit('e').next();
-    exponent
-        .and_then(|text| text.parse().ok())
-        .unwrap_or_default()
+    exponent.and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 fn scientific(number: f64, decimals: usize, keeps_point: bool) -> String {
@@ -218,12 +202,7 @@ mod tests {
             assert_eq!(text(number, 14), expected);
         }
         assert_eq!(text(0.1, 17), "0.10000000000000001");
-        let options = Options {
-            width: 8,
-            precision: Some(2),
-            has_zeros: true,
-            ..Options::default()
-        };
+        let options = Options { width: 8, precision: Some(2), has_zeros: true, ..Options::default() };
         assert_eq!(options.float(b'f', -2.345_67), b"-0002.35");
         assert_eq!(options.signed(7), b"      07");
         assert_eq!(options.unsigned(b'x', 255), b"      ff");

@@ -5,13 +5,7 @@ use std::borrow::Cow;
 use crate::redis::errors::Error;
 
 /// The flags that Redis knows. Except for `no-writes`, they have no effect here.
-const FLAGS: [&str; 5] = [
-    "no-writes",
-    "allow-oom",
-    "allow-stale",
-    "no-cluster",
-    "allow-cross-slot-keys",
-];
+const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 /// A script's write permissions, parsed from its `#!` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,10 +23,7 @@ pub(super) struct Flags {
 /// If the line is invalid. The error messages match those of Redis.
 pub(super) fn parse(text: &[u8]) -> Result<(Flags, Cow<'_, [u8]>), Error> {
     if !text.starts_with(b"#!") {
-        let flags = Flags {
-            allows_writes: true,
-            declares_writes: false,
-        };
+        let flags = Flags { allows_writes: true, declares_writes: false };
         return Ok((flags, Cow::Borrowed(text)));
     }
     let end = text.iter().position(|&byte| byte == b'\n');
@@ -41,29 +32,20 @@ pub(super) fn parse(text: &[u8]) -> Result<(Flags, Cow<'_, [u8]>), Error> {
     let mut words = line.split_ascii_whitespace();
     let engine = words.next().unwrap_or_default();
     if engine != "#!lua" {
-        return Err(Error::new(format!(
-            "ERR Unexpected engine in script shebang: {engine}"
-        )));
+        return Err(Error::new(format!("ERR Unexpected engine in script shebang: {engine}")));
     }
     let mut allows_writes = true;
     for word in words {
         let Some(flags) = word.strip_prefix("flags=") else {
-            return Err(Error::new(format!(
-                "ERR Unknown lua shebang option: {word}"
-            )));
+            return Err(Error::new(format!("ERR Unknown lua shebang option: {word}")));
         };
         for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
             if !FLAGS.contains(&flag) {
-                return Err(Error::new(format!(
-                    "ERR Unexpected flag in script shebang: {flag}"
-                )));
+                return Err(Error::new(format!("ERR Unexpected flag in script shebang: {flag}")));
             }
             allows_writes &= flag != "no-writes";
         }
     }
-    let flags = Flags {
-        allows_writes,
-        declares_writes: allows_writes,
-    };
+    let flags = Flags { allows_writes, declares_writes: allows_writes };
     Ok((flags, Cow::Borrowed(&text[end..])))
 }

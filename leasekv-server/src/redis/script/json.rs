@@ -21,12 +21,8 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
 
 /// The functions that frozen scripts lack.
 pub(super) const MORE_FUNCTIONS: &[(&str, Function)] = &[
-    ("decode_invalid_numbers", |args, host| {
-        set_switch(args, host, |settings| &mut settings.decodes_invalid)
-    }),
-    ("decode_max_depth", |args, host| {
-        set_depth(args, host, |settings| &mut settings.decoded_depth)
-    }),
+    ("decode_invalid_numbers", |args, host| set_switch(args, host, |settings| &mut settings.decodes_invalid)),
+    ("decode_max_depth", |args, host| set_depth(args, host, |settings| &mut settings.decoded_depth)),
     ("encode_invalid_numbers", |args, host| {
         let mut settings = host.json.get();
         if args.has(1) {
@@ -38,12 +34,8 @@ pub(super) const MORE_FUNCTIONS: &[(&str, Function)] = &[
             false => set_switch(args, host, |settings| &mut settings.encodes_invalid),
         }
     }),
-    ("encode_keep_buffer", |args, host| {
-        set_switch(args, host, |settings| &mut settings.keeps_buffer)
-    }),
-    ("encode_max_depth", |args, host| {
-        set_depth(args, host, |settings| &mut settings.encoded_depth)
-    }),
+    ("encode_keep_buffer", |args, host| set_switch(args, host, |settings| &mut settings.keeps_buffer)),
+    ("encode_max_depth", |args, host| set_depth(args, host, |settings| &mut settings.encoded_depth)),
 ];
 
 /// The options of `cjson`. A script can change them for its own run.
@@ -88,12 +80,7 @@ impl Default for Settings {
 }
 
 /// Updates `setting` from the optional argument at `position`. Fails if the value is outside `range`.
-fn update_setting(
-    args: &Arguments,
-    position: usize,
-    range: (i64, i64),
-    setting: &mut usize,
-) -> Result<()> {
+fn update_setting(args: &Arguments, position: usize, range: (i64, i64), setting: &mut usize) -> Result<()> {
     let (low, high) = range;
     let number = args.int_or(position, *setting as i64)?;
     if !(low..=high).contains(&number) {
@@ -121,11 +108,7 @@ fn update_switch(args: &Arguments, host: &Host, setting: &mut bool) -> Result<()
     Ok(())
 }
 
-fn set_switch(
-    args: &Arguments,
-    host: &Host,
-    field: fn(&mut Settings) -> &mut bool,
-) -> Result<MultiValue> {
+fn set_switch(args: &Arguments, host: &Host, field: fn(&mut Settings) -> &mut bool) -> Result<MultiValue> {
     check_count(args, 1)?;
     let mut settings = host.json.get();
     update_switch(args, host, field(&mut settings))?;
@@ -133,11 +116,7 @@ fn set_switch(
     (*field(&mut settings)).into_lua_multi(args.lua)
 }
 
-fn set_depth(
-    args: &Arguments,
-    host: &Host,
-    field: fn(&mut Settings) -> &mut usize,
-) -> Result<MultiValue> {
+fn set_depth(args: &Arguments, host: &Host, field: fn(&mut Settings) -> &mut usize) -> Result<MultiValue> {
     check_count(args, 1)?;
     let mut settings = host.json.get();
     update_setting(args, 1, (1, i32::MAX.into()), field(&mut settings))?;
@@ -170,12 +149,7 @@ fn set_sparse(args: &Arguments, host: &Host) -> Result<MultiValue> {
     update_setting(args, 2, range, &mut settings.sparse_ratio)?;
     update_setting(args, 3, range, &mut settings.safe_len)?;
     host.json.set(settings);
-    let Settings {
-        converts_sparse,
-        sparse_ratio,
-        safe_len,
-        ..
-    } = settings;
+    let Settings { converts_sparse, sparse_ratio, safe_len, .. } = settings;
     (converts_sparse, sparse_ratio, safe_len).into_lua_multi(args.lua)
 }
 
@@ -188,13 +162,7 @@ fn encode(args: &Arguments, host: &Host) -> Result<MultiValue> {
     return_string(args, host, &text)
 }
 
-fn write(
-    args: &Arguments,
-    host: &Host,
-    value: &Value,
-    depth: usize,
-    to: &mut Vec<u8>,
-) -> Result<()> {
+fn write(args: &Arguments, host: &Host, value: &Value, depth: usize, to: &mut Vec<u8>) -> Result<()> {
     host.budget.spend(VALUE_STEPS)?;
     host.budget.hold(to.len())?;
     let number = match value {
@@ -235,13 +203,7 @@ fn write(
     Ok(())
 }
 
-fn write_table(
-    args: &Arguments,
-    host: &Host,
-    table: &Table,
-    depth: usize,
-    to: &mut Vec<u8>,
-) -> Result<()> {
+fn write_table(args: &Arguments, host: &Host, table: &Table, depth: usize, to: &mut Vec<u8>) -> Result<()> {
     if depth > host.json.get().encoded_depth.min(MAX_DEPTH) {
         let what = if host.is_frozen() { "depth" } else { "nesting" };
         let text = format!("Cannot serialise, excessive {what} ({depth})");
@@ -281,9 +243,7 @@ fn write_table(
             }
             _ => {
                 let kind = type_name(&key);
-                return Err(args.error(&format!(
-                    "Cannot serialise {kind}: table key must be a number or string"
-                )));
+                return Err(args.error(&format!("Cannot serialise {kind}: table key must be a number or string")));
             }
         }
         to.push(b':');
@@ -412,9 +372,7 @@ enum DecodeError {
 impl DecodeError {
     fn unexpected(wanted: &str, found: &Token, at: usize) -> DecodeError {
         let (found, position) = (found.name(), at + 1);
-        DecodeError::Text(format!(
-            "Expected {wanted} but found {found} at character {position}"
-        ))
+        DecodeError::Text(format!("Expected {wanted} but found {found} at character {position}"))
     }
 }
 
@@ -452,11 +410,8 @@ impl Reader<'_> {
             [b'-' | b'0'..=b'9', ..] => self.number(),
             [b'+', ..] if self.settings.decodes_invalid && !self.is_frozen => self.number(),
             _ => {
-                let words = [
-                    (&b"true"[..], Token::Boolean(true)),
-                    (b"false", Token::Boolean(false)),
-                    (b"null", Token::Null),
-                ];
+                let words =
+                    [(&b"true"[..], Token::Boolean(true)), (b"false", Token::Boolean(false)), (b"null", Token::Null)];
                 let found = words.into_iter().find(|(word, _)| rest.starts_with(word));
                 match found {
                     Some((word, token)) => {
@@ -488,12 +443,8 @@ impl Reader<'_> {
             [b'0', b'x' | b'X', digits @ ..]
                 if !self.is_frozen && digits.first().is_some_and(u8::is_ascii_hexdigit) =>
             {
-                let digits = digits
-                    .iter()
-                    .map_while(|&digit| char::from(digit).to_digit(16));
-                let (len, size) = digits.fold((0, 0.0), |(len, size), digit| {
-                    (len + 1, size * 16.0 + f64::from(digit))
-                });
+                let digits = digits.iter().map_while(|&digit| char::from(digit).to_digit(16));
+                let (len, size) = digits.fold((0, 0.0), |(len, size), digit| (len + 1, size * 16.0 + f64::from(digit)));
                 self.at += sign + 2 + len;
                 return Token::Number(if rest[0] == b'-' { -size } else { size });
             }
@@ -601,11 +552,7 @@ impl Reader<'_> {
         }
         loop {
             let Token::Text(key) = next.0 else {
-                return Err(DecodeError::unexpected(
-                    "object key string",
-                    &next.0,
-                    next.1,
-                ));
+                return Err(DecodeError::unexpected("object key string", &next.0, next.1));
             };
             let colon = self.next();
             let Token::Punctuation(b':') = colon.0 else {
@@ -619,11 +566,7 @@ impl Reader<'_> {
                 Token::Punctuation(b'}') => return Ok(()),
                 Token::Punctuation(b',') => next = self.next(),
                 other => {
-                    return Err(DecodeError::unexpected(
-                        "comma or object end",
-                        &other,
-                        next.1,
-                    ));
+                    return Err(DecodeError::unexpected("comma or object end", &other, next.1));
                 }
             }
         }
@@ -642,11 +585,7 @@ impl Reader<'_> {
                 Token::Punctuation(b']') => break,
                 Token::Punctuation(b',') => next = self.next(),
                 other => {
-                    return Err(DecodeError::unexpected(
-                        "comma or array end",
-                        &other,
-                        next.1,
-                    ));
+                    return Err(DecodeError::unexpected("comma or array end", &other, next.1));
                 }
             }
         }
@@ -657,11 +596,7 @@ impl Reader<'_> {
 /// Reads `NaN`, `Inf` or `Infinity` at the beginning of a text, and returns its value and length. These are not valid
 /// JSON, but a script may have to decode data from a client in Python, whose `json` module writes such numbers.
 fn not_finite(text: &[u8]) -> Option<(f64, usize)> {
-    let names = [
-        ("infinity", f64::INFINITY),
-        ("inf", f64::INFINITY),
-        ("nan", f64::NAN),
-    ];
+    let names = [("infinity", f64::INFINITY), ("inf", f64::INFINITY), ("nan", f64::NAN)];
     let found = names.into_iter().find(|(name, _)| {
         let start = text.get(..name.len());
         start.is_some_and(|start| start.eq_ignore_ascii_case(name.as_bytes()))

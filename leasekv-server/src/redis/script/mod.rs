@@ -87,8 +87,7 @@ pub fn run(
     runner: &mut dyn Runner,
     reply: &mut Reply<'_>,
 ) -> Result<(), Failure> {
-    let request =
-        Request::parse(script.text, args, is_readonly, unix_ms).map_err(Failure::Error)?;
+    let request = Request::parse(script.text, args, is_readonly, unix_ms).map_err(Failure::Error)?;
     engine::run(script.sha1, &request, runner, reply)
 }
 
@@ -118,30 +117,15 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    fn parse(
-        text: &'a [u8],
-        args: Words<'a>,
-        is_readonly: bool,
-        unix_ms: u64,
-    ) -> Result<Request<'a>, Error> {
+    fn parse(text: &'a [u8], args: Words<'a>, is_readonly: bool, unix_ms: u64) -> Result<Request<'a>, Error> {
         let (keys, arguments) = split(args)?;
         let (flags, body) = header::parse(text)?;
         if is_readonly && flags.declares_writes {
-            return Err(Error::constant(
-                "ERR Can not execute a script with write flag using *_ro command.",
-            ));
+            return Err(Error::constant("ERR Can not execute a script with write flag using *_ro command."));
         }
         let is_readonly = is_readonly || !flags.allows_writes;
-        let rules = Rules {
-            is_readonly,
-            unix_ms,
-        };
-        Ok(Request {
-            body,
-            keys,
-            arguments,
-            rules,
-        })
+        let rules = Rules { is_readonly, unix_ms };
+        Ok(Request { body, keys, arguments, rules })
     }
 }
 
@@ -149,9 +133,6 @@ impl<'a> Request<'a> {
 fn split<'a>(args: Words<'a>) -> Result<(Words<'a>, Words<'a>), Error> {
     let count = integer(args[2]).ok_or(Error::NOT_INTEGER)?;
     let rest = &args[3..];
-    let count = usize::try_from(count)
-        .map_err(|_| Error::constant("ERR Number of keys can't be negative"))?;
-    rest.split_at_checked(count).ok_or(Error::constant(
-        "ERR Number of keys can't be greater than number of args",
-    ))
+    let count = usize::try_from(count).map_err(|_| Error::constant("ERR Number of keys can't be negative"))?;
+    rest.split_at_checked(count).ok_or(Error::constant("ERR Number of keys can't be greater than number of args"))
 }

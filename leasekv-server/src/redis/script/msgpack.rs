@@ -18,12 +18,8 @@ const VALUE_STEPS: usize = 10;
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("pack", pack),
     ("unpack", |args, host| unpack(args, host, 0, 0)),
-    ("unpack_limit", |args, host| {
-        unpack(args, host, args.integer(2)?, args.integer_or(3, 0)?)
-    }),
-    ("unpack_one", |args, host| {
-        unpack(args, host, 1, args.integer_or(2, 0)?)
-    }),
+    ("unpack_limit", |args, host| unpack(args, host, args.integer(2)?, args.integer_or(3, 0)?)),
+    ("unpack_one", |args, host| unpack(args, host, 1, args.integer_or(2, 0)?)),
 ];
 
 // MessagePack's type markers. A `FIX` marker holds the length in its low bits. The sizes of one type have consecutive
@@ -48,12 +44,7 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
     if args.count() == 0 {
         return Err(args.bad_argument(0, "MessagePack pack needs input."));
     }
-    let mut writer = Writer {
-        args,
-        budget: &*host.budget,
-        needs_order: host.is_frozen(),
-        bytes: Vec::new(),
-    };
+    let mut writer = Writer { args, budget: &*host.budget, needs_order: host.is_frozen(), bytes: Vec::new() };
     (1..=args.count()).try_for_each(|position| writer.value(args.get(position), 0))?;
     return_string(args, host, &writer.bytes)
 }
@@ -183,9 +174,9 @@ fn unpack(args: &Arguments, host: &Host, limit: i64, offset: i64) -> Result<Mult
     let mut values = MultiValue::new();
     while !reader.rest.is_empty() && (takes_all || values.len() < limit) {
         if values.len() + args.count() > MAX_RESULTS {
-            return Err(args.error(
-                "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)",
-            ));
+            return Err(
+                args.error("stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)")
+            );
         }
         values.push_back(reader.value(0)?);
     }

@@ -38,12 +38,7 @@ impl Random {
 
     /// Returns a random number in `[0, 1)`.
     fn next(&self) -> f64 {
-        let next = self
-            .0
-            .get()
-            .wrapping_mul(0x0005_DEEC_E66D)
-            .wrapping_add(0xB)
-            & ((1 << 48) - 1);
+        let next = self.0.get().wrapping_mul(0x0005_DEEC_E66D).wrapping_add(0xB) & ((1 << 48) - 1);
         self.0.set(next);
         ((next >> 17) % MAX_RANDOM) as f64 / MAX_RANDOM as f64
     }
@@ -70,17 +65,13 @@ pub(super) const MATH: &[(&str, Function)] = &[
     ("acos", of_one!(libm::acos)),
     ("asin", of_one!(libm::asin)),
     ("atan", of_one!(libm::atan)),
-    ("atan2", |args, _| {
-        libm::atan2(args.number(1)?, args.number(2)?).into_lua_multi(args.lua)
-    }),
+    ("atan2", |args, _| libm::atan2(args.number(1)?, args.number(2)?).into_lua_multi(args.lua)),
     ("cos", of_one!(libm::cos)),
     ("cosh", of_one!(libm::cosh)),
     ("exp", of_one!(libm::exp)),
     ("log", of_one!(libm::log)),
     ("log10", of_one!(libm::log10)),
-    ("pow", |args, _| {
-        libm::pow(args.number(1)?, args.number(2)?).into_lua_multi(args.lua)
-    }),
+    ("pow", |args, _| libm::pow(args.number(1)?, args.number(2)?).into_lua_multi(args.lua)),
     ("random", random),
     ("randomseed", |args, host| {
         host.random.seed(args.int(1)? as u32);
@@ -109,11 +100,7 @@ pub(super) fn random(args: &Arguments, host: &Host) -> Result<MultiValue> {
 
 /// Lua's `bit` library: bitwise operations on 32-bit integers.
 pub(super) const BIT: &[(&str, Function)] = &[
-    ("arshift", |args, _| {
-        shift(args, |value, by| {
-            (value.cast_signed() >> by).cast_unsigned()
-        })
-    }),
+    ("arshift", |args, _| shift(args, |value, by| (value.cast_signed() >> by).cast_unsigned())),
     ("band", |args, _| fold(args, |a, b| a & b)),
     ("bnot", |args, _| result(args, !word(args, 1)?)),
     ("bor", |args, _| fold(args, |a, b| a | b)),

@@ -38,12 +38,7 @@ pub(super) fn status_table(lua: &Lua, text: &[u8]) -> Result<Table> {
 /// # Panics
 /// If the bytes were not encoded by [`Reply`], or if `version` is below 4 and they hold a double that is not an
 /// integer.
-pub(super) fn to_lua(
-    lua: &Lua,
-    bytes: &mut &[u8],
-    budget: &dyn Account,
-    version: u32,
-) -> Result<Value> {
+pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &dyn Account, version: u32) -> Result<Value> {
     budget.spend(VALUE_STEPS)?;
     let kind = bytes[0];
     let end = memchr::memchr(b'\r', bytes).expect("each line has an end");
@@ -130,12 +125,7 @@ pub(super) struct Writer<'a, 'b> {
 impl<'a, 'b> Writer<'a, 'b> {
     pub(super) fn new(reply: &'a mut Reply<'b>, host: &'a Host) -> Writer<'a, 'b> {
         let start = reply.position();
-        Writer {
-            reply,
-            host,
-            start,
-            depth: 0,
-        }
+        Writer { reply, host, start, depth: 0 }
     }
 
     /// Encodes a script's return value as a RESP reply.
@@ -160,11 +150,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             },
             Value::Table(table) => {
                 self.depth += 1;
-                let most = if self.host.is_frozen() {
-                    MAX_FROZEN_DEPTH
-                } else {
-                    MAX_DEPTH
-                };
+                let most = if self.host.is_frozen() { MAX_FROZEN_DEPTH } else { MAX_DEPTH };
                 if self.depth > most {
                     let text = format!("the result has more than {most} levels");
                     return Err(ScriptError::Text(text.into_bytes()).into());
@@ -194,9 +180,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             return Ok(());
         }
         if let double @ (Value::Integer(_) | Value::Number(_)) = field("double")? {
-            let double = double
-                .as_number()
-                .or(double.as_integer().map(|it| it as f64));
+            let double = double.as_number().or(double.as_integer().map(|it| it as f64));
             let text = format::general(double.unwrap_or_default(), 17);
             self.reply.double(&text);
             return Ok(());

@@ -13,8 +13,7 @@ const FORMAT_STEPS: usize = 10;
 /// The bit pattern to write for any `f32` NaN, so that all processors produce the same bytes.
 const NAN_32: u32 = 0xffc0_0000;
 
-pub(super) const FUNCTIONS: &[(&str, Function)] =
-    &[("pack", pack), ("size", size), ("unpack", unpack)];
+pub(super) const FUNCTIONS: &[(&str, Function)] = &[("pack", pack), ("size", size), ("unpack", unpack)];
 
 /// One parsed item of a format string, such as `i4` (a 4-byte integer) or `x` (a padding byte).
 struct Field {
@@ -106,17 +105,10 @@ fn fields(args: &Arguments, host: &Host) -> Result<Vec<Field>> {
             b'c' => 1,
             _ if size <= MAX_INTEGER_BYTES => size.clamp(1, max_alignment),
             _ => {
-                return Err(args.error(&format!(
-                    "integral size {size} is larger than limit of {MAX_INTEGER_BYTES}"
-                )));
+                return Err(args.error(&format!("integral size {size} is larger than limit of {MAX_INTEGER_BYTES}")));
             }
         };
-        fields.push(Field {
-            letter,
-            size,
-            alignment,
-            is_big_endian,
-        });
+        fields.push(Field { letter, size, alignment, is_big_endian });
     }
     Ok(fields)
 }
@@ -150,8 +142,7 @@ fn pack(args: &Arguments, host: &Host) -> Result<MultiValue> {
                     size => text.get(..size),
                 };
                 // The argument number in this error is off by one on purpose, to match Redis.
-                let part =
-                    part.ok_or_else(|| args.bad_argument(position + 1, "string too short"))?;
+                let part = part.ok_or_else(|| args.bad_argument(position + 1, "string too short"))?;
                 host.budget.spend_on_string(part.len())?;
                 host.budget.hold(bytes.len() + part.len())?;
                 bytes.extend_from_slice(part);
@@ -180,9 +171,7 @@ fn unpack(args: &Arguments, host: &Host) -> Result<MultiValue> {
         at = field.start(at);
         let rest = data.get(at..).ok_or_else(too_short)?;
         let len = match (field.letter, field.size) {
-            (b's', _) => {
-                memchr::memchr(0, rest).ok_or_else(|| args.error("unfinished string in data"))?
-            }
+            (b's', _) => memchr::memchr(0, rest).ok_or_else(|| args.error("unfinished string in data"))?,
             (b'c', 0) => {
                 let len = values.pop_back().and_then(|len| number(args.lua, &len));
                 let len = len.ok_or_else(|| args.error("format 'c0' needs a previous size"))?;

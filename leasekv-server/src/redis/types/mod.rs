@@ -101,9 +101,7 @@ impl Collection {
                 Collection::List(list) => list.memory(),
                 Collection::Hash(hash) => hash.fields.slots().memory(),
                 Collection::Set(set) => set.slots().memory(),
-                Collection::SortedSet(set) => {
-                    set.scores().slots().memory() + set.len() * ELEMENT_BYTES
-                }
+                Collection::SortedSet(set) => set.scores().slots().memory() + set.len() * ELEMENT_BYTES,
                 Collection::Stream(stream) => stream.memory(),
             }
     }

@@ -20,9 +20,7 @@ use super::{Collection, Text};
 type HashRow<'a> = (&'a [u8], &'a [u8], u64, u64);
 
 fn encoded<'a>(row: impl Serialize) -> Cow<'a, [u8]> {
-    postcard::to_stdvec(&row)
-        .expect("memory takes anything")
-        .into()
+    postcard::to_stdvec(&row).expect("memory takes anything").into()
 }
 
 impl Collection {
@@ -53,19 +51,14 @@ impl Collection {
         let rest = start..usize::MAX;
         match self {
             Collection::List(list) => Box::new(list.range(rest).map(|it| Cow::from(&**it))),
-            Collection::Set(set) => {
-                Box::new(set.slots().range(rest).map(|it| Cow::from(&*it.name)))
-            }
-            Collection::Hash(hash) => {
-                Box::new(hash.fields.slots().range(rest).map(|it| {
-                    encoded((&it.name, &it.value.text, it.value.number, hash.next_number))
-                }))
-            }
-            Collection::SortedSet(set) => Box::new(
-                set.ranked()
+            Collection::Set(set) => Box::new(set.slots().range(rest).map(|it| Cow::from(&*it.name))),
+            Collection::Hash(hash) => Box::new(
+                hash.fields
+                    .slots()
                     .range(rest)
-                    .map(|it| encoded((it.score, &it.name))),
+                    .map(|it| encoded((&it.name, &it.value.text, it.value.number, hash.next_number))),
             ),
+            Collection::SortedSet(set) => Box::new(set.ranked().range(rest).map(|it| encoded((it.score, &it.name)))),
             Collection::Stream(stream) => Box::new(stream.rows_from(start).map(encoded)),
         }
     }
@@ -83,8 +76,7 @@ impl Collection {
             }
             Collection::SortedSet(set) => {
                 let (score, name): (f64, Text) = postcard::from_bytes(row).ok()?;
-                set.update(name, |_| (!score.is_nan()).then_some(score))
-                    .then_some(())?;
+                set.update(name, |_| (!score.is_nan()).then_some(score)).then_some(())?;
             }
             Collection::Stream(stream) => stream.add_row(postcard::from_bytes(row).ok()?)?,
         }
@@ -99,39 +91,19 @@ pub(crate) type Words = Vec<Vec<u8>>;
 /// collection's type, which must not be a stream. `rows` are the encoded elements.
 ///
 /// Returns the command's name and the arguments for each element: for a hash, `HSET` and `[field, value]` pairs.
-pub(crate) fn restore_command(
-    tag: &[u8],
-    rows: &[&[u8]],
-) -> postcard::Result<(&'static [u8], Vec<Words>)> {
+pub(crate) fn restore_command(tag: &[u8], rows: &[&[u8]]) -> postcard::Result<(&'static [u8], Vec<Words>)> {
     Ok(match tag {
         b"h" => {
-            let mut fields: Vec<HashRow> = rows
-                .iter()
-                .map(|row| postcard::from_bytes(row))
-                .collect::<Result<_, _>>()?;
+            let mut fields: Vec<HashRow> =
+                rows.iter().map(|row| postcard::from_bytes(row)).collect::<Result<_, _>>()?;
             fields.sort_by_key(|(_, _, number, _)| *number);
-            (
-                b"HSET",
-                fields
-                    .iter()
-                    .map(|(name, value, ..)| vec![name.to_vec(), value.to_vec()])
-                    .collect(),
-            )
+            (b"HSET", fields.iter().map(|(name, value, ..)| vec![name.to_vec(), value.to_vec()]).collect())
         }
         b"z" => {
-            let words =
-                |(score, name): (f64, &[u8])| vec![format!("{score:?}").into(), name.to_vec()];
-            (
-                b"ZADD",
-                rows.iter()
-                    .map(|row| postcard::from_bytes(row).map(words))
-                    .collect::<Result<_, _>>()?,
-            )
+            let words = |(score, name): (f64, &[u8])| vec![format!("{score:?}").into(), name.to_vec()];
+            (b"ZADD", rows.iter().map(|row| postcard::from_bytes(row).map(words)).collect::<Result<_, _>>()?)
         }
-        _ => (
-            if tag == b"l" { b"RPUSH" } else { b"SADD" },
-            rows.iter().map(|row| vec![row.to_vec()]).collect(),
-        ),
+        _ => (if tag == b"l" { b"RPUSH" } else { b"SADD" }, rows.iter().map(|row| vec![row.to_vec()]).collect()),
     })
 }
 
@@ -146,40 +118,19 @@ pub(crate) fn restore_stream_requests(
 ) -> postcard::Result<Vec<Words>> {
     // Builds `command key names… rest`. `command` and `rest` are split at spaces; `names` may contain any bytes.
     let request = |command: &str, names: &[&[u8]], rest: &str| {
-        let (command, rest) = (
-            command.split(' ').map(str::as_bytes),
-            rest.split_whitespace().map(str::as_bytes),
-        );
-        command
-            .chain([key])
-            .chain(names.iter().copied())
-            .chain(rest)
-            .map(<[u8]>::to_vec)
-            .collect::<Words>()
+        let (command, rest) = (command.split(' ').map(str::as_bytes), rest.split_whitespace().map(str::as_bytes));
+        command.chain([key]).chain(names.iter().copied()).chain(rest).map(<[u8]>::to_vec).collect::<Words>()
     };
     Ok(match postcard::from_bytes(row)? {
-        Row::Entry(entry) => vec![request(
-            "XADD",
-            &[
-                &[entry.id.to_string().as_bytes()],
-                &entry.fields_and_values()[..],
-            ]
-            .concat(),
-            "",
-        )],
+        Row::Entry(entry) => {
+            vec![request("XADD", &[&[entry.id.to_string().as_bytes()], &entry.fields_and_values()[..]].concat(), "")]
+        }
         Row::Past(past) => {
             // To create an empty stream, add a dummy entry and trim it away with `MAXLEN 0`.
-            let creation =
-                is_first.then(|| request("XADD", &[], &format!("MAXLEN 0 {} x y", EntryId(0, 1))));
+            let creation = is_first.then(|| request("XADD", &[], &format!("MAXLEN 0 {} x y", EntryId(0, 1))));
             let max_deleted = past.max_deleted.min(past.last_id);
-            let rest = format!(
-                "{} ENTRIESADDED {} MAXDELETEDID {max_deleted}",
-                past.last_id, past.added
-            );
-            creation
-                .into_iter()
-                .chain([request("XSETID", &[], &rest)])
-                .collect()
+            let rest = format!("{} ENTRIESADDED {} MAXDELETEDID {max_deleted}", past.last_id, past.added);
+            creation.into_iter().chain([request("XSETID", &[], &rest)]).collect()
         }
         Row::Group(it) => vec![request(
             "XGROUP CREATE",
@@ -188,12 +139,8 @@ pub(crate) fn restore_stream_requests(
         )],
         Row::Consumer(it) => vec![request("XGROUP CREATECONSUMER", &[&it.group, &it.name], "")],
         Row::Pending(it) => {
-            let rest = format!(
-                "0 {} TIME {} RETRYCOUNT {} JUSTID FORCE",
-                it.id,
-                to_unix_ms(it.delivered_ms),
-                it.deliveries
-            );
+            let rest =
+                format!("0 {} TIME {} RETRYCOUNT {} JUSTID FORCE", it.id, to_unix_ms(it.delivered_ms), it.deliveries);
             vec![request("XCLAIM", &[&it.group, &it.consumer], &rest)]
         }
     })

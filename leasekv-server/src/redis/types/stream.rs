@@ -40,9 +40,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn fields_and_values(&self) -> Args<'_> {
-        unpack(&self.packed)
-            .map(|(words, _)| words)
-            .unwrap_or_default()
+        unpack(&self.packed).map(|(words, _)| words).unwrap_or_default()
     }
 }
 
@@ -155,10 +153,7 @@ impl Stream {
     }
 
     pub(super) fn memory(&self) -> usize {
-        self.entries.memory()
-            + self.groups.memory()
-            + self.consumers.memory()
-            + 2 * self.pending.memory()
+        self.entries.memory() + self.groups.memory() + self.consumers.memory() + 2 * self.pending.memory()
     }
 
     /// Lists the stream's parts (entries, groups and so on) for a snapshot, skipping the first `start` of them.
@@ -168,52 +163,24 @@ impl Stream {
             start -= skipped;
             skipped..len
         };
-        (self
-            .entries
-            .range(rest(self.entries.len()))
-            .cloned()
-            .map(Row::Entry))
-        .chain(rest(1).map(|_| Row::Past(self.metadata)))
-        .chain(
-            self.groups
-                .range(rest(self.groups.len()))
-                .cloned()
-                .map(Row::Group),
-        )
-        .chain(
-            self.consumers
-                .range(rest(self.consumers.len()))
-                .cloned()
-                .map(Row::Consumer),
-        )
-        .chain(
-            self.pending
-                .range(rest(self.pending.len()))
-                .cloned()
-                .map(Row::Pending),
-        )
+        (self.entries.range(rest(self.entries.len())).cloned().map(Row::Entry))
+            .chain(rest(1).map(|_| Row::Past(self.metadata)))
+            .chain(self.groups.range(rest(self.groups.len())).cloned().map(Row::Group))
+            .chain(self.consumers.range(rest(self.consumers.len())).cloned().map(Row::Consumer))
+            .chain(self.pending.range(rest(self.pending.len())).cloned().map(Row::Pending))
     }
 
     /// Restores the next part of the stream from a snapshot. Returns `None` if it contradicts the earlier parts.
     pub(super) fn add_row(&mut self, row: Row) -> Option<()> {
         match row {
             Row::Entry(entry) if entry.id > self.metadata.last_id => self.add(entry),
-            Row::Past(past) if past.last_id >= self.metadata.last_id && past.added >= 0 => {
-                self.metadata = past
-            }
+            Row::Past(past) if past.last_id >= self.metadata.last_id && past.added >= 0 => self.metadata = past,
             Row::Entry(_) | Row::Past(_) => return None,
             Row::Group(group) => self.set_group(group),
-            Row::Consumer(it) => {
-                drop(self.touch_consumer(&self.group(&it.group)?.clone(), &it.name, it.seen_ms))
-            }
+            Row::Consumer(it) => drop(self.touch_consumer(&self.group(&it.group)?.clone(), &it.name, it.seen_ms)),
             Row::Pending(pending) => {
-                let Consumer { group, name, .. } =
-                    self.consumer(&pending.group, &pending.consumer)?.clone();
-                self.set_pending(Pending {
-                    group,
-                    consumer: name,
-                    ..pending
-                });
+                let Consumer { group, name, .. } = self.consumer(&pending.group, &pending.consumer)?.clone();
+                self.set_pending(Pending { group, consumer: name, ..pending });
             }
         }
         Some(())
@@ -238,8 +205,7 @@ impl Stream {
 
     /// The entries whose IDs are higher than `id`.
     pub(crate) fn after(&self, id: EntryId) -> Iter<'_, Entry> {
-        self.entries
-            .range(self.entries.partition_point(|it| it.id <= id)..usize::MAX)
+        self.entries.range(self.entries.partition_point(|it| it.id <= id)..usize::MAX)
     }
 
     pub(crate) fn first_id(&self) -> EntryId {
@@ -265,31 +231,22 @@ impl Stream {
 
     pub(crate) fn remove_group(&mut self, name: &[u8]) {
         self.groups.remove_range(self.group_position(name));
-        self.consumers
-            .remove_range(places!(self.consumers, |it| &*it.group, name, name));
+        self.consumers.remove_range(places!(self.consumers, |it| &*it.group, name, name));
         let pending = self.pending_positions(name, EntryId::ALL);
         self.pending.remove_range(pending.clone());
         self.pending_by_consumer.remove_range(pending);
     }
 
     pub(crate) fn consumers(&self, group: &[u8]) -> Iter<'_, Consumer> {
-        self.consumers
-            .range(places!(self.consumers, |it| &*it.group, group, group))
+        self.consumers.range(places!(self.consumers, |it| &*it.group, group, group))
     }
 
     fn consumer_position(&self, group: &[u8], name: &[u8]) -> Range<usize> {
-        places!(
-            self.consumers,
-            |it| (&*it.group, &*it.name),
-            (group, name),
-            (group, name)
-        )
+        places!(self.consumers, |it| (&*it.group, &*it.name), (group, name), (group, name))
     }
 
     pub(crate) fn consumer(&self, group: &[u8], name: &[u8]) -> Option<&Consumer> {
-        self.consumers
-            .range(self.consumer_position(group, name))
-            .next()
+        self.consumers.range(self.consumer_position(group, name)).next()
     }
 
     /// Updates a consumer's last-seen time, creating the consumer if necessary. Returns the consumer's name.
@@ -297,46 +254,22 @@ impl Stream {
         let position = self.consumer_position(&group.name, name);
         let known = self.consumers.range(position.clone()).next();
         let name = known.map_or_else(|| Text::new(name), |it| it.name.clone());
-        put(
-            &mut self.consumers,
-            position,
-            Consumer {
-                group: group.name.clone(),
-                name: name.clone(),
-                seen_ms,
-            },
-        );
+        put(&mut self.consumers, position, Consumer { group: group.name.clone(), name: name.clone(), seen_ms });
         name
     }
 
     /// Removes a consumer, and returns how many pending entries it had.
     pub(crate) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
-        self.consumers
-            .remove_range(self.consumer_position(group, name));
-        let ids: Vec<EntryId> = self
-            .consumer_pending(group, name, EntryId::ALL)
-            .map(|it| it.id)
-            .collect();
-        ids.into_iter()
-            .filter(|id| self.acknowledge(group, *id))
-            .count()
+        self.consumers.remove_range(self.consumer_position(group, name));
+        let ids: Vec<EntryId> = self.consumer_pending(group, name, EntryId::ALL).map(|it| it.id).collect();
+        ids.into_iter().filter(|id| self.acknowledge(group, *id)).count()
     }
 
     fn pending_positions(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Range<usize> {
-        places!(
-            self.pending,
-            |it| (&*it.group, it.id),
-            (group, *ids.start()),
-            (group, *ids.end())
-        )
+        places!(self.pending, |it| (&*it.group, it.id), (group, *ids.start()), (group, *ids.end()))
     }
 
-    fn consumer_pending_positions(
-        &self,
-        group: &[u8],
-        name: &[u8],
-        ids: RangeInclusive<EntryId>,
-    ) -> Range<usize> {
+    fn consumer_pending_positions(&self, group: &[u8], name: &[u8], ids: RangeInclusive<EntryId>) -> Range<usize> {
         places!(
             self.pending_by_consumer,
             |it| (&*it.group, &*it.consumer, it.id),
@@ -356,22 +289,15 @@ impl Stream {
         name: &[u8],
         ids: RangeInclusive<EntryId>,
     ) -> Iter<'_, Pending> {
-        self.pending_by_consumer
-            .range(self.consumer_pending_positions(group, name, ids))
+        self.pending_by_consumer.range(self.consumer_pending_positions(group, name, ids))
     }
 
     /// Assigns a pending entry to a consumer, replacing any previous owner in the group.
     pub(crate) fn set_pending(&mut self, new: Pending) {
         self.acknowledge(&new.group, new.id);
-        self.pending.insert(
-            self.pending_positions(&new.group, new.id..=new.id).start,
-            new.clone(),
-        );
-        self.pending_by_consumer.insert(
-            self.consumer_pending_positions(&new.group, &new.consumer, new.id..=new.id)
-                .start,
-            new,
-        );
+        self.pending.insert(self.pending_positions(&new.group, new.id..=new.id).start, new.clone());
+        self.pending_by_consumer
+            .insert(self.consumer_pending_positions(&new.group, &new.consumer, new.id..=new.id).start, new);
     }
 
     /// Removes a pending entry, and returns whether there was one.
@@ -380,8 +306,7 @@ impl Stream {
         let Some(old) = self.pending.range(position.clone()).next() else {
             return false;
         };
-        self.pending_by_consumer
-            .remove_range(self.consumer_pending_positions(group, &old.consumer, id..=id));
+        self.pending_by_consumer.remove_range(self.consumer_pending_positions(group, &old.consumer, id..=id));
         self.pending.remove_range(position);
         true
     }
@@ -414,13 +339,7 @@ impl Stream {
         if is_exact && (self.entries.is_empty() || is_before_all) {
             return Some(self.entries.len() as i64);
         }
-        let read = group
-            .read
-            .filter(|_| self.metadata.added > 0 && !self.has_gaps_from(group.last_id));
-        Some(
-            self.metadata
-                .added
-                .saturating_sub(read.or_else(|| self.added_through(group.last_id))?),
-        )
+        let read = group.read.filter(|_| self.metadata.added > 0 && !self.has_gaps_from(group.last_id));
+        Some(self.metadata.added.saturating_sub(read.or_else(|| self.added_through(group.last_id))?))
     }
 }

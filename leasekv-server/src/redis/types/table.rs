@@ -50,17 +50,11 @@ impl<V: Element> Table<V> {
     }
 
     fn search(&self, cursor: u64, name: &[u8]) -> Result<(usize, &Slot<V>), usize> {
-        self.0.search(|slot| {
-            slot.cursor
-                .cmp(&cursor)
-                .then_with(|| (*slot.name).cmp(name))
-        })
+        self.0.search(|slot| slot.cursor.cmp(&cursor).then_with(|| (*slot.name).cmp(name)))
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
-        self.search(cursor(name), name)
-            .ok()
-            .map(|(_, slot)| &slot.value)
+        self.search(cursor(name), name).ok().map(|(_, slot)| &slot.value)
     }
 
     /// Adds or updates an entry. `change` gets the old value, and returns the new one or `None` for no change. Returns
@@ -71,14 +65,7 @@ impl<V: Element> Table<V> {
         let Some(value) = change(found.ok().map(|(_, slot)| &slot.value)) else {
             return false;
         };
-        let (position, slot) = (
-            found.map(|(at, _)| at),
-            Slot {
-                cursor,
-                name,
-                value,
-            },
-        );
+        let (position, slot) = (found.map(|(at, _)| at), Slot { cursor, name, value });
         match position {
             Ok(at) => self.0.set(at, slot),
             Err(at) => self.0.insert(at, slot),
@@ -138,10 +125,7 @@ impl Hash {
     /// Sets a field, and returns whether it is new.
     pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> bool {
         let is_new = self.fields.update(Text::new(name), |old| {
-            Some(Field {
-                number: old.map_or(self.next_number, |old| old.number),
-                text: Text::new(value),
-            })
+            Some(Field { number: old.map_or(self.next_number, |old| old.number), text: Text::new(value) })
         });
         self.next_number = self.next_number.saturating_add(is_new.into());
         is_new
@@ -201,11 +185,7 @@ impl SortedSet {
 
     /// Adds or updates a member. `change` gets the old score, and returns the new one or `None` for no change. Returns
     /// whether the member is new.
-    pub(crate) fn update(
-        &mut self,
-        name: Text,
-        change: impl FnOnce(Option<f64>) -> Option<f64>,
-    ) -> bool {
+    pub(crate) fn update(&mut self, name: Text, change: impl FnOnce(Option<f64>) -> Option<f64>) -> bool {
         let ranked = &mut self.ranked;
         self.scores.update(name.clone(), |old| {
             // Adding zero turns -0 into 0.
@@ -221,9 +201,7 @@ impl SortedSet {
 
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let score = self.scores.remove(name);
-        score
-            .inspect(|score| self.ranked.remove(rank(&self.ranked, *score, name)))
-            .is_some()
+        score.inspect(|score| self.ranked.remove(rank(&self.ranked, *score, name))).is_some()
     }
 
     /// Removes the members with these ranks. If most members go, the score table is rebuilt from the rest, because that
@@ -238,8 +216,7 @@ impl SortedSet {
         self.ranked.remove_range(ranks);
         self.scores = Table::default();
         for member in self.ranked.iter() {
-            self.scores
-                .update(member.name.clone(), |_| Some(member.score));
+            self.scores.update(member.name.clone(), |_| Some(member.score));
         }
     }
 }

@@ -43,14 +43,30 @@ impl fmt::Display for Flaw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Flaw::Unreadable(error) => error.fmt(f),
-            Flaw::Empty => f.write_str("it is empty: the dump has failed, or an earlier release has dumped a store without keys"),
+            Flaw::Empty => {
+                f.write_str("it is empty: the dump has failed, or an earlier release has dumped a store without keys")
+            }
             Flaw::Foreign(what) => write!(f, "it is not a backup as --dump prints it: {what}"),
-            Flaw::LineEnds => f.write_str("its line ends were converted, which also changes values. Copy the original again, as a binary file"),
-            Flaw::Cut { at, keys } => write!(f, "it is cut off: it ends after {at} bytes and {keys} keys, without a checksum"),
-            Flaw::Malformed { at } => write!(f, "it was changed: the request at byte {at} is invalid. If it was copied as text, line ends in its values may have been converted"),
-            Flaw::Changed => f.write_str("it was changed: the count or the checksum at its end does not match its contents"),
-            Flaw::Extended { at } => write!(f, "it was extended: the backup is whole, but other data follows its {at} bytes"),
-            Flaw::Unsealed { keys } => write!(f, "it cannot be verified: like a backup of an earlier release, it has no checksum. It has valid requests for {keys} keys, but more may be missing"),
+            Flaw::LineEnds => f.write_str(
+                "its line ends were converted, which also changes values. Copy the original again, as a binary file",
+            ),
+            Flaw::Cut { at, keys } => {
+                write!(f, "it is cut off: it ends after {at} bytes and {keys} keys, without a checksum")
+            }
+            Flaw::Malformed { at } => write!(
+                f,
+                "it was changed: the request at byte {at} is invalid. If it was copied as text, line ends in its values may have been converted"
+            ),
+            Flaw::Changed => {
+                f.write_str("it was changed: the count or the checksum at its end does not match its contents")
+            }
+            Flaw::Extended { at } => {
+                write!(f, "it was extended: the backup is whole, but other data follows its {at} bytes")
+            }
+            Flaw::Unsealed { keys } => write!(
+                f,
+                "it cannot be verified: like a backup of an earlier release, it has no checksum. It has valid requests for {keys} keys, but more may be missing"
+            ),
         }
     }
 }
@@ -92,14 +108,7 @@ impl<R> fmt::Debug for Reader<R> {
 
 impl<R: BufRead> Reader<R> {
     pub fn new(from: R) -> Reader<R> {
-        Reader {
-            from,
-            tally: Tally::new(),
-            position: 0,
-            start: 0,
-            is_sealed: false,
-            line: Vec::new(),
-        }
+        Reader { from, tally: Tally::new(), position: 0, start: 0, is_sealed: false, line: Vec::new() }
     }
 
     /// Returns the words of the next request that restores data, or `None` at the end of a whole backup. The requests
@@ -114,9 +123,7 @@ impl<R: BufRead> Reader<R> {
             return Err(match (self.position, self.is_sealed) {
                 (0, _) => Flaw::Empty,
                 (_, true) => self.cut(),
-                (_, false) => Flaw::Unsealed {
-                    keys: self.tally.keys,
-                },
+                (_, false) => Flaw::Unsealed { keys: self.tally.keys },
             });
         }
         let before = self.tally.clone();
@@ -127,15 +134,11 @@ impl<R: BufRead> Reader<R> {
                 self.next_request()
             }
             (b"SET" | b"DEL" | b"SELECT", _, 0) => Ok(Some(self.counted(words))),
-            (_, _, 0) => Err(Flaw::Foreign(
-                "its beginning is missing or changed, or a later release has written it",
-            )),
-            (COMMAND, [text], _) if text == before.end().as_bytes() => {
-                match self.from.fill_buf()? {
-                    [] => Ok(None),
-                    _ => Err(Flaw::Extended { at: self.position }),
-                }
-            }
+            (_, _, 0) => Err(Flaw::Foreign("its beginning is missing or changed, or a later release has written it")),
+            (COMMAND, [text], _) if text == before.end().as_bytes() => match self.from.fill_buf()? {
+                [] => Ok(None),
+                _ => Err(Flaw::Extended { at: self.position }),
+            },
             (COMMAND, ..) => Err(Flaw::Changed),
             _ => Ok(Some(self.counted(words))),
         }
@@ -154,9 +157,7 @@ impl<R: BufRead> Reader<R> {
             let left = room.checked_sub(length.saturating_add(BYTES_PER_WORD));
             room = left.ok_or_else(|| self.malformed())?;
             let mut word = Vec::with_capacity((length + 2).min(1 << 20));
-            let count = (&mut self.from)
-                .take(length as u64 + 2)
-                .read_to_end(&mut word)?;
+            let count = (&mut self.from).take(length as u64 + 2).read_to_end(&mut word)?;
             self.tally.add_bytes(&word);
             self.position += count as u64;
             if count < length + 2 {
@@ -199,10 +200,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn cut(&self) -> Flaw {
-        Flaw::Cut {
-            at: self.position,
-            keys: self.tally.keys,
-        }
+        Flaw::Cut { at: self.position, keys: self.tally.keys }
     }
 
     fn malformed(&self) -> Flaw {
@@ -213,10 +211,9 @@ impl<R: BufRead> Reader<R> {
 /// Says what a file is that does not begin with a request.
 fn describe(start: &[u8]) -> &'static str {
     match start {
-        [0x1f, 0x8b, ..]
-        | [0x28, 0xb5, 0x2f, 0xfd, ..]
-        | [0xfd, b'7', b'z', ..]
-        | [b'B', b'Z', b'h', ..] => "it is compressed. Unpack it into --check-backup -",
+        [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [0xfd, b'7', b'z', ..] | [b'B', b'Z', b'h', ..] => {
+            "it is compressed. Unpack it into --check-backup -"
+        }
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
             "it was saved as text, with a byte order mark. Copy the original again, as a binary file"
         }
@@ -306,31 +303,16 @@ mod tests {
         let text = String::from_utf8_lossy(&backup).into_owned();
         let cases: [(Vec<u8>, &str); 11] = [
             (Vec::new(), "it is empty"),
-            (
-                requests(),
-                "earlier release, it has no checksum. It has valid requests for 3 keys",
-            ),
+            (requests(), "earlier release, it has no checksum. It has valid requests for 3 keys"),
             ([&*backup, b"\n"].concat(), "it was extended"),
             ([&*backup, &*backup].concat(), "it was extended"),
             ([requests(), backup].concat(), "it was changed"),
-            (
-                text.replace("\r\n", "\n").into(),
-                "line ends were converted",
-            ),
-            (
-                text.replace("\r\n", "\r").into(),
-                "line ends were converted",
-            ),
-            (
-                text.replace('\n', "\r\n").into(),
-                "line ends were converted",
-            ),
+            (text.replace("\r\n", "\n").into(), "line ends were converted"),
+            (text.replace("\r\n", "\r").into(), "line ends were converted"),
+            (text.replace('\n', "\r\n").into(), "line ends were converted"),
             (b"\x1f\x8b\x08".into(), "it is compressed"),
             (b"REDIS0011".into(), "an RDB file"),
-            (
-                b"*1\r\n$18446744073709551615\r\n".into(),
-                "at byte 0 is invalid",
-            ),
+            (b"*1\r\n$18446744073709551615\r\n".into(), "at byte 0 is invalid"),
         ];
         for (bytes, expected) in cases {
             let message = flaw(&bytes).to_string();

@@ -35,10 +35,7 @@ impl Export {
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
         // Create the `Export` even if the limit is reached, because dropping it undoes the increment above.
-        let export = Export {
-            keys: keyspace.freeze(),
-            max_request_bytes,
-        };
+        let export = Export { keys: keyspace.freeze(), max_request_bytes };
         is_allowed.then_some(export)
     }
 
@@ -82,13 +79,9 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             if matches!(tag, b"t" | b"o" | b"w" | b"c" | b"p") {
                 continue;
             }
-            let is_first =
-                database != selected || open.as_ref().is_none_or(|(last, _)| last != key);
+            let is_first = database != selected || open.as_ref().is_none_or(|(last, _)| last != key);
             if is_first {
-                let end_ms = expiry
-                    .try_into()
-                    .ok()
-                    .map(|end| frozen.to_unix_ms(u64::from_le_bytes(end)));
+                let end_ms = expiry.try_into().ok().map(|end| frozen.to_unix_ms(u64::from_le_bytes(end)));
                 write_expiry(open.replace((key.to_vec(), end_ms)), to)?;
                 if database != selected {
                     select(database, to)?;
@@ -98,14 +91,12 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
                     request(&[b"DEL", key], to)?;
                 }
             }
-            let max_bytes =
-                max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
+            let max_bytes = max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
             match tag {
                 b"s" => write_string(key, rows[0], max_bytes, to)?,
                 b"x" => write_stream(key, rows, is_first, frozen, to)?,
                 _ => {
-                    let (command, elements) =
-                        restore_command(tag, rows).map_err(io::Error::other)?;
+                    let (command, elements) = restore_command(tag, rows).map_err(io::Error::other)?;
                     write_elements(command, key, &elements, max_bytes, to)?;
                 }
             }
@@ -125,14 +116,7 @@ fn write_expiry(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io
         return Ok(());
     };
     // Cap the time at `i64::MAX`, because Redis accepts no larger integer.
-    request(
-        &[
-            b"PEXPIREAT",
-            &key,
-            end_ms.min(i64::MAX as u64).to_string().as_bytes(),
-        ],
-        to,
-    )
+    request(&[b"PEXPIREAT", &key, end_ms.min(i64::MAX as u64).to_string().as_bytes()], to)
 }
 
 fn write_stream(
@@ -143,9 +127,7 @@ fn write_stream(
     to: &mut impl Write,
 ) -> io::Result<()> {
     for row in rows {
-        let requests = restore_stream_requests(key, row, std::mem::take(&mut is_first), |ms| {
-            frozen.to_unix_ms(ms)
-        });
+        let requests = restore_stream_requests(key, row, std::mem::take(&mut is_first), |ms| frozen.to_unix_ms(ms));
         for words in requests.map_err(io::Error::other)? {
             request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), to)?;
         }
@@ -180,10 +162,7 @@ fn write_elements(
     while !elements.is_empty() {
         let mut bytes = key.len() + 3 * OVERHEAD_BYTES;
         let fitting = elements.iter().take_while(|element| {
-            bytes += element
-                .iter()
-                .map(|word| word.len() + OVERHEAD_BYTES)
-                .sum::<usize>();
+            bytes += element.iter().map(|word| word.len() + OVERHEAD_BYTES).sum::<usize>();
             bytes <= max_bytes
         });
         let (some, after) = elements.split_at(fitting.count().max(1));
@@ -239,21 +218,14 @@ mod tests {
                 }
             }
             if length % 3 == 0 {
-                run(
-                    &mut keyspace,
-                    &[b"PEXPIREAT", key.as_bytes(), b"4000000000000"],
-                );
+                run(&mut keyspace, &[b"PEXPIREAT", key.as_bytes(), b"4000000000000"]);
             }
         }
         let mut written = Vec::new();
         let export = Export::begin(&keyspace, MAX).expect("it is the only one");
         export.write(&mut written).expect("memory takes anything");
 
-        let limits = Limits {
-            request_bytes: MAX,
-            is_authenticated: true,
-            ..Limits::default()
-        };
+        let limits = Limits { request_bytes: MAX, is_authenticated: true, ..Limits::default() };
         let (mut restored, mut parser, mut at) = (Keyspace::new(7), Parser::new(), 0);
         while let Some(args) = parser.next(&written, &mut at, &limits).expect("sound") {
             run(&mut restored, &args);

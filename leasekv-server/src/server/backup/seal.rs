@@ -23,10 +23,7 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn new() -> Tally {
-        Tally {
-            keys: 0,
-            digest: Context::new(&SHA256),
-        }
+        Tally { keys: 0, digest: Context::new(&SHA256) }
     }
 
     pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
@@ -62,14 +59,7 @@ pub(crate) struct Sealer<W> {
 
 impl<W: Write> Sealer<W> {
     pub(crate) fn new(to: W) -> Sealer<W> {
-        Sealer {
-            to,
-            tally: Tally::new(),
-            has_begun: false,
-            line: Vec::new(),
-            lines: 0,
-            skipped: 0,
-        }
+        Sealer { to, tally: Tally::new(), has_begun: false, line: Vec::new(), lines: 0, skipped: 0 }
     }
 
     /// Writes the last request. Call this only if all keys were written.
@@ -130,9 +120,5 @@ impl<W: Write> Write for Sealer<W> {
 /// Parses a length as a backup has it: without a sign or leading zeros.
 pub(super) fn number(digits: &[u8]) -> Option<usize> {
     let is_plain = matches!(digits, [b'0'] | [b'1'..=b'9', ..]);
-    str::from_utf8(digits)
-        .ok()
-        .filter(|_| is_plain)?
-        .parse()
-        .ok()
+    str::from_utf8(digits).ok().filter(|_| is_plain)?.parse().ok()
 }

@@ -84,12 +84,8 @@ impl GivenOptions {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (said, None),
             };
-            let word = SERVER_OPTIONS
-                .iter()
-                .chain(others)
-                .find(|word| word.name == name);
-            let word =
-                word.ok_or_else(|| format!("--{name}: there is no such word; see --help"))?;
+            let word = SERVER_OPTIONS.iter().chain(others).find(|word| word.name == name);
+            let word = word.ok_or_else(|| format!("--{name}: there is no such word; see --help"))?;
             let value = match (word.value, inline_value) {
                 ("", None) => "yes".to_owned(),
                 ("", Some(_)) => {
@@ -124,9 +120,7 @@ impl GivenOptions {
     pub fn parse_file(&mut self, file: &str, bytes: &[u8]) -> Result<(), String> {
         let text = text::decode(bytes).map_err(|problem| format!("{file}: {problem}"))?;
         let mut here = GivenOptions::default();
-        let lines = text
-            .lines()
-            .flat_map(|line| line.trim_end_matches('\r').split('\r'));
+        let lines = text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'));
         for (line, number) in lines.zip(1..) {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
@@ -134,18 +128,13 @@ impl GivenOptions {
             }
             let origin = format!("{file}:{number}");
             let pair = line.split_once('=');
-            let (name, value) =
-                pair.ok_or_else(|| format!("{origin}: {line}: expected WORD = VALUE"))?;
+            let (name, value) = pair.ok_or_else(|| format!("{origin}: {line}: expected WORD = VALUE"))?;
             let name = name.trim();
             let word = SERVER_OPTIONS.iter().find(|word| word.name == name);
             let word = word.ok_or_else(|| format!("{origin}: {name}: there is no such word"))?;
             let origin = format!("{origin}: {name}");
-            let value = without_comment(value.trim()).ok_or_else(|| {
-                format!(
-                    "{origin} {}: expected a value, or one in quotes",
-                    value.trim()
-                )
-            })?;
+            let value = without_comment(value.trim())
+                .ok_or_else(|| format!("{origin} {}: expected a value, or one in quotes", value.trim()))?;
             here.insert(word, value.to_owned(), origin)?;
         }
         for (name, said) in here.0 {
@@ -172,10 +161,7 @@ impl GivenOptions {
         expected: &str,
         read: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>, String> {
-        debug_assert!(
-            SERVER_OPTIONS.iter().any(|word| word.name == name),
-            "{name}"
-        );
+        debug_assert!(SERVER_OPTIONS.iter().any(|word| word.name == name), "{name}");
         let Some((value, origin)) = self.0.remove(name) else {
             return Ok(None);
         };
@@ -190,10 +176,7 @@ impl GivenOptions {
 /// inside a word does not start a comment. Returns `None` if the closing quote is missing, or is followed by anything
 /// but a comment.
 fn without_comment(text: &str) -> Option<&str> {
-    let quote = text
-        .chars()
-        .next()
-        .filter(|first| ['"', '\''].contains(first));
+    let quote = text.chars().next().filter(|first| ['"', '\''].contains(first));
     let Some(quote) = quote else {
         let mut marks = text.match_indices('#').map(|(at, _)| &text[..at]);
         let comment = marks.find(|before| before.is_empty() || before.ends_with([' ', '\t']));
@@ -206,10 +189,7 @@ fn without_comment(text: &str) -> Option<&str> {
 
 /// Splits a command line into positional arguments and options. An option's value stays with the option. `others` lists
 /// any options to recognize besides the server's own.
-pub fn split_operands<'a>(
-    arguments: &'a [String],
-    others: &[OptionSpec],
-) -> (Vec<&'a str>, Vec<String>) {
+pub fn split_operands<'a>(arguments: &'a [String], others: &[OptionSpec]) -> (Vec<&'a str>, Vec<String>) {
     let (mut operands, mut options) = (Vec::new(), Vec::new());
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
@@ -218,11 +198,7 @@ pub fn split_operands<'a>(
             continue;
         };
         options.push(argument.clone());
-        if SERVER_OPTIONS
-            .iter()
-            .chain(others)
-            .any(|word| word.name == name && !word.value.is_empty())
-        {
+        if SERVER_OPTIONS.iter().chain(others).any(|word| word.name == name && !word.value.is_empty()) {
             options.extend(arguments.next().cloned());
         }
     }
@@ -282,17 +258,11 @@ mod tests {
         assert_eq!(take("data").as_deref(), Some("/a#b 'c'"));
         assert_eq!(take("http").as_deref(), Some("# \""));
         assert_eq!(take("peers").as_deref(), Some(""));
-        let utf16: Vec<u8> = "\u{feff}id = 1"
-            .encode_utf16()
-            .flat_map(u16::to_le_bytes)
-            .collect();
+        let utf16: Vec<u8> = "\u{feff}id = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (bytes, expected) in [
             (&utf16[..], "a.conf: saved as UTF-16; save it as UTF-8"),
             (&utf16[2..], "a.conf: saved as UTF-16; save it as UTF-8"),
-            (
-                b"id = 1\n# f\xfcr",
-                "a.conf: line 2: not UTF-8; save the file as UTF-8",
-            ),
+            (b"id = 1\n# f\xfcr", "a.conf: line 2: not UTF-8; save the file as UTF-8"),
         ] {
             let problem = GivenOptions::default().parse_file("a.conf", bytes);
             assert_eq!(problem.expect_err("a mistake"), expected);
@@ -304,11 +274,7 @@ mod tests {
         for end in ["\n", "\r\n", "\r", "\r\r\n"] {
             let file = ["# a comment", "", "id = 1", "port = 2", ""].join(end);
             let problem = GivenOptions::default().parse_file("a.conf", file.as_bytes());
-            assert!(
-                problem
-                    .expect_err("a mistake")
-                    .starts_with("a.conf:4: port: ")
-            );
+            assert!(problem.expect_err("a mistake").starts_with("a.conf:4: port: "));
         }
     }
 
@@ -316,15 +282,9 @@ mod tests {
     fn each_mistake_is_named_with_its_place() {
         let cases: [(&[&str], &str); 6] = [
             (&["7001"], "7001: expected --WORD; see --help"),
-            (
-                &["--port", "1"],
-                "--port: there is no such word; see --help",
-            ),
+            (&["--port", "1"], "--port: there is no such word; see --help"),
             (&["--id"], "--id: expected ID behind it"),
-            (
-                &["--insecure=no"],
-                "--insecure=no: expected nothing behind --insecure",
-            ),
+            (&["--insecure=no"], "--insecure=no: expected nothing behind --insecure"),
             (&["--id", "1", "--id", "2"], "--id: said twice"),
             (&["-i"], "-i: expected --WORD; see --help"),
         ];
@@ -336,21 +296,11 @@ mod tests {
             ("id = 1\nid 2", "a.conf:2: id 2: expected WORD = VALUE"),
             ("port = 1", "a.conf:1: port: there is no such word"),
             ("id = 1\nid = 2", "a.conf:2: id: said twice"),
-            (
-                "id = \"1",
-                "a.conf:1: id \"1: expected a value, or one in quotes",
-            ),
-            (
-                "id = '1' 2",
-                "a.conf:1: id '1' 2: expected a value, or one in quotes",
-            ),
+            ("id = \"1", "a.conf:1: id \"1: expected a value, or one in quotes"),
+            ("id = '1' 2", "a.conf:1: id '1' 2: expected a value, or one in quotes"),
         ];
         for (file, expected) in cases {
-            assert_eq!(
-                said.parse_file("a.conf", file.as_bytes())
-                    .expect_err("a mistake"),
-                expected
-            );
+            assert_eq!(said.parse_file("a.conf", file.as_bytes()).expect_err("a mistake"), expected);
         }
         let problem = said.take("id", "a number", |value| value.parse::<u8>().ok());
         assert_eq!(problem, Err("--id x: expected a number".to_owned()));

@@ -21,8 +21,7 @@ use leasekv::text;
 pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
 
 /// The error message when a cluster member has TLS enabled but no CA file.
-pub const NEEDS_AUTHORITIES: &str =
-    "--tls-ca FILE is needed: members check each other's certificates";
+pub const NEEDS_AUTHORITIES: &str = "--tls-ca FILE is needed: members check each other's certificates";
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -125,9 +124,7 @@ impl Settings {
     /// The most bytes of unread replies for one client. Only replies that are far longer than their estimates get here,
     /// because the server reads no requests beyond `--max-buffers`.
     pub fn max_unread_bytes(&self) -> usize {
-        self.max_buffer_bytes
-            .saturating_mul(2)
-            .saturating_add(32 << 20)
+        self.max_buffer_bytes.saturating_mul(2).saturating_add(32 << 20)
     }
 
     /// Reads the settings from the options. `variable` returns the value of an environment variable.
@@ -153,14 +150,9 @@ impl Settings {
         let listen = listen.unwrap_or(SocketAddr::from((Ipv4Addr::LOCALHOST, 6379)));
         let peers = "ID=HOST:PORT,..., such as 2=127.0.0.1:7002,3=127.0.0.1:7003, each ID once";
         let peers = given.take("peers", peers, read_peers)?.unwrap_or_default();
-        let join = given
-            .take("join", ADDRESSES, read_addresses)?
-            .unwrap_or_default();
+        let join = given.take("join", ADDRESSES, read_addresses)?.unwrap_or_default();
         let advertise = given.take("advertise", "HOST:PORT, such as 10.0.0.1:7001", |value| {
-            read_address(value).filter(|it| {
-                !it.parse()
-                    .is_ok_and(|it: SocketAddr| it.ip().is_unspecified())
-            })
+            read_address(value).filter(|it| !it.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified()))
         })?;
         let data = given.take("data", "a directory's path", path)?;
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
@@ -177,9 +169,7 @@ impl Settings {
         let authorities = given.take("tls-ca", file, path)?;
         let http = given.take("http", socket, |value| value.parse().ok())?;
         let cluster = "up to 32 hexadecimal digits";
-        let cluster = given.take("cluster", cluster, |value| {
-            u128::from_str_radix(value, 16).ok()
-        })?;
+        let cluster = given.take("cluster", cluster, |value| u128::from_str_radix(value, 16).ok())?;
         let number = |range: std::ops::RangeInclusive<usize>| {
             move |value: &str| value.parse().ok().filter(|number| range.contains(number))
         };
@@ -188,8 +178,7 @@ impl Settings {
         };
         let max_clients = given.take("max-clients", "1 to 1000000", number(1..=1_000_000))?;
         let most = format!("1024 to {MAX_REQUEST_BYTES_LIMIT}");
-        let max_request =
-            given.take("max-request", &most, bytes(1_024..=MAX_REQUEST_BYTES_LIMIT))?;
+        let max_request = given.take("max-request", &most, bytes(1_024..=MAX_REQUEST_BYTES_LIMIT))?;
         let max_request = max_request.unwrap_or(16 << 20);
         let seconds = "seconds above 0, such as 20 or 0.5, and 1000000 at most";
         let max_request_time = given.take("max-request-time", seconds, read_seconds)?;
@@ -207,37 +196,24 @@ impl Settings {
         let own = id.unwrap_or(Id(1));
         let others = peers.keys().filter(|peer| **peer != own).count();
         if others >= MAX_MEMBERS {
-            return Err(format!(
-                "--peers: {} members, expected {MAX_MEMBERS} at most",
-                others + 1
-            ));
+            return Err(format!("--peers: {} members, expected {MAX_MEMBERS} at most", others + 1));
         }
         let is_vague = listen.ip().is_unspecified() || listen.port() == 0;
         if is_vague && advertise.is_none() && purpose == Purpose::Serve {
-            let problem =
-                format!("--listen {listen}: the other members need an address of this one");
+            let problem = format!("--listen {listen}: the other members need an address of this one");
             if !join.is_empty() {
                 return Err(format!("{problem}; name it with --advertise HOST:PORT"));
             }
             if others > 0 && !peers.contains_key(&own) {
-                return Err(format!(
-                    "{problem}; name it in --peers, too: {own}=HOST:PORT"
-                ));
+                return Err(format!("{problem}; name it in --peers, too: {own}=HOST:PORT"));
             }
         }
         let tls = match (purpose, &certificates, authorities) {
             // A client needs no certificate or key of its own, only the CA file to verify the server.
-            (Purpose::Client, None, Some(file)) => Some(TlsFiles {
-                certificates: file.clone(),
-                key: PathBuf::new(),
-                authorities: Some(file),
-            }),
-            (_, _, authorities) => tls_files(
-                certificates,
-                key,
-                authorities,
-                others > 0 || !join.is_empty(),
-            )?,
+            (Purpose::Client, None, Some(file)) => {
+                Some(TlsFiles { certificates: file.clone(), key: PathBuf::new(), authorities: Some(file) })
+            }
+            (_, _, authorities) => tls_files(certificates, key, authorities, others > 0 || !join.is_empty())?,
         };
         if password.is_none() && !is_insecure && purpose == Purpose::Serve {
             refuse_exposure(listen, &peers)?;
@@ -297,9 +273,7 @@ impl Settings {
 
 /// The default for `--max-buffers`: as much as for the keys, but enough for two requests, and 256 MiB at most.
 fn default_buffer_bytes(max_memory: Option<usize>, max_request_bytes: usize) -> usize {
-    max_memory
-        .unwrap_or(usize::MAX)
-        .clamp((2 * max_request_bytes).max(32 << 20), 256 << 20)
+    max_memory.unwrap_or(usize::MAX).clamp((2 * max_request_bytes).max(32 << 20), 256 << 20)
 }
 
 /// The form of a list of addresses, for error messages.
@@ -307,19 +281,14 @@ pub const ADDRESSES: &str = "HOST:PORT,..., such as 10.0.0.1:7001";
 
 /// Parses a list of addresses that are separated by commas.
 pub fn read_addresses(text: &str) -> Option<Vec<String>> {
-    text.split(',')
-        .map(|address| read_address(address.trim()))
-        .collect()
+    text.split(',').map(|address| read_address(address.trim())).collect()
 }
 
 /// Checks that a text has the form "host:port".
 pub fn read_address(text: &str) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;
     port.parse::<u16>().ok().filter(|port| *port > 0)?;
-    let is_host = !host.is_empty()
-        && host
-            .chars()
-            .all(|it| it.is_alphanumeric() || ".-_:[]%".contains(it));
+    let is_host = !host.is_empty() && host.chars().all(|it| it.is_alphanumeric() || ".-_:[]%".contains(it));
     (is_host && text.len() <= MAX_ADDRESS_BYTES).then(|| text.to_owned())
 }
 
@@ -338,10 +307,7 @@ pub fn read_id(text: &str) -> Option<Id> {
 
 /// Parses a number of bytes with an optional unit, as in Redis: `k` means 1,000 bytes and `kb` 1,024 bytes.
 fn read_bytes(text: &str) -> Option<usize> {
-    let digits = text.len()
-        - text
-            .trim_start_matches(|digit: char| digit.is_ascii_digit())
-            .len();
+    let digits = text.len() - text.trim_start_matches(|digit: char| digit.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);
     let unit = match unit.to_ascii_lowercase().as_str() {
         "" | "b" => 1,
@@ -383,19 +349,12 @@ fn tls_files(
     match (certificates, key, authorities) {
         (None, None, None) => Ok(None),
         (Some(_), Some(_), None) if has_peers => Err(NEEDS_AUTHORITIES.to_owned()),
-        (Some(certificates), Some(key), authorities) => Ok(Some(TlsFiles {
-            certificates,
-            key,
-            authorities,
-        })),
+        (Some(certificates), Some(key), authorities) => Ok(Some(TlsFiles { certificates, key, authorities })),
         _ => Err("--tls-cert and --tls-key are needed together".to_owned()),
     }
 }
 
-fn read_password(
-    file: Option<&Path>,
-    variable: Option<OsString>,
-) -> Result<Option<Password>, String> {
+fn read_password(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, String> {
     let (origin, text) = match (file, variable) {
         (Some(path), _) => {
             let origin = format!("--password-file {}", path.display());
@@ -459,8 +418,7 @@ mod tests {
 
     #[test]
     fn members_are_named_with_or_without_this_one() {
-        let line =
-            "--data d --id 1 --listen 127.0.0.1:7001 --peers 2=localhost:7002,3=127.0.0.1:7003";
+        let line = "--data d --id 1 --listen 127.0.0.1:7001 --peers 2=localhost:7002,3=127.0.0.1:7003";
         let settings = read(line, None).expect("sound");
         assert!(settings.peers.keys().eq(&[Id(2), Id(3)]));
         assert_eq!(settings.own_address(Id(1), None), "127.0.0.1:7001");
@@ -479,14 +437,8 @@ mod tests {
             ("--data d --peers 2=b", "--peers 2=b: expected ID=HOST:PORT"),
             ("--data d --peers 2=b:1,2=c:1", "each ID once"),
             ("--data d --max-clients 0", "--max-clients 0: expected 1 to"),
-            (
-                "--data d --tls-cert c",
-                "--tls-cert and --tls-key are needed together",
-            ),
-            (
-                "--data d --listen 0.0.0.0:1 --peers 2=b:1",
-                "name it in --peers",
-            ),
+            ("--data d --tls-cert c", "--tls-cert and --tls-key are needed together"),
+            ("--data d --listen 0.0.0.0:1 --peers 2=b:1", "name it in --peers"),
             ("--data d --password-file /none/such", "/none/such: "),
         ];
         for (line, expected) in cases {
@@ -512,10 +464,7 @@ mod tests {
             assert_eq!(read_bytes(text), bytes, "{text}");
         }
         let settings = read("--data d --max-memory 0 --max-buffers 2mb", None).expect("sound");
-        assert_eq!(
-            (settings.max_memory, settings.max_buffer_bytes),
-            (None, 2 << 20)
-        );
+        assert_eq!((settings.max_memory, settings.max_buffer_bytes), (None, 2 << 20));
     }
 
     #[test]
@@ -532,10 +481,7 @@ mod tests {
 
     #[test]
     fn other_machines_are_let_in_only_with_a_password_or_if_that_is_wanted() {
-        for line in [
-            "--data d --listen 0.0.0.0:7001",
-            "--data d --peers 2=10.0.0.2:7001",
-        ] {
+        for line in ["--data d --listen 0.0.0.0:7001", "--data d --peers 2=10.0.0.2:7001"] {
             let problem = read(line, None).expect_err(line);
             assert!(problem.contains("--insecure"), "{problem}");
             assert!(read(line, Some("secret")).is_ok());
@@ -548,9 +494,7 @@ mod tests {
         let settings = read("--data d", Some("secret\n")).expect("sound");
         let password = settings.password.as_ref().expect("it is set");
         assert!(password.matches(b"secret"));
-        assert!(
-            !password.matches(b"secre") && !password.matches(b"secret\n") && !password.matches(b"")
-        );
+        assert!(!password.matches(b"secre") && !password.matches(b"secret\n") && !password.matches(b""));
         assert!(!format!("{settings:?}").contains("secret"));
         assert!(read("--data d", Some("")).is_err());
     }

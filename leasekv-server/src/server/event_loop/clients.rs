@@ -36,8 +36,7 @@ impl Server {
     pub(super) fn disconnect_stranded_clients(&mut self, now: Time) {
         let node = &self.shared.node;
         // A write may still commit on slow disks. Without connections to a majority, waiting for that is no use.
-        let is_hopeless =
-            |since: Time| now.since(since) >= STRANDED_TIMEOUT && !node.peers.reaches_majority();
+        let is_hopeless = |since: Time| now.since(since) >= STRANDED_TIMEOUT && !node.peers.reaches_majority();
         for connection in self.shared.connections.iter_mut() {
             let Remote::Client(client) = &mut connection.remote else {
                 continue;
@@ -93,10 +92,7 @@ impl Server {
     /// Whether replies that were far longer than their estimates have piled up. The client with the most is not
     /// counted, because a single reply may exceed the limit.
     fn has_too_many_replies(&self) -> bool {
-        let (connections, limit) = (
-            &self.shared.connections,
-            self.shared.settings.max_unread_bytes(),
-        );
+        let (connections, limit) = (&self.shared.connections, self.shared.settings.max_unread_bytes());
         let largest = || connections.iter().map(|it| it.measured_usage.replies).max();
         let total = connections.buffer_usage.replies;
         total > limit && total - largest().unwrap_or(0) > limit

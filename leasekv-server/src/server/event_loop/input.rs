@@ -20,9 +20,7 @@ pub(super) fn unblock_if_closed(connection: &Connection, node: &mut Node) {
 /// Whether to read from a paused connection anyway. If a blocked client disconnects, the end of its connection arrives
 /// only behind all that it has sent. The bytes count towards `--max-buffers`.
 pub(super) fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
-    !connection.is_drained
-        && connection.is_blocking()
-        && node.member.is_blocked(member::ConnectionId(connection.id))
+    !connection.is_drained && connection.is_blocking() && node.member.is_blocked(member::ConnectionId(connection.id))
 }
 
 impl Server {
@@ -57,9 +55,7 @@ impl Server {
         }
         if std::mem::take(&mut connection.is_paused) {
             self.feed(connection, 0)?;
-            if connection.is_closing
-                || connection.is_paused && !must_read_ahead(connection, &self.shared.node)
-            {
+            if connection.is_closing || connection.is_paused && !must_read_ahead(connection, &self.shared.node) {
                 return Ok(());
             }
         }
@@ -139,18 +135,11 @@ impl Server {
                 let rest = &bytes[at..];
                 Ok(at + serving::serve(connection, rest, &mut self.shared, now))
             }
-            Remote::Member(from) if !self.shared.node.peers.knows(from) => {
-                Err("the member was removed".to_owned())
-            }
+            Remote::Member(from) if !self.shared.node.peers.knows(from) => Err("the member was removed".to_owned()),
             Remote::Member(_) if at == bytes.len() => Ok(at),
             Remote::Member(from) => Ok(at + self.receive(connection, from, &bytes[at..], now)?),
             Remote::Http => {
-                if http::answer(
-                    bytes,
-                    &self.shared,
-                    &lock(&self.links),
-                    connection.output.buffer_mut(),
-                ) {
+                if http::answer(bytes, &self.shared, &lock(&self.links), connection.output.buffer_mut()) {
                     connection.is_closing = true;
                     at = bytes.len();
                 }

@@ -33,14 +33,9 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(TcpListener::from_std(socket.into()))
 }
 
-pub(super) fn listen(
-    mut listener: TcpListener,
-    poll: &Poll,
-    token: Token,
-) -> io::Result<TcpListener> {
+pub(super) fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<TcpListener> {
     rustix::net::listen(&listener, LISTEN_BACKLOG)?;
-    poll.registry()
-        .register(&mut listener, token, Interest::READABLE)?;
+    poll.registry().register(&mut listener, token, Interest::READABLE)?;
     Ok(listener)
 }
 
@@ -68,18 +63,8 @@ impl Server {
         }
     }
 
-    fn add_connection(
-        &mut self,
-        mut socket: TcpStream,
-        from: SocketAddr,
-        listener: Token,
-    ) -> Result<(), String> {
-        let Shared {
-            settings,
-            node,
-            connections,
-            ..
-        } = &mut self.shared;
+    fn add_connection(&mut self, mut socket: TcpStream, from: SocketAddr, listener: Token) -> Result<(), String> {
+        let Shared { settings, node, connections, .. } = &mut self.shared;
         let allowed = settings.max_clients + node.peers.ids().count() + 1;
         let count = connections.count();
         if count >= (allowed + SPARE_CONNECTIONS).min(Connections::MAX) {
@@ -88,13 +73,9 @@ impl Server {
             return Err("there are too many".to_owned());
         }
         let set_up = socket.set_nodelay(true);
-        set_up
-            .and_then(|()| machine::keep_alive(&socket))
-            .map_err(|error| error.to_string())?;
+        set_up.and_then(|()| machine::keep_alive(&socket)).map_err(|error| error.to_string())?;
         let mut stream = match &self.tls {
-            Some(tls) if listener == LISTENER => {
-                tls.accept(socket).map_err(|error| error.to_string())?
-            }
+            Some(tls) if listener == LISTENER => tls.accept(socket).map_err(|error| error.to_string())?,
             _ => Stream::Plain(socket),
         };
         let token = Token(FIRST_CONNECTION + connections.next_index());

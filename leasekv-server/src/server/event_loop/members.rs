@@ -39,8 +39,7 @@ impl Server {
     ) -> Result<usize, String> {
         if !connection.liveness.is_in_use() {
             // The peer has reconnected. Its handshake alone did not show that, because it may have been a late one.
-            let is_old =
-                |other: &Connection| other.liveness.is_in_use() || other.id < connection.id;
+            let is_old = |other: &Connection| other.liveness.is_in_use() || other.id < connection.id;
             self.disconnect(from, "the member has opened another one", is_old);
         }
         let (mut at, mut has_ping, mut has_answer) = (0, false, false);
@@ -86,15 +85,9 @@ impl Server {
     }
 
     /// Closes those connections from another member that `is_meant` selects, without reporting that member as failed.
-    pub(super) fn disconnect(
-        &mut self,
-        member: Id,
-        reason: &str,
-        is_meant: impl Fn(&Connection) -> bool,
-    ) {
+    pub(super) fn disconnect(&mut self, member: Id, reason: &str, is_meant: impl Fn(&Connection) -> bool) {
         let old = self.shared.connections.iter();
-        let old = old
-            .filter(|it| matches!(it.remote, Remote::Member(id) if id == member) && is_meant(it));
+        let old = old.filter(|it| matches!(it.remote, Remote::Member(id) if id == member) && is_meant(it));
         let old: Vec<usize> = old.map(|it| Connections::index_of(it.id)).collect();
         for index in old {
             let Some(mut old) = self.shared.connections.take(index) else {
@@ -102,9 +95,7 @@ impl Server {
             };
             // For a member's connection, `close` would tell Raft that the member may have failed. Avoid that by making
             // the connection anonymous.
-            old.remote = Remote::Unknown {
-                is_over_limit: false,
-            };
+            old.remote = Remote::Unknown { is_over_limit: false };
             self.close(&old, reason);
         }
     }

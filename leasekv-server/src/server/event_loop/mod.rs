@@ -160,14 +160,7 @@ impl Server {
             asking::announce(&settings, &node).map_err(system)?;
         }
         let registry = poll.registry().try_clone().map_err(system)?;
-        let mut links = Links::new(
-            &settings,
-            &node.identity,
-            tls.clone(),
-            registry,
-            FIRST_LINK,
-            waker,
-        );
+        let mut links = Links::new(&settings, &node.identity, tls.clone(), registry, FIRST_LINK, waker);
         links.update_members(&node);
         let links = Arc::new(Mutex::new(links));
         let hang_timeout = keep_alive::hang_timeout(settings.max_request_time);
@@ -219,9 +212,7 @@ impl Server {
                 self.read(index);
             }
             let before = self.shared.node.known_leader();
-            self.shared
-                .node
-                .step_with(|node| self.keep_alive.prepare(node))?;
+            self.shared.node.step_with(|node| self.keep_alive.prepare(node))?;
             let removed = lock(&self.links).update_members(&self.shared.node);
             for removed in removed {
                 // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
@@ -262,9 +253,7 @@ impl Server {
             self.do_housekeeping();
             if self.shared.node.peers.is_removed() {
                 let id = self.shared.node.identity.id;
-                error!(
-                    "member {id} was removed from its cluster, so this process ends. To join again, {REJOIN}"
-                );
+                error!("member {id} was removed from its cluster, so this process ends. To join again, {REJOIN}");
                 return Ok(());
             }
             if self.drive_shutdown() {
@@ -296,10 +285,7 @@ impl Server {
                     self.shared.node.peers.deadline(now),
                     lock(&self.links).deadline(),
                 ];
-                let next = deadlines
-                    .into_iter()
-                    .flatten()
-                    .fold(self.next_tick, Time::min);
+                let next = deadlines.into_iter().flatten().fold(self.next_tick, Time::min);
                 next.since(now)
             }
         };
@@ -376,12 +362,7 @@ impl Server {
         }
         let late = self.shared.connections.iter().filter(|connection| {
             let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
-            let is_spare = matches!(
-                connection.remote,
-                Remote::Unknown {
-                    is_over_limit: true
-                }
-            );
+            let is_spare = matches!(connection.remote, Remote::Unknown { is_over_limit: true });
             connection.stuck_since.is_some_and(is_stuck)
                 || is_spare && now.since(connection.since) > SPARE_CONNECTION_TIMEOUT
         });

@@ -15,13 +15,7 @@ impl Server {
     /// `MOVED` is then disconnected instead, unless it is `READONLY`. See
     /// [`disconnect_leader_clients`](Self::disconnect_leader_clients) for the reason.
     pub(super) fn answer(&mut self, is_replaced: bool) {
-        let Shared {
-            node,
-            metrics,
-            connections,
-            settings,
-            ..
-        } = &mut self.shared;
+        let Shared { node, metrics, connections, settings, .. } = &mut self.shared;
         let now = node.now();
         for duration in node.directory.sync_latencies.drain(..) {
             metrics.note_sync(duration);
@@ -34,13 +28,10 @@ impl Server {
                 return;
             };
             let unread = connection.output.len();
-            let fits =
-                |reply: &[u8]| unread == 0 || unread + reply.len() <= settings.max_unread_bytes();
+            let fits = |reply: &[u8]| unread == 0 || unread + reply.len() <= settings.max_unread_bytes();
             let reply = match outgoing {
                 Outgoing::Reply(bytes) => Some(bytes),
-                Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => {
-                    Some(bytes.into())
-                }
+                Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => Some(bytes.into()),
                 Outgoing::Redirect(_) | Outgoing::Close => None,
             };
             match reply.filter(|bytes| fits(bytes)) {
@@ -98,26 +89,20 @@ impl Server {
     /// Releases the state of a closed connection. If the connection came from a peer, reports the loss to Raft. The
     /// caller must already have [taken](Connections::take) the connection out of the table.
     pub(super) fn close(&mut self, connection: &Connection, reason: &str) {
-        let Shared {
-            node, connections, ..
-        } = &mut self.shared;
+        let Shared { node, connections, .. } = &mut self.shared;
         match &connection.remote {
             Remote::Client(client) => {
                 debug!("client {}: {reason}", connection.from);
                 connections.clients -= 1;
-                client
-                    .subscriptions
-                    .unsubscribe_all(connection.id, &node.member);
-                node.member
-                    .note_client_disconnected(member::ConnectionId(connection.id));
+                client.subscriptions.unsubscribe_all(connection.id, &node.member);
+                node.member.note_client_disconnected(member::ConnectionId(connection.id));
                 let now = node.now();
                 transactions::unwatch(&client.watches, &mut node.member, now);
             }
             Remote::Member(id) => {
                 info!("the connection from member {id} is closed: {reason}");
                 let now = node.now();
-                let is_other =
-                    |it: &Connection| matches!(it.remote, Remote::Member(other) if other == *id);
+                let is_other = |it: &Connection| matches!(it.remote, Remote::Member(other) if other == *id);
                 if !connections.iter().any(is_other) {
                     node.peers.note_disconnected(*id);
                 }

@@ -57,13 +57,7 @@ impl Checkpoints {
         let shared = Arc::downgrade(&answers);
         let thread = std::thread::Builder::new().name("checkpoint".to_owned());
         match thread.spawn(move || answer(&keys, &asked, &shared)) {
-            Ok(thread) => self.0.push_back(Kept {
-                id,
-                index,
-                questions,
-                answers,
-                thread,
-            }),
+            Ok(thread) => self.0.push_back(Kept { id, index, questions, answers, thread }),
             Err(error) => warn!("a checkpoint cannot be kept: {error}"),
         }
     }
@@ -71,10 +65,7 @@ impl Checkpoints {
     /// Returns the index of the checkpoint `id`, and the answer if it is ready. If it is not, ask again. Returns `None`
     /// if there is no such checkpoint.
     pub(crate) fn ask(&self, id: u64, question: Question) -> Option<(Index, Option<String>)> {
-        let kept = self
-            .0
-            .iter()
-            .find(|it| it.id == id && !it.thread.is_finished())?;
+        let kept = self.0.iter().find(|it| it.id == id && !it.thread.is_finished())?;
         let answers = kept.answers.lock().unwrap_or_else(PoisonError::into_inner);
         let answer = answers.get(&question).cloned();
         // Even a question that is answered already keeps the thread alive.

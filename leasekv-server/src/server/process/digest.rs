@@ -31,12 +31,7 @@ struct Key {
 impl Key {
     fn new(database: usize, name: &[u8], tag: &[u8], expiry: &[u8]) -> Key {
         let id = SipHasher13::new_with_keys(database as u64, 0).hash(name);
-        let mut key = Key {
-            database,
-            name: name.to_vec(),
-            id,
-            hasher: SipHasher13::new_with_keys(id, 0),
-        };
+        let mut key = Key { database, name: name.to_vec(), id, hasher: SipHasher13::new_with_keys(id, 0) };
         key.add(&[tag, expiry]);
         key
     }
@@ -71,10 +66,7 @@ pub(crate) fn list(keys: &Frozen, buckets: &[usize], is_wanted: impl Fn() -> boo
     each_key(keys, is_wanted, |key| {
         if buckets.contains(&key.bucket()) && lines.len() < MAX_LISTED {
             let (digest, name) = (key.hasher.finish(), quoted(&key.name));
-            lines.push(format!(
-                "{digest:x} {:x} {name} in database {}\n",
-                key.id, key.database
-            ));
+            lines.push(format!("{digest:x} {:x} {name} in database {}\n", key.id, key.database));
         }
     });
     lines.concat()
@@ -97,13 +89,10 @@ fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&
                         && (expiry.is_empty() || number(expiry) > now_ms) =>
                 {
                     // A large collection has several records.
-                    if let Some(done) =
-                        open.take_if(|it| it.database != database || it.name != name)
-                    {
+                    if let Some(done) = open.take_if(|it| it.database != database || it.name != name) {
                         visit(&done);
                     }
-                    open.get_or_insert_with(|| Key::new(database, name, tag, expiry))
-                        .add(rows);
+                    open.get_or_insert_with(|| Key::new(database, name, tag, expiry)).add(rows);
                 }
                 _ => {}
             }
@@ -122,11 +111,7 @@ mod tests {
         for request in requests.split_terminator("; ") {
             let args: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
             let spec = look_up(split_prefix(&args).1).expect("a command");
-            keyspace.write(
-                spec,
-                &args,
-                &mut Reply::new(Protocol::Resp2, &mut Vec::new()),
-            );
+            keyspace.write(spec, &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
         }
         keyspace
     }
@@ -163,8 +148,7 @@ mod tests {
             &format!("rpush a {long}x"),
             &format!("rpush a {long}y"),
         ];
-        let digests: std::collections::BTreeSet<String> =
-            all.iter().map(|it| digest(&keyspace(it))).collect();
+        let digests: std::collections::BTreeSet<String> = all.iter().map(|it| digest(&keyspace(it))).collect();
         assert_eq!(digests.len(), all.len());
         assert!(digest(&keyspace(all[all.len() - 1])).starts_with("1 "));
     }

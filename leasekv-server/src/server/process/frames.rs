@@ -81,10 +81,9 @@ impl Frame {
             Body::Append(append) => !append.in_doubt,
             Body::Snapshot(part) => !part.in_doubt,
             Body::PreVote(_) | Body::Vote(_) | Body::TimeoutNow => false,
-            Body::AppendResponse(_)
-            | Body::SnapshotResponse(_)
-            | Body::PreVoteResponse(_)
-            | Body::VoteResponse(_) => true,
+            Body::AppendResponse(_) | Body::SnapshotResponse(_) | Body::PreVoteResponse(_) | Body::VoteResponse(_) => {
+                true
+            }
         }
     }
 }
@@ -119,11 +118,7 @@ pub fn read_hello(frame: &[u8]) -> Result<(Hello<'_>, Option<Handshake>), String
                 true => ("", rest),
                 false => take(rest)?,
             };
-            Some(Handshake {
-                address: read_address(address),
-                lineage: take_if_any(rest)?,
-                ..handshake
-            })
+            Some(Handshake { address: read_address(address), lineage: take_if_any(rest)?, ..handshake })
         }
     };
     Ok((hello, handshake))
@@ -213,10 +208,7 @@ pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String>
         true => {
             let (update, rest) = take(frame)?;
             let failover_term = take_if_any(rest)?;
-            Frame::StatusUpdate(StatusUpdate {
-                failover_term,
-                ..update
-            })
+            Frame::StatusUpdate(StatusUpdate { failover_term, ..update })
         }
         false => {
             let (mut message, rest): (Message<Batch>, _) = take(frame)?;
@@ -297,26 +289,12 @@ mod tests {
     use leasekv::consensus::message::Append;
     use leasekv::consensus::{Entry, Incarnation, Index, LogId, Payload, Term, Time};
 
-    const HELLO: Hello<'static> = Hello {
-        cluster: u128::MAX - 5,
-        from: Id(1),
-        to: Id(0xABC),
-        password: "secret",
-    };
+    const HELLO: Hello<'static> = Hello { cluster: u128::MAX - 5, from: Id(1), to: Id(0xABC), password: "secret" };
 
     fn message() -> Message<Batch> {
-        let batch = Batch {
-            at_ms: 1_700_000_000_000,
-            requests: (0..=255).collect(),
-        };
-        let entry = |payload| Entry {
-            term: Term(3),
-            payload,
-        };
-        let last = LogId {
-            term: Term(2),
-            index: Index(900),
-        };
+        let batch = Batch { at_ms: 1_700_000_000_000, requests: (0..=255).collect() };
+        let entry = |payload| Entry { term: Term(3), payload };
+        let last = LogId { term: Term(2), index: Index(900) };
         Message {
             term: Term(3),
             leader: Id(1),
@@ -355,11 +333,8 @@ mod tests {
 
     #[test]
     fn a_connection_is_read_as_it_was_written() {
-        let notice = StatusUpdate {
-            moment: introduction().history.stamp(),
-            state: Status::default(),
-            failover_term: Some(3),
-        };
+        let notice =
+            StatusUpdate { moment: introduction().history.stamp(), state: Status::default(), failover_term: Some(3) };
         let mut bytes = Vec::new();
         write_opening(&HELLO, &introduction(), &mut bytes);
         write_message(&message(), &mut bytes);
@@ -398,10 +373,7 @@ mod tests {
             introduction.history.set_count(1 << 40);
         }
         let password = "x".repeat(512);
-        let hello = Hello {
-            password: &password,
-            ..HELLO
-        };
+        let hello = Hello { password: &password, ..HELLO };
         let mut bytes = Vec::new();
         write_opening(&hello, &introduction, &mut bytes);
         let frame = next(&bytes, &mut { OPENING_BYTES }, MAX_HELLO_BYTES).expect("short enough");
@@ -411,10 +383,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_read_as_it_was_written() {
-        let answer = HandshakeResponse {
-            refusal: Some(Refusal::OldCopy),
-            lineage: introduction().lineage,
-        };
+        let answer = HandshakeResponse { refusal: Some(Refusal::OldCopy), lineage: introduction().lineage };
         let mut bytes = Vec::new();
         write_response(&answer, &mut bytes);
         let frame = next(&bytes, &mut 0, MAX_HELLO_BYTES).expect("short enough");
@@ -445,9 +414,7 @@ mod tests {
         }
         for seed in 0..=255_u8 {
             // These bytes may be valid by chance, but decoding them must not panic.
-            let garbage: Vec<u8> = (0..64)
-                .map(|at| seed.wrapping_mul(at).rotate_left(3))
-                .collect();
+            let garbage: Vec<u8> = (0..64).map(|at| seed.wrapping_mul(at).rotate_left(3)).collect();
             let _ = take::<Message<Batch>>(&garbage);
             let _ = read_hello(&garbage);
             let _ = read_response(&garbage);

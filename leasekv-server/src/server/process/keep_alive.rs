@@ -76,18 +76,11 @@ impl KeepAlive {
         let send = move |messages: Option<&[Envelope<Batch>]>| lock(&links).keep_alive(messages);
         let thread = thread::Builder::new().name("keep-alive".to_owned());
         let thread = thread.spawn(move || watch(&watched, send))?;
-        Ok(KeepAlive {
-            state,
-            thread: thread.thread().clone(),
-            hang_timeout,
-        })
+        Ok(KeepAlive { state, thread: thread.thread().clone(), hang_timeout })
     }
 
     pub fn begin_turn(&self) {
-        lock(&self.state).turn = Some(Turn {
-            began: Instant::now(),
-            timeout: self.hang_timeout,
-        });
+        lock(&self.state).turn = Some(Turn { began: Instant::now(), timeout: self.hang_timeout });
     }
 
     pub fn end_turn(&self) {
@@ -176,9 +169,7 @@ fn watch(state: &Weak<Mutex<State>>, send: impl Fn(Option<&[Envelope<Batch>]>) -
         drop(shared);
         if let Some(turn) = turn.filter(|_| duty == Duty::GiveUp && last_duty != duty) {
             let seconds = turn.began.elapsed().as_secs();
-            warn!(
-                "busy for {seconds} s without a break: the others will regard this member as failed"
-            );
+            warn!("busy for {seconds} s without a break: the others will regard this member as failed");
         }
         last_duty = duty;
         match has_peers {
@@ -197,8 +188,7 @@ mod tests {
         let began = Instant::now();
         let timeout = hang_timeout(Duration::from_secs(30));
         let at = |ms| began + Duration::from_millis(ms);
-        let duties =
-            [30, 100, 89_999, 90_000].map(|ms| duty(Some(Turn { began, timeout }), at(ms)));
+        let duties = [30, 100, 89_999, 90_000].map(|ms| duty(Some(Turn { began, timeout }), at(ms)));
         let rest = Duty::Wait(Duration::from_millis(70));
         assert_eq!(duties, [rest, Duty::Send, Duty::Send, Duty::GiveUp]);
         assert_eq!(duty(None, at(500)), Duty::Wait(LONG_TURN));

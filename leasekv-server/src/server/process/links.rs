@@ -203,24 +203,15 @@ impl Links {
         let gone = self.links.extract_if(.., |link| !node.peers.knows(link.to));
         let gone = gone.map(|link| link.to).collect();
         for to in node.peers.ids() {
-            let announced = node
-                .peers
-                .announced()
-                .find_map(|(id, address, _)| (id == to).then_some(address));
-            let all = [
-                announced,
-                node.address(to),
-                self.hints.get(&to).map(String::as_str),
-            ];
-            let addresses =
-                (0..all.len()).filter_map(|at| all[at].filter(|_| !all[..at].contains(&all[at])));
+            let announced = node.peers.announced().find_map(|(id, address, _)| (id == to).then_some(address));
+            let all = [announced, node.address(to), self.hints.get(&to).map(String::as_str)];
+            let addresses = (0..all.len()).filter_map(|at| all[at].filter(|_| !all[..at].contains(&all[at])));
             let Some(first) = addresses.clone().next() else {
                 continue;
             };
             let Some(link) = self.links.iter_mut().find(|link| link.to == to) else {
-                let token = (self.first_token..)
-                    .map(Token)
-                    .find(|token| self.links.iter().all(|link| link.token != *token));
+                let token =
+                    (self.first_token..).map(Token).find(|token| self.links.iter().all(|link| link.token != *token));
                 self.links.push(Link::new(
                     to,
                     addresses.map(str::to_owned).collect(),
@@ -372,9 +363,7 @@ impl Links {
             link.patient_until = now + PATIENT_TIMEOUT;
             match &mut link.state {
                 State::Broken(until) => *until = now.min(*until),
-                State::Opening(_, attempt)
-                    if !attempt.is_patient && now.since(attempt.since) >= STALE_AFTER =>
-                {
+                State::Opening(_, attempt) if !attempt.is_patient && now.since(attempt.since) >= STALE_AFTER => {
                     link.untried.clear();
                     link.state = State::Broken(now);
                 }
@@ -423,10 +412,7 @@ impl Links {
     pub fn stats(&self) -> (usize, usize) {
         let open = self.links.iter();
         let open = open.filter(|link| link.is_open());
-        (
-            open.count(),
-            self.links.iter().map(|link| link.output.len()).sum(),
-        )
+        (open.count(), self.links.iter().map(|link| link.output.len()).sum())
     }
 
     /// Looks up the address of a link, or opens the link if it is an IP address. Host names are looked up on a separate
@@ -477,20 +463,11 @@ impl Links {
         let both = Interest::READABLE | Interest::WRITABLE;
         let registered = self.registry.register(stream.socket(), link.token, both);
         registered?;
-        let hello = Hello {
-            cluster: self.cluster,
-            from: self.own,
-            to: link.to,
-            password: &self.password,
-        };
+        let hello = Hello { cluster: self.cluster, from: self.own, to: link.to, password: &self.password };
         link.output = Output::with_idle_capacity(KEPT_BYTES);
         frames::write_opening(&hello, &peers.handshake(), link.output.buffer_mut());
-        let attempt = Attempt {
-            since: now,
-            is_connected: false,
-            is_patient: now < link.patient_until,
-            response: Vec::new(),
-        };
+        let attempt =
+            Attempt { since: now, is_connected: false, is_patient: now < link.patient_until, response: Vec::new() };
         link.state = State::Opening(stream, attempt);
         Ok(())
     }
@@ -549,13 +526,7 @@ impl Link {
         self.state = State::Broken(now);
     }
 
-    fn finish_lookup(
-        &mut self,
-        name: String,
-        found: io::Result<Vec<SocketAddr>>,
-        now: Time,
-        peers: &mut Peers,
-    ) {
+    fn finish_lookup(&mut self, name: String, found: io::Result<Vec<SocketAddr>>, now: Time, peers: &mut Peers) {
         self.is_looking_up = false;
         let is_waiting = matches!(self.state, State::Resolving(_));
         let problem = match found {
@@ -625,9 +596,7 @@ impl Link {
             };
             let count = match stream.read(&mut buffer) {
                 Ok(0) => {
-                    return Err("the other member has closed the connection"
-                        .to_owned()
-                        .into());
+                    return Err("the other member has closed the connection".to_owned().into());
                 }
                 Ok(count) => count,
                 Err(error) => match error.kind() {
@@ -643,9 +612,7 @@ impl Link {
                     continue;
                 }
                 _ => {
-                    return Err("the other member has sent more than one answer"
-                        .to_owned()
-                        .into());
+                    return Err("the other member has sent more than one answer".to_owned().into());
                 }
             };
             answer.extend_from_slice(&buffer[..count]);
@@ -708,9 +675,7 @@ impl Link {
             Problem::Unreachable(_) if is_stable => (Contact::Connecting, now),
             Problem::Unreachable(_) => (Contact::Unreachable, began + self.backoff),
             Problem::Silent => (Contact::Unaccepted, began + self.backoff),
-            Problem::Refused(_) if peers.take_temporary_refusal(self.to) => {
-                (Contact::Unaccepted, now + self.backoff)
-            }
+            Problem::Refused(_) if peers.take_temporary_refusal(self.to) => (Contact::Unaccepted, now + self.backoff),
             Problem::Refused(_) => (Contact::Unaccepted, now + REFUSED_BACKOFF),
         };
         peers.note_link(self.to, contact);

@@ -36,12 +36,7 @@ pub struct Outgoing {
 
 impl Outgoing {
     pub fn new(takes_pings: bool, now: Time) -> Outgoing {
-        Outgoing {
-            takes_pings,
-            ping_at: now,
-            awaiting_since: None,
-            allowance: Duration::ZERO,
-        }
+        Outgoing { takes_pings, ping_at: now, awaiting_since: None, allowance: Duration::ZERO }
     }
 
     /// Whether a ping is due. If so, schedules the next one.
@@ -112,8 +107,7 @@ impl Incoming {
     /// Whether a connection that was accepted at `since` is dead. `sends_echoes` says whether this member can make an
     /// older release speak; if not, its silence means nothing.
     pub fn is_dead(&self, since: Time, now: Time, sends_echoes: bool) -> bool {
-        (sends_echoes || self.acknowledged_at.is_some())
-            && now.since(self.heard_at.unwrap_or(since)) >= SILENCE_TIMEOUT
+        (sends_echoes || self.acknowledged_at.is_some()) && now.since(self.heard_at.unwrap_or(since)) >= SILENCE_TIMEOUT
     }
 }
 

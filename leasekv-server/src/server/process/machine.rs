@@ -52,9 +52,7 @@ pub fn lower_thread_priority() {
 /// The memory of this process that is in RAM, in bytes. `None` if the system does not tell, as only Linux does.
 pub fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let size = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes << 10)
 }

@@ -98,21 +98,11 @@ impl Node {
                 wake();
             })?;
         let now = clock.now();
-        let options = Options {
-            max_reply_bytes: settings.max_unread_bytes(),
-            ..Options::default()
-        };
+        let options = Options { max_reply_bytes: settings.max_unread_bytes(), ..Options::default() };
         #[cfg(feature = "mistakes")]
         let options = super::mistakes::add_to(options)?;
-        let member = Member::start(
-            id,
-            identity.initial_members.clone(),
-            identity.seed,
-            options,
-            recovered,
-            rand::random(),
-            now,
-        );
+        let member =
+            Member::start(id, identity.initial_members.clone(), identity.seed, options, recovered, rand::random(), now);
         let mut member = member.map_err(|problem| format!("{}: {problem}", path.display()))?;
         member.set_limits(RequestLimits {
             time: settings.max_request_time,
@@ -131,10 +121,7 @@ impl Node {
             directory.submit(vec![jobs::set_metadata(INITIAL_MEMBERS, &ids)]);
         }
         let (members, log) = (member.consensus().members(), member.consensus().log());
-        let own_entry = log
-            .configuration()
-            .and_then(|it| it.seats.get(&id))
-            .filter(|_| !members.peers().is_empty());
+        let own_entry = log.configuration().and_then(|it| it.seats.get(&id)).filter(|_| !members.peers().is_empty());
         let address = settings.own_address(id, own_entry.map(|seat| &*seat.address));
         let peers = Peers::start(members, address, version, &metadata, now);
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
@@ -245,8 +232,7 @@ impl Node {
         if !self.member.consensus().members().peers().is_empty() {
             self.directory.space.check_files_exist()?;
         }
-        self.directory.is_low_on_space =
-            self.directory.space.is_low(self.member.keyspace().bytes());
+        self.directory.is_low_on_space = self.directory.space.is_low(self.member.keyspace().bytes());
         self.peers.set_state(Status {
             has_log: self.member.consensus().has_log(),
             lacks_room: self.directory.is_low_on_space,
@@ -259,8 +245,7 @@ impl Node {
         let wall = wall.unwrap_or_default().as_millis();
         let clock = self.clock;
         let clock = || clock.now();
-        self.member
-            .advance_timed(clock, u64::try_from(wall).unwrap_or(u64::MAX));
+        self.member.advance_timed(clock, u64::try_from(wall).unwrap_or(u64::MAX));
         if let Some(checkpoint) = self.member.take_checkpoint() {
             self.checkpoints.add(checkpoint);
         }
@@ -363,29 +348,19 @@ impl Node {
     pub fn store(&mut self) {
         let now = self.now();
         let consensus = self.member.consensus();
-        let written = (
-            consensus.term(),
-            consensus.voted_for(),
-            consensus.log().last(),
-        );
+        let written = (consensus.term(), consensus.voted_for(), consensus.log().last());
         if std::mem::replace(&mut self.written, written) != written {
             self.peers.note_write();
         }
         for (number, bytes) in self.peers.take_metadata_to_save(now) {
-            self.storing_peers = Some(
-                self.directory
-                    .submit(vec![jobs::set_metadata(number, &bytes)]),
-            );
+            self.storing_peers = Some(self.directory.submit(vec![jobs::set_metadata(number, &bytes)]));
         }
         self.directory.store(&mut self.member, now);
     }
 
     /// Whether there is a leader that can reach a majority, as far as this member can tell.
     pub fn has_working_leader(&self) -> bool {
-        matches!(
-            self.problem,
-            None | Some(Problem::Behind | Problem::Learner | Problem::Unlinked(_))
-        )
+        matches!(self.problem, None | Some(Problem::Behind | Problem::Learner | Problem::Unlinked(_)))
     }
 
     /// Whether client requests should fail immediately instead of waiting for a leader.
@@ -456,8 +431,7 @@ impl Node {
     fn serving_problem(&self) -> Option<Problem> {
         let (consensus, now) = (self.member.consensus(), self.now());
         let admission = self.peers.problem(now);
-        let is_new = (admission.is_some() || !consensus.has_log())
-            && !consensus.members().is_voter(self.identity.id);
+        let is_new = (admission.is_some() || !consensus.has_log()) && !consensus.members().is_voter(self.identity.id);
         if is_new && self.peers.refused().is_none() {
             return Some(Problem::Joining);
         }
@@ -465,9 +439,7 @@ impl Node {
             return Some(Problem::NotAdmitted(problem));
         }
         if consensus.leader().is_none() {
-            return Some(Problem::NoLeader(
-                self.peers.refused_peer_without_majority(),
-            ));
+            return Some(Problem::NoLeader(self.peers.refused_peer_without_majority()));
         }
         if !consensus.is_leader() {
             let is_current = self.member.is_fresh(now) || self.is_catching_up(now);
@@ -501,9 +473,7 @@ impl Node {
     /// Waits for pending disk writes before the process exits. Leaks the keyspace on purpose, because freeing it could
     /// take seconds.
     pub fn close(self) {
-        let Node {
-            member, directory, ..
-        } = self;
+        let Node { member, directory, .. } = self;
         drop(directory);
         std::mem::forget(member);
     }
@@ -511,10 +481,7 @@ impl Node {
 
 /// Checks `--peers`, `--join` and `--tls-ca` against the cluster membership stored in the data directory.
 fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
-    let (members, configuration) = (
-        member.consensus().members(),
-        member.consensus().log().configuration(),
-    );
+    let (members, configuration) = (member.consensus().members(), member.consensus().log().configuration());
     let is_alone = members.is_sole_voter() && members.peers().is_empty();
     let was_always_alone = is_alone && configuration.is_none_or(|it| it.removed.is_empty());
     let names_strangers = settings.peers.keys().any(|id| !members.contains(*id));
@@ -525,16 +492,9 @@ fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
         ));
     }
     if let Some(configuration) = configuration.filter(|_| names_strangers) {
-        info!(
-            "--peers names the members only at the first start; the directory has: {configuration}"
-        );
+        info!("--peers names the members only at the first start; the directory has: {configuration}");
     }
-    match settings
-        .tls
-        .as_ref()
-        .is_some_and(|files| files.authorities.is_none())
-        && !is_alone
-    {
+    match settings.tls.as_ref().is_some_and(|files| files.authorities.is_none()) && !is_alone {
         true => Err(NEEDS_AUTHORITIES.to_owned()),
         false => Ok(()),
     }

@@ -51,20 +51,13 @@ impl Signals {
         }
         let mut pipe = UnixStream::from_std(reader);
         registry.register(&mut pipe, token, Interest::READABLE)?;
-        Ok(Signals {
-            pipe,
-            shutdown,
-            reload,
-        })
+        Ok(Signals { pipe, shutdown, reload })
     }
 
     /// Returns the actions that signals have requested since the last call. Once a stop is requested, `shutdown` stays
     /// set.
     pub fn take(&mut self) -> Requested {
         while matches!(self.pipe.read(&mut [0; 64]), Ok(count) if count > 0) {}
-        Requested {
-            shutdown: self.shutdown.load(Ordering::SeqCst),
-            reload: self.reload.swap(false, Ordering::SeqCst),
-        }
+        Requested { shutdown: self.shutdown.load(Ordering::SeqCst), reload: self.reload.swap(false, Ordering::SeqCst) }
     }
 }

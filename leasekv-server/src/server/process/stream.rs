@@ -151,13 +151,7 @@ impl Output {
     /// Creates an empty buffer. Whenever everything has been sent, the capacity is reduced to `idle_capacity` if it is
     /// larger.
     pub fn with_idle_capacity(idle_capacity: usize) -> Output {
-        Output {
-            earlier: VecDeque::new(),
-            earlier_bytes: 0,
-            bytes: Vec::new(),
-            sent: 0,
-            idle_capacity,
-        }
+        Output { earlier: VecDeque::new(), earlier_bytes: 0, bytes: Vec::new(), sent: 0, idle_capacity }
     }
 
     /// The underlying vector, to which new output is appended. It may begin with bytes that are already sent.
@@ -172,8 +166,7 @@ impl Output {
             Cow::Owned(long) => {
                 self.earlier_bytes += self.bytes.len() + long.len();
                 let buffers = [std::mem::take(&mut self.bytes), long];
-                self.earlier
-                    .extend(buffers.into_iter().filter(|it| !it.is_empty()));
+                self.earlier.extend(buffers.into_iter().filter(|it| !it.is_empty()));
             }
         }
     }

@@ -7,9 +7,7 @@ use log::warn;
 use mio::net::TcpStream;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
-};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -135,15 +133,13 @@ impl Flaw {
 impl std::fmt::Display for Flaw {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Flaw::Purpose(purpose) => write!(
-                f,
-                "its extended key usage lacks {purpose}; members both open and accept connections"
-            ),
+            Flaw::Purpose(purpose) => {
+                write!(f, "its extended key usage lacks {purpose}; members both open and accept connections")
+            }
             Flaw::Expired => f.write_str("it has expired"),
-            Flaw::Name(host) => write!(
-                f,
-                "it is not valid for the name {host} in this member's address (see --advertise)"
-            ),
+            Flaw::Name(host) => {
+                write!(f, "it is not valid for the name {host} in this member's address (see --advertise)")
+            }
             Flaw::Other(text) => f.write_str(text),
         }
     }
@@ -253,27 +249,17 @@ impl Configs {
         let Some(path) = &files.authorities else {
             let accepting = accepting.with_no_client_auth();
             let accepting = accepting.with_single_cert(own, key).map_err(unusable)?;
-            return Ok(Configs {
-                accepting: Arc::new(accepting),
-                opening: None,
-                own: None,
-            });
+            return Ok(Configs { accepting: Arc::new(accepting), opening: None, own: None });
         };
         let authorities = Arc::new(authorities(path)?);
         // Redis clients need no certificate, so the TLS handshake must succeed without one. Other members do need one,
         // which is checked later, when they identify themselves.
-        let clients = WebPkiClientVerifier::builder_with_provider(
-            Arc::clone(&authorities),
-            Arc::clone(&provider),
-        );
+        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities), Arc::clone(&provider));
         let clients = clients.allow_unauthenticated().build();
         let clients = clients.map_err(|error| problem(path, error))?;
         let accepting = accepting.with_client_cert_verifier(Arc::clone(&clients));
-        let accepting = accepting
-            .with_single_cert(own.clone(), key.clone_key())
-            .map_err(unusable)?;
-        let servers =
-            WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build();
+        let accepting = accepting.with_single_cert(own.clone(), key.clone_key()).map_err(unusable)?;
+        let servers = WebPkiServerVerifier::builder_with_provider(authorities, Arc::clone(&provider)).build();
         let servers = servers.map_err(|error| problem(path, error))?;
         let opening = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&version::TLS13])
@@ -351,7 +337,8 @@ impl ServerCertVerifier for OwnOrSignedVerifier {
             _ if *shown == self.own => Ok(ServerCertVerified::assertion()),
             Some(signed) => signed.verify_server_cert(shown, between, name, ocsp_response, now),
             None => Err(rustls::Error::General(
-                "it has another certificate than --tls-cert has now (after SIGHUP, a server reads its files again)".to_owned(),
+                "it has another certificate than --tls-cert has now (after SIGHUP, a server reads its files again)"
+                    .to_owned(),
             )),
         }
     }
@@ -415,9 +402,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 fn authorities(path: &Path) -> Result<RootCertStore, String> {
     let mut store = RootCertStore::empty();
     for certificate in certificates(path)? {
-        store
-            .add(certificate)
-            .map_err(|error| problem(path, error))?;
+        store.add(certificate).map_err(|error| problem(path, error))?;
     }
     Ok(store)
 }

@@ -12,8 +12,7 @@ use crate::server::process::stream::Output;
 use leasekv::consensus::Time;
 
 /// The reply to a request that was refused because the clients' unread replies take too much memory.
-const NO_ROOM: Error =
-    Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
+const NO_ROOM: Error = Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
 /// The maximum number of `NO_ROOM` errors that are added to a connection's output buffer at once. Further errors follow
 /// when the buffer is empty again.
 const REFUSED_AT_ONCE: usize = 10_000;
@@ -202,8 +201,7 @@ impl Client {
     /// of the value that it stores. The bound helps to estimate the replies to later reads, which may return that
     /// value.
     pub fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
-        self.longest_write
-            .add(if request.is_write { request_bytes } else { 0 });
+        self.longest_write.add(if request.is_write { request_bytes } else { 0 });
         self.expected_bytes += request.reply_bytes;
         self.pending.push_back((request, 0));
     }
@@ -241,11 +239,7 @@ impl Client {
     }
 
     /// Like [`answer`](Self::answer), but may take over the reply's buffer.
-    pub fn answer_with(
-        &mut self,
-        reply: Cow<'_, [u8]>,
-        output: &mut Output,
-    ) -> Option<PendingRequest> {
+    pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
         let (request, following) = self.pending.pop_front()?;
         if self.pending.is_empty()
             && let Some(database) = self.next_database.take()
@@ -308,12 +302,7 @@ mod tests {
     use super::*;
 
     fn pending(is_write: bool) -> PendingRequest {
-        PendingRequest {
-            at: Time::ZERO,
-            is_write,
-            blocking_bytes: None,
-            reply_bytes: 0,
-        }
+        PendingRequest { at: Time::ZERO, is_write, blocking_bytes: None, reply_bytes: 0 }
     }
 
     #[test]
@@ -326,10 +315,7 @@ mod tests {
         client.reply(&mut output, |reply| reply.integer(4));
         client.add_pending(pending(false), 0);
         client.reply(&mut output, |reply| reply.integer(6));
-        assert_eq!(
-            (output.buffer_mut().as_slice(), client.waiting()),
-            (&b":1\r\n"[..], 2)
-        );
+        assert_eq!((output.buffer_mut().as_slice(), client.waiting()), (&b":1\r\n"[..], 2));
         assert_eq!(client.answer(b":2\r\n", &mut output), Some(pending(true)));
         assert_eq!(output.buffer_mut(), b":1\r\n:2\r\n:3\r\n:4\r\n");
         assert_eq!(client.answer(b":5\r\n", &mut output), Some(pending(false)));
@@ -371,20 +357,12 @@ mod tests {
         assert_eq!((client.held_bytes(), output.len()), (held, 0));
         client.answer(b":1\r\n", &mut output);
         client.write_refusals(&mut output);
-        assert_eq!(
-            output.buffer_mut(),
-            b":1\r\n",
-            "the others are not taken yet"
-        );
+        assert_eq!(output.buffer_mut(), b":1\r\n", "the others are not taken yet");
         let mut errors = 0;
         while !client.is_answered() {
             output = Output::with_idle_capacity(0);
             client.write_refusals(&mut output);
-            errors += output
-                .buffer_mut()
-                .iter()
-                .filter(|&&byte| byte == b'\n')
-                .count();
+            errors += output.buffer_mut().iter().filter(|&&byte| byte == b'\n').count();
         }
         assert_eq!(errors, 1_000_000);
     }

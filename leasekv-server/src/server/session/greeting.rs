@@ -22,20 +22,12 @@ pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 /// # Errors
 ///
 /// If the bytes begin like a member's handshake, but the rest is invalid.
-pub fn identify(
-    connection: &mut Connection,
-    bytes: &[u8],
-    shared: &mut Shared,
-    now: Time,
-) -> Result<usize, String> {
+pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> Result<usize, String> {
     let Some(first) = bytes.first() else {
         return Ok(0);
     };
     if *first != frames::MAGIC[0] {
-        if let Remote::Unknown {
-            is_over_limit: true,
-        } = connection.remote
-        {
+        if let Remote::Unknown { is_over_limit: true } = connection.remote {
             connection.output.buffer_mut().extend_from_slice(TOO_MANY);
             connection.is_closing = true;
             return Ok(bytes.len());
@@ -57,17 +49,12 @@ pub fn identify(
             let (hello, handshake) = frames::read_hello(frame)?;
             let checked = check(&hello, connection.stream.is_certified(), shared);
             let from = hello.from;
-            checked.and_then(
-                |()| match shared.node.peers.may_be_member(from, handshake.as_ref()) {
-                    true => Ok((from, handshake)),
-                    false => Err(format!("there is no other member {from}")),
-                },
-            )
+            checked.and_then(|()| match shared.node.peers.may_be_member(from, handshake.as_ref()) {
+                true => Ok((from, handshake)),
+                false => Err(format!("there is no other member {from}")),
+            })
         }
-        _ => Err(format!(
-            "it uses version {version} of the members' protocol, this one uses {}",
-            frames::VERSION
-        )),
+        _ => Err(format!("it uses version {version} of the members' protocol, this one uses {}", frames::VERSION)),
     };
     let refusal = match checked {
         Ok((from, handshake)) => {
@@ -119,15 +106,10 @@ fn check(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<(), S
     }
     if hello.cluster != cluster {
         let other = hello.cluster;
-        return Err(format!(
-            "it is of cluster {other:032x}, this one is of {cluster:032x}"
-        ));
+        return Err(format!("it is of cluster {other:032x}, this one is of {cluster:032x}"));
     }
     if hello.to != own {
-        return Err(format!(
-            "its connection is meant for member {}, this one is {own}",
-            hello.to
-        ));
+        return Err(format!("its connection is meant for member {}, this one is {own}", hello.to));
     }
     Ok(())
 }

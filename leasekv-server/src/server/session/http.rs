@@ -42,10 +42,9 @@ fn respond(bytes: &[u8], page: impl FnOnce(&str) -> Option<Response>, to: &mut V
     let words = line.map(|line| line.split(' ').collect::<Vec<_>>());
     let mut allow = "";
     let (status, body) = match words.as_deref() {
-        _ if !is_whole => (
-            "431 Request Header Fields Too Large",
-            format!("a request's head may have {MAX_HEAD_BYTES} bytes\n"),
-        ),
+        _ if !is_whole => {
+            ("431 Request Header Fields Too Large", format!("a request's head may have {MAX_HEAD_BYTES} bytes\n"))
+        }
         Some(["GET" | "HEAD", target, _version]) => {
             // The query of the URL is ignored.
             let path = target.split(['?', '#']).next().unwrap_or_default();
@@ -54,10 +53,7 @@ fn respond(bytes: &[u8], page: impl FnOnce(&str) -> Option<Response>, to: &mut V
         }
         Some([_, _, version]) if version.starts_with("HTTP/") => {
             allow = "allow: GET, HEAD\r\n";
-            (
-                "405 Method Not Allowed",
-                "GET and HEAD are allowed\n".to_owned(),
-            )
+            ("405 Method Not Allowed", "GET and HEAD are allowed\n".to_owned())
         }
         _ => ("400 Bad Request", "expected GET PATH HTTP/1.1\n".to_owned()),
     };
@@ -94,25 +90,14 @@ mod tests {
             ("GET /live?verbose=1 HTTP/1.1", "200 OK", "it lives\n"),
             ("HEAD /live HTTP/1.0", "200 OK", ""),
             ("HEAD / HTTP/1.1", "404 Not Found", ""),
-            (
-                "POST /live HTTP/1.1",
-                "405 Method Not Allowed",
-                "GET and HEAD are allowed\n",
-            ),
-            (
-                "EHLO there",
-                "400 Bad Request",
-                "expected GET PATH HTTP/1.1\n",
-            ),
+            ("POST /live HTTP/1.1", "405 Method Not Allowed", "GET and HEAD are allowed\n"),
+            ("EHLO there", "400 Bad Request", "expected GET PATH HTTP/1.1\n"),
         ];
         for (line, status, body) in cases {
             let request = format!("{line}\r\nhost: a\r\n\r\n");
             let response = answered(request.as_bytes()).expect(line);
             let (head, rest) = response.split_once("\r\n\r\n").expect("a head");
-            assert!(
-                head.starts_with(&format!("HTTP/1.1 {status}\r\n")),
-                "{line}: {head}"
-            );
+            assert!(head.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{line}: {head}");
             assert_eq!(rest, body, "{line}");
         }
         let head = answered(b"HEAD /live HTTP/1.1\r\n\r\n").expect("it is whole");

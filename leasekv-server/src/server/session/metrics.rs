@@ -44,11 +44,7 @@ pub fn follower_lags(node: &Node) -> Vec<Lag> {
     let lags = consensus.match_indices().map(|(member, matched)| {
         let entries = log.commit_index().0.saturating_sub(matched.0);
         let since = log.held_since(matched.next()).filter(|_| entries > 0);
-        Lag {
-            member,
-            entries,
-            time: since.map_or(Duration::ZERO, |since| now.since(since)),
-        }
+        Lag { member, entries, time: since.map_or(Duration::ZERO, |since| now.since(since)) }
     });
     lags.collect()
 }
@@ -80,13 +76,7 @@ impl Default for Metrics {
     fn default() -> Metrics {
         // The buckets range from 50 µs to 13 s.
         let histogram = || Histogram::new(exponential_buckets(50e-6, 2.0, 19));
-        Metrics {
-            commands: 0,
-            at_reset: Cell::default(),
-            writes: histogram(),
-            reads: histogram(),
-            syncs: histogram(),
-        }
+        Metrics { commands: 0, at_reset: Cell::default(), writes: histogram(), reads: histogram(), syncs: histogram() }
     }
 }
 
@@ -102,10 +92,7 @@ impl Metrics {
 
     /// Lets the [`statistics`](Self::statistics) begin at zero again.
     pub fn reset_statistics(&self, connections: &Connections) {
-        self.at_reset.set(Statistics {
-            connections: connections.total,
-            commands: self.commands,
-        });
+        self.at_reset.set(Statistics { connections: connections.total, commands: self.commands });
     }
 
     /// Records the time from a request to its reply.
@@ -136,25 +123,12 @@ impl Metrics {
         }
         let help = "At the leader: the committed entries that a member has not confirmed";
         registry.register("follower_lag_entries", help, entries);
-        let help =
-            "At the leader: the age of the oldest committed entry that a member has not confirmed";
+        let help = "At the leader: the age of the oldest committed entry that a member has not confirmed";
         registry.register("follower_lag_seconds", help, seconds);
         let histograms = [
-            (
-                "write_seconds",
-                "Time from a write's arrival to its reply",
-                &self.writes,
-            ),
-            (
-                "read_seconds",
-                "Time from a read's arrival to its reply",
-                &self.reads,
-            ),
-            (
-                "sync_seconds",
-                "Time until something was durable on the disk",
-                &self.syncs,
-            ),
+            ("write_seconds", "Time from a write's arrival to its reply", &self.writes),
+            ("read_seconds", "Time from a read's arrival to its reply", &self.reads),
+            ("sync_seconds", "Time until something was durable on the disk", &self.syncs),
         ];
         for (name, help, histogram) in histograms {
             registry.register(name, help, histogram.clone());
@@ -168,16 +142,8 @@ impl Metrics {
     /// OpenMetrics, which omits the suffix `_total` in the `# TYPE` line.
     fn counters(&self, connections: &Connections) -> String {
         let counters = [
-            (
-                "connections_accepted",
-                "Connections since the start",
-                connections.total,
-            ),
-            (
-                "commands_served",
-                "Clients' requests since the start",
-                self.commands,
-            ),
+            ("connections_accepted", "Connections since the start", connections.total),
+            ("commands_served", "Clients' requests since the start", self.commands),
         ];
         let lines = counters.map(|(name, help, value)| {
             let name = format!("leasekv_{name}_total");

@@ -75,8 +75,7 @@ fn admit(
             _ => Admission::Wait,
         };
     }
-    let waits_for_little =
-        client.waiting() < MAX_WAITING && client.expected_bytes() < MAX_EXPECTED_BYTES;
+    let waits_for_little = client.waiting() < MAX_WAITING && client.expected_bytes() < MAX_EXPECTED_BYTES;
     match waits_for_little && shared.node.member.has_room() {
         true => Admission::Run,
         false => Admission::Wait,
@@ -87,9 +86,9 @@ fn admit(
 pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
     let (own_bytes, stuck_since) = (connection.measured_usage.replies, connection.stuck_since);
     let others_bytes = shared.connections.buffer_usage.replies - own_bytes;
-    connection.client().is_some_and(|client| {
-        admit(client, own_bytes, others_bytes, stuck_since, shared, now) == Admission::Wait
-    })
+    connection
+        .client()
+        .is_some_and(|client| admit(client, own_bytes, others_bytes, stuck_since, shared, now) == Admission::Wait)
 }
 
 /// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
@@ -103,13 +102,7 @@ pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
 /// If the connection is not a client's.
 pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> usize {
     let others_bytes = shared.connections.buffer_usage.replies - connection.measured_usage.replies;
-    let Connection {
-        remote: Remote::Client(client),
-        output,
-        stuck_since,
-        ..
-    } = connection
-    else {
+    let Connection { remote: Remote::Client(client), output, stuck_since, .. } = connection else {
         panic!("only clients make requests");
     };
     // Move the parser out of `client`, so that `client` can be modified while parsed arguments borrow the parser.
@@ -168,11 +161,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     // still gets a reply.
     let since = client.redirected_since;
     let is_amid_pipeline = at < bytes.len() || bytes.len() >= LONG_READ_BYTES;
-    let patience = if is_amid_pipeline {
-        10 * REDIRECTED_FOR
-    } else {
-        REDIRECTED_FOR
-    };
+    let patience = if is_amid_pipeline { 10 * REDIRECTED_FOR } else { REDIRECTED_FOR };
     is_closing |= since.is_some_and(|since| now.since(since) >= patience);
     connection.is_closing |= is_closing;
     at
@@ -180,18 +169,14 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
 
 /// Estimates the length of the reply to a request; `None` if it is short.
 fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<usize> {
-    let spec = redis::look_up(args)
-        .ok()
-        .filter(|_| client.is_authenticated)?;
+    let spec = redis::look_up(args).ok().filter(|_| client.is_authenticated)?;
     let keyspace = shared.node.member.keyspace();
     let bytes = match &client.transaction {
         Some(transaction) if spec.command == Command::Exec => {
             let (spec, args) = transaction.request(&[]).ok()?;
             keyspace.reply_bytes(spec, &args)
         }
-        None if spec.kind == Kind::Read
-            || spec.kind == Kind::Write && spec.returns_values(args) =>
-        {
+        None if spec.kind == Kind::Read || spec.kind == Kind::Write && spec.returns_values(args) => {
             keyspace.reply_bytes(spec, &with_prefix(client.database, args))
         }
         _ => 0,
@@ -200,21 +185,14 @@ fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<
 }
 
 /// Processes a request. Returns whether the connection ends after it.
-fn request(
-    mut caller: commands::Caller<'_>,
-    args: &[&[u8]],
-    shared: &mut Shared,
-    now: Time,
-) -> bool {
+fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
     if let Some(text) = scripts::cached_source(args, &caller, shared) {
         return request(caller, &scripts::with_source(args, &text), shared, now);
     }
     shared.metrics.commands += 1;
     let (client, output) = (&mut *caller.client, &mut *caller.output);
     let spec = match redis::look_up(args) {
-        Ok(spec) if client.transaction.is_none() || transactions::is_never_queued(spec.command) => {
-            spec
-        }
+        Ok(spec) if client.transaction.is_none() || transactions::is_never_queued(spec.command) => spec,
         Ok(spec) => {
             client.last_command = (spec.name, now);
             let queued = transactions::queue(client, spec, args, shared, now);
@@ -232,10 +210,7 @@ fn request(
         }
     };
     client.last_command = (spec.name, now);
-    let needs_no_password = matches!(
-        spec.command,
-        Command::Auth | Command::Hello | Command::Quit | Command::Reset
-    );
+    let needs_no_password = matches!(spec.command, Command::Auth | Command::Hello | Command::Quit | Command::Reset);
     if !client.is_authenticated && !needs_no_password {
         client.reply(output, |reply| reply.error(&Error::NO_AUTH));
         return false;
@@ -247,9 +222,7 @@ fn request(
     let submitted = match (spec.kind, spec.command) {
         (_, Command::Exec) => exec(&mut caller, shared, now),
         (_, Command::Watch) => watch(&mut caller, spec, args, shared, now),
-        _ if scripts::is_for_member(spec, &caller, shared) => {
-            submit(&mut caller, &SCRIPT_READ, args, shared, now)
-        }
+        _ if scripts::is_for_member(spec, &caller, shared) => submit(&mut caller, &SCRIPT_READ, args, shared, now),
         (Kind::Connection, _) => return commands::run(caller, spec, args, shared, now),
         _ => submit(&mut caller, spec, args, shared, now),
     };
@@ -308,13 +281,7 @@ fn watch(
 }
 
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
-pub fn refusal(
-    client: &mut Client,
-    spec: &Spec,
-    args: &[&[u8]],
-    shared: &Shared,
-    now: Time,
-) -> Option<Error> {
+pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let needs_leader = spec.kind == Kind::Write || !client.is_readonly;
     client.needs_leader |= needs_leader;
     client.redirected_since = match needs_leader && shared.node.member.is_following() {
@@ -372,12 +339,8 @@ fn submit(
         false => 0,
     };
     let request_bytes = args.iter().map(|arg| arg.len()).sum();
-    let pending = PendingRequest {
-        blocking_bytes: spec.may_block().then_some(request_bytes),
-        at: now,
-        is_write,
-        reply_bytes,
-    };
+    let pending =
+        PendingRequest { blocking_bytes: spec.may_block().then_some(request_bytes), at: now, is_write, reply_bytes };
     client.add_pending(pending, value_bytes.max(request_bytes));
     let request = member::Request {
         connection: member::ConnectionId(caller.connection_id),

@@ -97,12 +97,7 @@ impl Directory {
         let mut marker = Marker::for_server(path);
         let options = Replay::options(identity, &BTreeSet::new(), &mut marker);
         let (writer, contents) = opening::open_with(path, segments, options, wake)?;
-        let Contents {
-            recovered,
-            metadata,
-            bytes,
-            ..
-        } = contents;
+        let Contents { recovered, metadata, bytes, .. } = contents;
         let recovered = recovered.map(Replay::finish);
         let last = recovered.as_ref().map(|it| it.consensus.last_index());
         marker.stop_after(last.unwrap_or_default());
@@ -169,12 +164,7 @@ impl Directory {
             self.logged_bytes += bytes;
             self.space.note_queued(bytes);
             let ticket = self.submit(jobs);
-            self.in_flight.push_back(Submitted {
-                ticket,
-                number: write.number,
-                at: now,
-                bytes,
-            });
+            self.in_flight.push_back(Submitted { ticket, number: write.number, at: now, bytes });
         }
         let excess = match self.is_low_on_space {
             true => SHORT_EXCESS_BYTES.max(keys / 8),

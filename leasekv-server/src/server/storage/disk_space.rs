@@ -46,15 +46,9 @@ impl Reserve {
     /// Chooses the reserve for a directory, which need not exist yet. `wanted` is the value of `--disk-reserve`.
     pub fn of(directory: &Path, wanted: Option<u64>) -> Reserve {
         let mut paths = directory.ancestors().chain([Path::new(".")]);
-        let (_, disk) = paths
-            .find_map(free_and_total_bytes)
-            .unwrap_or((0, u64::MAX));
+        let (_, disk) = paths.find_map(free_and_total_bytes).unwrap_or((0, u64::MAX));
         let wanted = wanted.unwrap_or(RESERVE_BYTES.min(disk / RESERVE_PER_DISK));
-        Reserve(
-            wanted
-                .max(MIN_RESERVE_BYTES.min(disk / MIN_RESERVE_PER_DISK))
-                .max(4 << 10),
-        )
+        Reserve(wanted.max(MIN_RESERVE_BYTES.min(disk / MIN_RESERVE_PER_DISK)).max(4 << 10))
     }
 
     /// The part of the reserve that the server relies on. A larger reserve only stops growth sooner.
@@ -183,9 +177,7 @@ impl DiskSpace {
         if (free < needed) != self.is_low {
             self.is_low = free < needed;
             match self.is_low {
-                true => warn!(
-                    "the disk is short of room: {free} bytes are free, and {needed} should be"
-                ),
+                true => warn!("the disk is short of room: {free} bytes are free, and {needed} should be"),
                 false => info!("the disk has room again: {free} bytes are free"),
             }
         }
@@ -206,11 +198,7 @@ impl DiskSpace {
         DiskRoom {
             for_growth: to_usize(headroom.saturating_sub(margin / 4 * 3)),
             for_others: to_usize(headroom.saturating_sub(margin / 4)),
-            small_bytes: if free > margin / 8 {
-                SMALL_REQUEST_BYTES
-            } else {
-                0
-            },
+            small_bytes: if free > margin / 8 { SMALL_REQUEST_BYTES } else { 0 },
             free_bytes: to_usize(free),
         }
     }
@@ -248,9 +236,8 @@ impl Measurement {
             .partition(|(name, _)| name.starts_with("snapshot-"));
         // Files grow and go while they are listed. Their space must not count both as free and as theirs.
         let free = free_and_total_bytes(directory).map_or(free, |(after, _)| after.min(free));
-        let (unfinished, mut whole): (Vec<_>, Vec<_>) = snapshots
-            .into_iter()
-            .partition(|(name, _)| name.ends_with(".tmp"));
+        let (unfinished, mut whole): (Vec<_>, Vec<_>) =
+            snapshots.into_iter().partition(|(name, _)| name.ends_with(".tmp"));
         // Count old snapshots as free space, because they will soon be removed. Count an unfinished snapshot as free
         // space too, or it would be counted twice: the server always demands room for a complete new snapshot.
         whole.sort_unstable();

@@ -45,9 +45,7 @@ impl Identity {
         let id = settings.id.or(stored.map(|it| it.replica)).unwrap_or(Id(1));
         let mut initial_members = settings.peers.clone();
         initial_members.insert(id, settings.own_address(id, None));
-        let derived =
-            opening::directory_owner(id, member::initial_members(id, &initial_members).peers())
-                .cluster;
+        let derived = opening::directory_owner(id, member::initial_members(id, &initial_members).peers()).cluster;
         // Use the stored cluster ID and key-hashing seed if both exist. A new directory has neither, and older releases
         // stored no seed. In those cases, derive both from the members' IDs.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));
@@ -55,12 +53,7 @@ impl Identity {
         if seed != derived as u64 {
             initial_members.clear();
         }
-        Ok(Identity {
-            id,
-            cluster: settings.cluster.unwrap_or(cluster),
-            seed,
-            initial_members,
-        })
+        Ok(Identity { id, cluster: settings.cluster.unwrap_or(cluster), seed, initial_members })
     }
 
     /// Checks `--peers` while the log does not name the members yet. With `--cluster`, the header cannot reveal that
@@ -92,9 +85,7 @@ impl Identity {
         known.extend(consensus.known_peers().chain([self.id]));
         let is_unused = !consensus.has_log() && consensus.voted_for().is_none();
         if is_unused && given.len() > 1 || stored.is_none() && known.is_subset(&given) {
-            return Ok(Some(
-                postcard::to_stdvec(&given).expect("memory takes anything"),
-            ));
+            return Ok(Some(postcard::to_stdvec(&given).expect("memory takes anything")));
         }
         let known: Vec<String> = known.iter().map(Id::to_string).collect();
         Err(format!(
@@ -114,11 +105,7 @@ impl Identity {
     /// members and an empty keyspace.
     pub fn starting(&self) -> RecoveryOptions<Keyspace> {
         RecoveryOptions {
-            owner: DirectoryOwner {
-                cluster: self.cluster,
-                replica: self.id,
-                seed: Some(self.seed),
-            },
+            owner: DirectoryOwner { cluster: self.cluster, replica: self.id, seed: Some(self.seed) },
             members: member::initial_members(self.id, &self.initial_members),
             store: Keyspace::new(self.seed),
             log_bytes: LOG_BYTES,

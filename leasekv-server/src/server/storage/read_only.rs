@@ -23,9 +23,7 @@ impl Files for ReadOnly<'_> {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let names = fs::read_dir(self.0)?;
-        names
-            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-            .collect()
+        names.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
     }
 
     fn read_part(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {

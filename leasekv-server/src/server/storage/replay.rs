@@ -43,20 +43,12 @@ impl<'m> Replay<'m> {
             owner: plain.owner,
             members: plain.members,
             log_bytes: plain.log_bytes,
-            store: Replay {
-                keyspace: plain.store,
-                skipped: skipped.clone(),
-                marker: Some(marker),
-            },
+            store: Replay { keyspace: plain.store, skipped: skipped.clone(), marker: Some(marker) },
         }
     }
 
     pub(crate) fn finish(recovered: opening::Recovered<Batch, Replay<'_>>) -> Recovered {
-        Recovered {
-            consensus: recovered.consensus,
-            store: recovered.store.keyspace,
-            attachment: recovered.attachment,
-        }
+        Recovered { consensus: recovered.consensus, store: recovered.store.keyspace, attachment: recovered.attachment }
     }
 }
 
@@ -66,11 +58,7 @@ impl Restorable for Replay<'_> {
     }
 
     fn empty(&self) -> Self {
-        Replay {
-            keyspace: Restorable::empty(&self.keyspace),
-            skipped: self.skipped.clone(),
-            marker: None,
-        }
+        Replay { keyspace: Restorable::empty(&self.keyspace), skipped: self.skipped.clone(), marker: None }
     }
 
     fn load_part(&mut self, items: &[u8]) -> Result<(), String> {
@@ -95,9 +83,7 @@ impl Recoverable<Batch> for Replay<'_> {
         if self.skipped.contains(&index) {
             return self.apply(&skipping::without_requests(batch));
         }
-        self.marker
-            .iter_mut()
-            .for_each(|it| it.before(index, batch));
+        self.marker.iter_mut().for_each(|it| it.before(index, batch));
         self.apply(batch);
         self.marker.iter_mut().for_each(|it| it.after(index));
     }

@@ -43,11 +43,9 @@ impl ErrorReply<'_> {
             return ErrorReply::TryAgain(reason);
         }
         match error.split_once(' ').unwrap_or((error, "")) {
-            ("MOVED", rest) => rest
-                .split_once(' ')
-                .map_or(ErrorReply::Other, |(_slot, leader)| {
-                    ErrorReply::Moved(leader)
-                }),
+            ("MOVED", rest) => {
+                rest.split_once(' ').map_or(ErrorReply::Other, |(_slot, leader)| ErrorReply::Moved(leader))
+            }
             ("NOAUTH" | "WRONGPASS", _) => ErrorReply::NeedsPassword,
             ("ERR", reason) if reason.starts_with("AUTH") => ErrorReply::NeedsNoPassword,
             ("ERR", reason) if reason.starts_with("unknown command") => ErrorReply::UnknownCommand,
@@ -144,36 +142,25 @@ impl Server {
         socket.set_write_timeout(Some(timeout))?;
         socket.set_nodelay(true)?;
         let wire: Box<dyn Wire> = match &settings.tls {
-            Some(files) => Box::new(
-                tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?,
-            ),
+            Some(files) => Box::new(tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?),
             None => Box::new(socket),
         };
-        let mut server = Server {
-            address,
-            wire: BufReader::new(wire),
-        };
+        let mut server = Server { address, wire: BufReader::new(wire) };
         let reply = match &settings.password {
             Some(password) => server.request(&["AUTH", password.text()]),
             None => server.request(&["PING"]),
         };
         match reply {
             // Ignore this error: the password may just happen to be set in our environment.
-            Err(RequestError::Reply(problem))
-                if ErrorReply::parse(&problem) == ErrorReply::NeedsNoPassword =>
-            {
+            Err(RequestError::Reply(problem)) if ErrorReply::parse(&problem) == ErrorReply::NeedsNoPassword => {
                 Ok(server)
             }
-            Err(RequestError::Reply(problem)) => {
-                Err(RequestError::Reply(match &settings.password_error {
-                    Some(reason) => format!("{problem} {reason}"),
-                    None => problem,
-                }))
-            }
+            Err(RequestError::Reply(problem)) => Err(RequestError::Reply(match &settings.password_error {
+                Some(reason) => format!("{problem} {reason}"),
+                None => problem,
+            })),
             Err(RequestError::Connection(problem)) if settings.tls.is_none() => {
-                Err(RequestError::Connection(format!(
-                    "{problem}. If it uses TLS, --tls-ca FILE is needed"
-                )))
+                Err(RequestError::Connection(format!("{problem}. If it uses TLS, --tls-ca FILE is needed")))
             }
             reply => reply.map(|_| server),
         }
@@ -189,11 +176,7 @@ impl Server {
     }
 
     /// Like [`request`](Self::request), for a bulk string of up to `max_bytes`.
-    pub(super) fn request_up_to(
-        &mut self,
-        words: &[&str],
-        max_bytes: u64,
-    ) -> Result<String, RequestError> {
+    pub(super) fn request_up_to(&mut self, words: &[&str], max_bytes: u64) -> Result<String, RequestError> {
         self.send(words)?;
         let line = self.read_line()?;
         match line.strip_prefix('-') {
@@ -222,25 +205,15 @@ impl Server {
         (&mut self.wire).take(MAX_BYTES).read_line(&mut line)?;
         match line.strip_suffix("\r\n") {
             Some(line) => Ok(printable(line)),
-            None => Err(io::Error::new(
-                ErrorKind::UnexpectedEof,
-                "the server has closed the connection",
-            )),
+            None => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server has closed the connection")),
         }
     }
 
     /// Reads a bulk string into `to`, and returns its length. `line` is its header, such as `$5`. Fails if the string
     /// is longer than `max_bytes`.
-    pub(super) fn copy_bulk(
-        &mut self,
-        line: &str,
-        max_bytes: u64,
-        to: &mut impl Write,
-    ) -> io::Result<u64> {
+    pub(super) fn copy_bulk(&mut self, line: &str, max_bytes: u64, to: &mut impl Write) -> io::Result<u64> {
         let bytes = line.strip_prefix('$').and_then(|line| line.parse().ok());
-        let bytes = bytes
-            .filter(|bytes| *bytes <= max_bytes)
-            .ok_or_else(|| io::Error::other(line))?;
+        let bytes = bytes.filter(|bytes| *bytes <= max_bytes).ok_or_else(|| io::Error::other(line))?;
         let copied = io::copy(&mut (&mut self.wire).take(bytes), to)?;
         // The string is followed by CRLF.
         match copied == bytes && self.read_line()?.is_empty() {

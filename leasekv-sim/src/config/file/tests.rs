@@ -71,87 +71,32 @@ fn events_come_in_time_order_and_may_share_a_time() {
         {"type": "part_end", "time": 4.5}, {"type": "part_hard", "time": 0},
         {"type": "kill_leader", "time": 4.5}, {"type": "kill_non_leader", "time": 7}
     ]}));
-    let kinds: Vec<_> = config
-        .events
-        .iter()
-        .map(|event| event.name.as_str())
-        .collect();
-    assert_eq!(
-        kinds,
-        ["part_hard", "part_end", "kill_leader", "kill_non_leader"]
-    );
+    let kinds: Vec<_> = config.events.iter().map(|event| event.name.as_str()).collect();
+    assert_eq!(kinds, ["part_hard", "part_end", "kill_leader", "kill_non_leader"]);
     assert_eq!(config.events[1].time, Duration::from_millis(4500));
 }
 
 #[test]
 fn every_wrong_value_is_named_with_its_file_its_key_and_what_is_allowed() {
     for (changes, said) in [
-        (
-            json!({"lifetime": 4.9}),
-            "f.json: lifetime = 4.9: a number from 5 to 86400 seconds",
-        ),
-        (
-            json!({"lifetime": "30"}),
-            "f.json: lifetime = \"30\": a number from 5",
-        ),
-        (
-            json!({"replicas": 2}),
-            "f.json: replicas = 2: a whole number from 3 to 21",
-        ),
-        (
-            json!({"replicas": 22}),
-            "f.json: replicas = 22: a whole number from 3 to 21",
-        ),
-        (
-            json!({"replicas": 5.5}),
-            "f.json: replicas = 5.5: a whole number",
-        ),
-        (
-            json!({"requests": -1}),
-            "f.json: requests = -1: a whole number from 0 to 1000000",
-        ),
-        (
-            json!({"requests": 1_000_001}),
-            "f.json: requests = 1000001: a whole number",
-        ),
-        (
-            json!({"mix": 1.1}),
-            "f.json: mix = 1.1: a number from 0 to 1",
-        ),
-        (
-            json!({"drops": -0.1}),
-            "f.json: drops = -0.1: a number from 0 to 1",
-        ),
-        (
-            json!({"drops": null}),
-            "f.json: drops = null: a number from 0 to 1",
-        ),
-        (
-            json!({"start_wait": -1}),
-            "f.json: start_wait = -1: a number from 0",
-        ),
-        (
-            json!({"end_wait": 1e9}),
-            "f.json: end_wait = 1000000000.0: a number from 0",
-        ),
-        (
-            json!({"max_packets": 0}),
-            "f.json: max_packets = 0: a whole number from 1",
-        ),
+        (json!({"lifetime": 4.9}), "f.json: lifetime = 4.9: a number from 5 to 86400 seconds"),
+        (json!({"lifetime": "30"}), "f.json: lifetime = \"30\": a number from 5"),
+        (json!({"replicas": 2}), "f.json: replicas = 2: a whole number from 3 to 21"),
+        (json!({"replicas": 22}), "f.json: replicas = 22: a whole number from 3 to 21"),
+        (json!({"replicas": 5.5}), "f.json: replicas = 5.5: a whole number"),
+        (json!({"requests": -1}), "f.json: requests = -1: a whole number from 0 to 1000000"),
+        (json!({"requests": 1_000_001}), "f.json: requests = 1000001: a whole number"),
+        (json!({"mix": 1.1}), "f.json: mix = 1.1: a number from 0 to 1"),
+        (json!({"drops": -0.1}), "f.json: drops = -0.1: a number from 0 to 1"),
+        (json!({"drops": null}), "f.json: drops = null: a number from 0 to 1"),
+        (json!({"start_wait": -1}), "f.json: start_wait = -1: a number from 0"),
+        (json!({"end_wait": 1e9}), "f.json: end_wait = 1000000000.0: a number from 0"),
+        (json!({"max_packets": 0}), "f.json: max_packets = 0: a whole number from 1"),
         (json!({"seed": 1.5}), "f.json: seed = 1.5: a whole number"),
-        (
-            json!({"wait": 3}),
-            "f.json: wait = 3: this key is called start_wait",
-        ),
-        (
-            json!({"colour": 3}),
-            "f.json: colour = 3: unknown key; known are lifetime, ",
-        ),
+        (json!({"wait": 3}), "f.json: wait = 3: this key is called start_wait"),
+        (json!({"colour": 3}), "f.json: colour = 3: unknown key; known are lifetime, "),
         (json!({"tests": 3}), "f.json: tests = 3: an object"),
-        (
-            json!({"tests": {"x": 3}}),
-            "f.json: tests.x = 3: unknown key; known are benchmarks",
-        ),
+        (json!({"tests": {"x": 3}}), "f.json: tests.x = 3: unknown key; known are benchmarks"),
         (
             json!({"tests": {"maximum_put_fail_fraction": 2}}),
             "f.json: tests.maximum_put_fail_fraction = 2: a number from 0 to 1",
@@ -172,23 +117,14 @@ fn every_wrong_value_is_named_with_its_file_its_key_and_what_is_allowed() {
             json!({"tests": {"benchmarks": {"failures": [-1, 2, 4]}}}),
             "f.json: tests.benchmarks.failures = [-1,2,4]: three numbers from 0",
         ),
-        (
-            json!({"events": {}}),
-            "f.json: events = {}: a list of at most 1000 events",
-        ),
+        (json!({"events": {}}), "f.json: events = {}: a list of at most 1000 events"),
         (json!({"events": [7]}), "f.json: events[0] = 7: an event"),
         (
             json!({"events": [{"type": "rain", "time": 1}]}),
             "f.json: events[0].type = \"rain\": one of kill_leader, kill_non_leader, part_easy",
         ),
-        (
-            json!({"events": [{"time": 1}]}),
-            "f.json: events[0].type is missing: one of",
-        ),
-        (
-            json!({"events": [{"type": "part_end"}]}),
-            "f.json: events[0].time is missing: a num",
-        ),
+        (json!({"events": [{"time": 1}]}), "f.json: events[0].type is missing: one of"),
+        (json!({"events": [{"type": "part_end"}]}), "f.json: events[0].time is missing: a num"),
         (
             json!({"events": [{"type": "part_end", "time": -0.1}]}),
             "f.json: events[0].time = -0.1: a number from 0 to 1000000000 seconds",
@@ -212,31 +148,21 @@ fn every_required_key_is_missed() {
         let mut value = example();
         value.as_object_mut().unwrap().remove(key);
         let error = parse(&value).unwrap_err().to_string();
-        assert!(
-            error.starts_with(&format!("f.json: {key} is missing: ")),
-            "{error}"
-        );
+        assert!(error.starts_with(&format!("f.json: {key} is missing: ")), "{error}");
     }
     for metric in Metric::ALL {
         let mut value = example();
         let benchmarks = value["tests"]["benchmarks"].as_object_mut().unwrap();
         benchmarks.remove(metric.name());
         let error = parse(&value).unwrap_err().to_string();
-        let said = format!(
-            "f.json: tests.benchmarks.{} is missing: three",
-            metric.name()
-        );
+        let said = format!("f.json: tests.benchmarks.{} is missing: three", metric.name());
         assert!(error.starts_with(&said), "{error}");
     }
 }
 
 #[test]
 fn what_is_not_a_json_object_is_said() {
-    let error = |text: &str| {
-        Config::parse(text.as_bytes(), "f.json", String::new())
-            .unwrap_err()
-            .to_string()
-    };
+    let error = |text: &str| Config::parse(text.as_bytes(), "f.json", String::new()).unwrap_err().to_string();
     assert_eq!(error("[1]"), "f.json: [1]: a config is a JSON object");
     assert!(error("{\n \"a\": }").starts_with("f.json: not JSON: "));
     assert!(error("{\n \"a\": }").ends_with("at line 2 column 7"));
@@ -270,9 +196,7 @@ fn a_file_is_read_up_to_a_limit_whatever_length_it_claims() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_file_without_an_end_is_too_large() {
-    let error = Config::load(Path::new("/dev/zero"))
-        .unwrap_err()
-        .to_string();
+    let error = Config::load(Path::new("/dev/zero")).unwrap_err().to_string();
     assert_eq!(error, "/dev/zero: larger than 1048576 bytes");
 }
 

@@ -107,12 +107,7 @@ impl Process {
             path.push(":");
             path.push(more);
         }
-        let Settings {
-            index,
-            seed,
-            drift_ppb,
-            ..
-        } = settings;
+        let Settings { index, seed, drift_ppb, .. } = settings;
         let start_ns = nanoseconds(settings.start);
         let mut command = Command::new(settings.program);
         match &settings.directory {
@@ -130,29 +125,17 @@ impl Process {
             .env("PYTHONPATH", path)
             .env("PYTHONHASHSEED", (seed % (1 << 32)).to_string())
             .env("PYTHONDONTWRITEBYTECODE", "1")
-            .env(
-                VARIABLE,
-                format!("{PORT} {index} {seed} {start_ns} {drift_ppb}"),
-            )
+            .env(VARIABLE, format!("{PORT} {index} {seed} {start_ns} {drift_ppb}"))
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        Ok(Process {
-            child,
-            stream,
-            has_begun: false,
-            has_flooded: false,
-        })
+        Ok(Process { child, stream, has_begun: false, has_flooded: false })
     }
 
     /// Resumes the process at virtual time `now`, and gives it `datagrams`. Returns what it did until it blocked again
     /// or exited.
-    pub(super) fn resume(
-        &mut self,
-        now: Duration,
-        datagrams: &[impl AsRef<[u8]>],
-    ) -> Result<Turn, String> {
+    pub(super) fn resume(&mut self, now: Duration, datagrams: &[impl AsRef<[u8]>]) -> Result<Turn, String> {
         let mut frame = nanoseconds(now).to_le_bytes().to_vec();
         frame.extend((datagrams.len() as u32).to_le_bytes());
         for datagram in datagrams.iter().map(AsRef::as_ref) {
@@ -197,10 +180,7 @@ impl Process {
                 "it has not waited for anything in {} s, or its Python ignores PYTHONPATH: leave out the options -I and -E",
                 STARTUP_TIMEOUT.as_secs()
             ),
-            _ => format!(
-                "it has neither waited nor looked at the clock for {} s",
-                HANG_TIMEOUT.as_secs()
-            ),
+            _ => format!("it has neither waited nor looked at the clock for {} s", HANG_TIMEOUT.as_secs()),
         }
     }
 
@@ -232,12 +212,7 @@ impl Process {
                 return Ok(Err(why.unwrap_or_default()));
             }
         };
-        Ok(Ok(Turn {
-            now,
-            sent,
-            printed,
-            next,
-        }))
+        Ok(Ok(Turn { now, sent, printed, next }))
     }
 
     /// Reads the type byte of the next message from the process. While the program is stopped in a debugger, this waits
@@ -292,9 +267,7 @@ impl Process {
     /// exit is killed, and the text then gives that reason.
     pub(super) fn wait_for_exit(mut self) -> String {
         if self.has_flooded {
-            return format!(
-                "killed for more than {MAX_OUTPUTS_PER_TURN} datagrams or lines without waiting"
-            );
+            return format!("killed for more than {MAX_OUTPUTS_PER_TURN} datagrams or lines without waiting");
         }
         // Give up after half a second, so that a stuck process cannot hold up the run.
         for _ in 0..100 {
@@ -317,12 +290,7 @@ impl Drop for Process {
 
 /// Returns an empty last `Turn`, for a process that has exited without sending one itself.
 fn ended(now: Duration) -> Turn {
-    Turn {
-        now,
-        sent: Vec::new(),
-        printed: Vec::new(),
-        next: Next::Ends,
-    }
+    Turn { now, sent: Vec::new(), printed: Vec::new(), next: Next::Ends }
 }
 
 #[cfg(test)]
@@ -332,22 +300,13 @@ mod tests {
     #[test]
     fn a_replica_that_sends_too_much_ends_with_the_reason() {
         let (stream, mut theirs) = UnixStream::pair().unwrap();
-        let mut process = Process {
-            child: Command::new("true").spawn().unwrap(),
-            stream,
-            has_begun: true,
-            has_flooded: false,
-        };
+        let mut process =
+            Process { child: Command::new("true").spawn().unwrap(), stream, has_begun: true, has_flooded: false };
         // Send the start of a report that announces one datagram too many. The 17 bytes before that number are the
         // report's type (1 byte) and two times (8 bytes each).
         theirs.write_all(&[0; 17]).unwrap();
-        theirs
-            .write_all(&(MAX_OUTPUTS_PER_TURN + 1).to_le_bytes())
-            .unwrap();
-        assert_eq!(
-            process.wait_for_turn(Duration::ZERO).unwrap().next,
-            Next::Ends
-        );
+        theirs.write_all(&(MAX_OUTPUTS_PER_TURN + 1).to_le_bytes()).unwrap();
+        assert_eq!(process.wait_for_turn(Duration::ZERO).unwrap().next, Next::Ends);
         let how = process.wait_for_exit();
         assert!(how.contains("more than 1000000 datagrams"), "{how}");
     }

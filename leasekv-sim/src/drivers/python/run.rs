@@ -68,16 +68,12 @@ pub struct RunSpec<'o> {
 /// # Errors
 ///
 /// A one-line message if the program cannot run in virtual time, or the run cannot be set up.
-pub fn run(
-    spec: &RunSpec<'_>,
-    context: &mut RunContext<'_>,
-) -> Result<(Report, Option<Recording>), String> {
+pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), String> {
     let tag = context.watchdog.next_run_tag();
     let directories = Directories::temporary(context.watchdog.tag(), &tag);
     let directories = directories.map_err(|error| error.to_string())?;
     let module = directories.path().join("sitecustomize.py");
-    fs::write(&module, process::MODULE)
-        .map_err(|error| format!("{}: {error}", module.display()))?;
+    fs::write(&module, process::MODULE).map_err(|error| format!("{}: {error}", module.display()))?;
     let mut driver = Driver::new(spec, tag, directories, context)?;
     let result = driver.play(context);
     context.terminal.end_progress();
@@ -378,12 +374,7 @@ impl<'o> Driver<'o> {
         format!("replica {program} cannot be played in virtual time: {why}")
     }
 
-    fn receive(
-        &mut self,
-        from: usize,
-        bytes: &[u8],
-        context: &mut RunContext<'_>,
-    ) -> Result<(), String> {
+    fn receive(&mut self, from: usize, bytes: &[u8], context: &mut RunContext<'_>) -> Result<(), String> {
         let input = match datagram::decode(bytes, &self.roster) {
             Err(DecodeError::Unreadable(why)) => Input::Unreadable(from, why),
             Err(DecodeError::Malformed(why)) => Input::Malformed(from, why),
@@ -414,11 +405,7 @@ impl<'o> Driver<'o> {
             start: at,
             drift_ppb: self.drift_rng.random_range(-drift_ppb..=drift_ppb),
             module_directory: self.directories.path(),
-            directory: self
-                .spec
-                .config
-                .has_disks()
-                .then(|| self.directories.of(id)),
+            directory: self.spec.config.has_disks().then(|| self.directories.of(id)),
             reports_state: self.spec.keep_recording,
             tag: self.tag.for_replica(id, start_count),
         });
@@ -461,9 +448,7 @@ impl<'o> Driver<'o> {
                 Action::Note(text) => {
                     if self.spec.show_notes {
                         let time = self.now.as_secs_f64();
-                        context
-                            .terminal
-                            .line(format!("[{time:.4}  Simulator]: {text}"));
+                        context.terminal.line(format!("[{time:.4}  Simulator]: {text}"));
                     }
                 }
             }
@@ -501,13 +486,8 @@ impl<'o> Driver<'o> {
                 ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload))
             }
         });
-        let mut ended = RunData {
-            host_delays: HostDelays {
-                is_estimated: true,
-                ..HostDelays::default()
-            },
-            ..simulation.finish()
-        };
+        let mut ended =
+            RunData { host_delays: HostDelays { is_estimated: true, ..HostDelays::default() }, ..simulation.finish() };
         for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
             replica.printed = printed;
         }

@@ -12,10 +12,7 @@ use crate::world::random::{Stream, StreamRng, exponential};
 type Span = [Duration; 2];
 
 const fn span(shortest_us: u64, longest_us: u64) -> Span {
-    [
-        Duration::from_micros(shortest_us),
-        Duration::from_micros(longest_us),
-    ]
+    [Duration::from_micros(shortest_us), Duration::from_micros(longest_us)]
 }
 
 /// The load on the simulated machine, which determines how fast replicas run.
@@ -36,10 +33,7 @@ pub(super) struct Timings {
 
 impl Timings {
     pub(super) fn new(machine: MachineLoad, seed: u64) -> Timings {
-        Timings {
-            machine,
-            rng: Stream::Clocks.rng(seed),
-        }
+        Timings { machine, rng: Stream::Clocks.rng(seed) }
     }
 
     /// Draws a random startup time for the Python interpreter.

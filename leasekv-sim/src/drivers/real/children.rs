@@ -85,12 +85,7 @@ impl<'w> Children<'w> {
             DirectoryMode::Temporary => Some(Directories::temporary(watchdog.tag(), &tag)?),
             DirectoryMode::Kept(path) => Some(Directories::kept(path)?),
         };
-        Ok(Children {
-            watchdog,
-            tag,
-            directories,
-            replicas: Vec::new(),
-        })
+        Ok(Children { watchdog, tag, directories, replicas: Vec::new() })
     }
 
     /// Starts a new replica and returns its process ID. The replica's output goes to `reader`. If `reader.states` is
@@ -101,20 +96,12 @@ impl<'w> Children<'w> {
     /// If the program cannot be started.
     pub fn start(&mut self, arguments: Arguments, reader: Reader) -> io::Result<u32> {
         let directory = self.directories.as_ref();
-        let directory = directory
-            .map(|all| all.create_empty(arguments.id))
-            .transpose()?;
+        let directory = directory.map(|all| all.create_empty(arguments.id)).transpose()?;
         let command = command(&arguments, &reader, directory.as_deref());
         let tag = self.tag.for_replica(arguments.id, 0);
         let process = ReplicaProcess::spawn(command, tag, self.watchdog)?;
         // From here on, dropping `self` kills the process.
-        self.replicas.push(Replica {
-            arguments,
-            reader,
-            directory,
-            restarts: 0,
-            process,
-        });
+        self.replicas.push(Replica { arguments, reader, directory, restarts: 0, process });
         self.read_output_of(self.replicas.len() - 1)
     }
 
@@ -141,9 +128,7 @@ impl<'w> Children<'w> {
     }
 
     fn read_output_of(&mut self, replica: usize) -> io::Result<u32> {
-        let Replica {
-            process, reader, ..
-        } = &mut self.replicas[replica];
+        let Replica { process, reader, .. } = &mut self.replicas[replica];
         process.read_output(reader)?;
         Ok(process.pid())
     }
@@ -194,8 +179,7 @@ impl<'w> Children<'w> {
     /// in the middle of exiting: the caller can then just wait for SIGCHLD.
     pub fn next_poll_in(&self) -> Option<Duration> {
         let mut all = self.replicas.iter();
-        all.any(|replica| !(replica.process.is_running() || replica.process.has_exited()))
-            .then_some(POLL_INTERVAL)
+        all.any(|replica| !(replica.process.is_running() || replica.process.has_exited())).then_some(POLL_INTERVAL)
     }
 
     /// Ends all replicas: sends SIGTERM, and SIGKILL after half a second at most. Returns the exit events of replicas
@@ -262,12 +246,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     fn start(children: &mut Children<'_>, program: &str) {
-        let arguments = Arguments {
-            program: program.into(),
-            port: 9,
-            id: Id(0),
-            peers: Vec::new(),
-        };
+        let arguments = Arguments { program: program.into(), port: 9, id: Id(0), peers: Vec::new() };
         let reader = Reader {
             id: Id(0),
             began: Instant::now(),
@@ -309,10 +288,7 @@ mod tests {
         start(&mut children, "false");
         assert_eq!(
             poll_until_gone(&mut children),
-            [
-                (0, ExitEvent::Died("exit status 1".to_owned())),
-                (0, ExitEvent::LastWords(Vec::new()))
-            ]
+            [(0, ExitEvent::Died("exit status 1".to_owned())), (0, ExitEvent::LastWords(Vec::new()))]
         );
         drop(children);
         drop(watchdog);
@@ -333,10 +309,7 @@ mod tests {
     #[test]
     fn a_replica_that_does_not_end_when_asked_to_is_killed() {
         let outer = tempfile::tempdir().unwrap();
-        let program = program(
-            outer.path(),
-            "trap '' TERM; : >\"$REPLICA_DIRECTORY/deaf\"\nsleep 60",
-        );
+        let program = program(outer.path(), "trap '' TERM; : >\"$REPLICA_DIRECTORY/deaf\"\nsleep 60");
         let (watchdog, _told) = Watchdog::stand_in();
         let kept = outer.path().join("kept");
         let mut children = Children::new(&watchdog, DirectoryMode::Kept(&kept)).unwrap();

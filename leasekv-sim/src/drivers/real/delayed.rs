@@ -23,10 +23,7 @@ struct Held<T> {
 
 impl<T> Delayed<T> {
     pub fn new() -> Self {
-        Delayed {
-            held: BinaryHeap::new(),
-            count: 0,
-        }
+        Delayed { held: BinaryHeap::new(), count: 0 }
     }
 
     /// Holds an item back until `due`.

@@ -49,7 +49,8 @@ impl Directories {
         let parent = std::path::absolute(parent)?;
         Directories::new(parent, true).map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => {
-                let text = format!("{error}: expected a new directory, for replicas take what is in theirs for their own");
+                let text =
+                    format!("{error}: expected a new directory, for replicas take what is in theirs for their own");
                 io::Error::new(error.kind(), text)
             }
             _ => error,

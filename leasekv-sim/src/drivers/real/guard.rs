@@ -27,9 +27,7 @@ pub fn guard(command: &mut Command, watchdog: Option<Arc<OwnedFd>>) {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
         // If the simulator has already died, the parent-death signal will never arrive. So abort here.
         if getppid() != Some(simulator) {
-            return Err(io::Error::from_raw_os_error(
-                rustix::io::Errno::SRCH.raw_os_error(),
-            ));
+            return Err(io::Error::from_raw_os_error(rustix::io::Errno::SRCH.raw_os_error()));
         }
         // Put each replica in its own Unix session. Linux divides CPU time evenly among sessions, so all replicas start
         // about equally fast even on a busy machine.

@@ -62,12 +62,7 @@ impl LoadMonitor {
         let others = others.map(|(at, (id, _))| (Waiter::Replica(*id), Some(at)));
         let mut watched: Vec<Watched> = std::iter::once((Waiter::Simulator, None))
             .chain(others)
-            .map(|(who, replica)| Watched {
-                who,
-                replica,
-                before: None,
-                longest: Duration::ZERO,
-            })
+            .map(|(who, replica)| Watched { who, replica, before: None, longest: Duration::ZERO })
             .collect();
         let present = Arc::clone(&processes);
         let file_of = move |replica: Option<usize>| match replica {
@@ -75,9 +70,7 @@ impl LoadMonitor {
             Some(at) => format!("/proc/{}/schedstat", present[at].load(Ordering::Relaxed)),
         };
         let look_at = move |watched: &mut Vec<Watched>| {
-            watched
-                .iter_mut()
-                .for_each(|one| one.sample(&file_of(one.replica)));
+            watched.iter_mut().for_each(|one| one.sample(&file_of(one.replica)));
         };
         let (stop, stopped) = channel();
         let work = move || {
@@ -206,9 +199,7 @@ mod tests {
         }
         let mut lateness = HostDelays::default();
         watch.finish(&[], &mut lateness);
-        if fs::read_to_string("/proc/net/udp")
-            .is_ok_and(|text| text.contains(&format!("{port:04X}")))
-        {
+        if fs::read_to_string("/proc/net/udp").is_ok_and(|text| text.contains(&format!("{port:04X}"))) {
             assert!(lateness.replica_overflows > 50, "{lateness:?}");
         }
         assert_eq!(lateness.simulator_overflows, 0);

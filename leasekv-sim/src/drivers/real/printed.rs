@@ -13,15 +13,9 @@ use crate::trace::Output;
 use leasekv::id::Id;
 
 /// The limit on how much of each replica's output the terminal shows, per run.
-const MAX_SHOWN: Printed = Printed {
-    lines: 2_000,
-    bytes: 500_000,
-};
+const MAX_SHOWN: Printed = Printed { lines: 2_000, bytes: 500_000 };
 /// The limit on how much of each replica's output is saved in the trace.
-const MAX_KEPT: Printed = Printed {
-    lines: 200_000,
-    bytes: 16_000_000,
-};
+const MAX_KEPT: Printed = Printed { lines: 200_000, bytes: 16_000_000 };
 
 /// Collects what the replicas print, with one sink for each replica.
 #[derive(Debug)]
@@ -58,15 +52,8 @@ impl Outputs {
         lines: Option<&LineSender>,
         keep: bool,
     ) -> Outputs {
-        let of = |id| OutputSink {
-            id,
-            lines: lines.cloned(),
-            keep,
-            state: Arc::default(),
-        };
-        Outputs {
-            replicas: replicas.map(of).collect(),
-        }
+        let of = |id| OutputSink { id, lines: lines.cloned(), keep, state: Arc::default() };
+        Outputs { replicas: replicas.map(of).collect() }
     }
 
     /// Returns the sink for a replica's stdout and stderr.
@@ -136,10 +123,7 @@ impl OutputSink {
         } else if !so_far.truncation_reported {
             so_far.truncation_reported = true;
             let shown = so_far.shown.lines;
-            format!(
-                "[{time:.4}  Replica {}]: … (it has printed {shown} lines; what follows is not shown)",
-                self.id
-            )
+            format!("[{time:.4}  Replica {}]: … (it has printed {shown} lines; what follows is not shown)", self.id)
         } else {
             return;
         };
@@ -162,13 +146,9 @@ mod tests {
         let outputs = Outputs::new([Id(0), Id(1)].into_iter(), None, true);
         let line = "x".repeat(4_000);
         for at in 0..5_000 {
-            outputs
-                .of(1)
-                .record(Duration::from_nanos(9_000 - at), "stdout", &line);
+            outputs.of(1).record(Duration::from_nanos(9_000 - at), "stdout", &line);
         }
-        outputs
-            .of(0)
-            .record(Duration::from_nanos(1), "stderr", "oh");
+        outputs.of(0).record(Duration::from_nanos(1), "stderr", "oh");
         let printed = outputs.printed();
         assert_eq!((printed[0].lines, printed[1].lines), (1, 5_000));
         let (kept, left_out) = outputs.into_kept();

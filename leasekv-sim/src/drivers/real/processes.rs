@@ -116,17 +116,11 @@ impl std::error::Error for RunError {}
 /// # Errors
 ///
 /// If the replicas cannot be started, or the sockets cannot be created.
-pub fn run(
-    spec: &RunSpec<'_>,
-    context: &mut RunContext<'_>,
-) -> Result<(Report, Option<Recording>), RunError> {
+pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), RunError> {
     let roster = spec.config.roster();
     let sockets = Sockets::bind(roster.replicas()).map_err(RunError::System)?;
     let ports: Vec<u16> = (0..roster.replicas()).map(|at| sockets.port(at)).collect();
-    let start = spec
-        .start_lock
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let start = spec.start_lock.lock().unwrap_or_else(PoisonError::into_inner);
     let started = Instant::now();
     let mode = match spec.directories {
         Some(path) => DirectoryMode::Kept(path),
@@ -172,17 +166,13 @@ pub fn run(
         exit_events: Vec::new(),
         restarts: vec![PendingRestart::default(); roster.replicas()],
         monitor: LoadMonitor::start(&processes),
-        lateness: HostDelays {
-            concurrent_runs: spec.other_runs,
-            ..HostDelays::default()
-        },
+        lateness: HostDelays { concurrent_runs: spec.other_runs, ..HostDelays::default() },
         terminal: context.terminal,
         show_notes: spec.show_notes,
         in_bursts: !spec.config.punctual,
     };
     if spec.show_notes && spec.config.faults.clock_drift_ppm > 0 {
-        let text =
-            "processes share one clock: its drift is for virtual time only, without effect here";
+        let text = "processes share one clock: its drift is for virtual time only, without effect here";
         driver.note(text);
     }
     let result = driver.play(context.signals);
@@ -202,16 +192,9 @@ pub fn run(
     let recording = recording.map(|(journal, states)| {
         let states = states.into_states(&roster);
         let (output, output_left_out) = outputs.into_kept();
-        Recording {
-            output,
-            output_left_out,
-            ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload))
-        }
+        Recording { output, output_left_out, ..Recording::new(journal, states, |_, _, payload| to_raw_json(payload)) }
     });
-    let mut ended = RunData {
-        host_delays: driver.lateness,
-        ..simulation.finish()
-    };
+    let mut ended = RunData { host_delays: driver.lateness, ..simulation.finish() };
     for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
         replica.printed = printed;
     }
@@ -323,14 +306,11 @@ impl Driver<'_> {
 
     /// Whether a datagram was just sent, so that a reply is likely and busy-polling is worthwhile.
     fn expects_reply(&self) -> bool {
-        self.last_traffic
-            .is_some_and(|last| self.started.elapsed().saturating_sub(last) < BUSY_POLL_TIME)
+        self.last_traffic.is_some_and(|last| self.started.elapsed().saturating_sub(last) < BUSY_POLL_TIME)
     }
 
     fn time_to_sleep(&self, deadline: Duration) -> Duration {
-        let mut timeout = deadline
-            .saturating_sub(self.started.elapsed())
-            .min(LONGEST_SLEEP);
+        let mut timeout = deadline.saturating_sub(self.started.elapsed()).min(LONGEST_SLEEP);
         if let Some(soon) = self.children.next_poll_in() {
             timeout = timeout.min(soon);
         }
@@ -425,10 +405,7 @@ impl Driver<'_> {
                     self.send(to, &bytes, number);
                 }
                 Action::Fault(replica, fault) => match fault {
-                    FaultKind::Kill {
-                        how: KillMode::Forever,
-                        ..
-                    } => {
+                    FaultKind::Kill { how: KillMode::Forever, .. } => {
                         self.sockets.close(replica);
                         self.children.terminate(replica, Instant::now());
                     }
@@ -482,15 +459,12 @@ impl Driver<'_> {
 
     fn note(&mut self, text: &str) {
         let time = self.simulation.elapsed().as_secs_f64();
-        self.terminal
-            .line(format!("[{time:.4}  Simulator]: {text}"));
+        self.terminal.line(format!("[{time:.4}  Simulator]: {text}"));
     }
 }
 
 /// Converts a message's borrowed payload into an owned one.
-pub(in crate::drivers) fn to_owned_envelope<'a>(
-    envelope: Envelope<'a, &[u8]>,
-) -> Envelope<'a, Rc<[u8]>> {
+pub(in crate::drivers) fn to_owned_envelope<'a>(envelope: Envelope<'a, &[u8]>) -> Envelope<'a, Rc<[u8]>> {
     Envelope {
         src: envelope.src,
         leader: envelope.leader,

@@ -94,19 +94,12 @@ impl Reader {
 /// Reads the next line without its line break, cut at [`MAX_LINE_BYTES`]. Returns `None` at the end or after an error.
 fn read_line(pipe: &mut impl BufRead) -> Option<String> {
     let mut line = Vec::new();
-    let count = pipe
-        .by_ref()
-        .take(MAX_LINE_BYTES)
-        .read_until(b'\n', &mut line)
-        .ok()?;
+    let count = pipe.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).ok()?;
     if count == 0 {
         return None;
     }
     let mut cut = "";
-    if line.last() != Some(&b'\n')
-        && line.len() as u64 == MAX_LINE_BYTES
-        && pipe.skip_until(b'\n').ok()? > 1
-    {
+    if line.last() != Some(&b'\n') && line.len() as u64 == MAX_LINE_BYTES && pipe.skip_until(b'\n').ok()? > 1 {
         cut = "… (cut)";
     }
     while matches!(line.last(), Some(b'\n' | b'\r')) {
@@ -125,10 +118,7 @@ mod tests {
         let mut pipe = text.as_bytes();
         assert_eq!(read_line(&mut pipe).unwrap(), "one");
         let long = read_line(&mut pipe).unwrap();
-        assert!(
-            long.starts_with(&"x".repeat(4096)) && long.ends_with("… (cut)"),
-            "{long}"
-        );
+        assert!(long.starts_with(&"x".repeat(4096)) && long.ends_with("… (cut)"), "{long}");
         assert!(long.len() < 4200);
         assert_eq!(read_line(&mut pipe).unwrap(), "three");
         assert_eq!(read_line(&mut pipe), None);

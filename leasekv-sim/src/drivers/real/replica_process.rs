@@ -63,24 +63,13 @@ pub enum ExitEvent {
 
 impl ReplicaProcess {
     /// Starts the process. The caller must then call [`read_output`](Self::read_output) to read its output.
-    pub(super) fn spawn(
-        mut command: Command,
-        tag: ProcessTag,
-        watchdog: &Watchdog,
-    ) -> io::Result<ReplicaProcess> {
+    pub(super) fn spawn(mut command: Command, tag: ProcessTag, watchdog: &Watchdog) -> io::Result<ReplicaProcess> {
         command.env(strays::VARIABLE, tag.to_string());
         guard(&mut command, watchdog.pipe());
         let child = command.spawn()?;
         let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         let group = group.ok_or_else(|| io::Error::other("a process without an ID"))?;
-        Ok(ReplicaProcess {
-            child,
-            group,
-            tag,
-            phase: Phase::Running,
-            output: PipeState::default(),
-            cleanup: None,
-        })
+        Ok(ReplicaProcess { child, group, tag, phase: Phase::Running, output: PipeState::default(), cleanup: None })
     }
 
     /// Begins to read the output of the process.
@@ -146,10 +135,7 @@ impl ReplicaProcess {
 
     /// Whether the process and all known descendants are gone.
     pub(super) fn has_exited(&self) -> bool {
-        let is_cleaning_up = self
-            .cleanup
-            .as_ref()
-            .is_some_and(|hunt| !hunt.is_finished());
+        let is_cleaning_up = self.cleanup.as_ref().is_some_and(|hunt| !hunt.is_finished());
         matches!(self.phase, Phase::Over) && !is_cleaning_up
     }
 
@@ -181,9 +167,7 @@ impl ReplicaProcess {
                 }
                 self.phase = Phase::Over;
             }
-            (Phase::Terminating(since), None)
-                if now.saturating_duration_since(since) >= GRACE_PERIOD =>
-            {
+            (Phase::Terminating(since), None) if now.saturating_duration_since(since) >= GRACE_PERIOD => {
                 self.signal(Signal::KILL);
             }
             (_, None) => {}

@@ -44,28 +44,19 @@ impl Signals {
         let (mut asked, asking) = UnixStream::pair()?;
         let stop = Arc::new(AtomicUsize::new(0));
         let force_exit = Arc::new(AtomicBool::new(false));
-        for signal in STOP_SIGNALS
-            .into_iter()
-            .filter(|&signal| !is_ignored(signal))
-        {
+        for signal in STOP_SIGNALS.into_iter().filter(|&signal| !is_ignored(signal)) {
             flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(&force_exit))?;
             let number = usize::try_from(signal).unwrap_or(1);
             flag::register_usize(signal, Arc::clone(&stop), number)?;
             pipe::register(signal, asking.try_clone()?)?;
         }
-        std::thread::Builder::new()
-            .name("signals".to_owned())
-            .spawn(move || {
-                if asked.read_exact(&mut [0]).is_ok() {
-                    std::thread::sleep(FORCE_EXIT_AFTER);
-                    force_exit.store(true, Ordering::Relaxed);
-                }
-            })?;
-        Ok(Signals {
-            wake: woken_by_signals()?,
-            stop,
-            cancelled: Arc::default(),
-        })
+        std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+            if asked.read_exact(&mut [0]).is_ok() {
+                std::thread::sleep(FORCE_EXIT_AFTER);
+                force_exit.store(true, Ordering::Relaxed);
+            }
+        })?;
+        Ok(Signals { wake: woken_by_signals()?, stop, cancelled: Arc::default() })
     }
 
     /// Creates a handle for another thread. Each handle has its own socket, so a signal wakes all threads.
@@ -74,11 +65,7 @@ impl Signals {
     ///
     /// If the operating system reports an error.
     pub fn for_another_thread(&self) -> io::Result<Signals> {
-        Ok(Signals {
-            wake: woken_by_signals()?,
-            stop: Arc::clone(&self.stop),
-            cancelled: Arc::clone(&self.cancelled),
-        })
+        Ok(Signals { wake: woken_by_signals()?, stop: Arc::clone(&self.stop), cancelled: Arc::clone(&self.cancelled) })
     }
 
     /// Sets a flag that asks all threads to stop. Unlike a signal, this does not wake sleeping threads.
@@ -99,9 +86,7 @@ impl Signals {
 
     /// Returns the signal that asked the simulator to stop, if there was one.
     pub fn stop_signal(&self) -> Option<u8> {
-        u8::try_from(self.stop.load(Ordering::Relaxed))
-            .ok()
-            .filter(|&signal| signal != 0)
+        u8::try_from(self.stop.load(Ordering::Relaxed)).ok().filter(|&signal| signal != 0)
     }
 
     /// Whether the simulator was asked to stop.
@@ -114,10 +99,7 @@ impl Signals {
 fn woken_by_signals() -> io::Result<UnixStream> {
     let (wake, woken) = UnixStream::pair()?;
     wake.set_nonblocking(true)?;
-    for signal in STOP_SIGNALS
-        .into_iter()
-        .filter(|&signal| !is_ignored(signal))
-    {
+    for signal in STOP_SIGNALS.into_iter().filter(|&signal| !is_ignored(signal)) {
         pipe::register(signal, woken.try_clone()?)?;
     }
     pipe::register(SIGCHLD, woken)?;
@@ -144,8 +126,7 @@ mod tests {
 
     #[test]
     fn ignored_signals_are_read_from_the_mask() {
-        let status =
-            "SigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\nSigCgt:\tffffffffffffffff\n";
+        let status = "SigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\nSigCgt:\tffffffffffffffff\n";
         assert!(is_ignored_in(status, SIGHUP));
         assert!(is_ignored_in(status, 13));
         assert!(!is_ignored_in(status, SIGINT));

@@ -56,10 +56,7 @@ impl Sockets {
                 readable: false,
             });
         }
-        Ok(Sockets {
-            links,
-            buffer: vec![0; DATAGRAM_BYTES],
-        })
+        Ok(Sockets { links, buffer: vec![0; DATAGRAM_BYTES] })
     }
 
     /// Returns the port of the socket for a replica.
@@ -80,9 +77,7 @@ impl Sockets {
         };
         let open = self.links.iter().filter_map(|line| line.socket.as_ref());
         let fds = open.map(AsFd::as_fd).chain([other]);
-        let mut fds: Vec<PollFd<'_>> = fds
-            .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN))
-            .collect();
+        let mut fds: Vec<PollFd<'_>> = fds.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
         match poll(&mut fds, Some(&timeout)) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
@@ -230,10 +225,7 @@ mod tests {
         replicas[0].send(b"late").unwrap();
         assert!(sockets.receive(0).is_none());
         let (bytes, from) = sockets.receive(1).unwrap();
-        assert_eq!(
-            (bytes, from),
-            (&b"a"[..], replicas[1].local_addr().unwrap())
-        );
+        assert_eq!((bytes, from), (&b"a"[..], replicas[1].local_addr().unwrap()));
         assert!(sockets.receive(1).is_none());
         drop(far);
         assert!(sockets.wait(other.as_fd(), LONG).unwrap());

@@ -75,17 +75,12 @@ struct StateReport {
 
 impl StateLines {
     pub(in crate::drivers) fn new() -> StateLines {
-        StateLines {
-            lines: Arc::default(),
-        }
+        StateLines { lines: Arc::default() }
     }
 
     /// Returns the sender for the state reports of a replica's first process.
     pub(in crate::drivers) fn sender(&self, replica: usize) -> StateSender {
-        StateSender {
-            process: ProcessKey { replica, number: 0 },
-            lines: Arc::clone(&self.lines),
-        }
+        StateSender { process: ProcessKey { replica, number: 0 }, lines: Arc::clone(&self.lines) }
     }
 
     /// Returns all states that the replicas have reported, in chronological order.
@@ -117,24 +112,19 @@ impl StateLines {
             let least = clock_offsets.entry(*life).or_insert(u64::MAX);
             *least = (*least).min(arrival.saturating_sub(report.at_ns));
         }
-        states.extend(
-            reports
-                .into_iter()
-                .map(|(life, arrival, StateReport { at_ns, change })| {
-                    let on_runs_clock = |time: u64| time.saturating_add(clock_offsets[&life]);
-                    let lease = change.lease_until_ns;
-                    State {
-                        time_ns: on_runs_clock(at_ns).min(arrival),
-                        replica: roster.replica(life.replica),
-                        causes: None,
-                        change: StateChange {
-                            lease_until_ns: lease
-                                .map(|until| if until == 0 { 0 } else { on_runs_clock(until) }),
-                            ..change
-                        },
-                    }
-                }),
-        );
+        states.extend(reports.into_iter().map(|(life, arrival, StateReport { at_ns, change })| {
+            let on_runs_clock = |time: u64| time.saturating_add(clock_offsets[&life]);
+            let lease = change.lease_until_ns;
+            State {
+                time_ns: on_runs_clock(at_ns).min(arrival),
+                replica: roster.replica(life.replica),
+                causes: None,
+                change: StateChange {
+                    lease_until_ns: lease.map(|until| if until == 0 { 0 } else { on_runs_clock(until) }),
+                    ..change
+                },
+            }
+        }));
         states.sort_by_key(|state| state.time_ns);
         let mut logs = LogLengths::new((0..roster.replicas()).map(|at| roster.replica(at)));
         for state in &mut states {
@@ -166,8 +156,7 @@ mod tests {
         let sender = lines.sender(1);
         let ms = Duration::from_millis;
         assert!(!sender.try_record(ms(5), "hello"));
-        let line =
-            |at: u64| format!(r#"{LINE_START}{{"at_ns":{at},"term":3,"lease_until_ns":{at}}}"#);
+        let line = |at: u64| format!(r#"{LINE_START}{{"at_ns":{at},"term":3,"lease_until_ns":{at}}}"#);
         assert!(sender.try_record(ms(12), &line(1_000_000)));
         assert!(sender.try_record(ms(17), &line(7_000_000)));
         assert!(sender.try_record(ms(18), &format!("{LINE_START}nonsense")));
@@ -190,12 +179,7 @@ mod tests {
         assert!(second.try_record(ms(6_100), &line(99)));
         let states = lines.into_states(&Roster::new(3));
         let told = |it: &State| (it.time_ns / 1_000_000, it.change.term);
-        let expected = [
-            (5_000, Some(1)),
-            (5_500, None),
-            (6_000, Some(1)),
-            (6_098, Some(1)),
-        ];
+        let expected = [(5_000, Some(1)), (5_500, None), (6_000, Some(1)), (6_098, Some(1))];
         assert_eq!(states.iter().map(told).collect::<Vec<_>>(), expected);
         // After the restart the replica does not lead, even if it led before.
         assert_eq!(states[1].change.role.as_deref(), Some("follower"));
@@ -206,18 +190,14 @@ mod tests {
         let lines = StateLines::new();
         let sender = lines.sender(0);
         let told = |at: u64, from: u64| {
-            format!(
-                r#"{LINE_START}{{"at_ns":{at},"log":{{"from":{from},"entries":[[1,"renew","FFFF",""]]}}}}"#
-            )
+            format!(r#"{LINE_START}{{"at_ns":{at},"log":{{"from":{from},"entries":[[1,"renew","FFFF",""]]}}}}"#)
         };
         for (at, from) in [(0, 1), (1, 0), (2, 9), (u64::MAX, 2), (3, 3)] {
             assert!(sender.try_record(Duration::from_nanos(5), &told(at, from)));
         }
         let states = lines.into_states(&Roster::new(3));
-        let kept: Vec<_> = states
-            .iter()
-            .map(|state| (state.time_ns, state.change.log.as_ref().map(|log| log.from)))
-            .collect();
+        let kept: Vec<_> =
+            states.iter().map(|state| (state.time_ns, state.change.log.as_ref().map(|log| log.from))).collect();
         let none = None;
         let expected = [(0, Some(1)), (1, none), (2, none), (3, none), (5, Some(2))];
         assert_eq!(kept, expected);

@@ -63,9 +63,7 @@ impl ProcessTag {
     fn is_in(&self, environment: &[u8]) -> bool {
         let wanted = format!("{VARIABLE}={self}");
         environment.split(|byte| *byte == 0).any(|variable| {
-            variable
-                .strip_prefix(wanted.as_bytes())
-                .is_some_and(|rest| rest.is_empty() || rest[0] == b'-')
+            variable.strip_prefix(wanted.as_bytes()).is_some_and(|rest| rest.is_empty() || rest[0] == b'-')
         })
     }
 }
@@ -116,8 +114,7 @@ pub fn signal(tag: &ProcessTag, signal: Signal, except: Option<Pid>) -> usize {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
         let process = pidfd_open(pid, PidfdFlags::empty()).ok()?;
         let environment = std::fs::read(entry.path().join("environ")).ok()?;
-        let is_stray =
-            tag.is_in(&environment) && except.is_none_or(|group| getpgid(Some(pid)) != Ok(group));
+        let is_stray = tag.is_in(&environment) && except.is_none_or(|group| getpgid(Some(pid)) != Ok(group));
         is_stray.then(|| pidfd_send_signal(process, signal).ok())?
     };
     entries.flatten().filter_map(reached).count()
@@ -137,17 +134,13 @@ mod tests {
     fn a_mark_is_found_in_its_own_processes_and_in_no_others() {
         let simulator = ProcessTag("12-345".to_owned());
         let run = simulator.for_run(6);
-        let environment =
-            |mark: &ProcessTag| format!("HOME=/\0{VARIABLE}={mark}\0X={VARIABLE}=7-7\0");
+        let environment = |mark: &ProcessTag| format!("HOME=/\0{VARIABLE}={mark}\0X={VARIABLE}=7-7\0");
         let replica = environment(&run.for_replica(Id(1), 0));
         for mark in [&simulator, &run, &run.for_replica(Id(1), 0)] {
             assert!(mark.is_in(replica.as_bytes()), "{mark}");
         }
         for other in ["2-345", "12-34", "12-345-61", "12-345-6-0001-1", "7-7"] {
-            assert!(
-                !ProcessTag(other.to_owned()).is_in(replica.as_bytes()),
-                "{other}"
-            );
+            assert!(!ProcessTag(other.to_owned()).is_in(replica.as_bytes()), "{other}");
         }
         assert!(!simulator.is_in(b""));
     }

@@ -84,12 +84,7 @@ impl Watchdog {
         let (Some(pipe), Some(mut ready)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(io::Error::other("no pipe to the watchdog"));
         };
-        let watchdog = Watchdog {
-            pipe: Some(Arc::new(OwnedFd::from(pipe))),
-            child,
-            tag,
-            runs: AtomicU32::new(0),
-        };
+        let watchdog = Watchdog { pipe: Some(Arc::new(OwnedFd::from(pipe))), child, tag, runs: AtomicU32::new(0) };
         ready.read_exact(&mut [0])?;
         Ok(watchdog)
     }
@@ -115,10 +110,7 @@ impl Watchdog {
     pub fn forget(&self, group: Pid) {
         if let Some(pipe) = &self.pipe {
             // Ignore an error: it only means that the watchdog has exited.
-            let _ = rustix::io::write(
-                pipe,
-                &encode(Operation::Forget, group.as_raw_nonzero().get()),
-            );
+            let _ = rustix::io::write(pipe, &encode(Operation::Forget, group.as_raw_nonzero().get()));
         }
     }
 }
@@ -206,21 +198,12 @@ mod tests {
     #[test]
     fn groups_that_nobody_reported_gone_are_left() {
         let left = |words: &[(Operation, i32)]| -> Vec<i32> {
-            let bytes: Vec<u8> = words
-                .iter()
-                .flat_map(|&(word, group)| encode(word, group))
-                .collect();
-            read_live_groups(&mut &bytes[..])
-                .into_iter()
-                .map(|pid| pid.as_raw_nonzero().get())
-                .collect()
+            let bytes: Vec<u8> = words.iter().flat_map(|&(word, group)| encode(word, group)).collect();
+            read_live_groups(&mut &bytes[..]).into_iter().map(|pid| pid.as_raw_nonzero().get()).collect()
         };
         use Operation::{Forget, Watch};
         assert_eq!(left(&[]), Vec::<i32>::new());
         assert_eq!(left(&[(Watch, 70), (Watch, 80), (Forget, 70)]), [80]);
-        assert_eq!(
-            left(&[(Watch, 0), (Watch, 1), (Watch, -5)]),
-            Vec::<i32>::new()
-        );
+        assert_eq!(left(&[(Watch, 0), (Watch, 1), (Watch, -5)]), Vec::<i32>::new());
     }
 }

@@ -37,15 +37,8 @@ impl Checks {
             return;
         }
         let view = node.replica.view();
-        let lease_end = view
-            .lease_left()
-            .map(|left| node.clock.true_time_at(view.now() + left));
-        let checked = self.promises.check(&Step {
-            time: now,
-            view,
-            lease_end,
-            outputs,
-        });
+        let lease_end = view.lease_left().map(|left| node.clock.true_time_at(view.now() + left));
+        let checked = self.promises.check(&Step { time: now, view, lease_end, outputs });
         self.note(now, checked);
     }
 
@@ -62,12 +55,7 @@ impl Checks {
 
     /// Checks a replica after a restart. `restored` is the state on its disk, or `None` if the replica has lost its
     /// state.
-    pub(super) fn restarted(
-        &mut self,
-        now: Duration,
-        node: &SimNode,
-        restored: Option<&Restored<Command>>,
-    ) {
+    pub(super) fn restarted(&mut self, now: Duration, node: &SimNode, restored: Option<&Restored<Command>>) {
         if !self.all_steps {
             return;
         }
@@ -90,11 +78,7 @@ impl Checks {
 
     /// Records an invariant violation, unless one is already recorded.
     pub(super) fn fail(&mut self, promise: &'static str, time: Duration, description: String) {
-        self.violation.get_or_insert(Violation {
-            promise,
-            time,
-            description,
-        });
+        self.violation.get_or_insert(Violation { promise, time, description });
     }
 
     /// Whether a replica has broken an invariant.

@@ -63,8 +63,7 @@ impl SimNode {
             is_wiped: false,
             clock: Clock {
                 start: clock_start,
-                rate_ppb: drift_rng
-                    .random_range(TRUE_RATE_PPB - drift_ppb..=TRUE_RATE_PPB + drift_ppb),
+                rate_ppb: drift_rng.random_range(TRUE_RATE_PPB - drift_ppb..=TRUE_RATE_PPB + drift_ppb),
             },
             paused: None,
             clock_read_at: None,
@@ -90,10 +89,7 @@ impl SimNode {
         let peers = members.peers().to_vec();
         let options = self.options();
         self.start_count += 1;
-        let (seed, clock) = (
-            self.seed.wrapping_add(self.start_count),
-            self.clock.read(now),
-        );
+        let (seed, clock) = (self.seed.wrapping_add(self.start_count), self.clock.read(now));
         self.replica = match restored {
             Some(restored) => Replica::restore(id, &peers, options, restored, seed, clock)
                 .unwrap_or_else(|problem| panic!("{id} cannot start again: {problem}")),

@@ -94,21 +94,12 @@ impl Driver {
         let mut disk_rng = Stream::Disks.rng(spec.seed);
         let options = options_of(spec);
         let drift_ppb = u64::from(spec.config.faults.clock_drift_ppm) * 1_000;
-        let ids: Vec<_> = (0..roster.replicas())
-            .map(|index| roster.replica(index))
-            .collect();
+        let ids: Vec<_> = (0..roster.replicas()).map(|index| roster.replica(index)).collect();
         let nodes = ids
             .iter()
             .map(|&id| {
                 let peers: Vec<_> = ids.iter().copied().filter(|&peer| peer != id).collect();
-                let mut node = SimNode::start(
-                    id,
-                    &peers,
-                    options.clone(),
-                    drift_ppb,
-                    &mut clock_rng,
-                    &mut drift_rng,
-                );
+                let mut node = SimNode::start(id, &peers, options.clone(), drift_ppb, &mut clock_rng, &mut drift_rng);
                 if options.consensus.storage == Storage::Stable {
                     let faults = spec.config.disk.unwrap_or(DEFAULT_DISK_FAULTS);
                     let members = Members::new(id, &peers);
@@ -118,8 +109,7 @@ impl Driver {
                 node
             })
             .collect();
-        let mut simulation =
-            Simulation::new(Arc::clone(&spec.config), spec.seed, spec.keep_history);
+        let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, spec.keep_history);
         if spec.keep_recording {
             simulation.enable_journal();
         }
@@ -149,8 +139,7 @@ impl Driver {
     }
 
     pub(super) fn play(&mut self) {
-        while !self.simulation.is_finished() && !self.checks.have_failed() && self.steps < MAX_STEPS
-        {
+        while !self.simulation.is_finished() && !self.checks.have_failed() && self.steps < MAX_STEPS {
             let delivery_at = self.queue.next_at();
             let inbox_at = self.inboxes.next_at();
             let simulation_at = self.wait_ends_at();
@@ -359,10 +348,8 @@ impl Driver {
         let src = self.roster.replica(from);
         let envelope = translate::envelope(&self.roster, src, output);
         let first = self.simulation.journal().map(|it| it.next_number());
-        self.simulation
-            .step(self.now, Input::Message(from, envelope));
-        if let (Some(recorder), Some(journal), Some(first)) =
-            (&mut self.recorder, self.simulation.journal(), first)
+        self.simulation.step(self.now, Input::Message(from, envelope));
+        if let (Some(recorder), Some(journal), Some(first)) = (&mut self.recorder, self.simulation.journal(), first)
             && let Some(sent) = recorder.pop_send_time(from)
         {
             journal.note_sent(first, src, sent);
@@ -396,18 +383,14 @@ impl Driver {
                     self.post(Delivery(to, input, number), Duration::ZERO);
                 }
                 Action::Fault(replica, fault) => match fault {
-                    FaultKind::Kill {
-                        how: KillMode::Restart,
-                        ..
-                    } => self.shut_down(replica),
+                    FaultKind::Kill { how: KillMode::Restart, .. } => self.shut_down(replica),
                     FaultKind::Kill { .. } => self.crash(replica),
                     FaultKind::Start { wiped, .. } => {
                         self.restart(replica, wiped);
                         // The simulation expects every restarted replica to announce itself with `hello`. Send that on
                         // the replica's behalf, whether or not the restart succeeded.
                         let hello = hello(self.roster.replica(replica));
-                        self.simulation
-                            .step(self.now, Input::Message(replica, hello));
+                        self.simulation.step(self.now, Input::Message(replica, hello));
                     }
                     FaultKind::Pause { .. } => self.pause(replica),
                     FaultKind::Resume { .. } => self.resume(replica),
@@ -425,8 +408,7 @@ impl Driver {
     fn next_disk(&mut self) -> (Duration, usize) {
         *self.next_disk.get_or_insert_with(|| {
             let disks = self.nodes.iter().enumerate();
-            let disks = disks
-                .filter_map(|(index, node)| Some((node.disk.as_ref()?.next_event_at(), index)));
+            let disks = disks.filter_map(|(index, node)| Some((node.disk.as_ref()?.next_event_at(), index)));
             disks.min().unwrap_or((Duration::MAX, 0))
         })
     }
@@ -621,12 +603,7 @@ impl Driver {
 
 /// Builds the `hello` that a replica sends to the simulator at startup. In virtual time, it arrives immediately.
 fn hello<P>(id: Id) -> Envelope<'static, P> {
-    Envelope {
-        src: id,
-        leader: Id::UNKNOWN,
-        kind: Cow::Borrowed("hello"),
-        body: Body::Hello,
-    }
+    Envelope { src: id, leader: Id::UNKNOWN, kind: Cow::Borrowed("hello"), body: Body::Hello }
 }
 
 /// Returns the replicas' options, such as timeouts. Replicas have stable storage if the config requires disks.

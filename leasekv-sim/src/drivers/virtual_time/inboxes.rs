@@ -16,10 +16,7 @@ pub(in crate::drivers) struct Inboxes<T> {
 
 impl<T> Inboxes<T> {
     pub(in crate::drivers) fn new(replicas: usize) -> Inboxes<T> {
-        Inboxes {
-            sockets: (0..replicas).map(|_| VecDeque::new()).collect(),
-            next_at: Duration::MAX,
-        }
+        Inboxes { sockets: (0..replicas).map(|_| VecDeque::new()).collect(), next_at: Duration::MAX }
     }
 
     /// Queues a message from a replica. It arrives at time `at`, or later if it would otherwise overtake an earlier
@@ -65,13 +62,7 @@ mod tests {
         let at = Duration::from_millis;
         let mut inboxes = Inboxes::new(3);
         assert_eq!(inboxes.next_at(), Duration::MAX);
-        for (replica, due, what) in [
-            (1, 5, "a"),
-            (1, 3, "b"),
-            (0, 5, "c"),
-            (2, 4, "d"),
-            (1, 9, "e"),
-        ] {
+        for (replica, due, what) in [(1, 5, "a"), (1, 3, "b"), (0, 5, "c"), (2, 4, "d"), (1, 9, "e")] {
             inboxes.put(replica, at(due), what);
         }
         assert_eq!(inboxes.next_at(), at(4));
@@ -80,11 +71,7 @@ mod tests {
         let mut turn = |now| [0, 1, 2].map(|replica| inboxes.take(replica, at(now)));
         assert_eq!(turn(4), [None, None, None]);
         assert_eq!(turn(5), [Some("c"), Some("a"), None]);
-        assert_eq!(
-            turn(5),
-            [None, Some("b"), None],
-            "it was sent behind the first"
-        );
+        assert_eq!(turn(5), [None, Some("b"), None], "it was sent behind the first");
         assert_eq!(turn(8), [None, None, None]);
         assert_eq!(inboxes.next_at(), at(9));
     }

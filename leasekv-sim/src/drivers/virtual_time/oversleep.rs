@@ -34,11 +34,7 @@ impl Oversleep {
     pub(in crate::drivers) fn new(seed: u64) -> Oversleep {
         let mut rng = Stream::TimerJitter.rng(seed);
         let ratio = MEAN_WHEN_BUSY.as_secs_f64() / MEAN_WHEN_IDLE.as_secs_f64();
-        let mut waits = Oversleep {
-            mean: MEAN_WHEN_IDLE.mul_f64(ratio.powf(rng.random())),
-            rng,
-            late: Duration::ZERO,
-        };
+        let mut waits = Oversleep { mean: MEAN_WHEN_IDLE.mul_f64(ratio.powf(rng.random())), rng, late: Duration::ZERO };
         waits.draw();
         waits
     }

@@ -20,12 +20,7 @@ pub(in crate::drivers) struct Queue<T> {
 
 impl<T> Queue<T> {
     pub(in crate::drivers) fn new() -> Queue<T> {
-        Queue {
-            due: BinaryHeap::new(),
-            slots: Vec::new(),
-            free: Vec::new(),
-            pushed: 0,
-        }
+        Queue { due: BinaryHeap::new(), slots: Vec::new(), free: Vec::new(), pushed: 0 }
     }
 
     /// Adds an item that arrives at `at`.
@@ -44,21 +39,14 @@ impl<T> Queue<T> {
     /// Returns the arrival time of the next item, or [`Duration::MAX`] if there is none.
     pub(in crate::drivers) fn next_at(&self) -> Duration {
         let next = self.due.peek();
-        next.map_or(Duration::MAX, |Reverse((at_ns, ..))| {
-            Duration::from_nanos(*at_ns)
-        })
+        next.map_or(Duration::MAX, |Reverse((at_ns, ..))| Duration::from_nanos(*at_ns))
     }
 
     /// Removes and returns the next item if it satisfies `is_wanted`.
-    pub(in crate::drivers) fn pop_if(
-        &mut self,
-        is_wanted: impl Fn(Duration, &T) -> bool,
-    ) -> Option<T> {
+    pub(in crate::drivers) fn pop_if(&mut self, is_wanted: impl Fn(Duration, &T) -> bool) -> Option<T> {
         let &Reverse((at_ns, _, slot)) = self.due.peek()?;
         let next = self.slots[slot].as_ref()?;
-        is_wanted(Duration::from_nanos(at_ns), next)
-            .then(|| self.pop())
-            .flatten()
+        is_wanted(Duration::from_nanos(at_ns), next).then(|| self.pop()).flatten()
     }
 
     /// Removes and returns the next item.
@@ -82,10 +70,7 @@ mod tests {
         }
         assert_eq!(queue.next_at(), at(1));
         assert_eq!(queue.pop_if(|due, _| due > at(1)), None);
-        let both = [
-            queue.pop(),
-            queue.pop_if(|due, what| due == at(1) && *what == "b"),
-        ];
+        let both = [queue.pop(), queue.pop_if(|due, what| due == at(1) && *what == "b")];
         assert_eq!(both, [Some("a"), Some("b")]);
         // These pushes reuse the storage of the popped items. That must not affect the order.
         queue.push(at(2), "after c");

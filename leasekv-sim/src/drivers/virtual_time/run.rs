@@ -64,14 +64,7 @@ pub fn run_catching_panics(spec: &RunSpec) -> Run {
 }
 
 fn finish(driver: Driver, stopped: Option<Violation>) -> Run {
-    let Driver {
-        mut simulation,
-        checks,
-        transcript,
-        steps,
-        recorder,
-        ..
-    } = driver;
+    let Driver { mut simulation, checks, transcript, steps, recorder, .. } = driver;
     let snapshots = checks.snapshots();
     let journal = simulation.take_journal();
     let recording = journal.zip(recorder).map(|(journal, recorder)| {

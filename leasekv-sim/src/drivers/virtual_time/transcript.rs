@@ -27,17 +27,11 @@ impl Transcript {
     /// Records that replica `index` received an input.
     pub(super) fn input(&mut self, now: Duration, index: usize, input: &Input) {
         match input {
-            Input::Peer { from, peer_message } => self.line(
-                now,
-                format_args!("{from} -> {index:04X} {peer_message}: {peer_message:?}"),
-            ),
-            Input::Request(request) => self.line(
-                now,
-                format_args!(
-                    "{} -> {index:04X} {} {:?}",
-                    request.client, request.mid, request.operation
-                ),
-            ),
+            Input::Peer { from, peer_message } => {
+                self.line(now, format_args!("{from} -> {index:04X} {peer_message}: {peer_message:?}"))
+            }
+            Input::Request(request) => self
+                .line(now, format_args!("{} -> {index:04X} {} {:?}", request.client, request.mid, request.operation)),
             Input::Durable(number) => {
                 self.line(now, format_args!("disk -> {index:04X} write {number}"));
             }

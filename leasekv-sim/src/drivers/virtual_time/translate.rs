@@ -28,13 +28,7 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
                 src,
                 leader: peer_message.message.leader,
                 kind: Cow::Borrowed(peer_message.message.body.name()),
-                body: Body::Unicast(
-                    to,
-                    PeerPayload {
-                        from: src,
-                        peer_message,
-                    },
-                ),
+                body: Body::Unicast(to, PeerPayload { from: src, peer_message }),
             }
         }
         Output::Answer(answer) => {
@@ -46,23 +40,14 @@ pub(super) fn envelope(roster: &Roster, src: Id, output: Output) -> Envelope<'st
                 src,
                 leader: answer.leader,
                 kind: Cow::Borrowed("answer"),
-                body: Body::Answer(Answer {
-                    client,
-                    kind,
-                    mid: Cow::Owned(answer.mid),
-                    value: value.map(Cow::Owned),
-                }),
+                body: Body::Answer(Answer { client, kind, mid: Cow::Owned(answer.mid), value: value.map(Cow::Owned) }),
             }
         }
     }
 }
 
 /// Creates the trace record for a message that never reached the simulator because the run was aborted.
-pub(super) fn in_flight_record(
-    now: Duration,
-    from: Id,
-    output: &Output,
-) -> Message<Data<PeerPayload>> {
+pub(super) fn in_flight_record(now: Duration, from: Id, output: &Output) -> Message<Data<PeerPayload>> {
     let message = match output {
         Output::Send { to, peer_message } => {
             let kind = peer_message.message.body.name();
@@ -81,10 +66,7 @@ pub(super) fn in_flight_record(
             }
         }
     };
-    Message {
-        sent_ns: Some(message.time_ns),
-        ..message
-    }
+    Message { sent_ns: Some(message.time_ns), ..message }
 }
 
 fn outcome(outcome: Outcome) -> (AnswerKind, Option<String>) {
@@ -103,10 +85,7 @@ pub(super) fn request(request: &ClientRequest) -> Request {
         client: request.client,
         mid: String::from(request.mid.as_str()),
         operation: match (request.op, &request.value) {
-            (Op::Put, Some(value)) => Operation::Put {
-                key,
-                value: String::from(&**value),
-            },
+            (Op::Put, Some(value)) => Operation::Put { key, value: String::from(&**value) },
             _ => Operation::Get { key },
         },
     }

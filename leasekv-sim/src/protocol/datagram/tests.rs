@@ -21,8 +21,7 @@ fn wrong(text: &str) -> String {
 
 #[test]
 fn a_message_to_a_replica_keeps_its_bytes_and_is_not_looked_into() {
-    let text =
-        r#"{"src":"0000","dst":"0001","leader":"FFFF","type":"x","MID":5,"value":{"a":[1]}}"#;
+    let text = r#"{"src":"0000","dst":"0001","leader":"FFFF","type":"x","MID":5,"value":{"a":[1]}}"#;
     let envelope = parse(text).unwrap();
     assert_eq!(envelope.src, Id(0));
     assert_eq!(envelope.leader, Id::UNKNOWN);
@@ -40,9 +39,8 @@ fn hello_and_broadcast_are_told_apart() {
 
 #[test]
 fn an_answer_has_a_kind_a_mid_and_perhaps_a_value() {
-    let text = |kind: &str, rest: &str| {
-        format!(r#"{{"src":"0000","dst":"0015","leader":"0000","type":"{kind}"{rest}}}"#)
-    };
+    let text =
+        |kind: &str, rest: &str| format!(r#"{{"src":"0000","dst":"0015","leader":"0000","type":"{kind}"{rest}}}"#);
     let value = |rest: &str| {
         let text = text("ok", rest);
         match parse(&text).unwrap().body {
@@ -50,10 +48,7 @@ fn an_answer_has_a_kind_a_mid_and_perhaps_a_value() {
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(
-        value(r#","MID":"m","value":"v\u0041""#),
-        Some("vA".to_owned())
-    );
+    assert_eq!(value(r#","MID":"m","value":"v\u0041""#), Some("vA".to_owned()));
     assert_eq!(value(r#","MID":"m""#), None);
     assert_eq!(value(r#","MID":"m","value":null"#), None);
     assert_eq!(value(r#","MID":"m","value":12"#), None);
@@ -95,10 +90,7 @@ fn what_is_empty_or_no_text_is_told_from_what_is_malformed() {
     };
     assert_eq!(unreadable(b""), "empty");
     assert!(unreadable(b"{\"src\":\"\xFF\"}").starts_with("not UTF-8: {"));
-    assert!(
-        unreadable(b"\xED\xA0\x80").starts_with("not UTF-8"),
-        "half a pair"
-    );
+    assert!(unreadable(b"\xED\xA0\x80").starts_with("not UTF-8"), "half a pair");
 }
 
 #[test]
@@ -112,30 +104,12 @@ fn what_is_malformed_is_said() {
         (r#"{"dst":"0001","leader":"FFFF","type":"x"}"#, "no `src`"),
         (r#"{"src":"0000","leader":"FFFF","type":"x"}"#, "no `dst`"),
         (r#"{"src":"0000","dst":"0001","type":"x"}"#, "no `leader`"),
-        (
-            r#"{"src":"0000","dst":"0001","leader":"FFFF"}"#,
-            "no `type`",
-        ),
-        (
-            r#"{"src":"0000","dst":"0001","leader":"FFFF","type":1}"#,
-            "`type` is not a text",
-        ),
-        (
-            r#"{"src":"000","dst":"0001","leader":"FFFF","type":"x"}"#,
-            "`src` is not four",
-        ),
-        (
-            r#"{"src":0,"dst":"0001","leader":"FFFF","type":"x"}"#,
-            "`src` is not a text",
-        ),
-        (
-            r#"{"src":"0000","dst":"0001","leader":null,"type":"x"}"#,
-            "`leader` is not a text",
-        ),
-        (
-            r#"{"src":"0000","dst":"_001","leader":"FFFF","type":"x"}"#,
-            "`dst` is not four",
-        ),
+        (r#"{"src":"0000","dst":"0001","leader":"FFFF"}"#, "no `type`"),
+        (r#"{"src":"0000","dst":"0001","leader":"FFFF","type":1}"#, "`type` is not a text"),
+        (r#"{"src":"000","dst":"0001","leader":"FFFF","type":"x"}"#, "`src` is not four"),
+        (r#"{"src":0,"dst":"0001","leader":"FFFF","type":"x"}"#, "`src` is not a text"),
+        (r#"{"src":"0000","dst":"0001","leader":null,"type":"x"}"#, "`leader` is not a text"),
+        (r#"{"src":"0000","dst":"_001","leader":"FFFF","type":"x"}"#, "`dst` is not four"),
     ] {
         let error = parse(text).unwrap_err();
         assert!(error.starts_with(said), "{text}: {error}");
@@ -145,17 +119,14 @@ fn what_is_malformed_is_said() {
 #[test]
 fn numbers_that_only_python_knows_are_passed_on_as_they_came() {
     for number in ["NaN", "Infinity", "-Infinity"] {
-        let text = format!(
-            r#"{{"x":[{number}, 1],"src":"0000","dst":"0001","leader":"FFFF","type":"a\"{number}"}}"#
-        );
+        let text = format!(r#"{{"x":[{number}, 1],"src":"0000","dst":"0001","leader":"FFFF","type":"a\"{number}"}}"#);
         let envelope = parse(&text).unwrap();
         assert_eq!(envelope.body, Body::Unicast(1, text.as_bytes()));
         assert_eq!(envelope.kind, format!("a\"{number}"));
         assert!(parse(number).unwrap_err().starts_with("not a JSON object"));
         assert!(parse(&text.replace("1]", "-NaN]")).is_err());
     }
-    let answer =
-        r#"{"src":"0000","dst":"0015","leader":"0000","type":"ok","MID":"NaN","value":NaN}"#;
+    let answer = r#"{"src":"0000","dst":"0015","leader":"0000","type":"ok","MID":"NaN","value":NaN}"#;
     let Body::Answer(answer) = parse(answer).unwrap().body else {
         panic!("an answer");
     };
@@ -186,10 +157,7 @@ fn a_request_has_the_contracts_keys() {
     request.op = Op::Get;
     request.value = None;
     let text = String::from_utf8(encode(&request, Id(2))).unwrap();
-    assert!(
-        text.ends_with(r#""type":"get","MID":"abcdefghijklmnop","key":"k"}"#),
-        "{text}"
-    );
+    assert!(text.ends_with(r#""type":"get","MID":"abcdefghijklmnop","key":"k"}"#), "{text}");
 }
 
 proptest! {

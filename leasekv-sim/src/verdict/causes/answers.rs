@@ -40,10 +40,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
     let evidence = early.examples.iter().map(|it| {
         let text = match it.holders.len() {
             0 | 1 => format!("{} acknowledged #{} alone", it.by, it.request),
-            had => format!(
-                "{} acknowledged #{} with {had} of {replicas} replicas",
-                it.by, it.request
-            ),
+            had => format!("{} acknowledged #{} with {had} of {replicas} replicas", it.by, it.request),
         };
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
@@ -51,18 +48,10 @@ pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
     // Decide whether the prematurely acknowledged puts explain why the run failed. If a get returned a wrong value,
     // blame these puts only if one of them wrote the value that the get should have returned.
     let explains = match &input.observed.wrong_value {
-        Some(wrong) => early
-            .examples
-            .iter()
-            .any(|it| it.request == wrong.expected_put),
-        None => {
-            input.linearizability.is_linearizable() == Some(false) || input.has_too_few_messages()
-        }
+        Some(wrong) => early.examples.iter().any(|it| it.request == wrong.expected_put),
+        None => input.linearizability.is_linearizable() == Some(false) || input.has_too_few_messages(),
     };
-    Some(Cause {
-        hint: !explains,
-        ..cause
-    })
+    Some(Cause { hint: !explains, ..cause })
 }
 
 /// Reports a get that returned a wrong value: where the value comes from, and which replica made which mistake.
@@ -113,12 +102,8 @@ fn advice(input: &RuleInput<'_>, wrong: &WrongValue) -> String {
     let restarted = all.filter(|it| !it.started.is_zero() && Some(it.started) > since);
     let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
     match (wrong.origin, wrong.leader) {
-        (Origin::Pending(_), _) => {
-            "answers must be sent in the order in which the requests take effect".to_owned()
-        }
-        (Origin::Refused(_), _) => {
-            "a request that is answered with redirect or fail must have no effect".to_owned()
-        }
+        (Origin::Pending(_), _) => "answers must be sent in the order in which the requests take effect".to_owned(),
+        (Origin::Refused(_), _) => "a request that is answered with redirect or fail must have no effect".to_owned(),
         (Origin::OtherKey(_) | Origin::Unknown, _) => {
             "a get returns what the last put to the same key has stored".to_owned()
         }
@@ -130,9 +115,9 @@ fn advice(input: &RuleInput<'_>, wrong: &WrongValue) -> String {
             "it is no leader, for it named {} as the leader, and only the leader may answer",
             wrong.named_leader
         ),
-        (_, Some(leader)) if leader != by => format!(
-            "{leader} was the leader by then, and a leader must hear from a majority before it answers a get"
-        ),
+        (_, Some(leader)) if leader != by => {
+            format!("{leader} was the leader by then, and a leader must hear from a majority before it answers a get")
+        }
         _ if acknowledged_by == Some(by) => {
             "it had both, so it carried out an old put again or lost a new one".to_owned()
         }
@@ -195,10 +180,7 @@ pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
         return None;
     }
     let ids = |which: fn(&(Id, Id)) -> Id| {
-        let mut ids: Vec<String> = dead
-            .iter()
-            .map(|(pair, _)| which(pair).to_string())
-            .collect();
+        let mut ids: Vec<String> = dead.iter().map(|(pair, _)| which(pair).to_string()).collect();
         ids.sort();
         ids.dedup();
         join_with_and(&ids)
@@ -206,16 +188,8 @@ pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
     let (from, to) = (ids(|pair| pair.0), ids(|pair| pair.1));
     let text = format!(
         "{from} {} clients to {to}, {}: {count} times, later than {} after the death",
-        if from.len() > 4 {
-            "redirect"
-        } else {
-            "redirects"
-        },
-        if to.len() > 4 {
-            "which are dead"
-        } else {
-            "which is dead"
-        },
+        if from.len() > 4 { "redirect" } else { "redirects" },
+        if to.len() > 4 { "which are dead" } else { "which is dead" },
         seconds(DEATH_GRACE_PERIOD).replace(".000", ""),
     );
     let evidence = dead.iter().filter_map(|((from, to), it)| {
@@ -270,18 +244,11 @@ pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Cause> {
         most.count,
         seconds(most.last.saturating_sub(most.first)),
     );
-    let evidence = [
-        (most.first, "is redirected first"),
-        (most.last, "is redirected last"),
-    ]
-    .map(|(time, what)| {
+    let evidence = [(most.first, "is redirected first"), (most.last, "is redirected last")].map(|(time, what)| {
         let text = format!("#{} {what}", most.request);
         Evidence::at(time, None, Some(most.request), text)
     });
     let cause = Cause::new("redirects_in_a_circle", text).with_evidence(evidence.into_iter(), 0);
     // If the run passed, the redirects did no serious harm, so report them only as a hint.
-    Some(Cause {
-        hint: !input.failed(),
-        ..cause
-    })
+    Some(Cause { hint: !input.failed(), ..cause })
 }

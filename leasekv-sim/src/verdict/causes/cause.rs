@@ -51,30 +51,16 @@ pub struct Evidence {
 
 impl Cause {
     pub(super) fn new(kind: &'static str, text: String) -> Cause {
-        Cause {
-            kind,
-            text,
-            hint: false,
-            evidence: Vec::new(),
-            left_out: 0,
-            quote: Vec::new(),
-        }
+        Cause { kind, text, hint: false, evidence: Vec::new(), left_out: 0, quote: Vec::new() }
     }
 
     pub(super) fn hint(kind: &'static str, text: String) -> Cause {
-        Cause {
-            hint: true,
-            ..Cause::new(kind, text)
-        }
+        Cause { hint: true, ..Cause::new(kind, text) }
     }
 
     /// Attaches up to `MAX_EVIDENCE` pieces of evidence. `count` is how many exist in total, so that the report can say
     /// how many were left out.
-    pub(super) fn with_evidence(
-        mut self,
-        evidence: impl Iterator<Item = Evidence>,
-        count: u64,
-    ) -> Cause {
+    pub(super) fn with_evidence(mut self, evidence: impl Iterator<Item = Evidence>, count: u64) -> Cause {
         self.evidence = evidence.take(MAX_EVIDENCE).collect();
         self.left_out = count.saturating_sub(self.evidence.len() as u64);
         self
@@ -87,27 +73,12 @@ impl Cause {
 }
 
 impl Evidence {
-    pub(super) fn at(
-        time: Duration,
-        replica: Option<Id>,
-        request: Option<u32>,
-        text: String,
-    ) -> Evidence {
-        Evidence {
-            time_ns: Some(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
-            replica,
-            request,
-            text,
-        }
+    pub(super) fn at(time: Duration, replica: Option<Id>, request: Option<u32>, text: String) -> Evidence {
+        Evidence { time_ns: Some(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)), replica, request, text }
     }
 
     pub(super) fn without_time(text: String) -> Evidence {
-        Evidence {
-            time_ns: None,
-            replica: None,
-            request: None,
-            text,
-        }
+        Evidence { time_ns: None, replica: None, request: None, text }
     }
 }
 
@@ -137,18 +108,14 @@ impl RuleInput<'_> {
     pub(super) fn has_too_many_unanswered(&self) -> bool {
         let (config, drawn, found) = (self.config, self.counters, self.evidence);
         let beyond = |left: u64, drawn: u64, limit: f64| left as f64 > drawn as f64 * limit;
-        let (gets, puts) = (
-            config.maximum_get_fail_fraction,
-            config.maximum_put_fail_fraction,
-        );
+        let (gets, puts) = (config.maximum_get_fail_fraction, config.maximum_put_fail_fraction);
         beyond(found.unanswered_get, drawn.generated_get, gets)
             || beyond(found.unanswered_put, drawn.generated_put, puts)
     }
 
     /// Whether the replicas acknowledged puts, but exchanged too few messages to have replicated them.
     pub(super) fn has_too_few_messages(&self) -> bool {
-        self.evidence.any_put_acknowledged
-            && (self.counters.total_msgs as f64) < min_messages(self.config)
+        self.evidence.any_put_acknowledged && (self.counters.total_msgs as f64) < min_messages(self.config)
     }
 }
 

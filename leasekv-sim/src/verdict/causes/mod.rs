@@ -56,10 +56,7 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     let mut found: Vec<Cause> = RULES.iter().filter_map(|rule| rule(input)).collect();
     // A replica that did not start properly explains all other problems. So drop the causes that are only guesses.
     const STARTUP_FAILURES: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
-    if found
-        .iter()
-        .any(|cause| STARTUP_FAILURES.contains(&cause.kind))
-    {
+    if found.iter().any(|cause| STARTUP_FAILURES.contains(&cause.kind)) {
         found.retain(|cause| !cause.hint);
     }
     // Definite causes come before those that are only likely.
@@ -67,9 +64,7 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     if !input.verdict.passed() && found.iter().all(|cause| cause.hint) {
         // The run failed, but no rule found a definite cause. Fall back to the first error message in the verdict.
         let errors = input.verdict.errors.iter();
-        let mut said = errors
-            .filter(|text| !text.ends_with(':'))
-            .map(|it| it.trim());
+        let mut said = errors.filter(|text| !text.ends_with(':')).map(|it| it.trim());
         let said = said.next().unwrap_or("the run was not correct");
         found.push(Cause::new("rule", said.to_owned()));
     }

@@ -52,13 +52,7 @@ pub(super) fn no_recovery(input: &RuleInput<'_>) -> Option<Cause> {
     if let Some((since, leader)) = input.observed.unended_outages.first() {
         let successor = successor(input, *since)?;
         let text = format!("{successor} claimed the leadership; {enough}");
-        return no_put_since(
-            input,
-            *since,
-            format!("the leader {leader}"),
-            *leader,
-            &text,
-        );
+        return no_put_since(input, *since, format!("the leader {leader}"), *leader, &text);
     }
     let last_put = input.observed.last_put?;
     let killed = input.observed.replicas.iter();
@@ -75,13 +69,7 @@ fn successor(input: &RuleInput<'_>, since: Duration) -> Option<Id> {
     last.map(|(_, id)| id)
 }
 
-fn no_put_since(
-    input: &RuleInput<'_>,
-    since: Duration,
-    killed: String,
-    id: Id,
-    why: &str,
-) -> Option<Cause> {
+fn no_put_since(input: &RuleInput<'_>, since: Duration, killed: String, id: Id, why: &str) -> Option<Cause> {
     // The clients may simply have been idle after the kill. So blame the cluster only if a request went unanswered.
     let mut missing = input.observed.unanswered.iter();
     let first = missing.find(|it| it.time >= since)?;
@@ -92,12 +80,7 @@ fn no_put_since(
         seconds(input.duration.saturating_sub(since)),
     );
     let evidence = [
-        Evidence::at(
-            since,
-            Some(id),
-            None,
-            format!("the simulator kills {killed}"),
-        ),
+        Evidence::at(since, Some(id), None, format!("the simulator kills {killed}")),
         Evidence::at(
             first.time,
             first.to,
@@ -142,9 +125,7 @@ pub(super) fn unanswered(input: &RuleInput<'_>) -> Option<Cause> {
         )
     } else if silent >= MIN_UNANSWERED && 2 * silent >= waiting.len() {
         let still = match worst.last_message {
-            Some(last) if last > since + STILL_ACTIVE_AFTER => {
-                "though it still sends messages to other replicas"
-            }
+            Some(last) if last > since + STILL_ACTIVE_AFTER => "though it still sends messages to other replicas",
             _ => "and has sent nothing to other replicas since",
         };
         let lost = match input.counters.lost {
@@ -157,10 +138,7 @@ pub(super) fn unanswered(input: &RuleInput<'_>) -> Option<Cause> {
             plural(silent as u64, "request"),
         )
     } else if puts == 0 {
-        format!(
-            "replica {id} answers puts, but left {} unanswered",
-            plural(count, "get")
-        )
+        format!("replica {id} answers puts, but left {} unanswered", plural(count, "get"))
     } else {
         format!(
             "replica {id} left {} unanswered, the first at {}, though it answered later ones",

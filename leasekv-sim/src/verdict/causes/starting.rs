@@ -46,34 +46,25 @@ pub(super) fn crash(input: &RuleInput<'_>) -> Option<Cause> {
         count => format!(", the first of {count}"),
     };
     let text = match death.sent_unreadable {
-        true => format!(
-            "replica {} was closed at {at}{others}: its datagram is {}",
-            first.id, death.reason
-        ),
+        true => format!("replica {} was closed at {at}{others}: its datagram is {}", first.id, death.reason),
         false if CLEAN_EXITS.contains(&death.reason.as_str()) => format!(
             "replica {} ended at {at}{others}, without an error: a replica must run until it is killed",
             first.id
         ),
-        false => format!(
-            "replica {} crashed at {at}{others} ({}): {}",
-            first.id,
-            death.reason,
-            most_relevant_line(death)
-        ),
+        false => {
+            format!("replica {} crashed at {at}{others} ({}): {}", first.id, death.reason, most_relevant_line(death))
+        }
     };
     Some(crash_cause("crash", text, &crashed))
 }
 
 /// Finds replicas that are alive but never send `hello`. Without a `hello`, the simulator delivers nothing to them.
 pub(super) fn no_hello(input: &RuleInput<'_>) -> Option<Cause> {
-    let silent = |replica: &&ObservedReplica| {
-        replica.hello.is_none() && replica.death.is_none() && !was_restarted(replica)
-    };
+    let silent =
+        |replica: &&ObservedReplica| replica.hello.is_none() && replica.death.is_none() && !was_restarted(replica);
     let silent: Vec<&ObservedReplica> = input.observed.replicas.iter().filter(silent).collect();
     // Do not blame the replicas if the run ended before they had time to send `hello`.
-    let contacted = silent
-        .iter()
-        .any(|replica| replica.contacted_before_hello.is_some());
+    let contacted = silent.iter().any(|replica| replica.contacted_before_hello.is_some());
     if silent.is_empty() || !(contacted || input.duration >= input.config.start_wait) {
         return None;
     }
@@ -85,9 +76,7 @@ pub(super) fn no_hello(input: &RuleInput<'_>) -> Option<Cause> {
         true => "no replica ever said hello".to_owned(),
         false => format!("{} never said hello", format_replicas(&ids)),
     };
-    let tried = silent
-        .iter()
-        .find_map(|it| Some((it.id, it.instead_of_hello.as_ref()?)));
+    let tried = silent.iter().find_map(|it| Some((it.id, it.instead_of_hello.as_ref()?)));
     let why = match tried {
         Some((id, why)) => format!("the first message of {id} is {why}"),
         None => "a replica must send it first, for until then it is sent nothing".to_owned(),
@@ -121,18 +110,13 @@ pub(super) fn no_second_hello(input: &RuleInput<'_>) -> Option<Cause> {
         Evidence::at(replica.started, Some(replica.id), None, text)
     });
     let cause = Cause::new("no_second_hello", text).with_evidence(evidence, silent.len() as u64);
-    Some(Cause {
-        hint: !input.failed(),
-        ..cause
-    })
+    Some(Cause { hint: !input.failed(), ..cause })
 }
 
 /// Finds replicas that do not exit after a SIGTERM.
 pub(super) fn ignores_sigterm(input: &RuleInput<'_>) -> Option<Cause> {
     let all = input.observed.replicas.iter();
-    let stubborn: Vec<_> = all
-        .filter_map(|it| Some((it.id, it.ignored_sigterm?)))
-        .collect();
+    let stubborn: Vec<_> = all.filter_map(|it| Some((it.id, it.ignored_sigterm?))).collect();
     let (_, first) = stubborn.iter().min_by_key(|(_, time)| *time)?;
     let ids: Vec<Id> = stubborn.iter().map(|(id, _)| *id).collect();
     let text = format!(
@@ -187,11 +171,7 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
         ),
     };
     let evidence = late.iter().map(|(replica, hello, early, by)| {
-        let text = format!(
-            "{by} spoke to {}, {} before its hello",
-            replica.id,
-            seconds(hello.saturating_sub(*early))
-        );
+        let text = format!("{by} spoke to {}, {} before its hello", replica.id, seconds(hello.saturating_sub(*early)));
         Evidence::at(*early, Some(replica.id), None, text)
     });
     let count = late.len() as u64;
@@ -199,10 +179,7 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
 }
 
 /// Returns the replicas that died unexpectedly and pass the filter `which`, earliest death first.
-fn dead<'a>(
-    input: &RuleInput<'a>,
-    which: impl Fn(&ObservedReplica) -> bool,
-) -> Vec<(&'a ObservedReplica, &'a Death)> {
+fn dead<'a>(input: &RuleInput<'a>, which: impl Fn(&ObservedReplica) -> bool) -> Vec<(&'a ObservedReplica, &'a Death)> {
     let all = input.observed.replicas.iter();
     let dead = all.filter_map(|replica| Some((replica, replica.death.as_ref()?)));
     let mut dead: Vec<_> = dead.filter(|(replica, _)| which(replica)).collect();
@@ -233,8 +210,5 @@ fn crash_cause(kind: &'static str, text: String, crashed: &[(&ObservedReplica, &
         Evidence::at(death.time, Some(replica.id), None, text)
     });
     let words = crashed.first().map(|(_, death)| death.stderr_tail.clone());
-    Cause {
-        quote: words.unwrap_or_default(),
-        ..Cause::new(kind, text).with_evidence(evidence, crashed.len() as u64)
-    }
+    Cause { quote: words.unwrap_or_default(), ..Cause::new(kind, text).with_evidence(evidence, crashed.len() as u64) }
 }

@@ -10,8 +10,8 @@ use crate::config::tests::config;
 use crate::protocol::message::{Mid, Op};
 use crate::record::journal::Fate;
 use crate::record::observed::{
-    Death, Deposed, EarlyAnswer, MessageTypeCounts, Observed, ObservedReplica, Origin, Printed,
-    Redirected, Redirects, TwoLeaders, Unanswered, WrongValue,
+    Death, Deposed, EarlyAnswer, MessageTypeCounts, Observed, ObservedReplica, Origin, Printed, Redirected, Redirects,
+    TwoLeaders, Unanswered, WrongValue,
 };
 use crate::record::run_data::Evidence;
 use crate::record::stats::Counters;
@@ -31,16 +31,8 @@ struct Scene {
 /// replicas start up in 3 ms.
 fn diagnose(change: impl Fn(&mut Scene)) -> Vec<Cause> {
     let mut scene = Scene {
-        counters: Counters {
-            total_msgs: 1_000,
-            generated_get: 5,
-            generated_put: 5,
-            ..Counters::default()
-        },
-        evidence: Evidence {
-            any_put_acknowledged: true,
-            ..Evidence::default()
-        },
+        counters: Counters { total_msgs: 1_000, generated_get: 5, generated_put: 5, ..Counters::default() },
+        evidence: Evidence { any_put_acknowledged: true, ..Evidence::default() },
         observed: Observed {
             replicas: (0..5)
                 .map(|index| ObservedReplica {
@@ -110,12 +102,8 @@ fn a_script_whose_interpreter_is_missing_is_named_by_the_first_line() {
     let found = diagnose(|scene| {
         let replica = &mut scene.observed.replicas[0];
         replica.hello = None;
-        replica.death = Some(Death {
-            reason: "exit status 127".to_owned(),
-            ..death(s(1), &words)
-        });
-        scene.evidence.deaths =
-            vec!["replica 0000 died before its hello: exit status 127".to_owned()];
+        replica.death = Some(Death { reason: "exit status 127".to_owned(), ..death(s(1), &words) });
+        scene.evidence.deaths = vec!["replica 0000 died before its hello: exit status 127".to_owned()];
     });
     assert!(found[0].text.ends_with(words[0]), "{found:?}");
 }
@@ -129,8 +117,7 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
             replica.hello = None;
             replica.death = Some(death(s(time), &traceback));
         }
-        scene.evidence.deaths =
-            vec!["replica 0001 died before its hello: exit status 1".to_owned()];
+        scene.evidence.deaths = vec!["replica 0001 died before its hello: exit status 1".to_owned()];
         scene.evidence.any_put_acknowledged = false;
     });
     assert_eq!(found[0].kind, "crash_at_start");
@@ -145,10 +132,7 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
         scene.evidence.deaths = vec!["replica 0002 died on its own: exit status 1".to_owned()];
     });
     assert_eq!(kinds(&later), ["crash"]);
-    assert_eq!(
-        later[0].text,
-        "replica 0002 crashed at 12.000 s (exit status 1): nothing on stderr"
-    );
+    assert_eq!(later[0].text, "replica 0002 crashed at 12.000 s (exit status 1): nothing on stderr");
 }
 
 #[test]
@@ -157,11 +141,7 @@ fn a_missing_or_late_hello_is_reported_before_its_consequences() {
         let replica = &mut scene.observed.replicas[4];
         replica.hello = None;
         replica.contacted_before_hello = Some((s(5), Id(0x17)));
-        scene.observed.two_leaders.add(TwoLeaders {
-            time: s(9),
-            one: Id(0),
-            other: Id(1),
-        });
+        scene.observed.two_leaders.add(TwoLeaders { time: s(9), one: Id(0), other: Id(1) });
         scene.evidence.deaths = vec!["replica 0004 counts as died".to_owned()];
     });
     assert_eq!(kinds(&silent), ["no_hello"], "nothing is guessed at");
@@ -174,11 +154,7 @@ fn a_missing_or_late_hello_is_reported_before_its_consequences() {
         scene.evidence.deaths = vec!["replica 0004 counts as died".to_owned()];
     });
     assert_eq!(kinds(&late), ["late_hello"]);
-    assert!(
-        late[0]
-            .text
-            .contains("0017 spoke to 0004 at 5.000 s, its hello came at 6.000 s")
-    );
+    assert!(late[0].text.contains("0017 spoke to 0004 at 5.000 s, its hello came at 6.000 s"));
 }
 
 #[test]
@@ -207,11 +183,7 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
 fn a_replica_that_has_to_be_killed_is_named() {
     let found = diagnose(|scene| scene.observed.replicas[3].ignored_sigterm = Some(s(7)));
     assert_eq!(kinds(&found), ["ignores_sigterm?"]);
-    assert!(
-        found[0]
-            .text
-            .starts_with("replica 0003 did not end on SIGTERM")
-    );
+    assert!(found[0].text.starts_with("replica 0003 did not end on SIGTERM"));
 }
 
 #[test]
@@ -233,28 +205,21 @@ fn where_replicas_have_started_again_they_may_have_forgotten_something() {
 #[test]
 fn an_answer_before_the_quorum_is_the_cause_of_what_is_not_linearizable() {
     let early = |scene: &mut Scene| {
-        scene.observed.early_answers.add(EarlyAnswer {
-            time: s(8),
-            by: Id(2),
-            request: 17,
-            holders: vec![Id(2)],
-        });
+        scene.observed.early_answers.add(EarlyAnswer { time: s(8), by: Id(2), request: 17, holders: vec![Id(2)] });
     };
     assert_eq!(kinds(&diagnose(early)), ["early_answer?"]);
     let found = diagnose(|scene| {
         early(scene);
-        let drawn =
-            "Key \"k\":\n2 operations\n\n0017 |--|\n\nget returned \"\" although\n1 was put";
+        let drawn = "Key \"k\":\n2 operations\n\n0017 |--|\n\nget returned \"\" although\n1 was put";
         scene.linearizability = Linearizability::Violated(drawn.to_owned());
     });
     assert_eq!(kinds(&found), ["early_answer", "not_linearizable"]);
-    assert_eq!(
-        found[1].text,
-        "what the clients saw is not linearizable: get returned \"\" although 1 was put"
+    assert_eq!(found[1].text, "what the clients saw is not linearizable: get returned \"\" although 1 was put");
+    assert!(
+        found[0]
+            .text
+            .contains("replica 0002 answered #17 when no other replica can have confirmed it; 3 of 5 replicas")
     );
-    assert!(found[0].text.contains(
-        "replica 0002 answered #17 when no other replica can have confirmed it; 3 of 5 replicas"
-    ));
     assert_eq!(found[0].evidence[0].request, Some(17));
 }
 
@@ -263,51 +228,24 @@ fn redirects_to_the_dead_and_in_circles_are_told_apart() {
     let to_the_dead = diagnose(|scene| {
         fails(scene);
         scene.observed.replicas[0].killed = Some(s(10));
-        let redirects = Redirects {
-            count: 900,
-            to_dead: 800,
-            first_to_dead: Some((s(11), 5)),
-        };
+        let redirects = Redirects { count: 900, to_dead: 800, first_to_dead: Some((s(11), 5)) };
         scene.observed.redirects.insert((Id(1), Id(0)), redirects);
-        scene.observed.most_redirected = Some(Redirected {
-            request: 5,
-            count: 800,
-            first: s(11),
-            last: s(29),
-            hops: vec![(Id(1), Id(0)); 6],
-        });
+        scene.observed.most_redirected =
+            Some(Redirected { request: 5, count: 800, first: s(11), last: s(29), hops: vec![(Id(1), Id(0)); 6] });
     });
     assert_eq!(kinds(&to_the_dead), ["redirects_to_the_dead"]);
-    assert!(
-        to_the_dead[0]
-            .text
-            .starts_with("0001 redirects clients to 0000, which is dead: 800")
-    );
+    assert!(to_the_dead[0].text.starts_with("0001 redirects clients to 0000, which is dead: 800"));
     let round = |hops: Vec<(Id, Id)>| {
         diagnose(|scene| {
             fails(scene);
-            scene.observed.most_redirected = Some(Redirected {
-                request: 5,
-                count: 800,
-                first: s(11),
-                last: s(29),
-                hops: hops.clone(),
-            });
+            scene.observed.most_redirected =
+                Some(Redirected { request: 5, count: 800, first: s(11), last: s(29), hops: hops.clone() });
         })
     };
     let circle = round(vec![(Id(1), Id(2)), (Id(2), Id(1)), (Id(1), Id(2))]);
     assert_eq!(circle[0].kind, "redirects_in_a_circle");
-    assert!(
-        circle[0]
-            .text
-            .ends_with("in the end 0001 → 0002 → 0001 → 0002"),
-        "{circle:?}"
-    );
-    assert!(
-        round(vec![(Id(1), Id(1)); 3])[0]
-            .text
-            .ends_with("by 0001 to itself")
-    );
+    assert!(circle[0].text.ends_with("in the end 0001 → 0002 → 0001 → 0002"), "{circle:?}");
+    assert!(round(vec![(Id(1), Id(1)); 3])[0].text.ends_with("by 0001 to itself"));
     let nobody = round(vec![(Id(1), Id::UNKNOWN); 3]);
     assert!(nobody[0].text.ends_with("without naming a leader"));
 }
@@ -327,11 +265,7 @@ fn a_cluster_that_does_not_recover_is_named_with_the_kill() {
         }];
     });
     assert_eq!(found[0].kind, "no_recovery");
-    assert!(
-        found[0]
-            .text
-            .contains("the leader 0002 at 10.000 s no put was acknowledged any more, for 20.000 s")
-    );
+    assert!(found[0].text.contains("the leader 0002 at 10.000 s no put was acknowledged any more, for 20.000 s"));
 }
 
 #[test]
@@ -358,45 +292,20 @@ fn a_storm_says_what_it_is_made_of() {
     assert_eq!(kinds(&storm(9_000)), ["message_storm?"]);
     let ended = storm(20_000);
     assert_eq!(ended[0].kind, "message_storm");
-    assert!(
-        ended[0]
-            .text
-            .ends_with("90 % `echo\u{FFFD}` by all and 10 % `beat` mostly by 0001"),
-        "{ended:?}"
-    );
+    assert!(ended[0].text.ends_with("90 % `echo\u{FFFD}` by all and 10 % `beat` mostly by 0001"), "{ended:?}");
 }
 
 #[test]
 fn what_is_only_likely_says_so_and_comes_first_if_nothing_is_sure() {
     let found = diagnose(|scene| {
         fails(scene);
-        scene.observed.deposed.add(Deposed {
-            time: s(9),
-            from: Id(1),
-            to: Id(2),
-            silence: Duration::from_millis(310),
-        });
+        scene.observed.deposed.add(Deposed { time: s(9), from: Id(1), to: Id(2), silence: Duration::from_millis(310) });
         // This leader sent a message just before it was replaced, so it must not be reported as silent.
-        scene.observed.deposed.add(Deposed {
-            time: s(10),
-            from: Id(2),
-            to: Id(1),
-            silence: Duration::from_millis(1),
-        });
-        scene.observed.replicas[3].printed = Printed {
-            lines: 1_000_000,
-            bytes: 507_000_000,
-        };
+        scene.observed.deposed.add(Deposed { time: s(10), from: Id(2), to: Id(1), silence: Duration::from_millis(1) });
+        scene.observed.replicas[3].printed = Printed { lines: 1_000_000, bytes: 507_000_000 };
     });
-    assert_eq!(
-        kinds(&found),
-        ["prints_without_end?", "silent_leader?", "rule"]
-    );
-    assert!(
-        found[1]
-            .text
-            .contains("0001 sent nothing for 310.0 ms, then 0002 led")
-    );
+    assert_eq!(kinds(&found), ["prints_without_end?", "silent_leader?", "rule"]);
+    assert!(found[1].text.contains("0001 sent nothing for 310.0 ms, then 0002 led"));
     assert!(found[1].text.ends_with("that was seen once"));
     assert!(found[0].text.contains("507 MB in 1000000 lines"));
 }

@@ -31,10 +31,7 @@ pub(super) fn storm(input: &RuleInput<'_>) -> Option<Cause> {
         describe_types(input),
     );
     let cause = with_storm_evidence(Cause::new("message_storm", text), input);
-    Some(Cause {
-        hint: !input.failed(),
-        ..cause
-    })
+    Some(Cause { hint: !input.failed(), ..cause })
 }
 
 /// Reports a traffic spike: one second with far more messages than the client load justifies. Skips runs that hit the
@@ -54,10 +51,7 @@ pub(super) fn traffic_spike(input: &RuleInput<'_>) -> Option<Cause> {
          a second were made; {}",
         describe_types(input),
     );
-    Some(with_storm_evidence(
-        Cause::hint("message_storm", text),
-        input,
-    ))
+    Some(with_storm_evidence(Cause::hint("message_storm", text), input))
 }
 
 /// Returns the run's busiest second, as (seconds since the start, message count).
@@ -74,11 +68,7 @@ fn describe_types(input: &RuleInput<'_>) -> String {
     let types = types.iter().filter(|it| 100 * it.count() >= total);
     let types = types.take(SHOWN_TYPES).map(|it| {
         let share = it.count() as f64 / total.max(1) as f64 * 100.0;
-        format!(
-            "{share:.0} % `{}`{}",
-            printable(&it.kind),
-            describe_main_sender(input, it)
-        )
+        format!("{share:.0} % `{}`{}", printable(&it.kind), describe_main_sender(input, it))
     });
     join_with_and(&types.collect::<Vec<_>>())
 }
@@ -86,9 +76,7 @@ fn describe_types(input: &RuleInput<'_>) -> String {
 /// Adds evidence to the report of a message storm: the busiest second, and the message count per type.
 fn with_storm_evidence(cause: Cause, input: &RuleInput<'_>) -> Cause {
     let types = by_count(&input.observed.types);
-    let types = types
-        .iter()
-        .map(|it| Evidence::without_time(format!("{} `{}`", it.count(), printable(&it.kind))));
+    let types = types.iter().map(|it| Evidence::without_time(format!("{} `{}`", it.count(), printable(&it.kind))));
     let busiest = busiest_second(input).map(|(second, count)| {
         let text = format!("the busiest second: {}", plural(count, "message"));
         let time = std::time::Duration::from_secs(second as u64);
@@ -135,10 +123,7 @@ pub(super) fn two_leaders(input: &RuleInput<'_>) -> Option<Cause> {
         seconds(first.time),
     );
     let evidence = two.examples.iter().map(|it| {
-        let text = format!(
-            "{} says that it leads, so did {} just before",
-            it.one, it.other
-        );
+        let text = format!("{} says that it leads, so did {} just before", it.one, it.other);
         Evidence::at(it.time, Some(it.one), None, text)
     });
     Some(Cause::hint("two_leaders", text).with_evidence(evidence, two.count))
@@ -188,20 +173,12 @@ pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Cause> {
     );
     let evidence = loud.iter().map(|it| Evidence {
         replica: Some(it.id),
-        ..Evidence::without_time(format!(
-            "{} printed {:.0} MB",
-            it.id,
-            it.printed.bytes as f64 / 1e6
-        ))
+        ..Evidence::without_time(format!("{} printed {:.0} MB", it.id, it.printed.bytes as f64 / 1e6))
     });
     let mut unanswered = input.observed.unanswered.iter();
-    let explains =
-        input.failed() && unanswered.any(|it| loud.iter().any(|loud| it.to == Some(loud.id)));
+    let explains = input.failed() && unanswered.any(|it| loud.iter().any(|loud| it.to == Some(loud.id)));
     let cause = Cause::new("prints_without_end", text).with_evidence(evidence, loud.len() as u64);
-    Some(Cause {
-        hint: !explains,
-        ..cause
-    })
+    Some(Cause { hint: !explains, ..cause })
 }
 
 /// Formats a count as "once", "2 times", and so on.

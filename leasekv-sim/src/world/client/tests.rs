@@ -12,26 +12,17 @@ struct Bench {
 
 impl Bench {
     fn new(mix: f64) -> Self {
-        let workload = Workload {
-            mix,
-            shared_keys: 0,
-            own_values_are_current: true,
-        };
+        let workload = Workload { mix, shared_keys: 0, own_values_are_current: true };
         Bench::with(Roster::new(5), workload)
     }
 
     fn with(roster: Roster, workload: Workload) -> Self {
         let clients = Clients::new(roster, workload, 1, true);
-        Bench {
-            clients,
-            counters: Counters::default(),
-            now: Duration::ZERO,
-        }
+        Bench { clients, counters: Counters::default(), now: Duration::ZERO }
     }
 
     fn make_request(&mut self) -> Dispatch {
-        self.clients
-            .make_request(self.now, &ALIVE, &mut self.counters)
+        self.clients.make_request(self.now, &ALIVE, &mut self.counters)
     }
 
     fn receive(&mut self, to: &ClientRequest, kind: AnswerKind, value: Option<&str>) -> Reaction {
@@ -48,40 +39,22 @@ impl Bench {
     ) -> Reaction {
         let client = usize::from(to.client.0) - 21;
         let (mid, value) = (to.mid.as_str().into(), value.map(Into::into));
-        let answer = Answer {
-            client,
-            kind,
-            mid,
-            value,
-        };
-        self.clients
-            .receive(&answer, leader, self.now, alive, &mut self.counters)
+        let answer = Answer { client, kind, mid, value };
+        self.clients.receive(&answer, leader, self.now, alive, &mut self.counters)
     }
 
     /// Runs successful puts until every client has a key to read.
     fn give_keys(&mut self) {
-        while self
-            .clients
-            .clients
-            .iter()
-            .any(|client| client.keys.is_empty())
-        {
+        while self.clients.clients.iter().any(|client| client.keys.is_empty()) {
             let made = self.make_request().request;
             assert_eq!(made.op, Op::Put);
-            assert_eq!(
-                self.receive(&made, AnswerKind::Ok, None),
-                Reaction::Completed(Op::Put)
-            );
+            assert_eq!(self.receive(&made, AnswerKind::Ok, None), Reaction::Completed(Op::Put));
         }
     }
 }
 
 fn unanswered(gets: u64, puts: u64) -> Unanswered {
-    Unanswered {
-        gets,
-        puts,
-        doomed: 0,
-    }
+    Unanswered { gets, puts, doomed: 0 }
 }
 
 #[test]
@@ -101,10 +74,7 @@ fn a_put_is_of_a_new_key_or_derives_the_next_value_of_an_own_one() {
             }
             Some(old) => assert_eq!(*value, *md5hex(old)),
         }
-        assert_eq!(
-            *owner.entry(Arc::clone(&put.key)).or_insert(put.client),
-            put.client
-        );
+        assert_eq!(*owner.entry(Arc::clone(&put.key)).or_insert(put.client), put.client);
         current.insert(Arc::clone(&put.key), value.to_string());
         bench.receive(&put, AnswerKind::Ok, None);
     }
@@ -126,9 +96,7 @@ fn the_mix_is_kept() {
     let mut bench = Bench::new(0.0);
     bench.give_keys();
     bench.clients.workload.mix = 0.8;
-    let gets = (0..1000)
-        .filter(|_| bench.make_request().request.op == Op::Get)
-        .count();
+    let gets = (0..1000).filter(|_| bench.make_request().request.op == Op::Get).count();
     assert!((750..850).contains(&gets), "{gets}");
 }
 
@@ -152,21 +120,15 @@ fn requests_follow_the_leader_heard_of_while_it_lives() {
     let first = bench.make_request();
     assert_eq!(first.request.leader, Id::UNKNOWN);
     let redirect = bench.receive_with(&first.request, AnswerKind::Redirect, None, Id(3), &ALIVE);
-    let Reaction::Retry(second) = redirect else {
-        panic!("{redirect:?}")
-    };
+    let Reaction::Retry(second) = redirect else { panic!("{redirect:?}") };
     assert_eq!((second.to, second.request.leader), (Some(3), Id(3)));
     let without_3 = [true, false, false, false, false];
     let fail = bench.receive_with(&second.request, AnswerKind::Fail, None, Id(3), &without_3);
-    let Reaction::Retry(third) = fail else {
-        panic!("{fail:?}")
-    };
+    let Reaction::Retry(third) = fail else { panic!("{fail:?}") };
     assert_eq!((third.to, third.request.leader), (Some(0), Id::UNKNOWN));
     let nobody = [false; 5];
     let fail = bench.receive_with(&third.request, AnswerKind::Fail, None, Id(3), &nobody);
-    let Reaction::Retry(fourth) = fail else {
-        panic!("{fail:?}")
-    };
+    let Reaction::Retry(fourth) = fail else { panic!("{fail:?}") };
     assert_eq!(fourth.to, None);
     assert_eq!(bench.clients.unanswered(), unanswered(0, 1));
 }
@@ -176,9 +138,7 @@ fn a_leader_that_is_no_replica_or_forgotten_is_not_followed() {
     let mut bench = Bench::new(0.0);
     let first = bench.make_request();
     let odd = bench.receive_with(&first.request, AnswerKind::Redirect, None, Id(0x15), &ALIVE);
-    let Reaction::Retry(second) = odd else {
-        panic!("{odd:?}")
-    };
+    let Reaction::Retry(second) = odd else { panic!("{odd:?}") };
     assert_eq!(second.request.leader, Id::UNKNOWN);
     assert!(second.to.is_some());
     bench.receive(&second.request, AnswerKind::Ok, None);
@@ -193,26 +153,17 @@ fn a_retry_is_the_same_request_under_a_new_mid_and_every_answer_is_measured() {
     let mut bench = Bench::new(0.0);
     let first = bench.make_request().request;
     bench.now = Duration::from_millis(10);
-    let Reaction::Retry(second) = bench.receive(&first, AnswerKind::Fail, None) else {
-        panic!()
-    };
+    let Reaction::Retry(second) = bench.receive(&first, AnswerKind::Fail, None) else { panic!() };
     let second = second.request;
     assert_ne!(second.mid, first.mid);
-    let same = ClientRequest {
-        mid: first.mid,
-        leader: first.leader,
-        ..second.clone()
-    };
+    let same = ClientRequest { mid: first.mid, leader: first.leader, ..second.clone() };
     assert_eq!(same, first);
     bench.now = Duration::from_millis(13);
     bench.receive(&second, AnswerKind::Ok, None);
     let ms = |times: &[Duration]| times.iter().map(Duration::as_millis).collect::<Vec<_>>();
     assert_eq!(ms(&bench.counters.answer_latencies), [10, 3]);
     assert_eq!(ms(&bench.counters.request_latencies), [13]);
-    assert_eq!(
-        (bench.counters.put_failures, bench.counters.get_failures),
-        (1, 0)
-    );
+    assert_eq!((bench.counters.put_failures, bench.counters.get_failures), (1, 0));
     assert_eq!(bench.clients.unanswered(), unanswered(0, 0));
     assert_eq!(bench.clients.attempt_count(), 2);
 }
@@ -241,15 +192,9 @@ fn only_the_client_that_made_an_attempt_gets_its_answer() {
     let mut bench = Bench::new(0.0);
     let mut put = bench.make_request().request;
     put.client = if put.client == Id(21) { Id(22) } else { Id(21) };
-    assert!(matches!(
-        bench.receive(&put, AnswerKind::Ok, None),
-        Reaction::Unexpected(_)
-    ));
+    assert!(matches!(bench.receive(&put, AnswerKind::Ok, None), Reaction::Unexpected(_)));
     put.mid = Mid(*b"0123456789abcdef");
-    assert!(matches!(
-        bench.receive(&put, AnswerKind::Ok, None),
-        Reaction::Unexpected(_)
-    ));
+    assert!(matches!(bench.receive(&put, AnswerKind::Ok, None), Reaction::Unexpected(_)));
     assert_eq!(bench.clients.unanswered(), unanswered(0, 1));
 }
 
@@ -267,16 +212,10 @@ fn a_get_must_show_the_value_that_is_current_when_its_answer_arrives() {
     for wrong in [None, Some(""), Some("other")] {
         let get = bench.make_request().request;
         let measured = bench.counters.answer_latencies.len();
-        assert!(matches!(
-            bench.receive(&get, AnswerKind::Ok, wrong),
-            Reaction::Wrong(..)
-        ));
+        assert!(matches!(bench.receive(&get, AnswerKind::Ok, wrong), Reaction::Wrong(..)));
         let counts = bench.counters.answer_latencies.len() == measured + 1;
         assert!(counts, "whatever its value");
-        assert_eq!(
-            bench.receive(&get, AnswerKind::Ok, wrong),
-            Reaction::Duplicate
-        );
+        assert_eq!(bench.receive(&get, AnswerKind::Ok, wrong), Reaction::Duplicate);
     }
     // A client sends a get, and then a put to the same key. If the put is acknowledged first, the client rejects the
     // old value as an answer to the get. This is stricter than linearizability.
@@ -291,10 +230,7 @@ fn a_get_must_show_the_value_that_is_current_when_its_answer_arrives() {
     };
     let old = bench.clients.clients[client].values[&get.key].clone();
     bench.receive(&put, AnswerKind::Ok, None);
-    assert!(matches!(
-        bench.receive(&get, AnswerKind::Ok, Some(&old)),
-        Reaction::Wrong(..)
-    ));
+    assert!(matches!(bench.receive(&get, AnswerKind::Ok, Some(&old)), Reaction::Wrong(..)));
 }
 
 #[test]
@@ -306,9 +242,7 @@ fn the_workload_of_a_seed_does_not_depend_on_retries() {
             let mut made = bench.make_request().request;
             asked.push((made.client, made.op, made.key.clone(), made.value.clone()));
             if failing {
-                let Reaction::Retry(next) = bench.receive(&made, AnswerKind::Fail, None) else {
-                    panic!()
-                };
+                let Reaction::Retry(next) = bench.receive(&made, AnswerKind::Fail, None) else { panic!() };
                 made = next.request;
             }
             let client = usize::from(made.client.0) - 21;
@@ -324,17 +258,13 @@ fn the_workload_of_a_seed_does_not_depend_on_retries() {
 fn the_history_has_each_attempt_from_its_making_to_its_answer() {
     let mut bench = Bench::new(0.0);
     let put = bench.make_request().request;
-    let Reaction::Retry(retry) = bench.receive(&put, AnswerKind::Redirect, None) else {
-        panic!()
-    };
+    let Reaction::Retry(retry) = bench.receive(&put, AnswerKind::Redirect, None) else { panic!() };
     bench.receive(&retry.request, AnswerKind::Ok, None);
     bench.receive(&retry.request, AnswerKind::Ok, None);
     bench.receive(&put, AnswerKind::Ok, None);
     let history = bench.clients.into_history().unwrap();
-    let seen: Vec<_> = history
-        .iter()
-        .map(|event| (event.event, event.mid, event.request, event.value.is_some()))
-        .collect();
+    let seen: Vec<_> =
+        history.iter().map(|event| (event.event, event.mid, event.request, event.value.is_some())).collect();
     let (first, second) = (put.mid, retry.request.mid);
     assert_eq!(
         seen,

@@ -31,10 +31,7 @@ fn stage_with_seed(changes: Value, seed: u64) -> Stage {
     };
     all_keys.extend(changes);
     let config = config(all);
-    Stage {
-        simulation: Simulation::new(Arc::new(config), seed, true),
-        now: Duration::ZERO,
-    }
+    Stage { simulation: Simulation::new(Arc::new(config), seed, true), now: Duration::ZERO }
 }
 
 impl Stage {
@@ -65,15 +62,7 @@ impl Stage {
     fn send(&mut self, from: usize, leader: Id, body: Body<'_, u32>) -> Vec<Action<u32>> {
         let src = self.simulation.roster.replica(from);
         let kind = Cow::Borrowed("kind");
-        self.input(Input::Message(
-            from,
-            Envelope {
-                src,
-                leader,
-                kind,
-                body,
-            },
-        ))
+        self.input(Input::Message(from, Envelope { src, leader, kind, body }))
     }
 
     /// Announces `leader` to the simulation by sending a dummy message, which adds one to the run's message count.
@@ -91,12 +80,7 @@ impl Stage {
         let leader = self.simulation.leader;
         let mid = to.mid;
         let client = usize::from(to.client.0) - 21;
-        let answer = Answer {
-            client,
-            kind,
-            mid: mid.as_str().into(),
-            value: None,
-        };
+        let answer = Answer { client, kind, mid: mid.as_str().into(), value: None };
         self.send(from, leader, Body::Answer(answer))
     }
 
@@ -105,12 +89,7 @@ impl Stage {
     }
 
     fn counted(&self) -> (u64, u64, u64) {
-        let Counters {
-            total_msgs,
-            lost,
-            cut,
-            ..
-        } = self.simulation.output.counters;
+        let Counters { total_msgs, lost, cut, .. } = self.simulation.output.counters;
         (total_msgs, lost, cut)
     }
 }
@@ -133,23 +112,14 @@ fn requests(actions: &[Action<u32>]) -> Vec<(usize, ClientRequest)> {
 
 fn kills(actions: &[Action<u32>]) -> Vec<usize> {
     let kill = |action: &Action<u32>| match action {
-        Action::Fault(
-            replica,
-            FaultKind::Kill {
-                how: KillMode::Forever,
-                ..
-            },
-        ) => Some(*replica),
+        Action::Fault(replica, FaultKind::Kill { how: KillMode::Forever, .. }) => Some(*replica),
         _ => None,
     };
     actions.iter().filter_map(kill).collect()
 }
 
 fn events(list: &[(&str, f64)]) -> Value {
-    let events: Vec<Value> = list
-        .iter()
-        .map(|(kind, time)| json!({"type": kind, "time": time}))
-        .collect();
+    let events: Vec<Value> = list.iter().map(|(kind, time)| json!({"type": kind, "time": time})).collect();
     json!({ "events": events })
 }
 
@@ -159,10 +129,7 @@ fn a_unicast_counts_one_and_a_broadcast_all_others() {
     assert_eq!(stage.counted().0, 0, "hello is not counted");
     assert_eq!(receivers(&stage.send(0, Id(0), Body::Unicast(3, 7))), [3]);
     assert_eq!(stage.counted(), (1, 0, 0));
-    assert_eq!(
-        receivers(&stage.send(1, Id(0), Body::Broadcast(7))),
-        [0, 2, 3, 4]
-    );
+    assert_eq!(receivers(&stage.send(1, Id(0), Body::Broadcast(7))), [0, 2, 3, 4]);
     assert_eq!(stage.counted(), (5, 0, 0));
     assert_eq!(stage.simulation.output.counters.messages_by_type["kind"], 5);
 }
@@ -171,14 +138,7 @@ fn a_unicast_counts_one_and_a_broadcast_all_others() {
 fn a_payload_is_passed_on_as_it_came() {
     let mut stage = stage(json!({})).ready();
     let actions = stage.send(0, Id(0), Body::Unicast(3, 4711));
-    assert_eq!(
-        actions,
-        [Action::Deliver {
-            to: 3,
-            payload: 4711,
-            delay: Duration::ZERO
-        }]
-    );
+    assert_eq!(actions, [Action::Deliver { to: 3, payload: 4711, delay: Duration::ZERO }]);
 }
 
 #[test]
@@ -196,10 +156,7 @@ fn lost_and_cut_messages_and_those_to_the_dead_count_all_the_same() {
     let mut crashed = stage(events(&[("kill_leader", 0.0)])).ready();
     crashed.elect(Id(2));
     crashed.advance_to(1.0);
-    assert_eq!(
-        receivers(&crashed.send(1, Id(1), Body::Unicast(2, 7))),
-        NOBODY
-    );
+    assert_eq!(receivers(&crashed.send(1, Id(1), Body::Unicast(2, 7))), NOBODY);
     assert_eq!(crashed.counted(), (2, 0, 0));
 }
 
@@ -222,9 +179,7 @@ fn a_replica_that_is_named_leader_is_believed_unless_the_speaker_is_in_the_minor
     assert_eq!(stage.simulation.leader, Id(2), "part_easy forgets nobody");
     let majority = stage.simulation.network.majority().unwrap();
     assert!(majority.contains(&Id(2)));
-    let inside = (0..5)
-        .find(|&r| r != 2 && majority.contains(&Id(r as u16)))
-        .unwrap();
+    let inside = (0..5).find(|&r| r != 2 && majority.contains(&Id(r as u16))).unwrap();
     let outside = (0..5).find(|&r| !majority.contains(&Id(r as u16))).unwrap();
     stage.send(outside, Id(4), Body::Broadcast(0));
     assert_eq!(stage.simulation.leader, Id(2));
@@ -281,8 +236,7 @@ fn part_hard_and_a_part_easy_without_leader_forget_the_leader() {
 
 #[test]
 fn clients_reach_everybody_through_losses_and_partitions() {
-    let mut stage =
-        stage(json!({"drops": 1, "events": [{"type": "part_hard", "time": 0}]})).ready();
+    let mut stage = stage(json!({"drops": 1, "events": [{"type": "part_hard", "time": 0}]})).ready();
     for second in 1..=5 {
         for (to, request) in requests(&stage.advance_to(f64::from(second))) {
             stage.answer(to, &request, AnswerKind::Ok);
@@ -309,11 +263,7 @@ fn kill_leader_kills_whom_the_simulator_believes_and_everybody_forgets() {
     stage.answer(to, &put, AnswerKind::Ok);
     assert_eq!(kills(&stage.advance_to(1.1)), [3]);
     assert_eq!(stage.simulation.leader, Id::UNKNOWN);
-    assert_eq!(
-        kills(&stage.advance_to(1.2)),
-        NOBODY,
-        "nobody is known to lead"
-    );
+    assert_eq!(kills(&stage.advance_to(1.2)), NOBODY, "nobody is known to lead");
     for (to, request) in requests(&stage.advance_to(6.0)) {
         assert_ne!(to, 3);
         assert_eq!(request.leader, Id::UNKNOWN);
@@ -332,22 +282,14 @@ fn kill_non_leader_spares_the_leader_and_the_last_one() {
         assert!(!killed.contains(&3), "{killed:?}");
     }
     let mut leaderless = stage(events(&[("kill_non_leader", 0.0); 6])).ready();
-    assert_eq!(
-        kills(&leaderless.advance_to(1.0)).len(),
-        4,
-        "the last one lives"
-    );
+    assert_eq!(kills(&leaderless.advance_to(1.0)).len(), 4, "the last one lives");
 }
 
 #[test]
 fn whom_a_fault_hits_depends_on_the_seed_and_not_on_messages() {
     let victims = |seed, messages: usize| {
         let list = [("kill_non_leader", 0.0), ("part_hard", 0.5)];
-        let mut stage = stage_with_seed(
-            json!({"drops": 0.5, "events": events(&list)["events"]}),
-            seed,
-        )
-        .ready();
+        let mut stage = stage_with_seed(json!({"drops": 0.5, "events": events(&list)["events"]}), seed).ready();
         for _ in 0..messages {
             stage.send(0, Id::UNKNOWN, Body::Broadcast(0));
         }
@@ -373,9 +315,8 @@ fn an_outage_lasts_from_a_leaders_kill_to_the_next_put_of_another_replica() {
     stage.now = Duration::from_secs_f64(1.95);
     stage.answer(1, &waiting[1].1, AnswerKind::Ok);
     let ms = |time: &Duration| time.as_millis();
-    let outages = |simulation: &Simulation<u32>| -> Vec<u128> {
-        simulation.output.counters.outages.iter().map(ms).collect()
-    };
+    let outages =
+        |simulation: &Simulation<u32>| -> Vec<u128> { simulation.output.counters.outages.iter().map(ms).collect() };
     assert_eq!(outages(&stage.simulation), [200]);
     stage.elect(Id(1));
     stage.advance_to(4.75);
@@ -394,9 +335,7 @@ fn what_is_malformed_or_unexpected_counts_as_incorrect_and_is_said_up_to_a_limit
     assert_eq!(stage.simulation.output.counters.incorrect, 1);
     let mut said = 0;
     for _ in 0..100 {
-        said += stage
-            .input(Input::Malformed(4, "not UTF-8".to_owned()))
-            .len();
+        said += stage.input(Input::Malformed(4, "not UTF-8".to_owned())).len();
     }
     assert_eq!(said, MAX_INCORRECT_TEXTS - 1);
     assert_eq!(stage.simulation.output.counters.incorrect, 101);
@@ -417,12 +356,7 @@ fn a_redirect_is_followed_at_once() {
 #[test]
 fn a_broadcast_spares_who_it_says_it_is_from() {
     let mut stage = stage(json!({})).ready();
-    let envelope = Envelope {
-        src: Id(3),
-        leader: Id(0),
-        kind: Cow::Borrowed("kind"),
-        body: Body::Broadcast(7),
-    };
+    let envelope = Envelope { src: Id(3), leader: Id(0), kind: Cow::Borrowed("kind"), body: Body::Broadcast(7) };
     let actions = stage.input(Input::Message(1, envelope));
     assert_eq!(receivers(&actions), [0, 1, 2, 4]);
 }

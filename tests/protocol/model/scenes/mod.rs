@@ -67,9 +67,7 @@ impl State {
                 self = self.step(&Action::Deliver(question));
             }
             let is_answer = |body: &Body<_>| matches!(body, Body::PreVoteResponse(_));
-            let answers = self
-                .in_flight()
-                .filter(|it| is_answer(&it.peer_message.message.body));
+            let answers = self.in_flight().filter(|it| is_answer(&it.peer_message.message.body));
             let answers = answers.cloned().collect();
             self = self.step(&Action::Lose(answers)).deliver_all();
         }

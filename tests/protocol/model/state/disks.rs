@@ -21,11 +21,7 @@ impl State {
     /// Counts a replica's unsynced changes. Each snapshot, truncation, entry and hard state counts as one, because a
     /// crash can happen between any two.
     pub(crate) fn unsynced_parts(&self, id: Id) -> usize {
-        self.node(id)
-            .disk
-            .pending()
-            .map(StorageImage::count_parts)
-            .sum()
+        self.node(id).disk.pending().map(StorageImage::count_parts).sum()
     }
 
     /// Makes all pending writes of a replica durable, and informs the replica.
@@ -63,9 +59,7 @@ impl State {
         if self.view(id).role() == RoleName::Leader {
             self.events.push(Event::LeaderRestarted);
         }
-        let Node {
-            mut disk, starts, ..
-        } = self.node(id).clone();
+        let Node { mut disk, starts, .. } = self.node(id).clone();
         let (now, starts) = (self.time_at(id), starts + 1);
         disk.crash(parts);
         let stored = disk.restored().expect("it has been here before");

@@ -34,9 +34,7 @@ impl State {
         self.wake(id);
         let (mut heard, mut voted) = (0, 0);
         loop {
-            let is_among = |envelope: &&Arc<Envelope>| {
-                voters.contains(&envelope.from) || voters.contains(&envelope.to)
-            };
+            let is_among = |envelope: &&Arc<Envelope>| voters.contains(&envelope.from) || voters.contains(&envelope.to);
             // Deliver the messages phase by phase, so that the candidate hears from every voter before it wins. A new
             // leader treats replicas that it has not heard from as unreachable.
             let order = |envelope: &&Arc<Envelope>| {
@@ -53,10 +51,7 @@ impl State {
                 };
                 (stage, envelope.from, envelope.to)
             };
-            let of_election = self
-                .in_flight()
-                .filter(is_among)
-                .filter(|it| order(it).0 < 4);
+            let of_election = self.in_flight().filter(is_among).filter(|it| order(it).0 < 4);
             let Some(envelope) = of_election.min_by_key(order).cloned() else {
                 break;
             };
@@ -69,10 +64,8 @@ impl State {
         if self.view(id).role() != RoleName::Leader || !have_all_answered {
             return self.broken.is_some().then_some(());
         }
-        let is_opening =
-            |envelope: &Envelope| matches!(envelope.peer_message.message.body, Body::Append(_));
-        self.in_flight
-            .retain(|(_, it)| it.from == id && is_opening(it));
+        let is_opening = |envelope: &Envelope| matches!(envelope.peer_message.message.body, Body::Append(_));
+        self.in_flight.retain(|(_, it)| it.from == id && is_opening(it));
         self.in_flight.extend(others);
         self.in_flight.sort_unstable_by_key(|(hash, _)| *hash);
         Some(())

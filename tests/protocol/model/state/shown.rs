@@ -18,10 +18,7 @@ impl fmt::Debug for State {
                     }
                     Some(Command::TakeOver(it)) => {
                         let term = entry.term;
-                        format!(
-                            "{} takes over from {} after {}@{term}",
-                            it.by, it.from, it.after
-                        )
+                        format!("{} takes over from {} after {}@{term}", it.by, it.from, it.after)
                     }
                 })
                 .collect();
@@ -29,11 +26,7 @@ impl fmt::Debug for State {
                 f,
                 "{}{} {:?} in term {}, at {}, commit {}, applied {}, {log:?}",
                 view.id(),
-                if self.is_disconnected(view.id()) {
-                    " away"
-                } else {
-                    ""
-                },
+                if self.is_disconnected(view.id()) { " away" } else { "" },
                 view.role(),
                 view.term(),
                 view.now(),

@@ -32,8 +32,7 @@ struct Options {
 impl Options {
     /// Parses the options at the start of `rest`, and advances `rest` past them.
     fn parse(rest: &mut &[&[u8]], is_xadd: bool) -> Result<Options, Error> {
-        let unsigned =
-            |arg, text| usize::try_from(integer(arg)?).map_err(|_| Error::constant(text));
+        let unsigned = |arg, text| usize::try_from(integer(arg)?).map_err(|_| Error::constant(text));
         let mut options = Options::default();
         loop {
             match *rest {
@@ -46,10 +45,9 @@ impl Options {
                     options.is_approximate = has_sign && *first == b"~";
                     *rest = &rest[1 + usize::from(has_sign)..];
                     options.strategy = Some(match is(word, "maxlen") {
-                        true => TrimStrategy::MaxLen(unsigned(
-                            next_value(rest)?,
-                            "ERR The MAXLEN argument must be >= 0.",
-                        )?),
+                        true => {
+                            TrimStrategy::MaxLen(unsigned(next_value(rest)?, "ERR The MAXLEN argument must be >= 0.")?)
+                        }
                         false => TrimStrategy::MinId(id(next_value(rest)?)?),
                     });
                 }
@@ -70,10 +68,7 @@ impl Options {
             self.limit.unwrap_or(0) == 0 || self.strategy.is_some(),
             "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
         )?;
-        require(
-            is_xadd || self.strategy.is_some(),
-            "ERR syntax error, XTRIM must be called with a trimming strategy",
-        )?;
+        require(is_xadd || self.strategy.is_some(), "ERR syntax error, XTRIM must be called with a trimming strategy")?;
         require(
             self.limit.is_none() || self.is_approximate,
             "ERR syntax error, LIMIT cannot be used without the special ~ option",
@@ -113,39 +108,25 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     if rest.is_empty() || rest.len() % 2 == 1 {
         return Err(Error::wrong_arity("xadd"));
     }
-    require(
-        (ms, sequence) != (Some(0), Some(0)),
-        "ERR The ID specified in XADD must be greater than 0-0",
-    )?;
+    require((ms, sequence) != (Some(0), Some(0)), "ERR The ID specified in XADD must be greater than 0-0")?;
     if options.needs_stream && items.collection::<Stream>(args[1])?.is_none() {
         reply.null();
         return Ok(());
     }
     let (unix_ms, mut packed) = (items.clock.unix_ms(), Vec::new());
     pack(rest, &mut packed);
-    require(
-        packed.len() <= MAX_VALUE_BYTES,
-        "ERR Elements are too large to be stored",
-    )?;
+    require(packed.len() <= MAX_VALUE_BYTES, "ERR Elements are too large to be stored")?;
     items.edit(args[1], |stream: &mut Stream| {
-        let lowest = stream.metadata.last_id.plus(1).ok_or(Error::constant(
-            "ERR The stream has exhausted the last possible ID, unable to add more items",
-        ))?;
+        let lowest =
+            stream.metadata.last_id.plus(1).ok_or(Error::constant(
+                "ERR The stream has exhausted the last possible ID, unable to add more items",
+            ))?;
         let id = match ms {
             None => lowest.max(EntryId(unix_ms, 0)),
-            Some(ms) => EntryId(
-                ms,
-                sequence.unwrap_or(if ms == lowest.0 { lowest.1 } else { 0 }),
-            ),
+            Some(ms) => EntryId(ms, sequence.unwrap_or(if ms == lowest.0 { lowest.1 } else { 0 })),
         };
-        require(
-            id >= lowest,
-            "ERR The ID specified in XADD is equal or smaller than the target stream top item",
-        )?;
-        stream.add(Entry {
-            id,
-            packed: Text::new(&packed),
-        });
+        require(id >= lowest, "ERR The ID specified in XADD is equal or smaller than the target stream top item")?;
+        stream.add(Entry { id, packed: Text::new(&packed) });
         write_id(id, reply);
         Ok(1 + options.trim(stream))
     })?;
@@ -164,9 +145,7 @@ pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
 }
 
 pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let ids = items
-        .collection::<Stream>(args[1])?
-        .map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
+    let ids = items.collection::<Stream>(args[1])?.map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
     reply.count(items.edit(args[1], |stream: &mut Stream| {
         let before = stream.entries.len();
         for id in ids {
@@ -188,22 +167,13 @@ pub(crate) fn xlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
 /// XRANGE and XREVRANGE.
 pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let is_reversed = is(args[0], "xrevrange");
-    let (start, end) = if is_reversed {
-        (args[3], args[2])
-    } else {
-        (args[2], args[3])
-    };
+    let (start, end) = if is_reversed { (args[3], args[2]) } else { (args[2], args[3]) };
     let ids = bound(start, false)?..=bound(end, true)?;
-    let count = args[4..]
-        .chunks(2)
-        .try_fold(usize::MAX, |_, option| match option {
-            [word, count] if is(word, "count") => Ok(integer(count)?.max(0) as usize),
-            _ => Err(Error::SYNTAX),
-        })?;
-    match items
-        .collection::<Stream>(args[1])?
-        .map(|stream| stream.entries.range(stream.positions(ids)))
-    {
+    let count = args[4..].chunks(2).try_fold(usize::MAX, |_, option| match option {
+        [word, count] if is(word, "count") => Ok(integer(count)?.max(0) as usize),
+        _ => Err(Error::SYNTAX),
+    })?;
+    match items.collection::<Stream>(args[1])?.map(|stream| stream.entries.range(stream.positions(ids))) {
         None => reply.array(0),
         Some(_) if count == 0 => reply.null_array(),
         Some(entries) if is_reversed => write_all(entries.rev().take(count), reply, write_entry)?,
@@ -220,10 +190,7 @@ pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
             [word, deleted] if is(word, "maxdeletedid") => max_deleted = id(deleted)?,
             _ => return Err(Error::SYNTAX),
         }
-        require(
-            added.unwrap_or(0) >= 0,
-            "ERR entries_added must be positive",
-        )?;
+        require(added.unwrap_or(0) >= 0, "ERR entries_added must be positive")?;
         require(
             last_id >= max_deleted,
             "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",

@@ -1,9 +1,6 @@
 //! The commands that change consumer groups and their pending entries.
 
-use super::{
-    bound, check_long_names, edit_groups, find_group, id, ids, named_group, write_all, write_entry,
-    write_id,
-};
+use super::{bound, check_long_names, edit_groups, find_group, id, ids, named_group, write_all, write_entry, write_id};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::arguments::{at_least, integer, integer_or, is, next_value, require};
 use crate::redis::keyspace::items::Items;
@@ -33,10 +30,7 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
             b"entriesread" if !rest.is_empty() => read = integer(next_value(&mut rest)?)?,
             _ => return Err(Error::wrong_subcommand(args)),
         }
-        require(
-            read >= -1,
-            "ERR value for ENTRIESREAD must be positive or -1",
-        )?;
+        require(read >= -1, "ERR value for ENTRIESREAD must be positive or -1")?;
     }
     if !makes_stream {
         existing(items, args)?;
@@ -51,15 +45,8 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
             b"-" | b"+" if !creates => bound(args[4], false)?,
             other => id(other)?,
         };
-        require(
-            !creates || stream.group(args[3]).is_none(),
-            "BUSYGROUP Consumer Group name already exists",
-        )?;
-        stream.set_group(Group {
-            name: Text::new(args[3]),
-            last_id,
-            read: (read >= 0).then_some(read),
-        });
+        require(!creates || stream.group(args[3]).is_none(), "BUSYGROUP Consumer Group name already exists")?;
+        stream.set_group(Group { name: Text::new(args[3]), last_id, read: (read >= 0).then_some(read) });
         Ok(is_new.into())
     })?;
     reply.ok();
@@ -75,10 +62,7 @@ pub(crate) fn destroy(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
 }
 
 pub(crate) fn create_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let (group, now_ms) = (
-        named_group(existing(items, args)?, args)?.clone(),
-        items.clock.ms(),
-    );
+    let (group, now_ms) = (named_group(existing(items, args)?, args)?.clone(), items.clock.ms());
     edit_groups(items, args[2], |stream| {
         let is_new = stream.consumer(args[3], args[4]).is_none();
         if is_new {
@@ -99,14 +83,8 @@ pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Rep
 
 pub(crate) fn xack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     edit_groups(items, args[1], |stream| {
-        let ids = stream
-            .group(args[2])
-            .map_or(Ok(Vec::new()), |_| ids(&args[3..]))?;
-        reply.count(
-            ids.into_iter()
-                .filter(|id| stream.acknowledge(args[2], *id))
-                .count(),
-        );
+        let ids = stream.group(args[2]).map_or(Ok(Vec::new()), |_| ids(&args[3..]))?;
+        reply.count(ids.into_iter().filter(|id| stream.acknowledge(args[2], *id)).count());
         Ok(())
     })
 }
@@ -131,12 +109,8 @@ struct Claim<'a> {
 
 impl<'a> Claim<'a> {
     fn new(items: &Items, args: &[&'a [u8]]) -> Result<Claim<'a>, Error> {
-        let (group, now_ms) = (
-            find_group(items, args[1], args[2], "")?.1.clone(),
-            items.clock.ms(),
-        );
-        let min_idle_ms =
-            integer_or(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?.max(0) as u64;
+        let (group, now_ms) = (find_group(items, args[1], args[2], "")?.1.clone(), items.clock.ms());
+        let min_idle_ms = integer_or(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?.max(0) as u64;
         Ok(Claim {
             group,
             consumer: args[3],
@@ -154,37 +128,23 @@ impl<'a> Claim<'a> {
     fn try_entry(&mut self, stream: &mut Stream, id: EntryId) {
         let group = self.group.name.clone();
         let Some(entry) = stream.entry(id) else {
-            return self
-                .deleted
-                .extend(stream.acknowledge(&group, id).then_some(id));
+            return self.deleted.extend(stream.acknowledge(&group, id).then_some(id));
         };
         let before = match stream.pending(&group, id..=id).next() {
-            Some(old) if self.now_ms.saturating_sub(old.delivered_ms) >= self.min_idle_ms => {
-                old.deliveries
-            }
+            Some(old) if self.now_ms.saturating_sub(old.delivered_ms) >= self.min_idle_ms => old.deliveries,
             None if self.is_forced => 1,
             _ => return,
         };
         self.claimed.push(entry.clone());
         let consumer = stream.touch_consumer(&self.group, self.consumer, self.now_ms);
-        let deliveries = self
-            .deliveries
-            .unwrap_or(before.saturating_add((!self.wants_only_ids).into()));
-        stream.set_pending(Pending {
-            group,
-            consumer,
-            id,
-            delivered_ms: self.delivered_ms,
-            deliveries,
-        });
+        let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.wants_only_ids).into()));
+        stream.set_pending(Pending { group, consumer, id, delivered_ms: self.delivered_ms, deliveries });
     }
 
     fn write(&self, reply: &mut Reply) -> Outcome {
-        write_all(self.claimed.iter(), reply, |entry, reply| {
-            match self.wants_only_ids {
-                true => write_id(entry.id, reply),
-                false => write_entry(entry, reply),
-            }
+        write_all(self.claimed.iter(), reply, |entry, reply| match self.wants_only_ids {
+            true => write_id(entry.id, reply),
+            false => write_entry(entry, reply),
         })
     }
 }
@@ -192,39 +152,26 @@ impl<'a> Claim<'a> {
 pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let mut claim = Claim::new(items, args)?;
     let ids: Vec<EntryId> = args[5..].iter().map_while(|arg| id(arg).ok()).collect();
-    let (unix_ms, mut idle_ms, mut rest) =
-        (items.clock.unix_ms() as i64, 0, &args[5 + ids.len()..]);
+    let (unix_ms, mut idle_ms, mut rest) = (items.clock.unix_ms() as i64, 0, &args[5 + ids.len()..]);
     while let Some(option) = rest.split_off_first() {
         match (&*option.to_ascii_lowercase(), rest.len()) {
             (b"force", _) => claim.is_forced = true,
             (b"justid", _) => claim.wants_only_ids = true,
             (b"idle", 1..) => {
-                idle_ms = integer_or(
-                    next_value(&mut rest)?,
-                    "ERR Invalid IDLE option argument for XCLAIM",
-                )?
+                idle_ms = integer_or(next_value(&mut rest)?, "ERR Invalid IDLE option argument for XCLAIM")?
             }
             (b"time", 1..) => {
-                idle_ms = unix_ms.saturating_sub(integer_or(
-                    next_value(&mut rest)?,
-                    "ERR Invalid TIME option argument for XCLAIM",
-                )?)
+                idle_ms = unix_ms
+                    .saturating_sub(integer_or(next_value(&mut rest)?, "ERR Invalid TIME option argument for XCLAIM")?)
             }
             (b"retrycount", 1..) => {
-                claim.deliveries = Some(integer_or(
-                    next_value(&mut rest)?,
-                    "ERR Invalid RETRYCOUNT option argument for XCLAIM",
-                )?)
-                .filter(|it| *it >= 0)
+                claim.deliveries =
+                    Some(integer_or(next_value(&mut rest)?, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?)
+                        .filter(|it| *it >= 0)
             }
-            (b"lastid", 1..) => {
-                claim.group.last_id = claim.group.last_id.max(id(next_value(&mut rest)?)?)
-            }
+            (b"lastid", 1..) => claim.group.last_id = claim.group.last_id.max(id(next_value(&mut rest)?)?),
             _ => {
-                return Err(Error::from_template(
-                    "ERR Unrecognized XCLAIM option '%'",
-                    &[option],
-                ));
+                return Err(Error::from_template("ERR Unrecognized XCLAIM option '%'", &[option]));
             }
         }
     }
@@ -254,18 +201,10 @@ pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
         }
         require(count <= usize::MAX / 32, WRONG_COUNT)?;
     }
-    let mut claim = Claim {
-        wants_only_ids,
-        ..Claim::new(items, args)?
-    };
+    let mut claim = Claim { wants_only_ids, ..Claim::new(items, args)? };
     let mut examined = 0;
     edit_groups(items, args[1], |stream| {
-        let first_from = |stream: &Stream, id| {
-            stream
-                .pending(args[2], id..=EntryId::MAX)
-                .next()
-                .map(|it| it.id)
-        };
+        let first_from = |stream: &Stream, id| stream.pending(args[2], id..=EntryId::MAX).next().map(|it| it.id);
         let mut next = first_from(stream, start);
         while let Some(id) = next
             && examined < count * EXAMINED_PER_CLAIM

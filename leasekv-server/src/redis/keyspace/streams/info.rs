@@ -36,14 +36,10 @@ pub(crate) fn xpending(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         Some(name) => stream.consumer_pending(args[2], name, ids),
         None => stream.pending(args[2], ids),
     };
-    let idle = all
-        .inspect(|_| items.note_visit(b""))
-        .filter(|it| idle_ms(items, it.delivered_ms) >= min_idle_ms);
-    write_all(
-        idle.take(count).collect::<Vec<_>>().into_iter(),
-        reply,
-        |it, reply| write_pending(it, true, idle_ms(items, it.delivered_ms), reply),
-    )
+    let idle = all.inspect(|_| items.note_visit(b"")).filter(|it| idle_ms(items, it.delivered_ms) >= min_idle_ms);
+    write_all(idle.take(count).collect::<Vec<_>>().into_iter(), reply, |it, reply| {
+        write_pending(it, true, idle_ms(items, it.delivered_ms), reply)
+    })
 }
 
 fn write_pending(pending: &Pending, with_consumer: bool, ms: i64, reply: &mut Reply) {
@@ -71,17 +67,8 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         reply.null_array();
         return Ok(());
     }
-    let consumers = stream
-        .consumers(&group.name)
-        .inspect(|it| items.note_visit(&it.name));
-    let counts = consumers.map(|it| {
-        (
-            &it.name,
-            stream
-                .consumer_pending(&group.name, &it.name, EntryId::ALL)
-                .len(),
-        )
-    });
+    let consumers = stream.consumers(&group.name).inspect(|it| items.note_visit(&it.name));
+    let counts = consumers.map(|it| (&it.name, stream.consumer_pending(&group.name, &it.name, EntryId::ALL).len()));
     let counts: Vec<_> = counts.filter(|(_, count)| *count > 0).collect();
     write_all(counts.into_iter(), reply, |(name, count), reply| {
         reply.array(2);
@@ -92,20 +79,12 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
 
 pub(crate) fn consumers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let stream = items.collection::<Stream>(args[2])?.ok_or(NO_KEY)?;
-    write_all(
-        stream.consumers(&named_group(stream, args)?.name),
-        reply,
-        |it, reply| {
-            reply.map(3);
-            field("name", reply).bulk(&it.name);
-            field("pending", reply).count(
-                stream
-                    .consumer_pending(&it.group, &it.name, EntryId::ALL)
-                    .len(),
-            );
-            field("idle", reply).integer(idle_ms(items, it.seen_ms));
-        },
-    )
+    write_all(stream.consumers(&named_group(stream, args)?.name), reply, |it, reply| {
+        reply.map(3);
+        field("name", reply).bulk(&it.name);
+        field("pending", reply).count(stream.consumer_pending(&it.group, &it.name, EntryId::ALL).len());
+        field("idle", reply).integer(idle_ms(items, it.seen_ms));
+    })
 }
 
 pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
@@ -122,10 +101,7 @@ pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
 /// Writes the three fields that tell how far a group has read.
 fn write_progress(stream: &Stream, group: &Group, is_exact: bool, reply: &mut Reply) {
     write_id(group.last_id, field("last-delivered-id", reply));
-    for (name, number) in [
-        ("entries-read", group.read),
-        ("lag", stream.lag(group, is_exact)),
-    ] {
+    for (name, number) in [("entries-read", group.read), ("lag", stream.lag(group, is_exact))] {
         match number {
             Some(number) => field(name, reply).integer(number),
             None => field(name, reply).null(),
@@ -151,18 +127,12 @@ pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
     field("radix-tree-keys", reply).count(entries.len().div_ceil(100));
     field("radix-tree-nodes", reply).count(entries.len().div_ceil(100) + 1);
     write_id(stream.metadata.last_id, field("last-generated-id", reply));
-    write_id(
-        stream.metadata.max_deleted,
-        field("max-deleted-entry-id", reply),
-    );
+    write_id(stream.metadata.max_deleted, field("max-deleted-entry-id", reply));
     field("entries-added", reply).integer(stream.metadata.added);
     write_id(stream.first_id(), field("recorded-first-entry-id", reply));
     let Some(count) = full_count else {
         field("groups", reply).count(stream.groups().len());
-        for (name, entry) in [
-            ("first-entry", entries.iter().next()),
-            ("last-entry", entries.iter().next_back()),
-        ] {
+        for (name, entry) in [("first-entry", entries.iter().next()), ("last-entry", entries.iter().next_back())] {
             match entry {
                 Some(entry) => write_entry(entry, field(name, reply)),
                 None => field(name, reply).null(),
@@ -170,11 +140,7 @@ pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
         }
         return Ok(());
     };
-    write_all(
-        entries.iter().take(count),
-        field("entries", reply),
-        write_entry,
-    )?;
+    write_all(entries.iter().take(count), field("entries", reply), write_entry)?;
     field("groups", reply).array(stream.groups().len());
     stream.groups().try_for_each(|group| {
         write_group(items, stream, group, count, reply)?;
@@ -184,13 +150,7 @@ pub(crate) fn stream(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
 
 /// Describes a consumer group for `XINFO STREAM FULL`. Lists up to `count` pending entries for the group, and up to
 /// `count` for each consumer.
-fn write_group(
-    items: &Items,
-    stream: &Stream,
-    group: &Group,
-    count: usize,
-    reply: &mut Reply,
-) -> Outcome {
+fn write_group(items: &Items, stream: &Stream, group: &Group, count: usize, reply: &mut Reply) -> Outcome {
     let to_unix_ms = |ms| items.clock.to_unix_ms(ms) as i64;
     let write_some = |all: crate::rope::Iter<Pending>, with_consumer, reply: &mut Reply| {
         field("pel-count", reply).count(all.len());
@@ -207,10 +167,6 @@ fn write_group(
         reply.map(4);
         field("name", reply).bulk(&it.name);
         field("seen-time", reply).integer(to_unix_ms(it.seen_ms));
-        write_some(
-            stream.consumer_pending(&it.group, &it.name, EntryId::ALL),
-            false,
-            reply,
-        )
+        write_some(stream.consumer_pending(&it.group, &it.name, EntryId::ALL), false, reply)
     })
 }

@@ -20,15 +20,11 @@ pub(crate) mod groups;
 pub(crate) mod info;
 pub(crate) mod reading;
 
-const INVALID_ID: Error =
-    Error::constant("ERR Invalid stream ID specified as stream command argument");
+const INVALID_ID: Error = Error::constant("ERR Invalid stream ID specified as stream command argument");
 const NO_KEY: Error = Error::constant("ERR no such key");
 
 fn id_part(text: &[u8]) -> Result<u64, Error> {
-    str::from_utf8(text)
-        .ok()
-        .and_then(|it| it.trim_ascii_start().parse().ok())
-        .ok_or(INVALID_ID)
+    str::from_utf8(text).ok().and_then(|it| it.trim_ascii_start().parse().ok()).ok_or(INVALID_ID)
 }
 
 /// Parses a stream ID of the form `ms-sequence` or `ms`. The parameter `missing` is the default sequence number.
@@ -53,12 +49,10 @@ fn bound(arg: &[u8], is_end: bool) -> Result<EntryId, Error> {
     match (arg, is_end) {
         (b"-", _) => Ok(EntryId::MIN),
         (b"+", _) => Ok(EntryId::MAX),
-        ([b'(', rest @ ..], false) => id(rest)?
-            .plus(1)
-            .ok_or(Error::constant("ERR invalid start ID for the interval")),
-        ([b'(', rest @ ..], true) => id_or(rest, u64::MAX)?
-            .plus(-1)
-            .ok_or(Error::constant("ERR invalid end ID for the interval")),
+        ([b'(', rest @ ..], false) => id(rest)?.plus(1).ok_or(Error::constant("ERR invalid start ID for the interval")),
+        ([b'(', rest @ ..], true) => {
+            id_or(rest, u64::MAX)?.plus(-1).ok_or(Error::constant("ERR invalid end ID for the interval"))
+        }
         (_, false) => id(arg),
         (_, true) => id_or(arg, u64::MAX),
     }
@@ -66,39 +60,22 @@ fn bound(arg: &[u8], is_end: bool) -> Result<EntryId, Error> {
 
 /// Looks up the stream `key` and its consumer group `name`. If either is missing, returns a `NOGROUP` error that ends
 /// with `context`.
-fn find_group<'a>(
-    items: &'a Items,
-    key: &[u8],
-    name: &[u8],
-    context: &str,
-) -> Result<(&'a Stream, &'a Group), Error> {
-    let found = items
-        .collection::<Stream>(key)?
-        .and_then(|stream| Some((stream, stream.group(name)?)));
+fn find_group<'a>(items: &'a Items, key: &[u8], name: &[u8], context: &str) -> Result<(&'a Stream, &'a Group), Error> {
+    let found = items.collection::<Stream>(key)?.and_then(|stream| Some((stream, stream.group(name)?)));
     found.ok_or_else(|| {
-        Error::from_template(
-            &format!("NOGROUP No such key '%' or consumer group '%'{context}"),
-            &[key, name],
-        )
+        Error::from_template(&format!("NOGROUP No such key '%' or consumer group '%'{context}"), &[key, name])
     })
 }
 
 /// Looks up the consumer group named in a request of the form `command subcommand key group`.
 fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Error> {
-    stream.group(args[3]).ok_or_else(|| {
-        Error::from_template(
-            "NOGROUP No such consumer group '%' for key name '%'",
-            &[args[3], args[2]],
-        )
-    })
+    stream
+        .group(args[3])
+        .ok_or_else(|| Error::from_template("NOGROUP No such consumer group '%' for key name '%'", &[args[3], args[2]]))
 }
 
 /// Changes the consumer groups of an existing stream. As in Redis, this does not abort transactions that watch the key.
-fn edit_groups(
-    items: &mut Items,
-    key: &[u8],
-    change: impl FnOnce(&mut Stream) -> Outcome,
-) -> Outcome {
+fn edit_groups(items: &mut Items, key: &[u8], change: impl FnOnce(&mut Stream) -> Outcome) -> Outcome {
     items.edit(key, |stream| change(stream).map(|()| 0))?;
     Ok(())
 }
@@ -116,11 +93,7 @@ fn write_entry(entry: &Entry, reply: &mut Reply) {
 }
 
 /// Writes `all` as a RESP array, calling `write` to encode each element.
-fn write_all<T>(
-    all: impl ExactSizeIterator<Item = T>,
-    reply: &mut Reply,
-    write: impl FnMut(T, &mut Reply),
-) -> Outcome {
+fn write_all<T>(all: impl ExactSizeIterator<Item = T>, reply: &mut Reply, write: impl FnMut(T, &mut Reply)) -> Outcome {
     reply.array(all.len());
     write_each(all, reply, write)
 }

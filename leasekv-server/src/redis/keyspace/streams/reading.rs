@@ -7,9 +7,7 @@ use crate::redis::reply::Reply;
 use std::time::Duration;
 
 use super::{check_long_names, edit_groups, find_group, id, write_all, write_entry, write_id};
-use crate::redis::keyspace::arguments::{
-    integer, integer_or, is, next_value, require, zero_as_unlimited,
-};
+use crate::redis::keyspace::arguments::{integer, integer_or, is, next_value, require, zero_as_unlimited};
 use crate::redis::keyspace::limits::{Outcome, check_length};
 use crate::redis::types::Stream;
 use crate::redis::types::stream::{EntryId, Group, Pending};
@@ -30,9 +28,7 @@ impl<'a> XreadArgs<'a> {
     pub(crate) fn parse(args: &'a [&'a [u8]]) -> Result<XreadArgs<'a>, Error> {
         let has_group = is(args[0], "xreadgroup");
         let only_for_groups = |word: &str| {
-            Error::new(format!(
-                "ERR The {word} option is only supported by XREADGROUP. You called XREAD instead."
-            ))
+            Error::new(format!("ERR The {word} option is only supported by XREADGROUP. You called XREAD instead."))
         };
         let (mut group_and_consumer, mut count, mut needs_acknowledgement, mut timeout) =
             (None, usize::MAX, true, None);
@@ -40,19 +36,12 @@ impl<'a> XreadArgs<'a> {
         loop {
             match &*next_value(&mut rest)?.to_ascii_lowercase() {
                 b"block" => {
-                    let ms = integer_or(
-                        next_value(&mut rest)?,
-                        "ERR timeout is not an integer or out of range",
-                    )?;
+                    let ms = integer_or(next_value(&mut rest)?, "ERR timeout is not an integer or out of range")?;
                     require(ms >= 0, "ERR timeout is negative")?;
                     timeout = Some(Duration::from_millis(ms as u64));
                 }
-                b"count" => {
-                    count = zero_as_unlimited(integer(next_value(&mut rest)?)?.max(0) as usize)
-                }
-                b"group" if has_group => {
-                    group_and_consumer = Some((next_value(&mut rest)?, next_value(&mut rest)?))
-                }
+                b"count" => count = zero_as_unlimited(integer(next_value(&mut rest)?)?.max(0) as usize),
+                b"group" if has_group => group_and_consumer = Some((next_value(&mut rest)?, next_value(&mut rest)?)),
                 b"group" if rest.len() >= 2 => return Err(only_for_groups("GROUP")),
                 b"noack" if has_group => needs_acknowledgement = false,
                 b"noack" => return Err(only_for_groups("NOACK")),
@@ -64,19 +53,9 @@ impl<'a> XreadArgs<'a> {
             rest.len().is_multiple_of(2),
             "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
         )?;
-        require(
-            has_group == group_and_consumer.is_some(),
-            "ERR Missing GROUP option for XREADGROUP",
-        )?;
+        require(has_group == group_and_consumer.is_some(), "ERR Missing GROUP option for XREADGROUP")?;
         let (keys, ids) = rest.split_at(rest.len() / 2);
-        Ok(XreadArgs {
-            group_and_consumer,
-            count,
-            needs_acknowledgement,
-            timeout,
-            keys,
-            ids,
-        })
+        Ok(XreadArgs { group_and_consumer, count, needs_acknowledgement, timeout, keys, ids })
     }
 
     /// For each stream, the entry ID after which reading starts. This resolves the special IDs `$` and `>`.
@@ -114,17 +93,17 @@ impl<'a> XreadArgs<'a> {
             return match self.group_and_consumer {
                 None if self.keys.iter().any(is_stream) => Err(Error::WRONG_TYPE),
                 None => Ok(0),
-                Some(_) if self.keys.iter().all(is_stream) => Err(Error::constant(
-                    "NOGROUP the consumer group this client was blocked on no longer exists",
-                )),
+                Some(_) if self.keys.iter().all(is_stream) => {
+                    Err(Error::constant("NOGROUP the consumer group this client was blocked on no longer exists"))
+                }
                 Some(_) => Err(Error::constant("UNBLOCKED the stream key no longer exists")),
             };
         };
-        let new = self.keys.iter().zip(starts).map(|(key, start)| {
-            items
-                .collection_or_empty::<Stream>(key)
-                .map_or(0, |it| it.after(start).len())
-        });
+        let new = self
+            .keys
+            .iter()
+            .zip(starts)
+            .map(|(key, start)| items.collection_or_empty::<Stream>(key).map_or(0, |it| it.after(start).len()));
         match new.max().unwrap_or(0) {
             1.. if self.group_and_consumer.is_none() => Ok(usize::MAX),
             new => Ok(new.div_ceil(self.count)),
@@ -175,10 +154,7 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     write_streams(reading.keys, reply, |number, reply| {
         let (key, wants_new) = (reading.keys[number], reading.ids[number] == b">");
         let (stream, group) = find_group(items, key, group, "")?;
-        let (is_served, group) = (
-            !wants_new || stream.after(group.last_id).len() > 0,
-            group.clone(),
-        );
+        let (is_served, group) = (!wants_new || stream.after(group.last_id).len() > 0, group.clone());
         if !is_served {
             return Ok(false);
         }
@@ -217,15 +193,10 @@ fn deliver_new(
             true => stream.is_whole_from(group.last_id),
             false => !stream.has_gaps_from(id),
         });
-        group.read = counted
-            .map(|read| read.saturating_add(1))
-            .or_else(|| stream.added_through(id));
+        group.read = counted.map(|read| read.saturating_add(1)).or_else(|| stream.added_through(id));
         group.last_id = id;
         if reading.needs_acknowledgement {
-            stream.set_pending(Pending {
-                id,
-                ..delivery.clone()
-            });
+            stream.set_pending(Pending { id, ..delivery.clone() });
         }
     }
     stream.set_group(group);
@@ -233,37 +204,22 @@ fn deliver_new(
 }
 
 /// Redelivers up to `count` of the consumer's pending entries, starting after `delivery.id`.
-fn deliver_again(
-    stream: &mut Stream,
-    delivery: &Pending,
-    count: usize,
-    reply: &mut Reply,
-) -> Outcome {
-    let owned = stream.consumer_pending(
-        &delivery.group,
-        &delivery.consumer,
-        delivery.id..=EntryId::MAX,
-    );
-    let owned: Vec<Pending> = owned
-        .filter(|it| it.id > delivery.id)
-        .take(count)
-        .cloned()
-        .collect();
-    write_all(owned.into_iter(), reply, |old, reply| {
-        match stream.entry(old.id) {
-            Some(entry) => {
-                write_entry(entry, reply);
-                stream.set_pending(Pending {
-                    delivered_ms: delivery.delivered_ms,
-                    deliveries: old.deliveries.saturating_add(1),
-                    ..old
-                });
-            }
-            None => {
-                reply.array(2);
-                write_id(old.id, reply);
-                reply.null_array();
-            }
+fn deliver_again(stream: &mut Stream, delivery: &Pending, count: usize, reply: &mut Reply) -> Outcome {
+    let owned = stream.consumer_pending(&delivery.group, &delivery.consumer, delivery.id..=EntryId::MAX);
+    let owned: Vec<Pending> = owned.filter(|it| it.id > delivery.id).take(count).cloned().collect();
+    write_all(owned.into_iter(), reply, |old, reply| match stream.entry(old.id) {
+        Some(entry) => {
+            write_entry(entry, reply);
+            stream.set_pending(Pending {
+                delivered_ms: delivery.delivered_ms,
+                deliveries: old.deliveries.saturating_add(1),
+                ..old
+            });
+        }
+        None => {
+            reply.array(2);
+            write_id(old.id, reply);
+            reply.null_array();
         }
     })
 }

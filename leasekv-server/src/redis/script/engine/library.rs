@@ -54,9 +54,7 @@ type Own = fn(&Arguments<'_>, &Context) -> Result<MultiValue>;
 const OWN: &[(&str, Own)] = &[
     ("call", |args, context| call(args, context, true)),
     ("failed", |args, context| {
-        context
-            .failure
-            .set(Some(Uncaught::new(args.lua, args.get(1))));
+        context.failure.set(Some(Uncaught::new(args.lua, args.get(1))));
         Ok(MultiValue::new())
     }),
     ("json_with", json_with),
@@ -66,9 +64,7 @@ const OWN: &[(&str, Own)] = &[
         context.meter.check()?;
         Ok(MultiValue::new())
     }),
-    ("random", |args, context| {
-        numbers::random(args, &context.host)
-    }),
+    ("random", |args, context| numbers::random(args, &context.host)),
     ("randomseed", |args, context| {
         context.host.random.seed(args.int(1)? as u32);
         context.is_seeded.set(true);
@@ -115,8 +111,7 @@ fn wrap(
     lua.create_function(move |lua, values: MultiValue| {
         let result = context.meter.leave_script(|| {
             let spent = context.meter.spend(values.len()).map_err(Error::from);
-            let result =
-                spent.and_then(|()| function(&Arguments::new(lua, name, values), &context));
+            let result = spent.and_then(|()| function(&Arguments::new(lua, name, values), &context));
             result.map_err(|error| match from_mlua_error(&error) {
                 ScriptError::Text(text) => lua.create_string(text).map(Value::String),
                 other => error_table(lua, &other.text()).map(Value::Table),
@@ -199,9 +194,7 @@ fn json_with(args: &Arguments, context: &Context) -> Result<MultiValue> {
     let found = functions.find(|(name, _)| *name.as_bytes() == *wanted);
     let (name, function) = found.expect("a function of cjson");
     let stored = instance.raw_get::<Value>(1)?;
-    let stored = stored
-        .as_string()
-        .map(|stored| postcard::from_bytes(&stored.as_bytes()).expect("settings"));
+    let stored = stored.as_string().map(|stored| postcard::from_bytes(&stored.as_bytes()).expect("settings"));
     let shared = host.json.replace(stored.unwrap_or_default());
     let values = (3..=args.count()).map(|position| args.get(position).clone());
     let result = function(&Arguments::new(args.lua, name, values.collect()), host);
@@ -226,11 +219,7 @@ fn loadstring(args: &Arguments, _: &Context) -> Result<MultiValue> {
 ///
 /// # Errors
 /// Lua's description of the problem.
-pub(super) fn compile(
-    lua: &Lua,
-    text: &[u8],
-    name: &str,
-) -> std::result::Result<mlua::Function, String> {
+pub(super) fn compile(lua: &Lua, text: &[u8], name: &str) -> std::result::Result<mlua::Function, String> {
     if text.len() > MAX_SOURCE_BYTES {
         return Err(format!("the text has more than {MAX_SOURCE_BYTES} bytes"));
     }

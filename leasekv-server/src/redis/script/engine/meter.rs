@@ -148,27 +148,18 @@ impl MeteredLua {
     }
 
     /// Calls `work` under the limits of `runner`. Fails if it has reached one, whatever it returns.
-    pub(super) fn watch<R>(
-        &self,
-        runner: &mut dyn Runner,
-        work: impl FnOnce() -> R,
-    ) -> Result<R, Failure> {
+    pub(super) fn watch<R>(&self, runner: &mut dyn Runner, work: impl FnOnce() -> R) -> Result<R, Failure> {
         let (meter, shared) = (&self.meter, &self.meter.shared);
         // SAFETY: Only the lifetime changes. The pointer is removed below, also after a panic.
-        let runner = unsafe {
-            std::mem::transmute::<NonNull<dyn Runner + '_>, NonNull<dyn Runner + 'static>>(
-                runner.into(),
-            )
-        };
+        let runner =
+            unsafe { std::mem::transmute::<NonNull<dyn Runner + '_>, NonNull<dyn Runner + 'static>>(runner.into()) };
         meter.runner.set(Some(runner));
         meter.base.set(self.lua.used_memory());
         for bytes in [&meter.live, &meter.peak, &meter.held] {
             bytes.set(0);
         }
         shared.weight.set(1);
-        shared
-            .stack_end
-            .set(stack_end(ptr::from_ref(&runner).addr()));
+        shared.stack_end.set(stack_end(ptr::from_ref(&runner).addr()));
         let result = meter.guard(|| meter.check().ok().map(|()| work()));
         meter.runner.set(None);
         shared.stack_end.set(0);
@@ -192,9 +183,7 @@ impl Meter {
     /// Tells the meter about a script's text. Lua weighs only the values that it creates, but a compiled script has its
     /// constants already.
     pub(super) fn weigh_constants(&self, text: &[u8]) {
-        self.shared
-            .weight
-            .update(|weight| weight + (text.len() / CONSTANT_BYTES).cast_signed());
+        self.shared.weight.update(|weight| weight + (text.len() / CONSTANT_BYTES).cast_signed());
     }
 
     /// Calls `run`, which passes control to a script.
@@ -252,20 +241,14 @@ impl Meter {
         let shared = &self.shared;
         if shared.stop.get() == RUNNING {
             let bytes = self.live.get() + self.held.get();
-            shared
-                .stop
-                .set(match self.with_runner(|runner| runner.allowance(bytes)) {
-                    None => RUNNING,
-                    Some(None) => STOPPED,
-                    Some(Some(allowed)) if self.fits(allowed) => RUNNING,
-                    Some(Some(_)) => OUT_OF_MEMORY,
-                });
+            shared.stop.set(match self.with_runner(|runner| runner.allowance(bytes)) {
+                None => RUNNING,
+                Some(None) => STOPPED,
+                Some(Some(allowed)) if self.fits(allowed) => RUNNING,
+                Some(Some(_)) => OUT_OF_MEMORY,
+            });
         }
-        shared.fuel.set(if shared.stop.get() == RUNNING {
-            FUEL
-        } else {
-            -1
-        });
+        shared.fuel.set(if shared.stop.get() == RUNNING { FUEL } else { -1 });
     }
 
     /// Whether the script's live data are within `allowed`. They may exceed it by an eighth unnoticed, so that a script

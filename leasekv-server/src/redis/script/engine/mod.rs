@@ -91,9 +91,9 @@ pub(super) fn check(sha1: &str, body: &[u8]) -> Result<(), Error> {
     let compile = |engine: &Engine| engine.compiled(sha1, body).map(drop);
     match with_engine(&mut Limits { polls: 0 }, compile) {
         Ok(result) => result.map_err(|error| Error::new(from_mlua_error(&error).text())),
-        Err(_) => Err(Error::constant(
-            "ERR Error compiling script (new function): the script is too large or too complex",
-        )),
+        Err(_) => {
+            Err(Error::constant("ERR Error compiling script (new function): the script is too large or too complex"))
+        }
     }
 }
 
@@ -118,22 +118,10 @@ impl Engine {
         let context = Rc::new(Context::new(&state.meter));
         let handler = library::install(&state, &context)?;
         let globals = state.lua.globals();
-        Ok(Engine {
-            context,
-            xpcall: globals.raw_get("xpcall")?,
-            globals,
-            handler,
-            scripts: RefCell::default(),
-            state,
-        })
+        Ok(Engine { context, xpcall: globals.raw_get("xpcall")?, globals, handler, scripts: RefCell::default(), state })
     }
 
-    fn run(
-        &self,
-        sha1: &str,
-        request: &Request<'_>,
-        reply: &mut Reply<'_>,
-    ) -> Result<(), Uncaught> {
+    fn run(&self, sha1: &str, request: &Request<'_>, reply: &mut Reply<'_>) -> Result<(), Uncaught> {
         let (context, host) = (&self.context, &self.context.host);
         context.rules.set(request.rules);
         self.state.meter.weigh_constants(&request.body);
@@ -144,16 +132,14 @@ impl Engine {
         let mut run = || {
             let script = self.compiled(sha1, &request.body)?;
             self.globals.raw_set("KEYS", self.list(request.keys)?)?;
-            self.globals
-                .raw_set("ARGV", self.list(request.arguments)?)?;
+            self.globals.raw_set("ARGV", self.list(request.arguments)?)?;
             let call = || self.xpcall.call::<(bool, Value)>((script, &self.handler));
             match self.state.meter.enter_script(call)? {
                 (true, result) => Writer::new(reply, host).write(&result).map(Ok),
                 // The handler has not run if the stack had no room for it.
-                (false, problem) => Ok(Err(context
-                    .failure
-                    .take()
-                    .unwrap_or_else(|| Uncaught::new(&self.state.lua, &problem)))),
+                (false, problem) => {
+                    Ok(Err(context.failure.take().unwrap_or_else(|| Uncaught::new(&self.state.lua, &problem))))
+                }
             }
         };
         let result = run();
@@ -186,9 +172,7 @@ impl Engine {
             let text = format!("ERR Error compiling script (new function): {problem}");
             ScriptError::Reply(text.into_bytes())
         })?;
-        if scripts.functions.len() >= MAX_SCRIPTS
-            || scripts.text_bytes + body.len() > MAX_SCRIPT_BYTES
-        {
+        if scripts.functions.len() >= MAX_SCRIPTS || scripts.text_bytes + body.len() > MAX_SCRIPT_BYTES {
             *scripts = Compiled::default();
             lua.expire_registry_values();
         }

@@ -15,11 +15,7 @@ struct Echo {
 
 impl Echo {
     fn new(polls_left: usize, bytes: usize) -> Echo {
-        Echo {
-            polls_left,
-            bytes,
-            calls: 0,
-        }
+        Echo { polls_left, bytes, calls: 0 }
     }
 
     /// Runs a script, and returns its reply, or the name of the limit that it has reached.
@@ -62,33 +58,18 @@ fn shown(expression: &str) -> String {
 #[test]
 fn the_whole_language_is_there() {
     for (expression, expected) in [
-        (
-            "redis.call('get', KEYS[1]) .. ARGV[1] .. 2^3",
-            "get keyarg8",
-        ),
-        (
-            "redis.call('select', 1) .. redis.call('info')",
-            "select 1info",
-        ),
+        ("redis.call('get', KEYS[1]) .. ARGV[1] .. 2^3", "get keyarg8"),
+        ("redis.call('select', 1) .. redis.call('info')", "select 1info"),
         ("tostring({}) ~= tostring({})", "true"),
         ("type(next({[{}] = 1}))", "table"),
         ("#cmsgpack.pack({[{}] = 1})", "3"),
-        (
-            "setmetatable({}, {__concat = function() return 7 end}) .. 1",
-            "7",
-        ),
-        (
-            "coroutine.wrap(function() coroutine.yield(redis.call('get', 1)) end)()",
-            "get 1",
-        ),
+        ("setmetatable({}, {__concat = function() return 7 end}) .. 1", "7"),
+        ("coroutine.wrap(function() coroutine.yield(redis.call('get', 1)) end)()", "get 1"),
         ("next(redis) ~= nil and _VERSION", "Lua 5.1"),
         ("collectgarbage('count') > 0", "true"),
         ("loadstring('return KEYS[1]')()", "key"),
         ("loadstring(string.dump(function() end))", "nil"),
-        (
-            "select(2, pcall(redis.call, 'nope'))",
-            "ERR Unknown Redis command called from script",
-        ),
+        ("select(2, pcall(redis.call, 'nope'))", "ERR Unknown Redis command called from script"),
         ("select(2, xpcall(redis.call, type))", "table"),
         (
             "select(2, coroutine.resume(coroutine.create(function() cjson.decode('[') end))):sub(1, 14)",
@@ -176,11 +157,7 @@ fn memory_is_limited_inside_and_outside_of_lua() {
     ] {
         let setup = "local s, many = ('x'):rep(1e6), {} for i = 1, 1000 do many[i] = s end";
         let mut echo = Echo::new(usize::MAX, 8 * MIB);
-        assert_eq!(
-            echo.eval(&format!("{setup} {text}")),
-            "OutOfMemory",
-            "{text}"
-        );
+        assert_eq!(echo.eval(&format!("{setup} {text}")), "OutOfMemory", "{text}");
         assert_eq!(echo.calls, 0);
     }
 }
@@ -257,13 +234,8 @@ fn a_call_can_have_thousands_of_arguments() {
     let many = "local t = {} for i = 1, 7999 do t[i] = 'k' end";
     let twice = "local function f(n, ...) if n == 0 then return #redis.call('del', ...) end \
         return f(n - 1, 'k', ...) end";
-    assert_eq!(
-        eval(&format!("{many} {twice} return f(500, unpack(t))")),
-        format!(":{}", 3 + 2 * 8_499)
-    );
-    assert!(
-        eval(&format!("{many} t[8000] = 'k' unpack(t)")).contains("too many results to unpack")
-    );
+    assert_eq!(eval(&format!("{many} {twice} return f(500, unpack(t))")), format!(":{}", 3 + 2 * 8_499));
+    assert!(eval(&format!("{many} t[8000] = 'k' unpack(t)")).contains("too many results to unpack"));
 }
 
 #[test]
@@ -280,18 +252,10 @@ fn a_script_leaves_nothing_for_the_next_one() {
         "getmetatable(_G).__index = nil",
         "loadstring('x = 1')()",
     ] {
-        assert!(
-            eval(text).contains("Attempt to modify a readonly table"),
-            "{text}"
-        );
+        assert!(eval(text).contains("Attempt to modify a readonly table"), "{text}");
     }
-    for name in [
-        "debug", "getfenv", "io", "loadfile", "newproxy", "os", "require", "setfenv",
-    ] {
-        assert!(
-            shown(name).contains("nonexistent global variable"),
-            "{name}"
-        );
+    for name in ["debug", "getfenv", "io", "loadfile", "newproxy", "os", "require", "setfenv"] {
+        assert!(shown(name).contains("nonexistent global variable"), "{name}");
     }
     eval("redis.setresp(3) KEYS[1] = 'other' cjson.encode_number_precision(2)");
     assert_eq!(eval("return {false, KEYS[1]}"), "*2\r\n$-1\r\n$3\r\nkey");
@@ -301,11 +265,7 @@ fn a_script_leaves_nothing_for_the_next_one() {
 #[test]
 fn random_numbers_differ_between_scripts_unless_seeded() {
     let first_of_thread = std::thread::spawn(|| shown("math.random(100)"));
-    assert_eq!(
-        first_of_thread.join().expect("no panic"),
-        "40",
-        "as in Redis"
-    );
+    assert_eq!(first_of_thread.join().expect("no panic"), "40", "as in Redis");
     let seeded = "math.randomseed(5) return math.random(1e9)";
     let (first, after_first) = (eval(seeded), shown("math.random()"));
     assert_eq!(eval(seeded), first);

@@ -25,13 +25,7 @@ pub(super) struct CallContext<'a> {
 
 impl CallContext<'_> {
     /// Runs `redis.call`, which raises errors, or `redis.pcall`, which returns them.
-    pub(super) fn call(
-        &mut self,
-        args: &Arguments,
-        host: &Host,
-        budget: &Budget,
-        raises: bool,
-    ) -> Result<MultiValue> {
+    pub(super) fn call(&mut self, args: &Arguments, host: &Host, budget: &Budget, raises: bool) -> Result<MultiValue> {
         budget.spend(COMMAND_STEPS)?;
         let words = match words(args) {
             Ok(words) => words,

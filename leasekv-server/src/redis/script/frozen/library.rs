@@ -6,8 +6,7 @@ use std::rc::Rc;
 
 use mlua::chunk::ChunkMode;
 use mlua::{
-    Error, HookTriggers, IntoLuaMulti, Lua, LuaOptions, MultiValue, RegistryKey, Result, StdLib,
-    Table, Value, VmState,
+    Error, HookTriggers, IntoLuaMulti, Lua, LuaOptions, MultiValue, RegistryKey, Result, StdLib, Table, Value, VmState,
 };
 
 use super::budget::{Budget, CALL_STEPS, INSTRUCTIONS_PER_BATCH};
@@ -17,9 +16,7 @@ use super::{strings, tables};
 use crate::redis::keyspace::clock::TYPES_VERSION;
 use crate::redis::reply::Protocol;
 use crate::redis::script::arguments::{self, Arguments};
-use crate::redis::script::error::{
-    LIBRARY, SCRIPT, ScriptError, Uncaught, from_lua_value, from_mlua_error,
-};
+use crate::redis::script::error::{LIBRARY, SCRIPT, ScriptError, Uncaught, from_lua_value, from_mlua_error};
 use crate::redis::script::host::{Account, Function, Host, MAX_RESULTS};
 use crate::redis::script::replies::error_table;
 use crate::redis::script::{commands, json, msgpack, numbers, structs};
@@ -27,18 +24,8 @@ use crate::redis::script::{commands, json, msgpack, numbers, structs};
 /// The source of our helper code in Lua.
 const LIBRARY_SOURCE: &str = include_str!("library.lua");
 /// The built-in Lua globals that scripts can use unchanged.
-const NATIVE: [&str; 10] = [
-    "_VERSION",
-    "assert",
-    "error",
-    "getmetatable",
-    "ipairs",
-    "rawequal",
-    "rawget",
-    "select",
-    "tonumber",
-    "type",
-];
+const NATIVE: [&str; 10] =
+    ["_VERSION", "assert", "error", "getmetatable", "ipairs", "rawequal", "rawget", "select", "tonumber", "type"];
 /// The functions of `library.lua` that scripts can use.
 const SHARED: [&str; 11] = [
     "__script_joint",
@@ -174,11 +161,7 @@ fn loadstring(args: &Arguments, host: &Host) -> Result<MultiValue> {
     host.budget.spend_on_string(text.len() * 8)?;
     let name = match args.has(2) {
         true => args.text(2)?.to_vec(),
-        false => text
-            .split(|&byte| byte == 0)
-            .next()
-            .unwrap_or_default()
-            .to_vec(),
+        false => text.split(|&byte| byte == 0).next().unwrap_or_default().to_vec(),
     };
     let environment = args.lua.named_registry_value(ENVIRONMENT)?;
     let name = String::from_utf8_lossy(&name).into_owned();
@@ -199,8 +182,7 @@ fn compile(
     environment: Table,
     version: u32,
 ) -> std::result::Result<mlua::Function, String> {
-    let rewritten =
-        rewrite(text, version).map_err(|name| format!("the name '{name}' is reserved"))?;
+    let rewritten = rewrite(text, version).map_err(|name| format!("the name '{name}' is reserved"))?;
     let chunk = lua.load(&*rewritten).set_name(name);
     let chunk = chunk.set_mode(ChunkMode::Text).set_environment(environment);
     chunk.into_function().map_err(|error| match error {
@@ -215,12 +197,7 @@ fn functions(lua: &Lua, host: &Rc<Host>, functions: &[(&'static str, Function)])
     Ok(table)
 }
 
-fn add(
-    lua: &Lua,
-    host: &Rc<Host>,
-    functions: &[(&'static str, Function)],
-    to: &Table,
-) -> Result<()> {
+fn add(lua: &Lua, host: &Rc<Host>, functions: &[(&'static str, Function)], to: &Table) -> Result<()> {
     for &(name, function) in functions {
         let host = Rc::clone(host);
         let function = lua.create_function(move |lua, values: MultiValue| {
@@ -233,9 +210,7 @@ fn add(
 }
 
 fn copy(names: &[&str], from: &Table, to: &Table) -> Result<()> {
-    names
-        .iter()
-        .try_for_each(|name| to.raw_set(*name, from.raw_get::<Value>(*name)?))
+    names.iter().try_for_each(|name| to.raw_set(*name, from.raw_get::<Value>(*name)?))
 }
 
 impl Interpreter {
@@ -261,10 +236,7 @@ impl Interpreter {
         parts.raw_set("failed", failed)?;
         add(&lua, &host, strings::HELPERS, &parts)?;
         add(&lua, &host, tables::HELPERS, &parts)?;
-        parts.raw_set(
-            "concat",
-            functions(&lua, &host, tables::FUNCTIONS)?.raw_get::<Value>("concat")?,
-        )?;
+        parts.raw_set("concat", functions(&lua, &host, tables::FUNCTIONS)?.raw_get::<Value>("concat")?)?;
         let library: Table = lua.load(LIBRARY_SOURCE).set_name(LIBRARY).call(&parts)?;
 
         let readonly: mlua::Function = library.raw_get("readonly")?;
@@ -289,8 +261,8 @@ impl Interpreter {
         let strings = add_library("string", strings::FUNCTIONS, &["len"])?;
         add_library("table", tables::FUNCTIONS, &[])?;
         let exact = [
-            "abs", "ceil", "deg", "floor", "fmod", "frexp", "huge", "ldexp", "max", "min", "mod",
-            "modf", "pi", "rad", "sqrt",
+            "abs", "ceil", "deg", "floor", "fmod", "frexp", "huge", "ldexp", "max", "min", "mod", "modf", "pi", "rad",
+            "sqrt",
         ];
         add_library("math", numbers::MATH, &exact)?;
         add_library("bit", numbers::BIT, &[])?;
@@ -302,19 +274,8 @@ impl Interpreter {
         json.raw_set("null", Value::NULL)?;
         let redis = add_library("redis", commands::FUNCTIONS, &[])?;
         commands::add_constants(&redis)?;
-        library
-            .raw_get::<mlua::Function>("set_methods")?
-            .call::<()>(strings)?;
-        Ok(Interpreter {
-            lua,
-            host,
-            budget,
-            failure,
-            library,
-            globals,
-            redis,
-            scripts: RefCell::default(),
-        })
+        library.raw_get::<mlua::Function>("set_methods")?.call::<()>(strings)?;
+        Ok(Interpreter { lua, host, budget, failure, library, globals, redis, scripts: RefCell::default() })
     }
 
     pub(super) fn version(&self) -> u32 {
@@ -359,19 +320,15 @@ impl Interpreter {
                 Ok::<_, Error>(table)
             };
             let environment: mlua::Function = self.library.raw_get("environment")?;
-            let environment: Table =
-                environment.call((&self.globals, words(keys)?, words(arguments)?))?;
-            self.lua
-                .set_named_registry_value(ENVIRONMENT, &environment)?;
+            let environment: Table = environment.call((&self.globals, words(keys)?, words(arguments)?))?;
+            self.lua.set_named_registry_value(ENVIRONMENT, &environment)?;
             let script = self.compiled(text)?;
             script.set_environment(environment)?;
             let (is_done, result) = self.lua.scope(|scope| {
                 for (name, raises) in [("call", true), ("pcall", false)] {
                     let call = scope.create_function(move |lua, values: MultiValue| {
                         let args = Arguments::new(lua, name, values);
-                        commands
-                            .borrow_mut()
-                            .call(&args, host, &self.budget, raises)
+                        commands.borrow_mut().call(&args, host, &self.budget, raises)
                     })?;
                     self.redis.raw_set(name, call)?;
                 }
@@ -388,8 +345,7 @@ impl Interpreter {
             Ok(Some(result)) => Ok(result),
             Ok(None) => {
                 let failure = self.failure.take();
-                Err(failure
-                    .unwrap_or_else(|| failed(ScriptError::Text(b"execution failure".to_vec()))))
+                Err(failure.unwrap_or_else(|| failed(ScriptError::Text(b"execution failure".to_vec()))))
             }
             Err(error) => Err(failed(from_mlua_error(&error))),
         }
@@ -402,10 +358,7 @@ impl Interpreter {
     /// The compiler's message, if the script does not compile.
     pub(super) fn compiled(&self, text: &[u8]) -> std::result::Result<mlua::Function, ScriptError> {
         if let Some(script) = self.scripts.borrow().get(text) {
-            return self
-                .lua
-                .registry_value(script)
-                .map_err(|error| from_mlua_error(&error));
+            return self.lua.registry_value(script).map_err(|error| from_mlua_error(&error));
         }
         let script = compile(&self.lua, text, SCRIPT, self.lua.globals(), self.version());
         let script = script.map_err(|problem| {
@@ -424,7 +377,6 @@ impl Interpreter {
     ///   so later scripts could recurse deeper than in a new state, and members could get different results.
     /// - The state uses too much memory.
     pub(super) fn is_reusable(&self) -> bool {
-        self.budget.instructions() <= MAX_KEPT_INSTRUCTIONS
-            && self.lua.used_memory() <= MAX_KEPT_BYTES
+        self.budget.instructions() <= MAX_KEPT_INSTRUCTIONS && self.lua.used_memory() <= MAX_KEPT_BYTES
     }
 }

@@ -47,8 +47,7 @@ fn with_interpreter<R>(version: u32, run: impl FnOnce(&Interpreter) -> R) -> R {
         static LAST: Cell<Option<Interpreter>> = const { Cell::new(None) };
     }
     let interpreter = LAST.take().filter(|machine| machine.version() == version);
-    let interpreter =
-        interpreter.unwrap_or_else(|| Interpreter::new(version).expect("a state of Lua"));
+    let interpreter = interpreter.unwrap_or_else(|| Interpreter::new(version).expect("a state of Lua"));
     let result = run(&interpreter);
     if interpreter.is_reusable() {
         LAST.set(Some(interpreter));
@@ -78,12 +77,7 @@ pub fn eval(
     let commands = RefCell::new(CallContext { run, rules });
     let finish = |result: &Value, host: &Host| Writer::new(reply, host).write(result);
     let result = with_interpreter(version, |interpreter| {
-        interpreter.run(
-            &request.body,
-            (request.keys, request.arguments),
-            &commands,
-            finish,
-        )
+        interpreter.run(&request.body, (request.keys, request.arguments), &commands, finish)
     });
     result.map_err(|failure| failure.reply(&sha1(args[1])))
 }

@@ -162,10 +162,7 @@ mod tests {
             ("x..1 ..2", "x..J..1 ..J..2"),
             ("-x^2^-y", "-x^J^2^J^-y"),
             ("f(...)", "f(V(...))"),
-            (
-                "function a.b:c(x, ...) return ... end",
-                "function a.b:c(x, ...) return V(...) end",
-            ),
+            ("function a.b:c(x, ...) return ... end", "function a.b:c(x, ...) return V(...) end"),
             ("local a = ...\n(f)()", "local a = V(...)\n;(f)()"),
             ("{...}", "{V(...)}"),
         ] {
@@ -179,9 +176,6 @@ mod tests {
         ] {
             assert_eq!(rewritten(same), same);
         }
-        assert_eq!(
-            rewrite(b"return __script_joint", SCRIPT_FIXES_VERSION),
-            Err("__script_joint".to_owned())
-        );
+        assert_eq!(rewrite(b"return __script_joint", SCRIPT_FIXES_VERSION), Err("__script_joint".to_owned()));
     }
 }

@@ -62,22 +62,12 @@ pub(super) fn find(
     is_anchored: bool,
     budget: &dyn Account,
 ) -> Result<Option<Match>, ScriptError> {
-    let mut search = Search {
-        text,
-        pattern,
-        captures: Vec::new(),
-        depth: 0,
-        budget,
-    };
+    let mut search = Search { text, pattern, captures: Vec::new(), depth: 0, budget };
     for start in from..=text.len() {
         search.captures.clear();
         if let Some(end) = search.run(start, 0)? {
             let captures = search.captures;
-            return Ok(Some(Match {
-                start,
-                end,
-                captures,
-            }));
+            return Ok(Some(Match { start, end, captures }));
         }
         if is_anchored {
             break;
@@ -118,9 +108,7 @@ impl Search<'_> {
                         return Err(malformed("missing '[' after '%f' in pattern"));
                     }
                     let end = self.class_end(at)?;
-                    let before = text_at
-                        .checked_sub(1)
-                        .map_or(0, |position| self.text[position]);
+                    let before = text_at.checked_sub(1).map_or(0, |position| self.text[position]);
                     let next = self.text.get(text_at).copied().unwrap_or(0);
                     let set = &self.pattern[at..end];
                     if in_set(before, set) || !in_set(next, set) {
@@ -201,12 +189,7 @@ impl Search<'_> {
         }
     }
 
-    fn match_greedy(
-        &mut self,
-        text_at: usize,
-        at: usize,
-        end: usize,
-    ) -> Result<Option<usize>, ScriptError> {
+    fn match_greedy(&mut self, text_at: usize, at: usize, end: usize) -> Result<Option<usize>, ScriptError> {
         let mut count = 0;
         while self.matches(text_at + count, at, end) {
             count += 1;
@@ -223,12 +206,7 @@ impl Search<'_> {
         }
     }
 
-    fn match_lazy(
-        &mut self,
-        mut text_at: usize,
-        at: usize,
-        end: usize,
-    ) -> Result<Option<usize>, ScriptError> {
+    fn match_lazy(&mut self, mut text_at: usize, at: usize, end: usize) -> Result<Option<usize>, ScriptError> {
         loop {
             if let Some(found) = self.run(text_at, end + 1)? {
                 return Ok(Some(found));
@@ -240,12 +218,7 @@ impl Search<'_> {
         }
     }
 
-    fn open(
-        &mut self,
-        capture: Capture,
-        text_at: usize,
-        at: usize,
-    ) -> Result<Option<usize>, ScriptError> {
+    fn open(&mut self, capture: Capture, text_at: usize, at: usize) -> Result<Option<usize>, ScriptError> {
         if self.captures.len() >= MAX_CAPTURES {
             return Err(malformed("too many captures"));
         }
@@ -259,10 +232,7 @@ impl Search<'_> {
     }
 
     fn close(&mut self, text_at: usize, at: usize) -> Result<Option<usize>, ScriptError> {
-        let open = self
-            .captures
-            .iter()
-            .rposition(|it| matches!(it, Capture::Open(_)));
+        let open = self.captures.iter().rposition(|it| matches!(it, Capture::Open(_)));
         let open = open.ok_or_else(|| malformed("invalid pattern capture"))?;
         let before = self.captures[open];
         if let Capture::Open(start) = before {
@@ -390,9 +360,6 @@ mod tests {
     #[test]
     fn a_pattern_that_takes_exponential_time_is_stopped() {
         let pattern = "a*".repeat(20) + "b";
-        assert_eq!(
-            found(&"a".repeat(100), &pattern),
-            Err(ScriptError::BudgetExhausted)
-        );
+        assert_eq!(found(&"a".repeat(100), &pattern), Err(ScriptError::BudgetExhausted));
     }
 }

@@ -15,18 +15,12 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("char", char),
     ("find", |args, host| search(args, host, true)),
     ("format", format),
-    ("lower", |args, host| {
-        map(args, host, |text| text.to_ascii_lowercase())
-    }),
+    ("lower", |args, host| map(args, host, |text| text.to_ascii_lowercase())),
     ("match", |args, host| search(args, host, false)),
     ("rep", rep),
-    ("reverse", |args, host| {
-        map(args, host, |text| text.iter().rev().copied().collect())
-    }),
+    ("reverse", |args, host| map(args, host, |text| text.iter().rev().copied().collect())),
     ("sub", sub),
-    ("upper", |args, host| {
-        map(args, host, |text| text.to_ascii_uppercase())
-    }),
+    ("upper", |args, host| map(args, host, |text| text.to_ascii_uppercase())),
 ];
 /// The Rust helpers with which `library.lua` implements `string.gsub` and `string.gmatch`.
 pub(super) const HELPERS: &[(&str, Function)] = &[("gsub", gsub), ("gmatch", gmatch)];
@@ -84,8 +78,7 @@ fn char(args: &Arguments, host: &Host) -> Result<MultiValue> {
 fn rep(args: &Arguments, host: &Host) -> Result<MultiValue> {
     let text = args.text(1)?;
     let count = usize::try_from(args.int(2)?).unwrap_or(0);
-    host.budget
-        .spend_on_string(text.len().saturating_mul(count))?;
+    host.budget.spend_on_string(text.len().saturating_mul(count))?;
     return_string(args, host, &text.repeat(count))
 }
 
@@ -169,13 +162,7 @@ fn gmatch(args: &Arguments, host: &Host) -> Result<MultiValue> {
 }
 
 /// Finds the matches of `pattern` in `text`, for `string.gsub`. Stops after `limit` matches.
-fn matches(
-    args: &Arguments,
-    host: &Host,
-    text: &[u8],
-    pattern: &[u8],
-    limit: usize,
-) -> Result<Vec<Match>> {
+fn matches(args: &Arguments, host: &Host, text: &[u8], pattern: &[u8], limit: usize) -> Result<Vec<Match>> {
     let (is_anchored, pattern) = match pattern.strip_prefix(b"^") {
         Some(pattern) => (true, pattern),
         None => (false, pattern),
@@ -227,8 +214,7 @@ fn gsub(args: &Arguments, host: &Host) -> Result<MultiValue> {
                         b'1'..=b'9' => {
                             let captures = found.results();
                             let capture = captures.get(usize::from(digit - b'1'));
-                            let capture =
-                                capture.ok_or_else(|| args.error("invalid capture index"))?;
+                            let capture = capture.ok_or_else(|| args.error("invalid capture index"))?;
                             match *capture {
                                 Capture::Substring(start, end) => {
                                     result.extend_from_slice(&text[start..end]);

@@ -12,9 +12,7 @@ use crate::redis::script::host::{Function, Host};
 /// The functions that scripts can call as `table.concat`, `table.getn` and so on.
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("concat", concat),
-    ("getn", |args, _| {
-        args.table(1)?.raw_len().into_lua_multi(args.lua)
-    }),
+    ("getn", |args, _| args.table(1)?.raw_len().into_lua_multi(args.lua)),
     ("insert", insert),
     ("remove", remove),
     ("setn", |args, _| Err(args.error("'setn' is obsolete"))),
@@ -36,9 +34,7 @@ fn concat(args: &Arguments, host: &Host) -> Result<MultiValue> {
         let value: Value = table.raw_get(index)?;
         let Some(text) = text(&value) else {
             let kind = type_name(&value);
-            return Err(args.error(&format!(
-                "invalid value ({kind}) at index {index} in table for 'concat'"
-            )));
+            return Err(args.error(&format!("invalid value ({kind}) at index {index} in table for 'concat'")));
         };
         let separator = separator.as_deref().filter(|_| index < last);
         let separator = separator.unwrap_or_default();
@@ -114,8 +110,7 @@ fn sort(args: &Arguments, host: &Host) -> Result<MultiValue> {
             Value::String(text) => {
                 let text = text.as_bytes();
                 host.budget.spend_on_string(text.len())?;
-                host.budget
-                    .spend(text.len() / BYTES_PER_STEP * comparisons)?;
+                host.budget.spend(text.len() / BYTES_PER_STEP * comparisons)?;
                 texts.push(text.to_vec());
             }
             Value::Integer(number) => numbers.push(number as f64),

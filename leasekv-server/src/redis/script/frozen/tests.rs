@@ -32,15 +32,9 @@ fn is_stopped(text: &str) -> bool {
 
 #[test]
 fn a_script_runs_commands_and_returns_a_value() {
-    assert_eq!(
-        eval("return {KEYS[1], ARGV[1], 3.9}"),
-        "*3\r\n$3\r\nkey\r\n$3\r\narg\r\n:3"
-    );
+    assert_eq!(eval("return {KEYS[1], ARGV[1], 3.9}"), "*3\r\n$3\r\nkey\r\n$3\r\narg\r\n:3");
     assert_eq!(eval("return redis.call('get', KEYS[1])"), "$7\r\nget key");
-    assert_eq!(
-        eval("return redis.call('time')"),
-        "*2\r\n$4\r\n1234\r\n$6\r\n567000"
-    );
+    assert_eq!(eval("return redis.call('time')"), "*2\r\n$4\r\n1234\r\n$6\r\n567000");
 }
 
 #[test]
@@ -100,10 +94,7 @@ fn work_inside_a_call_costs_steps() {
 
 #[test]
 fn scripts_see_no_addresses() {
-    assert_eq!(
-        eval("return tostring({}) .. tostring(type)"),
-        "$13\r\ntablefunction"
-    );
+    assert_eq!(eval("return tostring({}) .. tostring(type)"), "$13\r\ntablefunction");
     for text in [
         "for k in pairs({ [{}] = 1 }) do end",
         "return next({ [type] = 1 })",
@@ -112,17 +103,7 @@ fn scripts_see_no_addresses() {
     ] {
         assert!(eval(text).starts_with("-ERR"), "{text}: {}", eval(text));
     }
-    for name in [
-        "coroutine",
-        "collectgarbage",
-        "newproxy",
-        "os",
-        "io",
-        "debug",
-        "require",
-        "dofile",
-        "getfenv",
-    ] {
+    for name in ["coroutine", "collectgarbage", "newproxy", "os", "io", "debug", "require", "dofile", "getfenv"] {
         let reply = eval(&format!("return {name}"));
         assert!(reply.contains("nonexistent global variable"), "{reply}");
     }
@@ -146,20 +127,13 @@ fn a_script_leaves_nothing_for_the_next_one() {
     ] {
         let reply = eval(text);
         assert!(reply.starts_with("-ERR"), "{text}: {reply}");
-        assert_eq!(
-            eval("return {rawget(string, 'x') == nil, #string, #('x'):rep(3)}"),
-            "*3\r\n:1\r\n:0\r\n:3"
-        );
+        assert_eq!(eval("return {rawget(string, 'x') == nil, #string, #('x'):rep(3)}"), "*3\r\n:1\r\n:0\r\n:3");
     }
     eval("math.randomseed(5) redis.setresp(3) KEYS[1] = 'other'");
     assert_eq!(eval("return {false, KEYS[1]}"), "*2\r\n$-1\r\n$3\r\nkey");
-    assert_eq!(
-        eval("return math.random(100)"),
-        eval("return math.random(100)")
-    );
+    assert_eq!(eval("return math.random(100)"), eval("return math.random(100)"));
     // A stack overflow in one script must not change how deeply later scripts can recurse.
-    let deep =
-        "local function f(n) local ok, d = pcall(f, n + 1) return ok and d or n end return f(1)";
+    let deep = "local function f(n) local ok, d = pcall(f, n + 1) return ok and d or n end return f(1)";
     let recursion = "local d = 0 local function f() d = d + 1 return 1 + f() end pcall(f) return d";
     let before = [eval(deep), eval(recursion)];
     assert_eq!([eval(deep), eval(recursion)], before);
@@ -182,10 +156,7 @@ fn numbers_of_chance_are_the_same_in_each_script() {
 #[test]
 fn errors_name_the_line_and_can_be_caught() {
     let sha1 = sha1(b"\nerror('boom')");
-    assert_eq!(
-        eval("\nerror('boom')"),
-        format!("-ERR user_script:2: boom script: {sha1}, on @user_script:2.")
-    );
+    assert_eq!(eval("\nerror('boom')"), format!("-ERR user_script:2: boom script: {sha1}, on @user_script:2."));
     assert_eq!(
         eval("local ok, problem = pcall(string.rep) return problem"),
         "$56\r\nbad argument #1 to 'rep' (string expected, got no value)"
@@ -239,15 +210,9 @@ fn unpacking_has_limits() {
         (r"cmsgpack.unpack(('\145'):rep(1001) .. '\1')", "nested"),
         (r"cmsgpack.unpack(('\160'):rep(7900))", ":7900"),
         (r"cmsgpack.unpack(('\160'):rep(7901))", "too many"),
-        (
-            r"cmsgpack.unpack(('\160'):rep(7899) .. ('\129\160'):rep(1001))",
-            "out of Lua stack",
-        ),
+        (r"cmsgpack.unpack(('\160'):rep(7899) .. ('\129\160'):rep(1001))", "out of Lua stack"),
         (r"cmsgpack.unpack('\221\255\255\255\255')", "Missing bytes"),
-        (
-            "struct.unpack(('c'):rep(9000), ('x'):rep(9000))",
-            "too many",
-        ),
+        ("struct.unpack(('c'):rep(9000), ('x'):rep(9000))", "too many"),
     ] {
         let found = eval(&format!("return select('#', {call})"));
         assert!(found.contains(reply), "{call}: {found}");
@@ -263,12 +228,7 @@ fn earlier_versions_keep_their_library_and_costs() {
     let many_words = "local ids = {} for i = 1, 1000 do ids[i] = ('x'):rep(100) end \
         redis.call('del', unpack(ids)) for i = 1, 1e5 do end";
     let many_jobs = "for i = 1, 2000 do redis.call('del', i) for j = 1, 400 do end end";
-    for text in [
-        "cmsgpack.pack(1)",
-        "struct.size('b')",
-        many_words,
-        many_jobs,
-    ] {
+    for text in ["cmsgpack.pack(1)", "struct.size('b')", many_words, many_jobs] {
         let succeeds = |version| {
             let mut bytes = Vec::new();
             let mut reply = Reply::new(Protocol::Resp2, &mut bytes);
@@ -286,19 +246,14 @@ fn earlier_versions_keep_their_library_and_costs() {
 
 #[test]
 fn commands_earn_a_limited_number_of_instructions() {
-    assert!(is_stopped(
-        "for i = 1, 5000 do redis.call('del', i) for j = 1, 400 do end end"
-    ));
+    assert!(is_stopped("for i = 1, 5000 do redis.call('del', i) for j = 1, 400 do end end"));
 }
 
 /// Each script must start with the default `cjson` settings. If settings carried over, a restarted member would lose
 /// them and diverge from the others.
 #[test]
 fn settings_end_with_the_script() {
-    assert_eq!(
-        eval("cjson.encode_number_precision(2) return cjson.encode(1/3)"),
-        "$4\r\n0.33"
-    );
+    assert_eq!(eval("cjson.encode_number_precision(2) return cjson.encode(1/3)"), "$4\r\n0.33");
     assert_eq!(eval("return cjson.encode(1/3)"), "$16\r\n0.33333333333333");
 }
 
@@ -309,15 +264,9 @@ fn shared_functions_cost_what_they_did() {
         ("cjson.decode(cjson.encode(t))", 6349),
         ("cmsgpack.unpack(cmsgpack.pack(t))", 5970),
         ("struct.unpack('>Is', struct.pack('>Is', 7, s))", 9755),
-        (
-            "redis.sha1hex(s) redis.log(0, s) redis.error_reply(s)",
-            10988,
-        ),
+        ("redis.sha1hex(s) redis.log(0, s) redis.error_reply(s)", 10988),
         ("bit.tohex(bit.bor(1, 2)) math.random(5) math.exp(1)", 14285),
-        (
-            "redis.call('echo', s) redis.pcall('nope') redis.call('time')",
-            6896,
-        ),
+        ("redis.call('echo', s) redis.pcall('nope') redis.call('time')", 6896),
     ] {
         let text = format!(
             "local s = ('x'):rep(999) local t = {{1.5, s, {{a = {{true}}}}}} \

@@ -46,12 +46,8 @@ impl Subscriptions {
     /// Unsubscribes a client from all its channels and patterns. `connection_id` identifies the client's connection.
     pub fn unsubscribe_all(&self, connection_id: u64, member: &Member) {
         let mut all = member.keyspace().channels();
-        self.channels
-            .iter()
-            .for_each(|name| leave(&mut all.by_name, name, connection_id));
-        self.patterns
-            .iter()
-            .for_each(|name| leave(&mut all.by_pattern, name, connection_id));
+        self.channels.iter().for_each(|name| leave(&mut all.by_name, name, connection_id));
+        self.patterns.iter().for_each(|name| leave(&mut all.by_pattern, name, connection_id));
     }
 }
 
@@ -90,17 +86,8 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
 }
 
 /// Runs `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` or `PUNSUBSCRIBE`. Each channel or pattern gets its own reply.
-pub(super) fn run(
-    caller: &mut Caller<'_>,
-    spec: &Spec,
-    names: &[&[u8]],
-    shared: &Shared,
-) -> Result<(), Error> {
-    let Subscriptions {
-        channels,
-        patterns,
-        bytes,
-    } = &mut caller.client.subscriptions;
+pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    let Subscriptions { channels, patterns, bytes } = &mut caller.client.subscriptions;
     let mut all = shared.node.member.keyspace().channels();
     let (changed, other, subscribers) = match spec.command {
         Command::Subscribe | Command::Unsubscribe => (channels, patterns, &mut all.by_name),
@@ -120,10 +107,7 @@ pub(super) fn run(
             let name = Arc::<[u8]>::from(*name);
             if changed.insert(name.clone()) {
                 *bytes += name.len() + OVERHEAD_BYTES;
-                subscribers
-                    .entry(name.clone())
-                    .or_default()
-                    .insert(caller.connection_id);
+                subscribers.entry(name.clone()).or_default().insert(caller.connection_id);
             }
             replies.push((Some(name), changed.len() + other.len()));
         }
@@ -168,10 +152,7 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut
         }
         (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
         (_, pattern) => {
-            let names = all
-                .by_name
-                .keys()
-                .filter(|name| pattern.iter().all(|it| matches(it, name)));
+            let names = all.by_name.keys().filter(|name| pattern.iter().all(|it| matches(it, name)));
             reply.array(names.clone().count());
             names.for_each(|name| reply.bulk(name));
         }
@@ -181,12 +162,7 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut
 /// Informs the subscribed clients that a new leader has replaced `before`.
 pub fn announce(before: Id, shared: &Shared) {
     for (channel, text) in sentinel::messages(before, shared) {
-        shared
-            .node
-            .member
-            .keyspace()
-            .channels()
-            .publish(channel.as_bytes(), text.as_bytes());
+        shared.node.member.keyspace().channels().publish(channel.as_bytes(), text.as_bytes());
     }
 }
 
@@ -194,22 +170,13 @@ pub fn announce(before: Id, shared: &Shared) {
 /// Returns the connections that must be closed because their unread messages take too much memory, or their patterns
 /// too much time.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
-    let (mut all, connections) = (
-        shared.node.member.keyspace().channels(),
-        &mut shared.connections,
-    );
-    let (room, mut used) = (
-        shared.settings.max_buffer_bytes,
-        connections.buffer_usage.replies,
-    );
+    let (mut all, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
+    let (room, mut used) = (shared.settings.max_buffer_bytes, connections.buffer_usage.replies);
     let share = room / connections.clients.max(1);
     let mut slow = BTreeSet::new();
     for number in std::mem::take(&mut all.too_slow) {
         if let Some(connection) = connections.by_id(number) {
-            warn!(
-                "closing {}: one of its patterns takes too long to match",
-                connection.from
-            );
+            warn!("closing {}: one of its patterns takes too long to match", connection.from);
             slow.insert(Connections::index_of(number));
         }
     }
@@ -225,10 +192,7 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             let unread = connection.output.len() + client.held_bytes() + bytes;
             if unread > MAX_UNREAD_BYTES || used > room && unread > share {
                 if slow.insert(Connections::index_of(number)) {
-                    warn!(
-                        "closing {}: it has {unread} bytes of unread messages",
-                        connection.from
-                    );
+                    warn!("closing {}: it has {unread} bytes of unread messages", connection.from);
                 }
                 continue;
             }
@@ -236,10 +200,7 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             client.push_message(&mut connection.output, |reply| {
                 reply.push(3 + usize::from(pattern.is_some()));
                 reply.bulk(pattern.map_or(b"message", |_| b"pmessage"));
-                pattern
-                    .into_iter()
-                    .chain([&*channel, &*text])
-                    .for_each(|word| reply.bulk(word));
+                pattern.into_iter().chain([&*channel, &*text]).for_each(|word| reply.bulk(word));
             });
             mark_dirty(connection, dirty);
         }

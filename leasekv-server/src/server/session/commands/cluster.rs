@@ -27,20 +27,14 @@ pub(super) struct NodeInfo {
 /// But a server always lists itself.
 pub(super) fn members(shared: &Shared) -> Vec<NodeInfo> {
     let (node, leader) = (&shared.node, shared.node.leader());
-    let mut ids = [
-        node.member.consensus().members().voters(),
-        &[leader, node.identity.id],
-    ]
-    .concat();
+    let mut ids = [node.member.consensus().members().voters(), &[leader, node.identity.id]].concat();
     ids.sort_by_key(|id| (*id != leader, *id));
     ids.dedup();
     ids.into_iter().map(|id| node_info(node, id)).collect()
 }
 
 pub(super) fn node_info(node: &Node, id: Id) -> NodeInfo {
-    let address = node
-        .address(id)
-        .and_then(|address| address.rsplit_once(':'));
+    let address = node.address(id).and_then(|address| address.rsplit_once(':'));
     let (host, port) = address.unwrap_or_default();
     NodeInfo {
         id,
@@ -95,14 +89,7 @@ pub(super) fn shards(shared: &Shared, reply: &mut Reply<'_>) {
             ("ip", &member.host),
             ("endpoint", &member.host),
             ("role", if position == 0 { "master" } else { "replica" }),
-            (
-                "health",
-                if member.is_reachable {
-                    "online"
-                } else {
-                    "fail"
-                },
-            ),
+            ("health", if member.is_reachable { "online" } else { "fail" }),
         ];
         for (name, value) in texts {
             reply.bulk(name.as_bytes());
@@ -120,18 +107,8 @@ pub(super) fn nodes(shared: &Shared) -> String {
     let term = shared.node.member.consensus().term();
     let master = &members[0].name;
     let lines = members.iter().enumerate().map(|(position, member)| {
-        let NodeInfo {
-            id,
-            name,
-            host,
-            port,
-            is_reachable,
-        } = member;
-        let myself = if *id == shared.node.identity.id {
-            "myself,"
-        } else {
-            ""
-        };
+        let NodeInfo { id, name, host, port, is_reachable } = member;
+        let myself = if *id == shared.node.identity.id { "myself," } else { "" };
         let (role, of, slots) = match position {
             0 => ("master", "-", " 0-16383"),
             _ => ("slave", master.as_str(), ""),

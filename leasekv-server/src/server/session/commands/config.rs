@@ -35,9 +35,7 @@ pub(super) fn check_set(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
         let problem = match all.iter().find(|(other, _)| is_named(other)) {
             _ if ENCODINGS.iter().any(|(other, _)| is_named(other)) => continue,
             Some((_, present)) if present.as_bytes() == *value => continue,
-            Some(_) => {
-                "ERR CONFIG SET failed (possibly related to argument '%') - can't set immutable config"
-            }
+            Some(_) => "ERR CONFIG SET failed (possibly related to argument '%') - can't set immutable config",
             None => "ERR Unknown option or number of arguments for CONFIG SET - '%'",
         };
         return Err(Error::from_template(problem, &[name]));

@@ -40,9 +40,7 @@ fn has_databases(shared: &Shared) -> bool {
         return true;
     }
     match node.member.consensus().log().configuration() {
-        Some(configuration) => configuration
-            .ids()
-            .any(|id| node.identity.is_only_initial_member(id)),
+        Some(configuration) => configuration.ids().any(|id| node.identity.is_only_initial_member(id)),
         None => !is_cluster(shared),
     }
 }
@@ -52,11 +50,7 @@ fn is_held_back(shared: &Shared) -> bool {
     node.peers.version() == FIRST_VERSION && !node.member.has_upgraded_format()
 }
 
-pub(super) fn select(
-    caller: &mut Caller<'_>,
-    args: &[&[u8]],
-    shared: &Shared,
-) -> Result<(), Error> {
+pub(super) fn select(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let selected = selected(args, shared);
     caller.client.is_in_wrong_database = selected.is_err() && count(shared) == 1;
     caller.client.database = selected?;
@@ -70,15 +64,11 @@ pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Err
     if !client.is_in_wrong_database {
         return None;
     }
-    let is_flush = |word: &[u8]| {
-        word.eq_ignore_ascii_case(b"flushdb") || word.eq_ignore_ascii_case(b"flushall")
-    };
+    let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(b"flushdb") || word.eq_ignore_ascii_case(b"flushall");
     let (spec, args) = spec.inner(args);
     let may_flush = match spec.command {
         Command::Flushdb | Command::Flushall => true,
-        Command::Eval => args
-            .iter()
-            .any(|arg| arg.split(|byte| !byte.is_ascii_alphabetic()).any(is_flush)),
+        Command::Eval => args.iter().any(|arg| arg.split(|byte| !byte.is_ascii_alphabetic()).any(is_flush)),
         _ => false,
     };
     may_flush.then_some(Error::constant(
@@ -97,9 +87,7 @@ pub(super) fn selected(args: &[&[u8]], shared: &Shared) -> Result<usize, Error> 
         return Err(Error::constant("ERR SELECT is not allowed in cluster mode"));
     }
     if database > 0 && is_held_back(shared) {
-        return Err(Error::constant(
-            "ERR there is only database 0 as long as the server runs with --hold-version",
-        ));
+        return Err(Error::constant("ERR there is only database 0 as long as the server runs with --hold-version"));
     }
     Ok(database)
 }

@@ -61,9 +61,7 @@ pub fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(
             check_directory(wanted, shared)?;
             caller.reply(|reply| reply.ok());
         }
-        [b"KEYS", max_request_bytes] => {
-            caller.client.export = Some(begin(max_request_bytes, shared)?)
-        }
+        [b"KEYS", max_request_bytes] => caller.client.export = Some(begin(max_request_bytes, shared)?),
         _ => return Err(Error::SYNTAX),
     }
     Ok(())
@@ -91,13 +89,7 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
 /// If the client has requested an export, starts a thread that sends the keys. The caller must have removed the
 /// connection from [`Connections`](crate::server::session::connections::Connections).
 pub fn send(connection: Connection, registry: &Registry) {
-    let Connection {
-        remote: Remote::Client(client),
-        mut stream,
-        from,
-        ..
-    } = connection
-    else {
+    let Connection { remote: Remote::Client(client), mut stream, from, .. } = connection else {
         return;
     };
     let Some(export) = client.export else {

@@ -12,19 +12,15 @@ use leasekv::consensus::RoleName;
 
 /// The label of each database's line in the output of `INFO`.
 const DATABASES: [&str; redis::database::DATABASES] = [
-    "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12",
-    "db13", "db14", "db15",
+    "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12", "db13", "db14",
+    "db15",
 ];
 
 /// Builds the reply to `INFO [section ...]`. Without arguments, all sections are included.
 pub(super) fn text(args: &[&[u8]], mode: &str, shared: &Shared) -> String {
     const ALL: [&str; 3] = ["all", "default", "everything"];
-    let wanted: Vec<String> = args[1..]
-        .iter()
-        .map(|arg| super::text(arg).to_lowercase())
-        .collect();
-    let wants_all =
-        wanted.is_empty() || wanted.iter().any(|section| ALL.contains(&section.as_str()));
+    let wanted: Vec<String> = args[1..].iter().map(|arg| super::text(arg).to_lowercase()).collect();
+    let wants_all = wanted.is_empty() || wanted.iter().any(|section| ALL.contains(&section.as_str()));
     let mut text = String::new();
     for (name, lines) in sections(mode, shared) {
         if !wants_all && !wanted.iter().any(|section| *section == name.to_lowercase()) {
@@ -55,10 +51,7 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
         ("arch_bits", usize::BITS.to_string()),
         ("process_id", std::process::id().to_string()),
         ("tcp_port", settings.listen.port().to_string()),
-        (
-            "uptime_in_seconds",
-            node.now().since_epoch().as_secs().to_string(),
-        ),
+        ("uptime_in_seconds", node.now().since_epoch().as_secs().to_string()),
     ];
     let numbers = member.stats();
     let clients = vec![
@@ -71,10 +64,7 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
     let keyspace = member.keyspace();
     let memory = vec![
         ("used_memory", keyspace.key_bytes().to_string()),
-        (
-            "used_memory_rss",
-            machine::resident_bytes().unwrap_or(0).to_string(),
-        ),
+        ("used_memory_rss", machine::resident_bytes().unwrap_or(0).to_string()),
         ("maxmemory_policy", text("noeviction")),
         ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
     ];
@@ -82,35 +72,23 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
     let persistence = vec![
         ("loading", "0".to_owned()),
         ("aof_enabled", "1".to_owned()),
-        (
-            "aof_pending_bio_fsync",
-            node.directory.unsynced().to_string(),
-        ),
+        ("aof_pending_bio_fsync", node.directory.unsynced().to_string()),
         ("disk_free_bytes", space.free_bytes().to_string()),
         ("disk_needed_bytes", space.needed_bytes().to_string()),
-        (
-            "disk_short",
-            u8::from(node.directory.is_low_on_space).to_string(),
-        ),
+        ("disk_short", u8::from(node.directory.is_low_on_space).to_string()),
         ("data_format", member.disk_format().to_string()),
         ("log_version", member.version().to_string()),
         ("latest_log_version", LATEST_VERSION.to_string()),
     ];
     let counted = shared.metrics.statistics(connections);
     let stats = vec![
-        (
-            "total_connections_received",
-            counted.connections.to_string(),
-        ),
+        ("total_connections_received", counted.connections.to_string()),
         ("total_commands_processed", counted.commands.to_string()),
     ];
     let day = SystemTime::now().duration_since(UNIX_EPOCH);
     let day_ms = u64::try_from(day.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
     let keys = keyspace.stats(day_ms).map(|counts| {
-        let text = format!(
-            "keys={},expires={},avg_ttl={}",
-            counts.keys, counts.expiring_keys, counts.ttl_ms
-        );
+        let text = format!("keys={},expires={},avg_ttl={}", counts.keys, counts.expiring_keys, counts.ttl_ms);
         (DATABASES[counts.database], text)
     });
     [
@@ -136,13 +114,9 @@ fn replication(shared: &Shared) -> Lines {
         RoleName::Candidate => "candidate",
         RoleName::Leader => "leader",
     };
-    let known = node
-        .claimed_leader()
-        .map_or("-".to_owned(), |id| id.to_string());
+    let known = node.claimed_leader().map_or("-".to_owned(), |id| id.to_string());
     let lease = consensus.lease_left().map_or(0, |left| left.as_millis());
-    let age = node
-        .staleness()
-        .map_or("-1".to_owned(), |age| age.as_millis().to_string());
+    let age = node.staleness().map_or("-1".to_owned(), |age| age.as_millis().to_string());
     let mut lines = vec![("role", (if leads { "master" } else { "slave" }).to_owned())];
     if leads {
         let peers = consensus.members().peers();
@@ -152,11 +126,7 @@ fn replication(shared: &Shared) -> Lines {
         let master = node.address(node.leader());
         let master = master.and_then(|address| address.rsplit_once(':'));
         let (host, port) = master.unwrap_or(("", "0"));
-        let link = if node.claimed_leader().is_some() {
-            "up"
-        } else {
-            "down"
-        };
+        let link = if node.claimed_leader().is_some() { "up" } else { "down" };
         lines.extend([
             ("master_host", host.replace(['[', ']'], "")),
             ("master_port", port.to_owned()),
@@ -173,10 +143,7 @@ fn replication(shared: &Shared) -> Lines {
         ("commit_index", consensus.log().commit_index().to_string()),
         ("applied_index", node.member.stats().applied.to_string()),
         ("state_age_ms", age),
-        (
-            "master_repl_offset",
-            consensus.log().commit_index().to_string(),
-        ),
+        ("master_repl_offset", consensus.log().commit_index().to_string()),
     ]);
     let (voters, learners) = metrics::voters_and_learners(node);
     lines.extend([
@@ -187,9 +154,7 @@ fn replication(shared: &Shared) -> Lines {
     let lags = metrics::follower_lags(node);
     if !lags.is_empty() {
         let list = |value: fn(&metrics::Lag) -> u128| {
-            let pairs = lags
-                .iter()
-                .map(|lag| format!("{}={}", lag.member, value(lag)));
+            let pairs = lags.iter().map(|lag| format!("{}={}", lag.member, value(lag)));
             pairs.collect::<Vec<_>>().join(",")
         };
         lines.extend([

@@ -35,34 +35,23 @@ pub(crate) const TRY_AGAIN: &str = "TRYAGAIN ";
 pub(crate) const MAX_NAMED: usize = 10;
 
 /// Runs `LEASEKV.MEMBER`.
-pub(crate) fn run(
-    caller: &mut Caller<'_>,
-    args: &[&[u8]],
-    shared: &mut Shared,
-) -> Result<(), Error> {
-    let words = args[1..]
-        .iter()
-        .map(|arg| str::from_utf8(arg).unwrap_or_default());
+pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> Result<(), Error> {
+    let words = args[1..].iter().map(|arg| str::from_utf8(arg).unwrap_or_default());
     let member = &shared.node.member;
     let is_own = args.get(1).is_some_and(|it| it == b"DIGEST");
-    let leader = member
-        .consensus()
-        .leader()
-        .filter(|id| *id != member.id() && !is_own);
+    let leader = member.consensus().leader().filter(|id| *id != member.id() && !is_own);
     let answer = match leader.and_then(|id| member.address(id)) {
         Some(address) => Err(Error::moved(0, address)),
-        None => {
-            carry_out(&words.collect::<Vec<_>>(), shared).map_err(|unreached| match unreached {
-                GoalError::Waiting(mut reason) => {
-                    for (id, problem) in shared.node.peers.unlinked_learners() {
-                        let problem = problem.replace(char::is_control, " ");
-                        reason += &format!("; no link to member {id}: {problem}");
-                    }
-                    Error::new(format!("{TRY_AGAIN}{reason}"))
+        None => carry_out(&words.collect::<Vec<_>>(), shared).map_err(|unreached| match unreached {
+            GoalError::Waiting(mut reason) => {
+                for (id, problem) in shared.node.peers.unlinked_learners() {
+                    let problem = problem.replace(char::is_control, " ");
+                    reason += &format!("; no link to member {id}: {problem}");
                 }
-                GoalError::Refused(reason) => Error::new(format!("ERR {reason}")),
-            })
-        }
+                Error::new(format!("{TRY_AGAIN}{reason}"))
+            }
+            GoalError::Refused(reason) => Error::new(format!("ERR {reason}")),
+        }),
     };
     answer.map(|text| caller.reply(|reply| reply.bulk(text.as_bytes())))
 }
@@ -77,16 +66,13 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     let own = format!("{:032x}", shared.node.identity.cluster);
     let goal = match *words {
         ["MOVE", _, _, cluster] if cluster != own => {
-            return Err(GoalError::Refused(format!(
-                "these members belong to another cluster, {own}"
-            )));
+            return Err(GoalError::Refused(format!("these members belong to another cluster, {own}")));
         }
         ["MOVE", learner, address, _] => {
             let address = read_address(address).ok_or_else(invalid)?;
             check_growth(&address, shared).map_err(GoalError::Refused)?;
             let node = &mut shared.node;
-            node.member
-                .move_learner(id(learner)?, &address, &node.peers)?;
+            node.member.move_learner(id(learner)?, &address, &node.peers)?;
             return Ok(String::new());
         }
         ["SUCCESSOR"] => {
@@ -122,10 +108,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         }
         ["ADD", learner] => Goal::Add(new(learner, None)?),
         ["REMOVE", old] => Goal::Remove(id(old)?),
-        ["REPLACE", old, learner] => Goal::Replace {
-            old: id(old)?,
-            new: new(learner, read_id(old))?,
-        },
+        ["REPLACE", old, learner] => Goal::Replace { old: id(old)?, new: new(learner, read_id(old))? },
         _ => return Err(invalid()),
     };
     let node = &mut shared.node;
@@ -150,9 +133,7 @@ fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
         ));
     }
     if !node.member.request_checkpoint(id) {
-        return Err(GoalError::Waiting(
-            "a leader with a majority is needed".to_owned(),
-        ));
+        return Err(GoalError::Waiting("a leader with a majority is needed".to_owned()));
     }
     let line = |id| format!("{id} {}\n", node.address(id).unwrap_or("-"));
     Ok(ids(node).into_iter().map(line).collect())
@@ -162,9 +143,7 @@ fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
 fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String, GoalError> {
     let own = node.identity.id;
     if member != own {
-        return Err(GoalError::Refused(format!(
-            "the server at its address is member {own}"
-        )));
+        return Err(GoalError::Refused(format!("the server at its address is member {own}")));
     }
     let question = match question {
         "FORGET" => {
@@ -182,9 +161,7 @@ fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String
         Some((index, Some(answer))) => Ok(format!("ready {} {answer}", index.0)),
         Some((index, None)) => Ok(format!("busy {}", index.0)),
         // A member that is receiving its first snapshot is not ready, but has a leader.
-        None if node.member.consensus().leader().is_some() => {
-            Ok(format!("applied {}", node.member.stats().applied.0))
-        }
+        None if node.member.consensus().leader().is_some() => Ok(format!("applied {}", node.member.stats().applied.0)),
         None => Err(GoalError::Waiting(node.problem().unwrap_or_default())),
     }
 }
@@ -202,47 +179,29 @@ fn ids(node: &Node) -> Vec<Id> {
 /// A previous member with the same address may still be in the configuration. So the search skips the member being
 /// replaced (`old`) and all unreachable voters.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, GoalError> {
-    let members = node
-        .member
-        .consensus()
-        .log()
-        .configuration()
-        .into_iter()
-        .flat_map(|it| &it.seats);
+    let members = node.member.consensus().log().configuration().into_iter().flat_map(|it| &it.seats);
     let there = members.filter(|(id, member)| member.address == address && Some(**id) != old);
     let found = there
         .filter(|(id, member)| !member.is_voter || node.is_reachable(**id))
         .min_by_key(|(_, member)| member.is_voter);
-    found.map(|(id, _)| *id).ok_or_else(|| {
-        GoalError::Waiting(format!(
-            "no new member at {address} has joined yet; start it with --join"
-        ))
-    })
+    found
+        .map(|(id, _)| *id)
+        .ok_or_else(|| GoalError::Waiting(format!("no new member at {address} has joined yet; start it with --join")))
 }
 
 /// Checks that this server and a new member at `address` can connect to each other.
 fn check_growth(address: &str, shared: &Shared) -> Result<(), String> {
     let own = shared.node.peers.own_address();
-    if shared
-        .settings
-        .tls
-        .as_ref()
-        .is_some_and(|files| files.authorities.is_none())
-    {
+    if shared.settings.tls.as_ref().is_some_and(|files| files.authorities.is_none()) {
         Err(format!(
             "the server at {own} cannot check the certificates of other members: restart it with --tls-ca FILE"
         ))
-    } else if own
-        .parse()
-        .is_ok_and(|own: SocketAddr| own.ip().is_unspecified())
-    {
+    } else if own.parse().is_ok_and(|own: SocketAddr| own.ip().is_unspecified()) {
         Err(format!(
             "the server listens on {own}, which other members cannot connect to: restart it with --advertise HOST:PORT"
         ))
     } else if is_local(address) && !is_local(own) {
-        Err(format!(
-            "other machines cannot reach {address}: use --listen or --advertise with another address"
-        ))
+        Err(format!("other machines cannot reach {address}: use --listen or --advertise with another address"))
     } else {
         Ok(())
     }
@@ -254,8 +213,7 @@ fn list(node: &Node) -> String {
     let address = |id| node.address(id).unwrap_or("-");
     let width = ids.iter().map(|id| address(*id).len()).fold(7, usize::max);
     let mut text = format!("ID    {:width$}  ROLE      STATE\n", "ADDRESS");
-    let is_cut_off =
-        !node.peers.reaches_majority() || consensus.is_leader() && !node.has_working_leader();
+    let is_cut_off = !node.peers.reaches_majority() || consensus.is_leader() && !node.has_working_leader();
     for id in ids {
         let role = match members.is_voter(id) {
             true if consensus.leader() == Some(id) => "leader",
@@ -274,10 +232,7 @@ fn list(node: &Node) -> String {
         text += &format!("{id}  {:width$}  {role:8}  {state}\n", address(id));
     }
     if let Some(problem) = node.problem().filter(|_| !node.has_working_leader()) {
-        text += &format!(
-            "This is the view of member {}, and may be outdated: {problem}\n",
-            member.id()
-        );
+        text += &format!("This is the view of member {}, and may be outdated: {problem}\n", member.id());
     }
     text
 }

@@ -48,13 +48,7 @@ fn text(arg: &[u8]) -> String {
 
 /// Runs a command that does not use keys, and writes its reply. Returns whether the connection must be closed after the
 /// reply.
-pub fn run(
-    mut caller: Caller<'_>,
-    spec: &Spec,
-    args: &[&[u8]],
-    shared: &mut Shared,
-    now: Time,
-) -> bool {
+pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
     let answered = match spec.command {
         Command::SentinelFailover => {
             sentinel::failover(args[2], &mut shared.node).map(|()| caller.reply(|reply| reply.ok()))
@@ -66,15 +60,11 @@ pub fn run(
     match answered {
         Ok(()) => {
             shared.is_shutdown_requested |= spec.command == Command::Shutdown;
-            if matches!(
-                spec.command,
-                Command::Discard | Command::Reset | Command::Unwatch
-            ) {
+            if matches!(spec.command, Command::Discard | Command::Reset | Command::Unwatch) {
                 let watches = std::mem::take(&mut caller.client.watches);
                 transactions::unwatch(&watches, &mut shared.node.member, now);
             }
-            matches!(spec.command, Command::Quit | Command::Shutdown)
-                || caller.client.export.is_some()
+            matches!(spec.command, Command::Quit | Command::Shutdown) || caller.client.export.is_some()
         }
         Err(error) => {
             caller.reply(|reply| reply.error(&error));
@@ -200,14 +190,12 @@ fn check_shutdown(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let allowed: [&[u8]; 5] = [b"NOSAVE", b"SAVE", b"NOW", b"FORCE", b"ABORT"];
     let is_known = |word: &&[u8]| allowed.iter().any(|known| word.eq_ignore_ascii_case(known));
     let aborts = has(b"ABORT");
-    let has_others = words
-        .iter()
-        .any(|word| !word.eq_ignore_ascii_case(b"ABORT"));
+    let has_others = words.iter().any(|word| !word.eq_ignore_ascii_case(b"ABORT"));
     match words.iter().all(is_known) {
         true if (has(b"NOSAVE") && has(b"SAVE")) || (aborts && has_others) => Err(Error::SYNTAX),
-        true if aborts && shared.is_shutdown_requested => Err(Error::constant(
-            "ERR The shutdown cannot be aborted any more.",
-        )),
+        true if aborts && shared.is_shutdown_requested => {
+            Err(Error::constant("ERR The shutdown cannot be aborted any more."))
+        }
         true if aborts => Err(Error::constant("ERR No shutdown in progress.")),
         true => Ok(()),
         false => Err(Error::SYNTAX),

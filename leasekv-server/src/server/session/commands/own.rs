@@ -31,18 +31,11 @@ pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> 
     Ok(())
 }
 
-fn authenticate(
-    client: &mut Client,
-    user: &[u8],
-    password: &[u8],
-    shared: &Shared,
-) -> Result<(), Error> {
+fn authenticate(client: &mut Client, user: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
     let expected = shared.settings.password.as_ref();
     let is_right = expected.is_none_or(|expected| expected.matches(password));
     if !is_right || user != USER {
-        return Err(Error::new(
-            "WRONGPASS invalid username-password pair or user is disabled.",
-        ));
+        return Err(Error::new("WRONGPASS invalid username-password pair or user is disabled."));
     }
     client.is_authenticated = true;
     Ok(())
@@ -77,9 +70,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
             }
             _ => {
                 let option = text(word);
-                return Err(Error::new(format!(
-                    "ERR Syntax error in HELLO option '{option}'"
-                )));
+                return Err(Error::new(format!("ERR Syntax error in HELLO option '{option}'")));
             }
         };
     }
@@ -93,8 +84,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     if let Some(name) = name {
         caller.client.name = name;
     }
-    let leads = shared.node.leader() == shared.node.identity.id
-        && !shared.node.is_cut_off(shared.node.now());
+    let leads = shared.node.leader() == shared.node.identity.id && !shared.node.is_cut_off(shared.node.now());
     let mode = databases::mode(shared);
     let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
     caller.reply(|reply| {
@@ -153,9 +143,7 @@ fn client_name(arg: &[u8]) -> Result<String, Error> {
     let is_plain = arg.len() <= 256 && arg.iter().all(u8::is_ascii_graphic);
     match is_plain {
         true => Ok(text(arg)),
-        false => Err(Error::new(
-            "ERR Client names cannot contain spaces, newlines or special characters.",
-        )),
+        false => Err(Error::new("ERR Client names cannot contain spaces, newlines or special characters.")),
     }
 }
 
@@ -173,12 +161,7 @@ pub(super) fn describe_client(caller: &mut Caller<'_>, command: Command, now: Ti
 }
 
 /// Replies to `CLIENT LIST [TYPE type] [ID id ...]`.
-pub(super) fn list(
-    caller: &mut Caller<'_>,
-    args: &[&[u8]],
-    shared: &Shared,
-    now: Time,
-) -> Result<(), Error> {
+pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     let is_wanted = filter(&args[2..])?;
     let mut lines = Vec::new();
     if is_wanted(caller.connection_id, caller.client) {
@@ -229,39 +212,22 @@ fn filter(words: &[&[u8]]) -> Result<impl Fn(u64, &Client) -> bool, Error> {
 }
 
 fn own_line(caller: &mut Caller<'_>, now: Time) -> String {
-    let held = BufferUsage {
-        requests: 0,
-        replies: caller.output.len() + caller.client.held_bytes(),
-    };
+    let held = BufferUsage { requests: 0, replies: caller.output.len() + caller.client.held_bytes() };
     let (number, from, since) = (caller.connection_id, caller.from, caller.since);
     line(number, from, since, held, caller.client, now)
 }
 
-fn line(
-    connection_id: u64,
-    from: SocketAddr,
-    since: Time,
-    held: BufferUsage,
-    client: &Client,
-    now: Time,
-) -> String {
+fn line(connection_id: u64, from: SocketAddr, since: Time, held: BufferUsage, client: &Client, now: Time) -> String {
     let (command, last_at) = client.last_command;
     let (age, idle) = (now.since(since).as_secs(), now.since(last_at).as_secs());
-    let (channels, patterns) = (
-        &client.subscriptions.channels,
-        &client.subscriptions.patterns,
-    );
+    let (channels, patterns) = (&client.subscriptions.channels, &client.subscriptions.patterns);
     let flags = match client.subscriptions.count() {
         0 if client.blocking_bytes().is_some() => "b",
         0 if client.is_readonly => "r",
         0 => "N",
         _ => "P",
     };
-    let protocol = if client.protocol == Protocol::Resp3 {
-        3
-    } else {
-        2
-    };
+    let protocol = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
     let (name, (library, version)) = (&client.name, &client.library);
     let BufferUsage { requests, replies } = held;
     let queued = client.transaction.as_ref();

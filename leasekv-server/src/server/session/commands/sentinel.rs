@@ -55,9 +55,7 @@ pub(super) fn address(name: &[u8], shared: &Shared, reply: &mut Reply<'_>) {
     }
     // Null would mean that the name is unknown. After an error, clients ask the next sentinel.
     if !shared.node.has_working_leader() {
-        return reply.error(&Error::constant(
-            "IDONTKNOW this member knows no leader now",
-        ));
+        return reply.error(&Error::constant("IDONTKNOW this member knows no leader now"));
     }
     let leader = &cluster::members(shared)[0];
     reply.array(2);
@@ -75,11 +73,8 @@ pub(super) fn failover(name: &[u8], node: &mut Node) -> Result<(), Error> {
     const NO_SUCCESSOR: Error = Error::constant("NOGOODSLAVE No suitable replica to promote");
     check_name(name)?;
     let (member, consensus) = (&node.member, node.member.consensus());
-    let mut candidates =
-        (consensus.members().voters().iter()).filter(|id| Some(**id) != consensus.leader());
-    if !node.peers.reaches_majority()
-        || !candidates.any(|id| member.health(*id, &node.peers) != Health::Lost)
-    {
+    let mut candidates = (consensus.members().voters().iter()).filter(|id| Some(**id) != consensus.leader());
+    if !node.peers.reaches_majority() || !candidates.any(|id| member.health(*id, &node.peers) != Health::Lost) {
         return Err(NO_SUCCESSOR);
     }
     let is_settled = node.has_working_leader() && !member.is_handing_over();
@@ -90,14 +85,10 @@ pub(super) fn failover(name: &[u8], node: &mut Node) -> Result<(), Error> {
             Ok(())
         }
         Some(leader) if !node.peers.is_linked(leader) => Err(IN_PROGRESS),
-        Some(leader) if !node.peers.takes_failover_requests(leader) => Err(Error::constant(
-            "ERR The leader runs an older release, which hands over only when it is stopped",
-        )),
-        Some(_) => node
-            .peers
-            .request_failover()
-            .then_some(())
-            .ok_or(IN_PROGRESS),
+        Some(leader) if !node.peers.takes_failover_requests(leader) => {
+            Err(Error::constant("ERR The leader runs an older release, which hands over only when it is stopped"))
+        }
+        Some(_) => node.peers.request_failover().then_some(()).ok_or(IN_PROGRESS),
     }
 }
 
@@ -143,27 +134,15 @@ pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 
     let (old_host, old_port) = (&old.host, old.port);
     let new = format!("{} {}", new.host, new.port);
     [
-        (
-            "+switch-master",
-            format!("{NAME} {old_host} {old_port} {new}"),
-        ),
-        (
-            "+slave",
-            format!("slave {old_host}:{old_port} {old_host} {old_port} @ {NAME} {new}"),
-        ),
+        ("+switch-master", format!("{NAME} {old_host} {old_port} {new}")),
+        ("+slave", format!("slave {old_host}:{old_port} {old_host} {old_port} @ {NAME} {new}")),
     ]
 }
 
 /// Describes a member in a `SENTINEL` reply. `more` holds extra fields as (name, value).
 fn state(name: &str, member: &NodeInfo, flags: &str, more: &[(&str, &str)], reply: &mut Reply<'_>) {
     let port = member.port.to_string();
-    let common = [
-        ("name", name),
-        ("ip", &member.host),
-        ("port", &port),
-        ("runid", &member.name),
-        ("flags", flags),
-    ];
+    let common = [("name", name), ("ip", &member.host), ("port", &port), ("runid", &member.name), ("flags", flags)];
     reply.map(common.len() + more.len());
     for (name, value) in common.iter().chain(more) {
         reply.bulk(name.as_bytes());

@@ -28,8 +28,7 @@ const MAX_WATCHED_BYTES: usize = 65_536;
 
 /// The reply to `EXEC` after a command could not be queued. The text must match Redis exactly, because some clients
 /// check it.
-const ABORTED: Error =
-    Error::constant("EXECABORT Transaction discarded because of previous errors.");
+const ABORTED: Error = Error::constant("EXECABORT Transaction discarded because of previous errors.");
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
@@ -59,10 +58,7 @@ pub struct Transaction {
 fn is_own(spec: &Spec) -> bool {
     use Command::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
     spec.kind == Kind::Connection
-        && !matches!(
-            spec.command,
-            Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad
-        )
+        && !matches!(spec.command, Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad)
 }
 
 impl Transaction {
@@ -118,13 +114,7 @@ impl Transaction {
             let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);
             caller.client.out_of_turn(|client| {
                 let output = &mut output;
-                let mut inner = Caller {
-                    connection_id,
-                    from,
-                    since,
-                    client,
-                    output,
-                };
+                let mut inner = Caller { connection_id, from, since, client, output };
                 if let Err(error) = super::answer(&mut inner, spec, &args, shared, now) {
                     inner.reply(|reply| reply.error(&error));
                 }
@@ -150,10 +140,7 @@ impl Transaction {
         self.count += 1;
         self.has_own |= is_own(spec);
         self.needs_entry |= spec.kind == Kind::Write
-            || matches!(
-                spec.command,
-                Command::Select | Command::ScriptFlush | Command::ScriptLoad
-            );
+            || matches!(spec.command, Command::Select | Command::ScriptFlush | Command::ScriptLoad);
         match self.packed.len() > MAX_BYTES || self.count > MAX_COMMANDS {
             true => Err(Error::new(format!(
                 "ERR a transaction can have up to {MAX_COMMANDS} commands and {MAX_BYTES} bytes"
@@ -167,12 +154,7 @@ impl Transaction {
 pub fn is_never_queued(command: Command) -> bool {
     matches!(
         command,
-        Command::Multi
-            | Command::Exec
-            | Command::Discard
-            | Command::Watch
-            | Command::Quit
-            | Command::Reset
+        Command::Multi | Command::Exec | Command::Discard | Command::Watch | Command::Quit | Command::Reset
     )
 }
 
@@ -185,10 +167,7 @@ pub(super) fn begin(client: &mut Client) -> Result<(), Error> {
     if client.transaction.is_some() {
         return Err(NESTED);
     }
-    client.transaction = Some(Box::new(Transaction {
-        database: client.database,
-        ..Transaction::default()
-    }));
+    client.transaction = Some(Box::new(Transaction { database: client.database, ..Transaction::default() }));
     Ok(())
 }
 
@@ -273,13 +252,7 @@ pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
 ///
 /// If the command is not allowed in a transaction, or if this member would refuse it now, for example because it is not
 /// the leader. `EXEC` will then run nothing.
-pub fn queue(
-    client: &mut Client,
-    spec: &Spec,
-    args: &[&[u8]],
-    shared: &Shared,
-    now: Time,
-) -> Result<(), Error> {
+pub fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     let Some(mut transaction) = client.transaction.take() else {
         return Err(NOT_ALLOWED);
     };
@@ -299,13 +272,7 @@ pub fn queue(
     queued
 }
 
-fn check(
-    client: &mut Client,
-    spec: &Spec,
-    args: &[&[u8]],
-    shared: &Shared,
-    now: Time,
-) -> Result<(), Error> {
+fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {
     if spec.kind == Kind::Connection {
         return match spec.command {
             Command::Ping | Command::Echo | Command::Select | Command::Unwatch => Ok(()),
@@ -337,13 +304,7 @@ fn check(
 ///
 /// An invalid `EXEC` ends the transaction and all watches. Any other invalid request inside a transaction makes its
 /// `EXEC` run nothing.
-pub fn abort(
-    client: &mut Client,
-    name: &[u8],
-    error: Error,
-    member: &mut Member,
-    now: Time,
-) -> Error {
+pub fn abort(client: &mut Client, name: &[u8], error: Error, member: &mut Member, now: Time) -> Error {
     if name.eq_ignore_ascii_case(b"exec") {
         client.transaction = None;
         unwatch(&take(&mut client.watches), member, now);
@@ -374,11 +335,8 @@ pub fn note_refusal(client: &mut Client, name: &[u8]) {
         None if name.eq_ignore_ascii_case(b"multi") => {
             // Begin a transaction that is already aborted. The client may have pipelined commands after the refused
             // `MULTI`, and outside a transaction they would run one by one.
-            client.transaction = Some(Box::new(Transaction {
-                database: client.database,
-                is_aborted: true,
-                ..Transaction::default()
-            }));
+            client.transaction =
+                Some(Box::new(Transaction { database: client.database, is_aborted: true, ..Transaction::default() }));
         }
         None if name.eq_ignore_ascii_case(b"watch") => {
             // The keys of the refused `WATCH` could change unnoticed, so the next `EXEC` must abort. To force that, add

@@ -86,9 +86,7 @@ impl Marker {
     fn write(&mut self, record: &[Index]) {
         let words: Vec<String> = record.iter().map(|index| index.0.to_string()).collect();
         let line = words.join(" ") + "\n";
-        let _ = self
-            .file()
-            .map(|file| file.write_all_at(line.as_bytes(), 0));
+        let _ = self.file().map(|file| file.write_all_at(line.as_bytes(), 0));
     }
 }
 
@@ -105,10 +103,7 @@ impl ApplyObserver for Marker {
         let passed = self.earlier.last().copied();
         let passed = passed.filter(|it| *it <= index && self.original.is_none());
         if let Some(passed) = passed {
-            info!(
-                "the replay has passed entry {}: it need not be skipped",
-                passed.0
-            );
+            info!("the replay has passed entry {}: it need not be skipped", passed.0);
             self.earlier.clear();
         }
         if std::mem::take(&mut self.is_set) || passed.is_some() {
@@ -134,14 +129,11 @@ impl Drop for Marker {
 fn is_costly(batch: &Batch) -> bool {
     let is_costly = |args: &[&[u8]]| {
         find_write(args[0]).is_some_and(|spec| {
-            spec.is_costly(args)
-                || matches!(spec.inner(args).0.name, "append" | "setrange" | "spop")
+            spec.is_costly(args) || matches!(spec.inner(args).0.name, "append" | "setrange" | "spop")
         })
     };
     matches!(batch.part(), Some((Record::LastPart(_), _)))
-        || batch
-            .requests()
-            .any(|args| is_costly(split_prefix(&args).1))
+        || batch.requests().any(|args| is_costly(split_prefix(&args).1))
 }
 
 fn read(directory: &Path) -> Vec<Index> {
@@ -191,10 +183,7 @@ fn quoted(word: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-=:,".contains(it);
     match word.chars().all(is_plain) {
         true => word.to_owned(),
-        false => format!(
-            "'{}'",
-            leasekv::text::printable(word).replace('\'', r"'\''")
-        ),
+        false => format!("'{}'", leasekv::text::printable(word).replace('\'', r"'\''")),
     }
 }
 
@@ -206,10 +195,7 @@ mod tests {
     fn batch(words: &[&[u8]]) -> Batch {
         let mut requests = Vec::new();
         pack(words, &mut requests);
-        Batch {
-            at_ms: 1,
-            requests: requests.into(),
-        }
+        Batch { at_ms: 1, requests: requests.into() }
     }
 
     fn directory(record: &str) -> tempfile::TempDir {
@@ -251,14 +237,7 @@ mod tests {
 
     #[test]
     fn other_contents_are_no_record() {
-        for text in [
-            "12",
-            "x\n",
-            "1  2\n",
-            "-1\n",
-            "99999999999999999999\n",
-            "\n7\n",
-        ] {
+        for text in ["12", "x\n", "1  2\n", "-1\n", "99999999999999999999\n", "\n7\n"] {
             assert_eq!(read(directory(text).path()), [], "{text:?}");
         }
     }

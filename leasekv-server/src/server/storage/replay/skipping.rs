@@ -37,11 +37,7 @@ impl Found {
     /// # Errors
     ///
     /// An error message: the directory cannot be read.
-    pub fn read(
-        path: &Path,
-        identity: &Identity,
-        wanted: &BTreeSet<Index>,
-    ) -> Result<Found, String> {
+    pub fn read(path: &Path, identity: &Identity, wanted: &BTreeSet<Index>) -> Result<Found, String> {
         let (mut found, options) = (Found::default(), identity.starting());
         let mut first_part = None;
         let visit = |item: RecoveredItem<'_>| {
@@ -72,13 +68,8 @@ impl Found {
             }
             Ok(())
         };
-        disk::Directory::open_in(
-            ReadOnly(path),
-            options.owner,
-            disk::Settings::default(),
-            visit,
-        )
-        .map_err(|error| error.to_string())?;
+        disk::Directory::open_in(ReadOnly(path), options.owner, disk::Settings::default(), visit)
+            .map_err(|error| error.to_string())?;
         Ok(found)
     }
 
@@ -89,25 +80,17 @@ impl Found {
     /// An error message: why the entry cannot be skipped.
     pub fn describe(&self, index: Index) -> Result<String, String> {
         let reason = match self.entries.get(&index) {
-            Some(Payload::Command(batch))
-                if !batch.writes().is_empty() || batch.part().is_some() =>
-            {
+            Some(Payload::Command(batch)) if !batch.writes().is_empty() || batch.part().is_some() => {
                 return Ok(describe(index, batch));
             }
-            Some(Payload::Configuration(_)) => {
-                "this entry is a configuration of the cluster".to_owned()
-            }
+            Some(Payload::Configuration(_)) => "this entry is a configuration of the cluster".to_owned(),
             Some(_) => "this entry has no requests".to_owned(),
-            None if index <= self.snapshot => format!(
-                "the snapshot already has the result of all entries through {}",
-                self.snapshot.0
-            ),
+            None if index <= self.snapshot => {
+                format!("the snapshot already has the result of all entries through {}", self.snapshot.0)
+            }
             None => format!("the log ends with entry {}", self.last.0),
         };
-        Err(format!(
-            "--skip-entry {}: it cannot be skipped: {reason}",
-            index.0
-        ))
+        Err(format!("--skip-entry {}: it cannot be skipped: {reason}", index.0))
     }
 }
 
@@ -120,30 +103,17 @@ pub(super) fn without_requests(batch: &Batch) -> Batch {
         packed.len() + part.bytes().len()
     });
     let records = batch.requests.len() - dropped;
-    Batch {
-        at_ms: batch.at_ms,
-        requests: batch.requests[..records].into(),
-    }
+    Batch { at_ms: batch.at_ms, requests: batch.requests[..records].into() }
 }
 
 fn describe(index: Index, batch: &Batch) -> String {
     if let Some((record, part)) = batch.part() {
-        return describe_outcome(
-            index,
-            if record == Record::Part(0) {
-                part.bytes()
-            } else {
-                &[]
-            },
-        );
+        return describe_outcome(index, if record == Record::Part(0) { part.bytes() } else { &[] });
     }
     let count = batch.requests().count();
     let mut text = match count {
         1 => format!("Skipping entry {} drops this request:\n", index.0),
-        _ => format!(
-            "Skipping entry {} drops these {count} requests, which may be from several clients:\n",
-            index.0
-        ),
+        _ => format!("Skipping entry {} drops these {count} requests, which may be from several clients:\n", index.0),
     };
     for args in batch.requests().take(MAX_REQUESTS) {
         let plain = split_prefix(&args).1;
@@ -165,10 +135,7 @@ fn describe(index: Index, batch: &Batch) -> String {
         for args in batch.requests().skip(MAX_REQUESTS) {
             *names.entry(name(split_prefix(&args).1[0])).or_default() += 1;
         }
-        let names: Vec<String> = names
-            .iter()
-            .map(|(name, count)| format!("{count} {name}"))
-            .collect();
+        let names: Vec<String> = names.iter().map(|(name, count)| format!("{count} {name}")).collect();
         text += &format!("  and {}\n", names.join(", "));
     }
     text
@@ -228,14 +195,8 @@ mod tests {
         let mut requests = Vec::new();
         Record::Version(4).pack(&mut requests);
         pack(&[b"set", b"a", b"1"], &mut requests);
-        let kept = without_requests(&Batch {
-            at_ms: 7,
-            requests: requests.into(),
-        });
-        assert_eq!(
-            (kept.at_ms, kept.version(), kept.writes()),
-            (7, Some(4), &[][..])
-        );
+        let kept = without_requests(&Batch { at_ms: 7, requests: requests.into() });
+        assert_eq!((kept.at_ms, kept.version(), kept.writes()), (7, Some(4), &[][..]));
     }
 
     #[test]
@@ -244,10 +205,7 @@ mod tests {
         (0..1_000).for_each(|_| pack(&[b"#2", b"incr", b"\x1b[2J\n\xff"], &mut commands));
         pack(&[b"exec", &commands], &mut requests);
         (0..1_000).for_each(|_| pack(&[b"set", b"a", &[b'v'; 10_000]], &mut requests));
-        let batch = Batch {
-            at_ms: 7,
-            requests: requests.into(),
-        };
+        let batch = Batch { at_ms: 7, requests: requests.into() };
         let text = describe(Index(3), &batch);
         for expected in [
             "entry 3 drops these 1001 requests",

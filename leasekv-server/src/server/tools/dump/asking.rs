@@ -41,12 +41,8 @@ pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), Strin
         // Check that this server has the latest data: `DBSIZE` succeeds only on a leader that has applied all
         // acknowledged writes.
         let Err(problem) = server.request(&["DBSIZE"]) else {
-            return copy_keys(&mut server, settings.max_request_bytes, to).map_err(|error| {
-                format!(
-                    "not all keys of the server at {} were copied: {error}",
-                    server.address
-                )
-            });
+            return copy_keys(&mut server, settings.max_request_bytes, to)
+                .map_err(|error| format!("not all keys of the server at {} were copied: {error}", server.address));
         };
         let problem = problem.to_string();
         let ErrorReply::Moved(leader) = ErrorReply::parse(&problem) else {

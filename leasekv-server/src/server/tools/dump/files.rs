@@ -35,9 +35,7 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
         None | Some(Ok(())) => {}
         Some(Err(TryLockError::WouldBlock)) if skipped.is_empty() => return Ok(None),
         Some(Err(TryLockError::WouldBlock)) => {
-            return Err(problem(
-                &"stop the server first: --skip-entry reads its files",
-            ));
+            return Err(problem(&"stop the server first: --skip-entry reads its files"));
         }
         Some(Err(TryLockError::Error(error))) => return Err(problem(&error)),
     }
@@ -50,8 +48,7 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
     }
     let mut marker = Marker::for_command(settings);
     let options = Replay::options(&identity, skipped, &mut marker);
-    let (_, contents) =
-        opening::read_and_apply(ReadOnly(path), disk::Settings::default(), options)?;
+    let (_, contents) = opening::read_and_apply(ReadOnly(path), disk::Settings::default(), options)?;
     Ok(Some(match contents.recovered {
         Some(recovered) => Replay::finish(recovered).store,
         None => Keyspace::new(identity.seed),

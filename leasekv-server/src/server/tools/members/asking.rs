@@ -46,9 +46,7 @@ pub fn submit(
         return Ok(list);
     }
     // Remember all members' addresses as fallbacks, in case the member that just answered fails or is removed.
-    cluster
-        .addresses
-        .extend(list.split_whitespace().filter_map(read_address));
+    cluster.addresses.extend(list.split_whitespace().filter_map(read_address));
     if request == ["TRANSFER"] {
         // Choose the successor once, so that a retry does not move the leader again.
         let successor = cluster.submit_with_retries(&["SUCCESSOR"], &report)?;
@@ -93,41 +91,22 @@ pub fn join(settings: &Settings) -> Result<(), String> {
     // Check that the data directory is usable before joining. Otherwise the cluster could end up with a learner that
     // never starts.
     let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
-    let address = settings
-        .advertise
-        .clone()
-        .unwrap_or_else(|| settings.listen.to_string());
-    let others: VecDeque<String> = settings
-        .join
-        .iter()
-        .filter(|other| **other != address)
-        .cloned()
-        .collect();
+    let address = settings.advertise.clone().unwrap_or_else(|| settings.listen.to_string());
+    let others: VecDeque<String> = settings.join.iter().filter(|other| **other != address).cloned().collect();
     if others.is_empty() {
-        return Err(format!(
-            "--join {address}: expected the address of another member"
-        ));
+        return Err(format!("--join {address}: expected the address of another member"));
     }
-    let mut cluster = Cluster {
-        addresses: others,
-        settings,
-        until: Instant::now() + JOIN_TIMEOUT,
-        retries_unreachable: true,
-    };
+    let mut cluster =
+        Cluster { addresses: others, settings, until: Instant::now() + JOIN_TIMEOUT, retries_unreachable: true };
     let ticket = rand::random::<u64>().to_string();
     let wanted = settings.id.map_or(String::new(), |id| id.to_string());
-    let expected = settings
-        .cluster
-        .map_or(String::new(), |id| format!("{id:032x}"));
+    let expected = settings.cluster.map_or(String::new(), |id| format!("{id:032x}"));
     let request = ["JOIN", &address, &ticket, &wanted, &expected];
     let reply = cluster.submit_with_retries(&request, |reason| info!("waiting to join: {reason}"));
     let reply = reply.map_err(|problem| format!("--join: {problem}"))?;
     let owner = read_owner(&reply).ok_or_else(|| format!("--join: unexpected reply {reply:?}"))?;
     // The header must hold the seed. The format is raised further only if the cluster's log needs that.
-    let seeded = disk::Settings {
-        first_format: SEEDED_FORMAT,
-        ..disk::Settings::default()
-    };
+    let seeded = disk::Settings { first_format: SEEDED_FORMAT, ..disk::Settings::default() };
     Directory::open_in(files, owner, seeded, |_| Ok(())).map_err(|error| error.to_string())?;
     let id = owner.replica;
     info!(
@@ -160,19 +139,10 @@ pub(super) struct Cluster<'s> {
 impl<'s> Cluster<'s> {
     /// Creates a client for an operator's command.
     pub(super) fn new(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
-        Cluster {
-            addresses: at.into(),
-            settings,
-            until,
-            retries_unreachable: false,
-        }
+        Cluster { addresses: at.into(), settings, until, retries_unreachable: false }
     }
 
-    pub(super) fn submit_with_retries(
-        &mut self,
-        request: &[&str],
-        report: impl Fn(&str),
-    ) -> Result<String, String> {
+    pub(super) fn submit_with_retries(&mut self, request: &[&str], report: impl Fn(&str)) -> Result<String, String> {
         let request = [&[COMMAND], request].concat();
         let mut reported = (Instant::now(), String::new());
         let (mut reason, mut failures) = (String::new(), 0);

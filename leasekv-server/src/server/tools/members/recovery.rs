@@ -39,12 +39,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// If the directory has no data, is in use by a server, or cannot be read or written. Also if an entry cannot be
 /// skipped, or if a former member answers and `--force` is not given.
 pub fn recover(settings: &Settings) -> Result<String, String> {
-    let no_data = || {
-        format!(
-            "--data {}: there is no data in this directory",
-            settings.data.display()
-        )
-    };
+    let no_data = || format!("--data {}: there is no data in this directory", settings.data.display());
     if !identity::exists(settings) {
         return Err(no_data());
     }
@@ -57,13 +52,8 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     let (skipped, mut report) = entries_to_skip(settings, &identity)?;
     let mut marker = Marker::for_command(settings);
     let options = Replay::options(&identity, &skipped, &mut marker);
-    let (mut directory, contents) =
-        opening::read_and_apply(files, disk::Settings::default(), options)?;
-    let Recovered {
-        consensus: log,
-        store,
-        attachment,
-    } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
+    let (mut directory, contents) = opening::read_and_apply(files, disk::Settings::default(), options)?;
+    let Recovered { consensus: log, store, attachment } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
     let snapshot = log.snapshot.as_ref().ok_or_else(no_data)?;
     if !settings.is_forced {
         check_others_stopped(&log, &identity, settings)?;
@@ -75,20 +65,13 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
                 settings.data.display()
             )
         })?;
-        report += &format!(
-            "The original log is kept in {}. Remove it when you no longer need it.\n",
-            copy.display()
-        );
+        report += &format!("The original log is kept in {}. Remove it when you no longer need it.\n", copy.display());
     }
     let cluster = rand::random();
-    directory
-        .move_to_cluster(cluster)
-        .map_err(|failure| failure.to_string())?;
+    directory.move_to_cluster(cluster).map_err(|failure| failure.to_string())?;
     for job in jobs(&last_write(&log, &identity, settings), &attachment) {
         if let Job::Write(batch) = job {
-            directory
-                .write([&batch])
-                .map_err(|failure| failure.to_string())?;
+            directory.write([&batch]).map_err(|failure| failure.to_string())?;
         }
     }
     if !skipped.is_empty() {
@@ -117,39 +100,20 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
 ///
 /// An accepted connection counts as an answer. So the check needs no password or certificate, and also finds a member
 /// that hangs, and may go on later.
-fn check_others_stopped(
-    log: &Restored<Batch>,
-    identity: &Identity,
-    settings: &Settings,
-) -> Result<(), String> {
-    let configuration = log
-        .snapshot
-        .as_ref()
-        .and_then(|it| it.configuration.as_ref());
+fn check_others_stopped(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -> Result<(), String> {
+    let configuration = log.snapshot.as_ref().and_then(|it| it.configuration.as_ref());
     let seats = configuration.into_iter().flat_map(|it| &it.seats);
     let stored = seats.map(|(id, seat)| (id, &seat.address));
     let is_member = |id| configuration.is_none_or(|it| it.seats.contains_key(id));
     let given = settings.peers.iter().filter(|(id, _)| is_member(*id));
-    let others: BTreeSet<_> = stored
-        .chain(given)
-        .filter(|(id, _)| **id != identity.id)
-        .collect();
-    if others.is_empty() && configuration.is_none() && !log.hard_state.peer_incarnations.is_empty()
-    {
+    let others: BTreeSet<_> = stored.chain(given).filter(|(id, _)| **id != identity.id).collect();
+    if others.is_empty() && configuration.is_none() && !log.hard_state.peer_incarnations.is_empty() {
         return Err("the log does not name the other members, so they cannot be asked whether they run: give --peers, or --force".to_owned());
     }
     let answering: Vec<String> = std::thread::scope(|scope| {
-        let probe = |(id, address)| {
-            scope.spawn(move || answers(address).then(|| format!("member {id} at {address}")))
-        };
-        let probes: Vec<_> = others
-            .iter()
-            .map(|(id, address)| probe((**id, address.as_str())))
-            .collect();
-        probes
-            .into_iter()
-            .filter_map(|it| it.join().expect("a probe does not panic"))
-            .collect()
+        let probe = |(id, address)| scope.spawn(move || answers(address).then(|| format!("member {id} at {address}")));
+        let probes: Vec<_> = others.iter().map(|(id, address)| probe((**id, address.as_str()))).collect();
+        probes.into_iter().filter_map(|it| it.join().expect("a probe does not panic")).collect()
     });
     match answering.is_empty() {
         true => Ok(()),
@@ -168,10 +132,7 @@ fn answers(address: &str) -> bool {
 }
 
 /// Checks `--skip-entry` against the log. Returns the entries that are still to be skipped, and a description.
-fn entries_to_skip(
-    settings: &Settings,
-    identity: &Identity,
-) -> Result<(BTreeSet<Index>, String), String> {
+fn entries_to_skip(settings: &Settings, identity: &Identity) -> Result<(BTreeSet<Index>, String), String> {
     let (mut skipped, mut report) = (BTreeSet::new(), String::new());
     if settings.skipped_entries.is_empty() {
         return Ok((skipped, report));
@@ -195,10 +156,7 @@ fn entries_to_skip(
     Ok((skipped, report))
 }
 
-fn store_snapshot(
-    directory: &mut disk::Directory<RealFiles>,
-    snapshot: &Snapshot,
-) -> Result<(), Failure> {
+fn store_snapshot(directory: &mut disk::Directory<RealFiles>, snapshot: &Snapshot) -> Result<(), Failure> {
     directory.begin_snapshot(&snapshot_meta(snapshot))?;
     pieces(snapshot).try_for_each(|piece| directory.add_piece(&piece))?;
     directory.finish_snapshot(ValidLog::EntriesAfter)
@@ -209,29 +167,20 @@ fn store_snapshot(
 fn check_user(settings: &Settings) -> Result<(), String> {
     let path = settings.data.display();
     let header = rustix::fs::stat(settings.data.join("header"));
-    let owner = header
-        .map_err(|error| format!("--data {path}: {error}"))?
-        .st_uid;
+    let owner = header.map_err(|error| format!("--data {path}: {error}"))?.st_uid;
     match rustix::process::geteuid().as_raw() == owner {
         true => Ok(()),
-        false => Err(format!(
-            "the files in {path} belong to another user: run this command with sudo -u '#{owner}'"
-        )),
+        false => Err(format!("the files in {path} belong to another user: run this command with sudo -u '#{owner}'")),
     }
 }
 
 /// Builds the log write for the recovery: a configuration entry that removes all other members. The snapshot in
 /// `log` must cover all entries.
 fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -> Write<Batch> {
-    let before = log
-        .snapshot
-        .as_ref()
-        .and_then(|it| it.configuration.as_ref());
+    let before = log.snapshot.as_ref().and_then(|it| it.configuration.as_ref());
     let own = (identity.id, settings.own_address(identity.id, None));
     let mut alone = Configuration::initial([own], Options::default().consensus.timing.lease);
-    alone
-        .removed
-        .extend(before.into_iter().flat_map(Configuration::ids));
+    alone.removed.extend(before.into_iter().flat_map(Configuration::ids));
     alone.removed.extend(identity.initial_members.keys());
     alone.removed.remove(&identity.id);
     let term = Term(log.base().term.max(log.hard_state.term).0.saturating_add(1));
@@ -240,10 +189,7 @@ fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -
         snapshot: None,
         truncate_after: None,
         first: log.last_index().next(),
-        entries: vec![Entry {
-            term,
-            payload: Payload::Configuration(Box::new(alone)),
-        }],
+        entries: vec![Entry { term, payload: Payload::Configuration(Box::new(alone)) }],
         hard_state: Some(HardState {
             term,
             voted_for: None,
@@ -256,9 +202,6 @@ fn last_write(log: &Restored<Batch>, identity: &Identity, settings: &Settings) -
 
 /// The age of the last applied log entry, by the wall clock.
 fn age_in_seconds(keyspace: &Keyspace) -> u64 {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    now.as_secs()
-        .saturating_sub(keyspace.clock().unix_ms() / 1_000)
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    now.as_secs().saturating_sub(keyspace.clock().unix_ms() / 1_000)
 }

@@ -57,20 +57,14 @@ pub fn verify(
     let mut cluster = Cluster::new(at, settings, until);
     loop {
         let id = rand::random::<u64>().to_string();
-        let members = cluster
-            .submit_with_retries(&["CHECKPOINT", &id], &report)
-            .map_err(|problem| match problem.as_str() {
-                "syntax error" => {
-                    "a member runs an older release: update all members first".to_owned()
-                }
+        let members =
+            cluster.submit_with_retries(&["CHECKPOINT", &id], &report).map_err(|problem| match problem.as_str() {
+                "syntax error" => "a member runs an older release: update all members first".to_owned(),
                 _ => problem,
             })?;
         let round = Round {
             id,
-            members: members
-                .lines()
-                .filter_map(|it| it.split_once(' '))
-                .collect(),
+            members: members.lines().filter_map(|it| it.split_once(' ')).collect(),
             settings,
             until,
             index: AtomicU64::new(u64::MAX),
@@ -107,9 +101,7 @@ impl Round<'_> {
             });
             let threads: Vec<_> = threads.collect();
             let answers = threads.into_iter().map(|thread| thread?.join().ok());
-            answers
-                .map(|it| it.unwrap_or(Err(Unanswered::Missed)))
-                .collect()
+            answers.map(|it| it.unwrap_or(Err(Unanswered::Missed))).collect()
         })
     }
 
@@ -124,26 +116,19 @@ impl Round<'_> {
             let problem = match self.request(&mut connection, address, &request) {
                 Ok(reply) => {
                     let mut words = reply.splitn(3, ' ');
-                    let (state, number) =
-                        (words.next(), words.next().and_then(|it| it.parse().ok()));
+                    let (state, number) = (words.next(), words.next().and_then(|it| it.parse().ok()));
                     match (state, number) {
-                        (Some("ready" | "busy"), Some(index)) => {
-                            self.index.store(index, Ordering::Relaxed)
-                        }
+                        (Some("ready" | "busy"), Some(index)) => self.index.store(index, Ordering::Relaxed),
                         (Some("applied"), Some(applied)) if applied >= index => {
                             return Err(Unanswered::Missed);
                         }
                         // The leader may have lost its office, and the entry with it.
-                        (Some("applied"), Some(_))
-                            if index == u64::MAX && started.elapsed() > PATIENCE =>
-                        {
+                        (Some("applied"), Some(_)) if index == u64::MAX && started.elapsed() > PATIENCE => {
                             return Err(Unanswered::Missed);
                         }
                         (Some("applied"), Some(_)) => {}
                         _ => {
-                            return Err(Unanswered::Failed(
-                                "its reply is not understood".to_owned(),
-                            ));
+                            return Err(Unanswered::Failed("its reply is not understood".to_owned()));
                         }
                     }
                     if state == Some("ready") {
@@ -191,18 +176,13 @@ impl Round<'_> {
             let state = match answer {
                 Ok(summary) if usual == Some(summary) => format!("has {} keys", count(summary)),
                 Ok(summary) => format!("DIFFERS, with {} keys", count(summary)),
-                Err(Unanswered::Missed) => {
-                    "was NOT COMPARED: it has missed the checkpoint".to_owned()
-                }
+                Err(Unanswered::Missed) => "was NOT COMPARED: it has missed the checkpoint".to_owned(),
                 Err(Unanswered::Failed(problem)) => format!("was NOT COMPARED: {problem}"),
             };
             are_equal &= answer.as_deref().is_ok_and(|it| usual == Some(it));
             text += &format!("member {member} at {address} {state}\n");
         }
-        let (index, buckets) = (
-            self.index.load(Ordering::Relaxed),
-            differing_buckets(&summaries),
-        );
+        let (index, buckets) = (self.index.load(Ordering::Relaxed), differing_buckets(&summaries));
         if are_equal {
             text += &format!("All members have the same keys at entry {index}.\n");
         } else if buckets.is_empty() {
@@ -212,11 +192,7 @@ impl Round<'_> {
             let lists = self.ask_all(&buckets.join(","), |position| answers[position].is_ok());
             let lists: Vec<&str> = lists.iter().flatten().map(String::as_str).collect();
             text += &format!("The keys differ at entry {index}");
-            text += if usual.is_none() {
-                ", and no contents are the most common.\n"
-            } else {
-                ".\n"
-            };
+            text += if usual.is_none() { ", and no contents are the most common.\n" } else { ".\n" };
             for key in differing_keys(&lists).iter().take(MAX_NAMED) {
                 text += &format!("  for example {key}\n");
             }
@@ -229,46 +205,28 @@ impl Round<'_> {
 fn most_common<'t>(texts: &[&'t str]) -> Option<&'t str> {
     let count = |text: &str| texts.iter().filter(|it| **it == text).count();
     let most = texts.iter().copied().max_by_key(|it| count(it))?;
-    texts
-        .iter()
-        .all(|it| *it == most || count(it) < count(most))
-        .then_some(most)
+    texts.iter().all(|it| *it == most || count(it) < count(most)).then_some(most)
 }
 
 /// Returns the first buckets whose digests are not the same in all summaries.
 fn differing_buckets(summaries: &[&str]) -> Vec<usize> {
     let differing = summaries.windows(2).flat_map(|pair| {
         let digests = pair[0].split(' ').zip(pair[1].split(' ')).skip(1);
-        digests
-            .enumerate()
-            .filter(|(_, (a, b))| a != b)
-            .map(|(bucket, _)| bucket)
+        digests.enumerate().filter(|(_, (a, b))| a != b).map(|(bucket, _)| bucket)
     });
-    differing
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .take(MAX_NAMED)
-        .collect()
+    differing.collect::<BTreeSet<_>>().into_iter().take(MAX_NAMED).collect()
 }
 
 /// Returns the names of the keys that are not the same in all lists.
 fn differing_keys<'t>(lists: &[&'t str]) -> BTreeSet<&'t str> {
     let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (digest, key) in lists
-        .iter()
-        .flat_map(|it| it.lines())
-        .filter_map(|it| it.split_once(' '))
-    {
+    for (digest, key) in lists.iter().flat_map(|it| it.lines()).filter_map(|it| it.split_once(' ')) {
         keys.entry(key).or_default().push(digest);
     }
     // A list that was cut off does not show that a key is missing.
     let are_complete = lists.iter().all(|it| it.lines().count() < MAX_LISTED);
-    keys.retain(|_, digests| {
-        are_complete && digests.len() < lists.len() || digests.iter().any(|it| *it != digests[0])
-    });
-    keys.keys()
-        .filter_map(|key| Some(key.split_once(' ')?.1))
-        .collect()
+    keys.retain(|_, digests| are_complete && digests.len() < lists.len() || digests.iter().any(|it| *it != digests[0]));
+    keys.keys().filter_map(|key| Some(key.split_once(' ')?.1)).collect()
 }
 
 #[cfg(test)]
@@ -285,18 +243,8 @@ mod tests {
 
     #[test]
     fn changed_and_missing_keys_are_named() {
-        assert_eq!(
-            differing_buckets(&["2 a b c", "2 a b c", "1 a 0 d"]),
-            [1, 2]
-        );
-        let lists = [
-            "a 1 same\nb 2 changed\nc 3 missing\n",
-            "a 1 same\nd 2 changed\n",
-        ];
-        assert!(
-            differing_keys(&lists)
-                .into_iter()
-                .eq(["changed", "missing"])
-        );
+        assert_eq!(differing_buckets(&["2 a b c", "2 a b c", "1 a 0 d"]), [1, 2]);
+        let lists = ["a 1 same\nb 2 changed\nc 3 missing\n", "a 1 same\nd 2 changed\n"];
+        assert!(differing_keys(&lists).into_iter().eq(["changed", "missing"]));
     }
 }

@@ -57,19 +57,11 @@ fn a_latency_may_be_exponential_and_a_clock_beyond_its_bound() {
 #[test]
 fn every_new_event_is_read() {
     let at_1 = |kind: &str| json!({"type": kind, "time": 1});
-    assert_eq!(
-        kind(at_1("isolate_leader")),
-        PlannedFault::Split(Sides::LeaderAlone)
-    );
-    assert_eq!(
-        kind(at_1("resume")),
-        PlannedFault::Resume { replica: Who::All }
-    );
+    assert_eq!(kind(at_1("isolate_leader")), PlannedFault::Split(Sides::LeaderAlone));
+    assert_eq!(kind(at_1("resume")), PlannedFault::Resume { replica: Who::All });
     assert_eq!(
         kind(json!({"type": "resume", "time": 1, "replica": "0004"})),
-        PlannedFault::Resume {
-            replica: Who::Replica(4)
-        }
+        PlannedFault::Resume { replica: Who::Replica(4) }
     );
     assert_eq!(
         kind(json!({"type": "split", "time": 1, "sides": [["0000", "0001"], ["0002"]]})),
@@ -77,59 +69,29 @@ fn every_new_event_is_read() {
     );
     assert_eq!(
         kind(json!({"type": "cut", "time": 1, "from": "leader", "to": "0002"})),
-        PlannedFault::Cut {
-            cut: (Who::Leader, Who::Replica(2))
-        }
+        PlannedFault::Cut { cut: (Who::Leader, Who::Replica(2)) }
     );
     let pauses = config(json!({"events": [
         {"type": "pause", "time": 1, "replica": "random", "duration": 0.5},
         {"type": "pause", "time": 1, "replica": "leader"}
     ]}));
-    let read: Vec<_> = pauses
-        .events
-        .into_iter()
-        .map(|it| (it.kind, it.duration))
-        .collect();
+    let read: Vec<_> = pauses.events.into_iter().map(|it| (it.kind, it.duration)).collect();
     let pause = |replica| PlannedFault::Pause { replica };
-    assert_eq!(
-        read,
-        [
-            (pause(Who::Random), Some(MS(500))),
-            (pause(Who::Leader), None)
-        ]
-    );
+    assert_eq!(read, [(pause(Who::Random), Some(MS(500))), (pause(Who::Leader), None)]);
 }
 
 #[test]
 fn every_wrong_new_key_is_named_with_what_is_allowed() {
     for (changes, said) in [
-        (
-            json!({"purpose": "two\nlines"}),
-            "purpose = \"two\\nlines\": one line of at most 200 characters",
-        ),
+        (json!({"purpose": "two\nlines"}), "purpose = \"two\\nlines\": one line of at most 200 characters"),
         (json!({"purpose": 1}), "purpose = 1: one line"),
         (json!({"punctual": 1}), "punctual = 1: true or false"),
         (json!({"punctual": null}), "punctual = null: true or false"),
-        (
-            json!({"clients": 0}),
-            "clients = 0: a whole number from 1 to 64",
-        ),
-        (
-            json!({"clients": 65}),
-            "clients = 65: a whole number from 1 to 64",
-        ),
-        (
-            json!({"shared_keys": 100_001}),
-            "shared_keys = 100001: a whole number from 0 to 100000",
-        ),
-        (
-            json!({"latency": 5}),
-            "latency = 5: an object {\"type\", \"min_ms\", \"max_ms\"} or {\"type\", \"mean_ms\"",
-        ),
-        (
-            json!({"latency": {"type": "normal"}}),
-            "latency.type = \"normal\": \"uniform\" or \"exponential\"",
-        ),
+        (json!({"clients": 0}), "clients = 0: a whole number from 1 to 64"),
+        (json!({"clients": 65}), "clients = 65: a whole number from 1 to 64"),
+        (json!({"shared_keys": 100_001}), "shared_keys = 100001: a whole number from 0 to 100000"),
+        (json!({"latency": 5}), "latency = 5: an object {\"type\", \"min_ms\", \"max_ms\"} or {\"type\", \"mean_ms\""),
+        (json!({"latency": {"type": "normal"}}), "latency.type = \"normal\": \"uniform\" or \"exponential\""),
         (json!({"latency": {}}), "latency.type is missing: \"unif"),
         (
             json!({"latency": {"type": "uniform", "min_ms": 3, "max_ms": 2}}),
@@ -139,10 +101,7 @@ fn every_wrong_new_key_is_named_with_what_is_allowed() {
             json!({"latency": {"type": "uniform", "min_ms": -1, "max_ms": 2}}),
             "latency.min_ms = -1: a number from 0 to 10000 ms",
         ),
-        (
-            json!({"latency": {"type": "uniform", "max_ms": 2}}),
-            "latency.min_ms is missing: a number",
-        ),
+        (json!({"latency": {"type": "uniform", "max_ms": 2}}), "latency.min_ms is missing: a number"),
         (
             json!({"latency": {"type": "uniform", "min_ms": 1, "max_ms": 2, "mean_ms": 1}}),
             "latency.mean_ms = 1: unknown key; known are type, min_ms, max_ms",
@@ -152,22 +111,10 @@ fn every_wrong_new_key_is_named_with_what_is_allowed() {
             "latency.max_ms = 2: a number from 20 to 10000 ms",
         ),
         (json!({"reorder": 2}), "reorder = 2: a number from 0 to 1"),
-        (
-            json!({"reorder_ms": 10_001}),
-            "reorder_ms = 10001: a number from 0 to 10000 ms",
-        ),
-        (
-            json!({"duplicate": "often"}),
-            "duplicate = \"often\": a number from 0 to 1",
-        ),
-        (
-            json!({"client_drops": -1}),
-            "client_drops = -1: a number from 0 to 1",
-        ),
-        (
-            json!({"clock_drift_ppm": 1001}),
-            "clock_drift_ppm = 1001: a whole number from 0 to 1000",
-        ),
+        (json!({"reorder_ms": 10_001}), "reorder_ms = 10001: a number from 0 to 10000 ms"),
+        (json!({"duplicate": "often"}), "duplicate = \"often\": a number from 0 to 1"),
+        (json!({"client_drops": -1}), "client_drops = -1: a number from 0 to 1"),
+        (json!({"clock_drift_ppm": 1001}), "clock_drift_ppm = 1001: a whole number from 0 to 1000"),
         (
             json!({"clock_drift_beyond_bound_ppm": 1000}),
             "clock_drift_beyond_bound_ppm = 1000: a whole number from 1001 to 900000",
@@ -185,30 +132,12 @@ fn every_wrong_new_key_is_named_with_what_is_allowed() {
 fn every_wrong_new_event_is_named_with_what_is_allowed() {
     const SIDES: &str = "a list of lists of replicas, each named at most once (an ID from";
     for (event, said) in [
-        (
-            json!({"type": "isolate_leader", "sides": []}),
-            "sides = []: unknown key; known are type, time".to_owned(),
-        ),
-        (
-            json!({"type": "split"}),
-            format!("sides is missing: {SIDES} \"0000\" to \"0004\")"),
-        ),
-        (
-            json!({"type": "split", "sides": ["0000"]}),
-            format!("sides = [\"0000\"]: {SIDES}"),
-        ),
-        (
-            json!({"type": "split", "sides": [["0005"]]}),
-            format!("sides = [[\"0005\"]]: {SIDES}"),
-        ),
-        (
-            json!({"type": "split", "sides": [["0001"], ["0001"]]}),
-            format!("sides = [[\"0001\"],[\"0001\"]]: {SIDES}"),
-        ),
-        (
-            json!({"type": "split", "sides": [[], [], [], [], [], []]}),
-            format!("sides = [[],[],[],[],[],[]]: {SIDES}"),
-        ),
+        (json!({"type": "isolate_leader", "sides": []}), "sides = []: unknown key; known are type, time".to_owned()),
+        (json!({"type": "split"}), format!("sides is missing: {SIDES} \"0000\" to \"0004\")")),
+        (json!({"type": "split", "sides": ["0000"]}), format!("sides = [\"0000\"]: {SIDES}")),
+        (json!({"type": "split", "sides": [["0005"]]}), format!("sides = [[\"0005\"]]: {SIDES}")),
+        (json!({"type": "split", "sides": [["0001"], ["0001"]]}), format!("sides = [[\"0001\"],[\"0001\"]]: {SIDES}")),
+        (json!({"type": "split", "sides": [[], [], [], [], [], []]}), format!("sides = [[],[],[],[],[],[]]: {SIDES}")),
         (
             json!({"type": "cut", "to": "0001"}),
             "from is missing: \"leader\", \"random\" or an ID from \"0000\"".to_owned(),
@@ -221,14 +150,8 @@ fn every_wrong_new_event_is_named_with_what_is_allowed() {
             json!({"type": "cut", "from": "leader", "to": "leader"}),
             "to = \"leader\": another replica than `from`".to_owned(),
         ),
-        (
-            json!({"type": "pause"}),
-            "replica is missing: \"leader\", \"random\" or".to_owned(),
-        ),
-        (
-            json!({"type": "pause", "replica": "0009"}),
-            "replica = \"0009\": \"leader\", \"random\" or an ID".to_owned(),
-        ),
+        (json!({"type": "pause"}), "replica is missing: \"leader\", \"random\" or".to_owned()),
+        (json!({"type": "pause", "replica": "0009"}), "replica = \"0009\": \"leader\", \"random\" or an ID".to_owned()),
         (
             json!({"type": "pause", "replica": "leader", "duration": -1}),
             "duration = -1: a number from 0 to 86400 seconds".to_owned(),
@@ -241,14 +164,8 @@ fn every_wrong_new_event_is_named_with_what_is_allowed() {
             json!({"type": "resume", "duration": 1}),
             "duration = 1: unknown key; known are type, time, replica".to_owned(),
         ),
-        (
-            json!({"type": "crash", "replica": "leader"}),
-            "down is missing: a number from 0 to 86400 seconds".to_owned(),
-        ),
-        (
-            json!({"type": "wipe", "down": 1}),
-            "replica is missing: \"leader\", \"random\" or".to_owned(),
-        ),
+        (json!({"type": "crash", "replica": "leader"}), "down is missing: a number from 0 to 86400 seconds".to_owned()),
+        (json!({"type": "wipe", "down": 1}), "replica is missing: \"leader\", \"random\" or".to_owned()),
         (
             json!({"type": "restart", "replica": "0009", "down": 1}),
             "replica = \"0009\": \"leader\", \"random\" or an ID".to_owned(),

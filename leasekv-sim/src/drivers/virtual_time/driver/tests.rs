@@ -14,10 +14,7 @@ fn config(changes: Value) -> Arc<Config> {
 #[test]
 fn clocks_run_at_different_rates_within_what_the_config_says() {
     let rates = |changes| -> Vec<u64> {
-        let order = RunSpec {
-            keep_history: false,
-            ..RunSpec::new(config(changes), 1)
-        };
+        let order = RunSpec { keep_history: false, ..RunSpec::new(config(changes), 1) };
         let cores = Driver::new(&order).nodes;
         cores.iter().map(|core| core.clock.rate_ppb).collect()
     };
@@ -31,10 +28,7 @@ fn clocks_run_at_different_rates_within_what_the_config_says() {
 
 #[test]
 fn what_is_delayed_is_overtaken_and_what_is_not_keeps_its_order() {
-    let order = RunSpec {
-        keep_history: false,
-        ..RunSpec::new(config(json!({})), 1)
-    };
+    let order = RunSpec { keep_history: false, ..RunSpec::new(config(json!({})), 1) };
     let mut driver = Driver::new(&order);
     for (number, after_ms) in [(0, 5), (1, 0), (2, 0), (3, 2), (4, 0)] {
         let parcel = Delivery(0, CoreInput::Request(get(number)), 0);
@@ -51,10 +45,7 @@ fn what_is_delayed_is_overtaken_and_what_is_not_keeps_its_order() {
 
 #[test]
 fn for_a_paused_replica_300_datagrams_wait_and_the_rest_is_lost() {
-    let order = RunSpec {
-        keep_history: false,
-        ..RunSpec::new(config(json!({})), 1)
-    };
+    let order = RunSpec { keep_history: false, ..RunSpec::new(config(json!({})), 1) };
     let mut driver = Driver::new(&order);
     driver.nodes[0].paused = Some(VecDeque::new());
     for number in 0..400 {
@@ -63,10 +54,7 @@ fn for_a_paused_replica_300_datagrams_wait_and_the_rest_is_lost() {
         driver.deliver_next();
     }
     assert_eq!(driver.steps, 0);
-    assert_eq!(
-        driver.nodes[0].paused.as_ref().map(VecDeque::len),
-        Some(300)
-    );
+    assert_eq!(driver.nodes[0].paused.as_ref().map(VecDeque::len), Some(300));
     driver.now = Duration::from_millis(1);
     driver.resume(0);
     assert_eq!(driver.steps, 1, "all at once");
@@ -75,11 +63,5 @@ fn for_a_paused_replica_300_datagrams_wait_and_the_rest_is_lost() {
 }
 
 fn get(number: usize) -> Request {
-    Request {
-        client: Id(0x15),
-        mid: number.to_string(),
-        operation: Operation::Get {
-            key: "k".to_owned(),
-        },
-    }
+    Request { client: Id(0x15), mid: number.to_string(), operation: Operation::Get { key: "k".to_owned() } }
 }

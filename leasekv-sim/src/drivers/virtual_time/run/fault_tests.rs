@@ -66,28 +66,20 @@ fn play(config: &Arc<Config>, seed: u64) -> Run {
 }
 
 fn transcript(config: &Arc<Config>, seed: u64) -> String {
-    let order = RunSpec {
-        keep_transcript: true,
-        keep_history: false,
-        ..RunSpec::new(Arc::clone(config), seed)
-    };
+    let order = RunSpec { keep_transcript: true, keep_history: false, ..RunSpec::new(Arc::clone(config), seed) };
     run(&order).transcript.expect("it was asked for")
 }
 
 /// Returns the lines of a run's transcript from second `from` to second `to`, with the timestamps stripped.
 fn between(trace: &str, from: f64, to: f64) -> Vec<&str> {
     let lines = trace.lines().filter_map(|line| line.split_once(' '));
-    lines
-        .filter(|(time, _)| (from..to).contains(&time.parse().expect("a time")))
-        .map(|(_, rest)| rest)
-        .collect()
+    lines.filter(|(time, _)| (from..to).contains(&time.parse().expect("a time"))).map(|(_, rest)| rest).collect()
 }
 
 /// Finds the first line of a run's transcript that contains `beginning`. Returns the line's last word, a replica ID.
 fn noted<'t>(trace: &'t str, beginning: &str) -> &'t str {
     let line = trace.lines().find(|line| line.contains(beginning));
-    line.and_then(|line| line.split_whitespace().last())
-        .unwrap_or_else(|| panic!("no note {beginning:?}"))
+    line.and_then(|line| line.split_whitespace().last()).unwrap_or_else(|| panic!("no note {beginning:?}"))
 }
 
 /// Finds stale reads: gets that returned an old value, although a newer put was acknowledged before they began. Assumes
@@ -186,10 +178,7 @@ fn with_clocks_beyond_their_bound_the_lease_fails() {
 
 #[test]
 fn the_simulators_bound_for_clocks_is_the_replicas() {
-    assert_eq!(
-        DRIFT_BOUND_PPM,
-        Options::default().consensus.timing.max_clock_drift_ppm
-    );
+    assert_eq!(DRIFT_BOUND_PPM, Options::default().consensus.timing.max_clock_drift_ppm);
 }
 
 #[test]
@@ -199,15 +188,11 @@ fn with_duplicate_1_every_message_arrives_twice() {
     let trace = transcript(&config, 1);
     let between_replicas = |line: &&str| {
         let arrow = line.split_once(" -> ");
-        arrow.is_some_and(|(from, _)| from.ends_with(|last: char| ('0'..='4').contains(&last)))
-            && line.contains(" 000")
+        arrow.is_some_and(|(from, _)| from.ends_with(|last: char| ('0'..='4').contains(&last))) && line.contains(" 000")
     };
     let arrived = trace.lines().filter(between_replicas).count();
     // Each message must arrive twice. Up to 20 arrivals may be missing, for messages still in flight when the run ends.
-    assert!(
-        sent > 300 && (2 * sent - 20..=2 * sent).contains(&arrived),
-        "{sent} {arrived}"
-    );
+    assert!(sent > 300 && (2 * sent - 20..=2 * sent).contains(&arrived), "{sent} {arrived}");
 }
 
 #[test]
@@ -226,14 +211,9 @@ fn a_paused_leader_is_replaced_and_follows_when_it_goes_on() {
     let config = short(json!({ "events": pause }));
     let trace = transcript(&config, 1);
     let paused = noted(&trace, "pauses replica");
-    let acts = |line: &&&str| {
-        line.starts_with(&format!("{paused} timer")) || line.contains(&format!("-> {paused} "))
-    };
+    let acts = |line: &&&str| line.starts_with(&format!("{paused} timer")) || line.contains(&format!("-> {paused} "));
     assert!(between(&trace, 6.0, 7.0).iter().filter(acts).count() > 5);
-    assert_eq!(
-        between(&trace, 7.000001, 13.0).iter().filter(acts).count(),
-        0
-    );
+    assert_eq!(between(&trace, 7.000001, 13.0).iter().filter(acts).count(), 0);
     let waited = between(&trace, 13.0, 13.0000005);
     assert!(waited.iter().filter(acts).count() > 1, "taken in at once");
     let run = play(&config, 1);
@@ -254,10 +234,7 @@ fn a_leader_that_is_cut_off_alone_is_replaced() {
     // Skip the first millisecond of the partition, because messages that were sent before it still arrive then.
     let meanwhile = between(&trace, 7.001, 17.0);
     assert_eq!(meanwhile.iter().filter(by_replicas).count(), 0);
-    assert!(
-        meanwhile.iter().any(|line| line.contains(&heard)),
-        "clients reach it"
-    );
+    assert!(meanwhile.iter().any(|line| line.contains(&heard)), "clients reach it");
     let run = play(&config, 1);
     assert_eq!(broken(&run), None);
     assert_ne!(run.report.leader.to_string(), alone);
@@ -272,9 +249,7 @@ fn a_one_way_cut_lets_the_other_way_through() {
         let trace = transcript(&config, seed);
         let lines = between(&trace, 2.001, 24.0);
         assert!(!lines.iter().any(|line| line.starts_with("0000 -> 0001 ")));
-        let there = lines
-            .iter()
-            .filter(|line| line.starts_with("0001 -> 0000 "));
+        let there = lines.iter().filter(|line| line.starts_with("0001 -> 0000 "));
         back += there.count();
         assert_eq!(broken(&play(&config, seed)), None);
     }

@@ -14,17 +14,13 @@ use leasekv::replica::Options;
 
 /// Loads the config of one of the university course's tests.
 fn course(name: &str) -> Arc<Config> {
-    let file = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-        .join("configs")
-        .join(format!("{name}.json"));
+    let file =
+        std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs").join(format!("{name}.json"));
     Arc::new(Config::load(&file).expect("one of the seventeen"))
 }
 
 fn run_traced(name: &str, seed: u64) -> Run {
-    run(&RunSpec {
-        keep_transcript: true,
-        ..RunSpec::new(course(name), seed)
-    })
+    run(&RunSpec { keep_transcript: true, ..RunSpec::new(course(name), seed) })
 }
 
 #[test]
@@ -59,8 +55,7 @@ const MAX_SEEDS: u64 = 100;
 
 /// The replica options for all runs with an injected bug. They are set explicitly, so that changing a default cannot
 /// make these tests miss a bug.
-const PINNED: &str =
-    "lease=300ms,heartbeat_interval=1500ms,message_price=1ms,answerer_doubt=100ms,burst_routes=1";
+const PINNED: &str = "lease=300ms,heartbeat_interval=1500ms,message_price=1ms,answerer_doubt=100ms,burst_routes=1";
 
 /// A replica option that limits each append to one entry. Followers then catch up slowly, so a fault is more likely to
 /// strike halfway through.
@@ -103,10 +98,7 @@ fn directories(mistake: DiskMistake) -> Settings {
         DiskMistake::DamageTakenForEnd => 4_000,
         _ => 400,
     };
-    Settings {
-        mistake: Some(mistake),
-        ..Settings::with_segment_bytes(segment_bytes)
-    }
+    Settings { mistake: Some(mistake), ..Settings::with_segment_bytes(segment_bytes) }
 }
 
 const SEARCHES: [Search; 29] = [
@@ -145,10 +137,7 @@ impl Search {
     /// Runs the simulation with `seed`, and describes its first violation, if any. `inject` turns the injected bug on.
     fn violation(&self, seed: u64, inject: bool) -> Option<String> {
         let options = Options::from_text(&format!("{PINNED},{}", self.options));
-        let mut order = RunSpec {
-            options: options.expect("well-formed"),
-            ..RunSpec::new(course(self.config), seed)
-        };
+        let mut order = RunSpec { options: options.expect("well-formed"), ..RunSpec::new(course(self.config), seed) };
         if inject {
             (self.make)(&mut order);
         }
@@ -179,10 +168,8 @@ fn every_built_in_mistake_is_found_and_the_honest_build_survives_the_same_runs()
 #[test]
 fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
     let snapshots = |name: &str, text: &str| {
-        let run = run(&RunSpec {
-            options: Options::from_text(text).expect("well-formed"),
-            ..RunSpec::new(course(name), 1)
-        });
+        let run =
+            run(&RunSpec { options: Options::from_text(text).expect("well-formed"), ..RunSpec::new(course(name), 1) });
         assert_eq!(run.violation, None, "{name} with {text}");
         assert_eq!(run.report.counters.incorrect, 0, "{name} with {text}");
         run.snapshots
@@ -191,19 +178,9 @@ fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
     // - snapshots that fit in one message
     // - snapshots that are split into many messages
     // - a log that is compacted only once it has 700 bytes, instead of as soon as possible
-    let ways = [
-        SNAPSHOTS,
-        "log_floor=0,log_percent=0,max_append_bytes=400",
-        "log_floor=700,log_percent=0",
-    ];
+    let ways = [SNAPSHOTS, "log_floor=0,log_percent=0,max_append_bytes=400", "log_floor=700,log_percent=0"];
     let mut all = (0, 0);
-    for name in [
-        "crash-4",
-        "advanced-4",
-        "partition-4",
-        "extra/chaos",
-        "extra/one-way",
-    ] {
+    for name in ["crash-4", "advanced-4", "partition-4", "extra/chaos", "extra/one-way"] {
         for text in ways {
             let (compactions, installs) = snapshots(name, text);
             assert!(compactions > 100, "{name} with {text}: {compactions}");
@@ -220,8 +197,7 @@ fn snapshots_are_taken_and_installed_all_the_time_and_no_promise_is_broken() {
 #[test]
 fn a_recording_changes_nothing_and_agrees_with_the_counters() {
     let chaos = |keep_recording| {
-        let file = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-            .join("configs/extra/chaos.json");
+        let file = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs/extra/chaos.json");
         run(&RunSpec {
             keep_transcript: true,
             keep_recording,
@@ -232,10 +208,7 @@ fn a_recording_changes_nothing_and_agrees_with_the_counters() {
     assert_eq!(plain.transcript, recorded.transcript);
     assert!(plain.recording.is_none());
     let counters = &recorded.report.counters;
-    let Some(Recording {
-        messages, states, ..
-    }) = &recorded.recording
-    else {
+    let Some(Recording { messages, states, .. }) = &recorded.recording else {
         panic!("no recording");
     };
     let between = |fate: Option<Fate>| {
@@ -252,23 +225,15 @@ fn a_recording_changes_nothing_and_agrees_with_the_counters() {
         let times = [message.sent_ns, Some(message.time_ns), message.arrived_ns];
         let times: Vec<u64> = times.into_iter().flatten().collect();
         assert!(times.is_sorted(), "{message:?}");
-        assert_eq!(
-            message.arrived_ns.is_some(),
-            message.fate == Fate::Delivered
-        );
+        assert_eq!(message.arrived_ns.is_some(), message.fate == Fate::Delivered);
         assert!(message.sent_ns.is_some(), "{message:?}");
     }
-    let caused = states
-        .iter()
-        .filter(|state| state.causes.as_ref().is_some_and(|it| !it.is_empty()));
+    let caused = states.iter().filter(|state| state.causes.as_ref().is_some_and(|it| !it.is_empty()));
     assert!(caused.count() > 1_000);
     for state in states {
         for &cause in state.causes.as_deref().unwrap_or_default() {
             let cause = &messages[cause];
-            assert_eq!(
-                (cause.to, cause.arrived_ns),
-                (state.replica, Some(state.time_ns))
-            );
+            assert_eq!((cause.to, cause.arrived_ns), (state.replica, Some(state.time_ns)));
         }
     }
 }
@@ -278,10 +243,7 @@ fn a_recording_changes_nothing_and_agrees_with_the_counters() {
 fn a_core_that_stops_leaves_its_recording() {
     let config = course("advanced-4");
     let stopped = (0..20).find_map(|seed| {
-        let order = RunSpec {
-            keep_recording: true,
-            ..RunSpec::new(Arc::clone(&config), seed)
-        };
+        let order = RunSpec { keep_recording: true, ..RunSpec::new(Arc::clone(&config), seed) };
         let mut order = order;
         order.options.consensus.limits.max_append_entries = 1;
         // A deliberate bug, which trips an assertion in the replica with some seeds.

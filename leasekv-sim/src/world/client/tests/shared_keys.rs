@@ -5,11 +5,7 @@ use std::collections::HashSet;
 use super::*;
 
 fn bench(clients: usize, shared_keys: usize) -> Bench {
-    let workload = Workload {
-        mix: 0.5,
-        shared_keys,
-        own_values_are_current: false,
-    };
+    let workload = Workload { mix: 0.5, shared_keys, own_values_are_current: false };
     Bench::with(Roster::new(5).with_clients(clients), workload)
 }
 
@@ -29,10 +25,7 @@ fn gets_and_puts_choose_evenly_among_the_keys_that_all_share() {
     let even = |count: &usize| (400..600).contains(count);
     assert!(counts.values().all(even), "{counts:?}");
     assert_eq!(bench.counters.failed_to_generate_get, 0);
-    assert!(
-        !bench.clients.any_put_acknowledged(),
-        "nothing was acknowledged"
-    );
+    assert!(!bench.clients.any_put_acknowledged(), "nothing was acknowledged");
 }
 
 #[test]

@@ -21,17 +21,10 @@ fn a_replica_that_dies_on_its_own_fails_the_run_and_is_dead() {
     stage.elect(Id(2));
     stage.input(Input::Died(2, "exit status 1".to_owned()));
     assert!(!stage.simulation.is_finished());
-    assert!(
-        requests(&stage.advance_to(7.0))
-            .iter()
-            .all(|(to, _)| *to != 2)
-    );
+    assert!(requests(&stage.advance_to(7.0)).iter().all(|(to, _)| *to != 2));
     let report = stage.report();
     assert!(report.complete && !report.passed());
-    assert_eq!(
-        report.verdict.errors[0],
-        "replica 0002 died on its own: exit status 1"
-    );
+    assert_eq!(report.verdict.errors[0], "replica 0002 died on its own: exit status 1");
 }
 
 #[test]
@@ -40,10 +33,7 @@ fn a_replica_that_dies_before_its_hello_ends_the_run() {
     stage.input(Input::Died(2, "exit status 1".to_owned()));
     assert!(stage.simulation.is_finished());
     let report = stage.report();
-    assert_eq!(
-        report.verdict.errors[0],
-        "replica 0002 died before its hello: exit status 1"
-    );
+    assert_eq!(report.verdict.errors[0], "replica 0002 died before its hello: exit status 1");
 }
 
 #[test]
@@ -61,10 +51,7 @@ fn a_death_counts_even_if_it_is_learnt_after_a_kill_or_after_the_end() {
     let report = stage.report();
     assert_eq!(
         report.evidence.deaths,
-        [
-            "replica 0002 died on its own: exit status 1",
-            "replica 0003 died on its own: exit status 2",
-        ]
+        ["replica 0002 died on its own: exit status 1", "replica 0003 died on its own: exit status 2",]
     );
     let words = |replica: usize| {
         let death = report.observed.replicas[replica].death.as_ref();

@@ -56,12 +56,7 @@ fn requests_and_answers_get_lost_between_clients_and_replicas_and_stay_unanswere
             lossy.answer(to, &request, AnswerKind::Ok);
         }
     }
-    let Counters {
-        generated_put,
-        completed,
-        client_lost,
-        ..
-    } = lossy.simulation.output.counters;
+    let Counters { generated_put, completed, client_lost, .. } = lossy.simulation.output.counters;
     assert!((400..600).contains(&arrived), "half, not {arrived}");
     assert!((200..300).contains(&completed), "a quarter: {completed}");
     assert_eq!(client_lost, generated_put - completed);
@@ -112,10 +107,7 @@ fn a_cut_works_one_way_and_part_end_ends_it() {
     ]));
     stage.advance_to(1.0);
     assert_eq!(stage.simulation.leader, Id(2), "a cut forgets nobody");
-    assert_eq!(
-        receivers(&stage.send(2, Id(2), Body::Broadcast(7))),
-        [0, 1, 3]
-    );
+    assert_eq!(receivers(&stage.send(2, Id(2), Body::Broadcast(7))), [0, 1, 3]);
     assert_eq!(receivers(&stage.send(4, Id(2), Body::Unicast(2, 7))), [2]);
     assert_eq!(stage.counted().2, 1);
     assert!(stage.simulation.status().is_partitioned);
@@ -125,11 +117,7 @@ fn a_cut_works_one_way_and_part_end_ends_it() {
 
 #[test]
 fn a_random_end_of_a_cut_is_never_the_other_end() {
-    for (from, to) in [
-        ("leader", "random"),
-        ("random", "leader"),
-        ("random", "random"),
-    ] {
+    for (from, to) in [("leader", "random"), ("random", "leader"), ("random", "random")] {
         for seed in 0..50 {
             let cut = json!([{"type": "cut", "time": 0, "from": from, "to": to}]);
             let mut stage = stage_with_seed(json!({ "events": cut }), seed).ready();
@@ -142,19 +130,10 @@ fn a_random_end_of_a_cut_is_never_the_other_end() {
 
 #[test]
 fn a_pause_ends_after_its_duration_at_its_very_time() {
-    let mut stage = with_leader(
-        json!([{"type": "pause", "time": 0.125, "replica": "leader", "duration": 0.125}]),
-    );
+    let mut stage = with_leader(json!([{"type": "pause", "time": 0.125, "replica": "leader", "duration": 0.125}]));
     assert_eq!(pauses(&stage.advance_to(1.125)), [(true, 2)]);
-    assert_eq!(
-        stage.simulation.leader,
-        Id(2),
-        "it is not known to be paused"
-    );
-    assert_eq!(
-        stage.simulation.next_deadline(),
-        Duration::from_millis(1250)
-    );
+    assert_eq!(stage.simulation.leader, Id(2), "it is not known to be paused");
+    assert_eq!(stage.simulation.next_deadline(), Duration::from_millis(1250));
     assert_eq!(pauses(&stage.advance_to(1.2499)), []);
     assert_eq!(pauses(&stage.advance_to(1.25)), [(false, 2)]);
     assert_eq!(pauses(&stage.advance_to(6.0)), []);
@@ -171,11 +150,7 @@ fn a_pause_without_duration_ends_when_its_replica_or_everybody_is_resumed() {
         {"type": "resume", "time": 2}
     ]));
     assert_eq!(pauses(&stage.advance_to(1.0)), [(true, 1), (true, 3)]);
-    assert_eq!(
-        pauses(&stage.advance_to(1.9)),
-        [],
-        "the longer pause counts"
-    );
+    assert_eq!(pauses(&stage.advance_to(1.9)), [], "the longer pause counts");
     assert_eq!(pauses(&stage.advance_to(2.0)), [(false, 1)]);
     assert_eq!(pauses(&stage.advance_to(3.0)), [(false, 3)]);
 }
@@ -245,14 +220,7 @@ fn a_replica_that_is_stopped_starts_again_in_time_and_clients_know() {
         }
     }
     let words: Vec<_> = seen.iter().map(|&(_, word, who)| (word, who)).collect();
-    let expected = [
-        ("crash", 2),
-        ("start", 2),
-        ("stop", 1),
-        ("start", 1),
-        ("crash", 3),
-        ("empty", 3),
-    ];
+    let expected = [("crash", 2), ("start", 2), ("stop", 1), ("start", 1), ("crash", 3), ("empty", 3)];
     assert_eq!(words, expected, "{seen:?}");
     assert_eq!(seen[1].0 - seen[0].0, 0.5);
     assert_eq!(seen[3].0 - seen[2].0, 0.25);
@@ -269,10 +237,7 @@ fn a_replica_that_dies_before_its_second_hello_ends_the_run() {
     stage.input(Input::Died(1, "exit status 1".to_owned()));
     assert!(stage.simulation.is_finished());
     let deaths = stage.simulation.finish().evidence.deaths;
-    assert_eq!(
-        deaths,
-        ["replica 0001 died before its hello: exit status 1"]
-    );
+    assert_eq!(deaths, ["replica 0001 died before its hello: exit status 1"]);
 }
 
 /// The report notes that a replica ignored SIGTERM only if the replica was being stopped for a restart. Here that is
@@ -291,10 +256,7 @@ fn only_of_who_comes_back_it_is_told_that_it_had_to_be_killed() {
     }
     let seen = stage.report().observed.replicas;
     assert_eq!(seen[1].ignored_sigterm, Some(Duration::from_secs(2)));
-    assert_eq!(
-        (seen[2].ignored_sigterm, seen[3].ignored_sigterm),
-        (None, None)
-    );
+    assert_eq!((seen[2].ignored_sigterm, seen[3].ignored_sigterm), (None, None));
 }
 
 /// A power loss also stops replicas that are still starting up.
@@ -306,14 +268,9 @@ fn a_power_loss_stops_all_that_run() {
         {"type": "power_loss", "time": 2, "down": 0.5}
     ]));
     let times = (1..=40).map(|quarter| f64::from(quarter) / 4.0);
-    let stopped: Vec<_> = times
-        .flat_map(|time| stops(&stage.advance_to(time)))
-        .collect();
+    let stopped: Vec<_> = times.flat_map(|time| stops(&stage.advance_to(time))).collect();
     let all = |word| [0, 1, 3, 4].map(|replica| (word, replica));
-    let expected: Vec<_> = [("kill", 2), ("crash", 0), ("start", 0)]
-        .into_iter()
-        .chain(all("crash"))
-        .chain(all("start"))
-        .collect();
+    let expected: Vec<_> =
+        [("kill", 2), ("crash", 0), ("start", 0)].into_iter().chain(all("crash")).chain(all("start")).collect();
     assert_eq!(stopped, expected);
 }

@@ -19,9 +19,7 @@ fn duplicate_and_missing_answers_are_recorded() {
     stage.now = Duration::from_millis(1_030);
     stage.answer(3, &first, AnswerKind::Ok);
     let seen = stage.report().observed;
-    let [twice] = &seen.duplicates[..] else {
-        panic!("{:?}", seen.duplicates)
-    };
+    let [twice] = &seen.duplicates[..] else { panic!("{:?}", seen.duplicates) };
     assert_eq!((twice.by, twice.request), (Id(3), 0));
     assert_eq!(twice.first, (Duration::from_millis(1_010), Id(2)));
     assert_eq!(twice.time, Duration::from_millis(1_030));
@@ -35,11 +33,7 @@ fn an_attempt_without_an_answer_was_last_seen_where_it_was_handed_to() {
     stage.elect(Id(0));
     requests_until(&mut stage, 1.5);
     let seen = stage.report().observed;
-    let at: Vec<_> = seen
-        .unanswered
-        .iter()
-        .map(|it| (it.request, it.to))
-        .collect();
+    let at: Vec<_> = seen.unanswered.iter().map(|it| (it.request, it.to)).collect();
     assert_eq!(at.len(), 2);
     assert_eq!(at[1].0, 1);
     assert!(at.iter().all(|(_, to)| to.is_some()));
@@ -61,11 +55,7 @@ fn a_put_is_acknowledged_early_if_less_than_a_quorum_can_have_confirmed_it() {
         stage.answer(to, &put, AnswerKind::Ok);
         let seen = stage.report().observed.early_answers;
         assert_eq!(seen.count, u64::from(early), "{seen:?}");
-        assert!(
-            seen.examples
-                .iter()
-                .all(|it| it.holders.len() == confirmed + 1)
-        );
+        assert!(seen.examples.iter().all(|it| it.holders.len() == confirmed + 1));
     }
 }
 

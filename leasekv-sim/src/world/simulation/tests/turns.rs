@@ -37,11 +37,7 @@ fn nothing_is_fired_before_a_datagram_comes_or_a_tenth_of_a_second_has_passed() 
     assert_eq!(deadline(&stage), 0.1);
     assert_eq!(count(&stage.advance_to(0.98)), 0, "long waits in vain");
     assert_eq!(deadline(&stage), 1.08);
-    assert_eq!(
-        count(&stage.advance_to(1.05)),
-        0,
-        "it is past, but the wait is not over"
-    );
+    assert_eq!(count(&stage.advance_to(1.05)), 0, "it is past, but the wait is not over");
     assert_eq!(deadline(&stage), 1.08);
     assert_eq!(count(&stage.advance_to(1.08)), 1);
     assert_eq!(count(&stage.turn(1.09)), 0, "a turn, but nothing is past");
@@ -105,8 +101,7 @@ fn events_count_in_bursts_where_it_is_said() {
 
 #[test]
 fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
-    let mut stage =
-        in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
+    let mut stage = in_turns(json!({"clients": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
     stage.fire();
     // A request is "doomed" if it reaches a replica just before that replica is killed, too late to be answered. This
@@ -124,10 +119,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
     let kill = order(|action| matches!(action, Action::Fault(_, FaultKind::Kill { .. })));
     assert!(order(|action| matches!(action, Action::Request { .. })) < kill);
     let leader_had_one_of_before = stage.simulation.clients.unanswered().doomed == to_leader;
-    assert!(
-        leader_had_one_of_before,
-        "that of the turn before might have been answered"
-    );
+    assert!(leader_had_one_of_before, "that of the turn before might have been answered");
     // Only unanswered requests count as doomed. So once another replica has answered them, the count must be 0.
     for (_, request) in &fired {
         stage.answer(0, request, AnswerKind::Ok);
@@ -138,8 +130,7 @@ fn what_the_turn_of_a_kill_handed_to_the_killed_is_doomed() {
 
 #[test]
 fn a_retry_of_the_turn_of_a_kill_is_doomed_as_well() {
-    let mut stage =
-        in_turns(json!({"requests": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
+    let mut stage = in_turns(json!({"requests": 1, "events": [{"type": "kill_leader", "time": 0.2}]}));
     stage.elect(Id(3));
     stage.fire();
     let (to, first) = requests(&stage.turn(1.0)).remove(0);
@@ -168,24 +159,13 @@ fn a_replica_that_is_sent_a_message_before_its_hello_is_taken_for_dead_but_goes_
     for replica in 0..4 {
         stage.send(replica, Id::UNKNOWN, Body::Hello);
     }
-    assert_eq!(
-        receivers(&stage.send(0, Id(0), Body::Unicast(4, 7))),
-        NOBODY
-    );
+    assert_eq!(receivers(&stage.send(0, Id(0), Body::Unicast(4, 7))), NOBODY);
     assert_eq!(stage.counted().0, 1, "it counts");
     stage.send(4, Id::UNKNOWN, Body::Hello);
     assert_eq!(receivers(&stage.send(0, Id(0), Body::Unicast(4, 7))), [4]);
-    assert_eq!(
-        receivers(&stage.send(4, Id(0), Body::Unicast(1, 7))),
-        [1],
-        "it is heard"
-    );
+    assert_eq!(receivers(&stage.send(4, Id(0), Body::Unicast(1, 7))), [1], "it is heard");
     let actions = stage.advance_to(6.0);
-    assert!(
-        kills(&actions)
-            .iter()
-            .all(|killed| *killed != 4 && *killed != 0)
-    );
+    assert!(kills(&actions).iter().all(|killed| *killed != 4 && *killed != 0));
     assert!(requests(&actions).iter().all(|(to, _)| *to != 4));
     let report = stage.report();
     let said = "replica 0004 counts as died: it was sent something before its hello";
@@ -207,10 +187,7 @@ fn a_replica_that_is_asked_before_its_hello_is_taken_for_dead_and_the_request_st
     assert_eq!(asked, []);
     let report = stage.report();
     assert_eq!(report.evidence.deaths.len(), 5);
-    assert_eq!(
-        (report.evidence.unanswered_put, report.evidence.doomed),
-        (5, 0)
-    );
+    assert_eq!((report.evidence.unanswered_put, report.evidence.doomed), (5, 0));
 }
 
 #[test]
@@ -232,20 +209,10 @@ fn a_replica_that_sends_what_is_no_text_is_closed_and_counts_as_died() {
     let (_, put) = requests(&stage.advance_to(1.0)).remove(0);
     let actions = stage.input(Input::Unreadable(2, "empty".to_owned()));
     assert_eq!(kills(&actions), [2]);
-    assert_eq!(
-        stage.simulation.leader,
-        Id(2),
-        "nobody is told to forget it"
-    );
+    assert_eq!(stage.simulation.leader, Id(2), "nobody is told to forget it");
     stage.answer(2, &put, AnswerKind::Ok);
-    assert_eq!(
-        stage.simulation.output.counters.completed, 0,
-        "nothing of it is heard"
-    );
-    assert_eq!(
-        receivers(&stage.send(1, Id(2), Body::Unicast(2, 7))),
-        NOBODY
-    );
+    assert_eq!(stage.simulation.output.counters.completed, 0, "nothing of it is heard");
+    assert_eq!(receivers(&stage.send(1, Id(2), Body::Unicast(2, 7))), NOBODY);
     stage.input(Input::Unreadable(2, "empty".to_owned()));
     let report = stage.report();
     assert_eq!(
@@ -265,15 +232,8 @@ fn of_a_message_that_goes_nowhere_the_leader_is_noted_all_the_same() {
     assert_eq!(stage.simulation.leader, Id(4));
     assert_eq!(stage.simulation.output.counters.incorrect, 1);
     assert_eq!(stage.counted().0, 0);
-    stage.send(
-        1,
-        crate::protocol::roster::Roster::UNASSIGNED_ID,
-        Body::Unicast(0, 0),
-    );
-    let known = stage
-        .simulation
-        .roster
-        .replica_index(stage.simulation.leader);
+    stage.send(1, crate::protocol::roster::Roster::UNASSIGNED_ID, Body::Unicast(0, 0));
+    let known = stage.simulation.roster.replica_index(stage.simulation.leader);
     assert_eq!(known, None);
 }
 
@@ -295,19 +255,8 @@ fn the_checks_of_an_answer_come_in_the_contracts_order_after_its_leader_is_noted
         };
         stage.send(to, Id(leader), Body::Answer(answer));
         assert_eq!(stage.simulation.leader, Id(leader));
-        let Counters {
-            duplicates,
-            incorrect,
-            put_failures,
-            answer_latencies,
-            ..
-        } = &stage.simulation.output.counters;
-        (
-            *duplicates,
-            *incorrect,
-            *put_failures,
-            answer_latencies.len(),
-        )
+        let Counters { duplicates, incorrect, put_failures, answer_latencies, .. } = &stage.simulation.output.counters;
+        (*duplicates, *incorrect, *put_failures, answer_latencies.len())
     };
     let completed = put.mid.as_str();
     assert_eq!(hear(&mut stage, 3, completed), (1, 0, 0, 1));
