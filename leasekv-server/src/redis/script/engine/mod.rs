@@ -37,7 +37,7 @@ const MAX_KEPT_BYTES: usize = 16 << 20;
 /// The limits for compiling a script without running it. The polls are a few seconds of work, which only a huge chain
 /// of conditions needs.
 const MAX_CHECK_POLLS: usize = 200_000;
-const MAX_CHECK_BYTES: usize = 256 << 20;
+const MAX_CHECK_BYTES: usize = 96 << 20;
 
 thread_local! {
     static ENGINE: Cell<Option<Engine>> = const { Cell::new(None) };
