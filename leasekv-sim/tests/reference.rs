@@ -185,6 +185,7 @@ fn written_lines(option: &str, config: &str) -> Vec<Value> {
 fn run(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
         .current_dir(ROOT)
+        .env("LEASEKV_SKIPPED_PROGRAMS", "3700kvstore 4730kvstore")
         .env_remove("LEASEKV_CONFIG_DIRECTORY")
         .env_remove("LEASEKV_OPTIONS")
         .args(arguments)

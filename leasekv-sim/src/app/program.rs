@@ -12,19 +12,26 @@ use crate::drivers::real::children::BUILT_IN_REPLICA;
 
 /// The file names that the university courses CS 3700 and CS 4730 require for a student's replica program.
 const COURSE_PROGRAM_NAMES: [&str; 2] = ["3700kvstore", "4730kvstore"];
+/// The environment variable in which `./run` lists the programs that `make` has built, separated by spaces.
+const SKIPPED_VARIABLE: &str = "LEASEKV_SKIPPED_PROGRAMS";
 /// The number of bytes that are read from a program to check its `#!` line. That line must be shorter than this.
 const HEAD_BYTES: u64 = 256;
 
 /// Returns the program to test, or `None` for the built-in replica. In order of preference:
 ///
 /// 1. The `given` path. The name `leasekv` selects the built-in replica, unless such a file exists.
-/// 2. A student's program in the current directory, named `3700kvstore` or `4730kvstore`.
+/// 2. A student's program in the current directory, named `3700kvstore` or `4730kvstore`, unless
+///    [`SKIPPED_VARIABLE`] lists it.
 /// 3. The built-in replica.
 pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {
         Some(path) if path == Path::new(BUILT_IN_REPLICA) && !path.is_file() => None,
         Some(path) => Some(path.to_owned()),
-        None => in_directory(Path::new("")),
+        None => {
+            let skipped = std::env::var(SKIPPED_VARIABLE).unwrap_or_default();
+            let names = COURSE_PROGRAM_NAMES.iter().filter(|name| !skipped.split(' ').any(|it| it == **name));
+            names.map(PathBuf::from).find(|path| path.is_file())
+        }
     }
 }
 

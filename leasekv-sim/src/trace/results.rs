@@ -22,7 +22,7 @@ const MAX_LISTED: usize = 200;
 /// milliseconds. Statistics about answers are `null` if there were no answers. The less obvious fields are:
 ///
 /// - `linearizable`: `null` if the history was not checked or the check took too long
-/// - `host_delays`: signs that the host machine was overloaded, such as stalls; `null` if there were none
+/// - `late`: signs that the host machine was overloaded, such as stalls; `null` if there were none
 /// - `reachable`: for each metric, the grade that ideal replicas would have earned, given this run's faults
 /// - `doomed`: the number of request messages whose receiver was killed before it could answer
 /// - `bursts`: a histogram of how many requests the simulator sent in each iteration of its main loop

@@ -18,6 +18,7 @@ pub(crate) fn simulator(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
         // Run the simulator in the repository's root, so that HTML reports show the paths that a user would type.
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+        .env("LEASEKV_SKIPPED_PROGRAMS", "3700kvstore 4730kvstore")
         .args(arguments)
         .output()
         .expect("the simulator runs")
