@@ -128,24 +128,24 @@ fn files_that_the_pages_name_exist() {
     }
 }
 
-/// All options in the README must also be in `docs/options.md`, which another test compares with the code.
+/// All options in `docs/replica.md` must also be in `docs/options.md`, which another test compares with the code.
 #[test]
-fn options_in_the_readme_are_in_the_page_of_options() {
+fn options_in_the_page_of_the_replica_are_in_the_page_of_options() {
     let all = read(&Path::new(ROOT).join("docs/options.md"));
-    let readme = read(&Path::new(ROOT).join("README.md"));
-    let rows = readme.lines().filter(|line| line.starts_with("| `"));
+    let page = read(&Path::new(ROOT).join("docs/replica.md"));
+    let rows = page.lines().filter(|line| line.starts_with("| `"));
     let names: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
-    assert!(names.len() >= 5, "README.md has a table of options");
+    assert!(names.len() >= 5, "docs/replica.md has a table of options");
     for name in names {
         let row = format!("| `{name}` |");
-        assert!(all.contains(&row), "README.md: there is no option `{name}`");
+        assert!(all.contains(&row), "docs/replica.md: there is no option `{name}`");
     }
 }
 
 #[test]
 fn readme_is_short() {
     let lines = read(&Path::new(ROOT).join("README.md")).lines().count();
-    assert!(lines <= 200, "README.md has {lines} lines, expected 200 at most");
+    assert!(lines <= 120, "README.md has {lines} lines, expected 120 at most");
 }
 
 /// Runs the autograder script from `docs/instructors.md` on a single test. A temporary directory stands in for
