@@ -21,10 +21,22 @@ pub fn main() -> ExitCode {
     let arguments = std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned());
     match arguments::parse(arguments) {
         Ok(Command::Help) => print(HELP),
-        Ok(Command::Version) => print(concat!("leasekv ", env!("CARGO_PKG_VERSION"), "\n")),
+        Ok(Command::Version) => print(&version()),
         Ok(Command::Serve(arguments)) => serve(&arguments),
         Err(message) => usage_error(&message),
     }
+}
+
+/// The text of `--version`.
+fn version() -> String {
+    #[cfg(feature = "disk")]
+    let formats = {
+        use crate::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
+        format!("disk format {LATEST_FORMAT} (reads and writes {FIRST_FORMAT} to {LATEST_FORMAT})")
+    };
+    #[cfg(not(feature = "disk"))]
+    let formats = "no disk format (built without the feature `disk`)";
+    format!("leasekv {}\n{formats}\n", env!("CARGO_PKG_VERSION"))
 }
 
 /// Runs a replica until it ends.

@@ -3,11 +3,14 @@
 //! This module only reads the options. It must never carry them out.
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use clap::Parser;
+use leasekv::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
 
 use super::replay;
 use super::seeds::Seeds;
+use crate::trace::record;
 
 /// The largest number of runs of each test.
 const MAX_RUNS: u64 = 100_000;
@@ -27,10 +30,10 @@ const USAGES: [&str; 5] = [
 /// The examples in `--help`: arguments, and what they do.
 const EXAMPLES: [(&str, &str); 10] = [
     ("simple-1", "one test of the course"),
-    ("-r ./3700kvstore -s advanced-4", "another replica, its output not shown"),
+    ("-r ./3700kvstore -s advanced-4", "another replica, with its output hidden"),
     ("all --json results.jsonl", "the seventeen tests of the course"),
     ("all --jobs 9", "the same, nine at a time, in a minute and a half"),
-    ("crash-3 --runs 20 --jobs 8", "how often what fails"),
+    ("crash-3 --runs 20 --jobs 8", "how often a test fails, and why"),
     ("all --virtual --seeds 1000", "a thousand runs of each test in virtual time"),
     ("crash-3 --report crash-3.html", "a page that shows what happened"),
     ("all --virtual --json - | jq .metrics", "`-` is the standard output, or input"),
@@ -43,6 +46,18 @@ Exit status: 0 passed, 1 a test failed or something is worse than the baseline, 
 config or a file that could not be written, 130 interrupted.
 With --check: 0 linearizable, 1 not, 2 not a history, 3 too hard to decide. With --disk: 0 sound,
 1 damaged, 2 no directory.";
+
+/// The text of `--version`, after the program's name.
+fn version() -> &'static str {
+    static TEXT: LazyLock<String> = LazyLock::new(|| {
+        format!(
+            "{}\ndisk format {LATEST_FORMAT} (reads and writes {FIRST_FORMAT} to {LATEST_FORMAT})\ntrace format {}",
+            env!("CARGO_PKG_VERSION"),
+            record::VERSION
+        )
+    });
+    &TEXT
+}
 
 fn usage() -> String {
     let program = replay::program();
@@ -61,16 +76,21 @@ fn examples() -> String {
 /// Puts a replicated key-value store through the tests of the course: real processes behind UDP
 /// sockets, clients, losses, crashes and partitions.
 #[derive(Parser, Debug)]
-#[command(name = "leasekv-sim", version, after_help = examples(), override_usage = usage())]
+#[command(name = "leasekv-sim", version = version(), after_help = examples(), override_usage = usage())]
 pub struct Options {
     /// The replica's program, or `leasekv`, which is built in [default: ./3700kvstore or
     /// ./4730kvstore if there is one, else leasekv]
-    #[arg(short, long, value_name = "PATH")]
+    #[arg(short, long, value_name = "PATH", help_heading = "Replica")]
     pub(super) replica: Option<PathBuf>,
 
     /// Hide the replicas' output (it is always hidden with `all` and in repeated runs)
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = "Replica")]
     pub(super) silence: bool,
+
+    /// Give each replica a directory in DIR/CONFIG.seed-N, and keep it after the run. Without this
+    /// option, replicas have directories only if the config restarts them, and these are removed
+    #[arg(long, value_name = "DIR", conflicts_with = "virtual", help_heading = "Replica")]
+    pub(super) directories: Option<PathBuf>,
 
     /// The directory with the config files; without it, `configs` and the built-in ones are
     /// searched
@@ -79,29 +99,15 @@ pub struct Options {
         long = "config_directory",
         visible_alias = "config-directory",
         value_name = "DIR",
-        env = "LEASEKV_CONFIG_DIRECTORY"
+        env = "LEASEKV_CONFIG_DIRECTORY",
+        help_heading = "Tests and runs"
     )]
     pub(super) config_directory: Option<PathBuf>,
 
     /// The seed of all random choices; the tests of `all` get N, N+1, N+2 and so on [default: the
     /// config's, else a random one]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Tests and runs")]
     pub(super) seed: Option<u64>,
-
-    /// Run in virtual time: a seed repeats a run exactly. Only for replicas in Python with a single
-    /// thread, and for leasekv, whose Raft invariants are then checked after every step
-    #[arg(long)]
-    pub(super) r#virtual: bool,
-
-    /// With --virtual and a replica in Python: simulate an overloaded machine, as many graders use.
-    /// Computing takes long, and processes sometimes do not run at all
-    #[arg(long, requires = "virtual")]
-    pub(super) slow: bool,
-
-    /// With --virtual: make a run with every seed from 0 to N-1, from A to B-1, or in a list such
-    /// as 3,17,42, and show a summary
-    #[arg(long, value_name = "N|A..B|LIST", value_parser = Seeds::parse, requires = "virtual", conflicts_with = "seed")]
-    pub(super) seeds: Option<Seeds>,
 
     /// Run the test, or each test of `all`, N times, and show how often it failed, and why; the
     /// seed grows by 1 from run to run
@@ -109,7 +115,8 @@ pub struct Options {
         long,
         value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=MAX_RUNS),
-        conflicts_with_all = ["virtual", "history", "trace"]
+        conflicts_with_all = ["virtual", "history", "trace"],
+        help_heading = "Tests and runs"
     )]
     pub(super) runs: Option<u64>,
 
@@ -118,60 +125,71 @@ pub struct Options {
     #[arg(
         long,
         value_name = "J",
-        value_parser = clap::value_parser!(u64).range(1..=MAX_JOBS)
+        value_parser = clap::value_parser!(u64).range(1..=MAX_JOBS),
+        help_heading = "Tests and runs"
     )]
     pub(super) jobs: Option<u64>,
 
     /// With --runs: the directory for the trace of the worst run of each kind of failure
-    #[arg(long, value_name = "DIR", default_value = "failed-runs")]
+    #[arg(long, value_name = "DIR", default_value = "failed-runs", help_heading = "Tests and runs")]
     pub(super) keep: PathBuf,
 
-    /// Give each replica a directory in DIR/CONFIG.seed-N, and keep it after the run. Without this
-    /// option, replicas have directories only if the config restarts them, and these are removed
-    #[arg(long, value_name = "DIR", conflicts_with = "virtual")]
-    pub(super) directories: Option<PathBuf>,
+    /// Run in virtual time: a seed repeats a run exactly. Only for replicas in Python with a single
+    /// thread, and for leasekv, whose Raft invariants are then checked after every step
+    #[arg(long, help_heading = "Virtual time")]
+    pub(super) r#virtual: bool,
+
+    /// With --virtual and a replica in Python: simulate an overloaded machine, as many graders use.
+    /// Computing takes long, and processes sometimes do not run at all
+    #[arg(long, requires = "virtual", help_heading = "Virtual time")]
+    pub(super) slow: bool,
+
+    /// With --virtual: make a run with every seed from 0 to N-1, from A to B-1, or in a list such
+    /// as 3,17,42, and show a summary
+    #[arg(long, value_name = "N|A..B|LIST", value_parser = Seeds::parse, requires = "virtual", conflicts_with = "seed", help_heading = "Virtual time")]
+    pub(super) seeds: Option<Seeds>,
 
     /// Compare the results with FILE, an earlier --json output of the same tests, and show the
     /// differences that are larger than noise
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Results")]
     pub(super) baseline: Option<PathBuf>,
 
-    /// Write the results into FILE: for each run one line with a JSON object
-    #[arg(long, value_name = "FILE")]
+    /// Write the results into FILE: one line of JSON for each run
+    #[arg(long, value_name = "FILE", help_heading = "Results")]
     pub(super) json: Option<PathBuf>,
 
     /// Write the results into FILE as Gradescope reads them: each test's points times the share of
     /// its runs that passed
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Results")]
     pub(super) gradescope: Option<PathBuf>,
 
     /// With --gradescope: the points of each test, such as {"crash-3": 10, "default": 2} [default:
     /// 1 each]
-    #[arg(long, value_name = "FILE", requires = "gradescope")]
+    #[arg(long, value_name = "FILE", requires = "gradescope", help_heading = "Results")]
     pub(super) points: Option<PathBuf>,
 
     /// Write the results into FILE as JUnit XML, a test case for each config
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Results")]
     pub(super) junit: Option<PathBuf>,
 
-    /// Write what the clients saw into FILE: for each event one line with a JSON object. `all`
+    /// Write what the clients saw into FILE: one line of JSON for each event. `all`
     /// writes a file for each config, with the config's name before the extension
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Traces and reports")]
     pub(super) history: Option<PathBuf>,
 
-    /// Write all that happened into FILE, a JSON object a line for each message, fault and change
+    /// Write everything that happened into FILE, one line of JSON for each message, fault and change
     /// of state; `all` writes a file for each config, with the config's name before the extension
-    #[arg(long, value_name = "FILE", conflicts_with = "seeds")]
+    #[arg(long, value_name = "FILE", conflicts_with = "seeds", help_heading = "Traces and reports")]
     pub(super) trace: Option<PathBuf>,
 
-    /// Draw all that happened into FILE, an HTML page; `all` writes a page for each config, and
+    /// Draw everything that happened into FILE, an HTML page; `all` writes a page for each config, and
     /// --seeds one page for all runs
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Traces and reports")]
     pub(super) report: Option<PathBuf>,
 
     /// The key that contains the term in messages between replicas. --report needs it for replicas
     /// that do not report their state
-    #[arg(long, value_name = "KEY", default_value = "term")]
+    #[arg(long, value_name = "KEY", default_value = "term", help_heading = "Traces and reports")]
     pub(super) term_key: String,
 
     /// Run nothing, but draw the trace in FILE as an HTML page, whose path is given with --report
@@ -182,7 +200,8 @@ pub struct Options {
         conflicts_with_all = [
             "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
             "junit", "history", "trace", "check", "merge", "test"
-        ]
+        ],
+        help_heading = "Without a run"
     )]
     pub(super) from: Option<PathBuf>,
 
@@ -194,7 +213,8 @@ pub struct Options {
         conflicts_with_all = [
             "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
             "junit", "history", "trace", "report", "merge", "test"
-        ]
+        ],
+        help_heading = "Without a run"
     )]
     pub(super) check: Option<PathBuf>,
 
@@ -206,7 +226,8 @@ pub struct Options {
         conflicts_with_all = [
             "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
             "junit", "history", "trace", "report", "check", "from", "merge", "test"
-        ]
+        ],
+        help_heading = "Without a run"
     )]
     pub(super) disk: Option<PathBuf>,
 
@@ -218,7 +239,8 @@ pub struct Options {
         num_args = 1..,
         conflicts_with_all = [
             "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "json", "history", "trace", "test"
-        ]
+        ],
+        help_heading = "Without a run"
     )]
     pub(super) merge: Vec<PathBuf>,
 
@@ -235,6 +257,13 @@ mod tests {
     #[test]
     fn the_command_line_is_sound() {
         Options::command().debug_assert();
+    }
+
+    #[test]
+    fn every_option_is_in_a_group() {
+        for option in Options::command().get_arguments().filter(|it| !it.is_positional()) {
+            assert!(option.get_help_heading().is_some(), "{}", option.get_id());
+        }
     }
 
     #[test]
