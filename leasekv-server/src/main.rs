@@ -7,9 +7,12 @@ use std::io::{BufReader, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use leasekv::text::printable;
 use leasekv_server::launcher;
 use leasekv_server::server::backup::reading::{self, Flaw};
-use leasekv_server::server::config::options::{self, GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY};
+use leasekv_server::server::config::command_line::{self, Arguments, Invocation};
+use leasekv_server::server::config::manuals;
+use leasekv_server::server::config::options::{GivenOptions, SKIP_ENTRY};
 use leasekv_server::server::config::settings::{
     ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices,
 };
@@ -17,96 +20,26 @@ use leasekv_server::server::event_loop;
 use leasekv_server::server::storage::replay::marker;
 use leasekv_server::server::tools::{dump, members, remote};
 
-const HELP: &str = "\
-A replicated store for Redis clients: a member of a cluster, or a durable store of its own.
-
-usage: leasekv-server --data DIR [--WORD VALUE]...
-       leasekv-server --config FILE [--WORD VALUE]...
-       leasekv-server --config FILE --dump [--skip-entry INDEX]...
-       leasekv-server --check-backup FILE
-       leasekv-server member list | add | remove | replace | transfer | verify | recover ...
-       leasekv-server cluster [--WORD VALUE]...
-
-example: leasekv-server --id 1 --listen 127.0.0.1:7001 \\
-           --peers 2=127.0.0.1:7002,3=127.0.0.1:7003 --data /var/lib/leasekv
-
-In a config file each word has a line: listen = 127.0.0.1:7001
-
-";
-const MORE: &str = "
-`leasekv-server member --help` explains how to change the members of a cluster.
-`leasekv-server cluster` starts three on this machine; `leasekv-server cluster --help` has its words.
-
-Exit status: 0 stopped on request or removed, 1 failed, 2 a word, a file or an address cannot be used.
-With --check-backup: 0 whole, 1 not whole, 2 unreadable, 3 of an earlier release, without a checksum.
-RUST_LOG=off, warn, info [default] or debug sets the level of the log on stderr.
-";
-
-/// The options that are allowed on the command line, but not in a config file.
-#[rustfmt::skip]
-const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
-    OptionSpec { name: "config", value: "FILE", help: "a file with the same options; those of the command line take precedence" },
-    OptionSpec { name: "dump", value: "", help: "print all keys in --data as requests for redis-cli --pipe, and end" },
-    OptionSpec { name: "check-backup", value: "FILE", help: "verify that a backup from --dump is whole, and end; - is the standard input" },
-    SKIP_ENTRY,
-];
-
-const MEMBER_HELP: &str = "\
-Lists, changes or compares the members of a cluster while it runs. Each command can be repeated after a failure.
-
-usage: leasekv-server member COMMAND [--WORD VALUE]...
-
-  list                       show all members
-  add NEW                    give a new member its vote, once it has caught up
-  remove OLD                 remove a member; its process ends
-  replace OLD NEW            do both, in the order that is safe
-  transfer [ID]              make this member the leader, or else any other one
-  verify                     compare the keys of all members, and name those that differ
-  recover                    after the loss of a majority: make the stopped member in --data
-                             the only member of a new cluster. Acknowledged writes may be lost
-
-OLD is a member's ID. NEW is the ID or the address of a server that was started with --join.
-
-example: leasekv-server --join 127.0.0.1:7001 --listen 127.0.0.1:7004 --data /var/lib/leasekv
-         leasekv-server member replace 2 127.0.0.1:7004 --at 127.0.0.1:7001
-
-";
-const MEMBER_MORE: &str = "
-The server's own words work as well, such as --password-file, --tls-ca and --data.
-
-Exit status: 0 done, 1 refused, not finished or not equal, 2 a word or a file cannot be used.
-";
-
-/// The options of `leasekv-server member`, in addition to those of a server.
-#[rustfmt::skip]
-const MEMBER_OPTIONS: &[OptionSpec] = &[
-    OptionSpec { name: "at", value: "HOST:PORT,...", help: "any members of the cluster [default: the server at --listen]" },
-    OptionSpec { name: "config", value: "FILE", help: "a server's config file, for its address, password, TLS files and directory" },
-    OptionSpec { name: "timeout", value: "SECONDS", help: "give up after this time [default: 600]" },
-    OptionSpec { name: "force", value: "", help: "with recover: go on although a former member answers" },
-    SKIP_ENTRY,
-];
-
 fn main() -> ExitCode {
     let mut arguments: Vec<String> =
         std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()).collect();
-    let has = |wanted: &str| arguments.iter().any(|argument| argument == wanted);
     if arguments.first().is_some_and(|first| first == "cluster") {
         return launcher::main(arguments.split_off(1));
     }
-    if arguments.first().is_some_and(|first| first == "member") {
-        if has("--help") || has("-h") {
-            return print(&format!("{MEMBER_HELP}{}{MEMBER_MORE}", options::help(MEMBER_OPTIONS)));
-        }
-        return member(&arguments[1..]).unwrap_or_else(|problem| complain(&problem, 2));
+    match command_line::parse(&arguments) {
+        Ok(Invocation::Print(text)) => print(&text),
+        Ok(Invocation::Server(arguments)) => server(arguments),
+        Ok(Invocation::Member(arguments)) => member(arguments).unwrap_or_else(|problem| complain(&problem, 2)),
+        Ok(Invocation::WriteManuals(directory)) => match manuals::write(&directory) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => complain(&format!("cannot write the manuals to {directory:?}: {error}"), 2),
+        },
+        Err(problem) => complain(&problem, 2),
     }
-    if has("--help") || has("-h") {
-        let (all, config) = (options::help(SERVER_OPTIONS), options::help(COMMAND_LINE_OPTIONS));
-        return print(&format!("{HELP}{config}{all}{MORE}"));
-    }
-    if has("--version") {
-        return print(concat!("leasekv-server ", env!("CARGO_PKG_VERSION"), "\n"));
-    }
+}
+
+/// Runs a server, `--dump` or `--check-backup`.
+fn server(arguments: Arguments) -> ExitCode {
     let (settings, is_dump) = match read(arguments) {
         Ok(Task::CheckBackup(file)) => return check_backup(&file),
         Ok(Task::Dump(settings)) => (settings, true),
@@ -138,9 +71,10 @@ enum Task {
     CheckBackup(String),
 }
 
-/// Reads the command line and the optional config file.
-fn read(arguments: Vec<String>) -> Result<Task, String> {
-    let (given, found) = read_options(arguments, COMMAND_LINE_OPTIONS)?;
+/// Chooses the task, and reads the settings that it needs.
+fn read(mut arguments: Arguments) -> Result<Task, String> {
+    read_config_file(&mut arguments)?;
+    let Arguments { given, own: found, .. } = arguments;
     match (found.get("check-backup"), found.contains_key("dump")) {
         (Some(_), true) => {
             Err("--dump and --check-backup are separate commands: make the backup, then check it".to_owned())
@@ -160,7 +94,7 @@ fn check_backup(file: &str) -> ExitCode {
             (file, opened.and_then(reading::check))
         }
     };
-    let name = leasekv::text::printable(name);
+    let name = printable(name);
     match checked {
         Ok(1) => print(&format!("{name}: the backup is whole, with 1 key\n")),
         Ok(keys) => print(&format!("{name}: the backup is whole, with {keys} keys\n")),
@@ -195,30 +129,27 @@ fn warn_of_failed_replay(settings: &Settings) {
     }
 }
 
-/// Parses the command line and the config file. `own` lists options that are not server settings, such as `--config`.
-/// Their values are returned separately, in the map.
-fn read_options(
-    arguments: Vec<String>,
-    own: &'static [OptionSpec],
-) -> Result<(GivenOptions, BTreeMap<&'static str, String>), String> {
-    let mut given = GivenOptions::default();
-    let found = given.parse_arguments(arguments.into_iter(), own)?;
-    if let Some(file) = found.get("config") {
-        let text = std::fs::read(file);
-        let text = text.map_err(|error| format!("--config {file}: {error}"))?;
-        given.parse_file(file, &text)?;
-    }
-    Ok((given, found))
+/// Adds the options from the file that `--config` names, if any.
+fn read_config_file(arguments: &mut Arguments) -> Result<(), String> {
+    let Some(file) = arguments.own.get("config") else {
+        return Ok(());
+    };
+    let text = std::fs::read(file).map_err(|error| format!("--config {}: {error}", printable(file)))?;
+    arguments.given.parse_file(file, &text)
 }
 
 /// Runs `leasekv-server member`. An error means that the arguments cannot be used.
-fn member(arguments: &[String]) -> Result<ExitCode, String> {
-    let (command, options) = options::split_operands(arguments, MEMBER_OPTIONS);
-    let (given, found) = read_options(options, MEMBER_OPTIONS)?;
+fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
+    read_config_file(&mut arguments)?;
+    let Arguments { given, own: found, operands } = arguments;
+    let command: Vec<&str> = operands.iter().map(String::as_str).collect();
     let settings = |purpose| read_settings(given, &found, purpose);
     let done = if command == ["recover"] {
         if found.contains_key("at") {
-            return Err("--at: recover works in the directory that --data names, not at a running server".to_owned());
+            return Err(
+                "--at cannot be used with `member recover`: it works in the directory --data, not at a running server"
+                    .to_owned(),
+            );
         }
         let mut settings = settings(Purpose::Dump)?;
         settings.is_forced = found.contains_key("force");
@@ -234,7 +165,8 @@ fn member(arguments: &[String]) -> Result<ExitCode, String> {
         };
         let seconds = found.get("timeout").map_or("600", String::as_str);
         let timeout = seconds.parse::<u32>().ok().filter(|seconds| *seconds > 0);
-        let timeout = timeout.ok_or(format!("--timeout {seconds:?}: expected whole seconds, at least 1"))?;
+        let timeout =
+            timeout.ok_or(format!("--timeout {seconds:?}: expected a whole number of seconds, at least 1"))?;
         let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {reason}"));
         let timeout = Duration::from_secs(timeout.into());
         if command == ["verify"] {
@@ -268,7 +200,7 @@ fn member_request<'a>(command: &[&'a str]) -> Result<Vec<&'a str>, String> {
         ["add", new] => Ok(vec!["ADD", id_or_address(new)?]),
         ["remove", old] => Ok(vec!["REMOVE", id(old)?]),
         ["replace", old, new] => Ok(vec!["REPLACE", id(old)?, id_or_address(new)?]),
-        _ => Err("member: expected list, add NEW, remove OLD, replace OLD NEW, transfer [ID], verify or recover; see member --help".to_owned()),
+        _ => Err(command_line::member_usage_error(command.first().copied())),
     }
 }
 
@@ -280,6 +212,7 @@ fn print(text: &str) -> ExitCode {
 
 /// Prints an error message to stderr, and returns the exit status. Write errors are ignored.
 fn complain(problem: &str, status: u8) -> ExitCode {
-    let _ = writeln!(std::io::stderr(), "leasekv-server: {problem}");
+    let lines: Vec<String> = problem.lines().map(printable).collect();
+    let _ = writeln!(std::io::stderr(), "leasekv-server: {}", lines.join("\n"));
     ExitCode::from(status)
 }

@@ -3,22 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use crate::server::config::options::{self, GivenOptions, OptionSpec};
-
-/// The options of `./run cluster`, with their descriptions for `--help`.
-#[rustfmt::skip]
-const LAUNCHER_OPTIONS: &[OptionSpec] = &[
-    OptionSpec { name: "replicas", value: "N", help: "the number of servers, 1 to 9 [default: 3]" },
-    OptionSpec { name: "port", value: "PORT", help: "the port of the first server; the others have the next ports\n[default: the first free ones from 7001 on]" },
-    OptionSpec { name: "keep", value: "DIR", help: "the directory for their data, which is kept\n[default: a new one, removed at the end]" },
-];
-
-const HELP: &str = "\
-Starts a few servers on this machine, prints how to connect, and shows their status until Ctrl-C stops them.
-
-usage: ./run cluster [--WORD VALUE]...
-
-";
+use crate::server::config::command_line;
+use crate::server::config::options::shown;
 
 /// The servers that `./run cluster` starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +18,7 @@ pub struct Plan {
 }
 
 pub fn help() -> String {
-    format!("{HELP}{}", options::help(LAUNCHER_OPTIONS))
+    command_line::cluster_help()
 }
 
 impl Plan {
@@ -42,14 +28,16 @@ impl Plan {
     ///
     /// An error message: an option is unknown, or its value or a port cannot be used.
     pub fn read(arguments: Vec<String>) -> Result<Plan, String> {
-        let given = GivenOptions::default().parse_arguments(arguments.into_iter(), LAUNCHER_OPTIONS)?;
+        let given = command_line::parse_cluster(&arguments)?.own;
         let number = |name: &str, range: std::ops::RangeInclusive<u16>| {
             let Some(value) = given.get(name) else {
                 return Ok(None);
             };
             let number = value.parse().ok().filter(|number| range.contains(number));
             let (first, last) = (range.start(), range.end());
-            number.map(Some).ok_or_else(|| format!("--{name} {value}: expected {first} to {last}"))
+            number
+                .map(Some)
+                .ok_or_else(|| format!("--{name} {}: expected a number from {first} to {last}", shown(value)))
         };
         let count = number("replicas", 1..=9)?.unwrap_or(3);
         let addresses = match number("port", 1..=65_000)? {
@@ -64,7 +52,7 @@ impl Plan {
             None => {
                 let mut groups = (7_001..60_000).step_by(10).map(|port| addresses(port, count));
                 let free = groups.find(|group| group.iter().all(|address| is_free(*address)));
-                free.ok_or("no free ports from 7001 on")?
+                free.ok_or("no ports are free between 7001 and 60000; choose some with --port")?
             }
         };
         let kept = given.get("keep").map(PathBuf::from);
@@ -107,6 +95,6 @@ mod tests {
         let problem = plan(&format!("--replicas 1 --port {port}")).expect_err("in use");
         assert!(problem.contains(&format!("127.0.0.1:{port} is in use")), "{problem}");
         let problem = plan("--replicas 10").expect_err("too many");
-        assert_eq!(problem, "--replicas 10: expected 1 to 9");
+        assert_eq!(problem, "--replicas 10: expected a number from 1 to 9");
     }
 }

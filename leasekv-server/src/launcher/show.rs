@@ -13,13 +13,15 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use super::plan::{self, Plan};
 use super::processes::{self, Server};
 use super::server_info::ServerInfo;
+use crate::server::config::command_line;
+use leasekv::text::printable;
 
 /// The time between two updates of the status lines.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs `./run cluster` with these arguments, and returns its exit status.
 pub fn main(arguments: Vec<String>) -> ExitCode {
-    if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
+    if command_line::asks_for_help(&arguments) {
         print(&plan::help());
         return ExitCode::SUCCESS;
     }
@@ -28,7 +30,7 @@ pub fn main(arguments: Vec<String>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             // If this message cannot be written either, there is no other way to report the problem.
-            let _ = writeln!(io::stderr(), "run: {problem}");
+            let _ = writeln!(io::stderr(), "leasekv-server: {problem}");
             ExitCode::from(2)
         }
     }
@@ -41,22 +43,23 @@ fn run(plan: &Plan) -> Result<(), String> {
         registered.map_err(|error| error.to_string())?;
     }
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let directory = plan.directory.display();
+    let directory = printable(&plan.directory.to_string_lossy());
     let mut servers = Vec::new();
     for number in 1..=plan.addresses.len() {
         match Server::start(&program, number, &plan.addresses, &plan.directory) {
             Ok(server) => servers.push(server),
             Err(error) => {
                 processes::stop_all(&mut servers);
-                return Err(format!("server {number} in {directory}: {error}"));
+                return Err(format!("cannot start server {number} in {directory}: {error}"));
             }
         }
     }
     let port = plan.addresses[0].port();
-    print(&format!(
-        "{} servers, with their directories in {directory}.\nConnect: redis-cli -c -p {port}\nCtrl-C stops them.\n\n",
-        servers.len()
-    ));
+    let (started, them) = match servers.len() {
+        1 => ("1 server, with its directory".to_owned(), "it"),
+        count => (format!("{count} servers, with their directories"), "them"),
+    };
+    print(&format!("{started} in {directory}.\nConnect: redis-cli -c -p {port}\nCtrl-C stops {them}.\n\n"));
     await_leader(&servers, &stop);
     watch(&mut servers, &stop);
     processes::stop_all(&mut servers);
@@ -65,7 +68,7 @@ fn run(plan: &Plan) -> Result<(), String> {
         return Ok(());
     }
     let removed = fs::remove_dir_all(&plan.directory);
-    removed.map_err(|error| format!("{directory}: {error}"))?;
+    removed.map_err(|error| format!("cannot remove {directory}: {error}"))?;
     print("\nAll servers have stopped, and their directories are removed.\n");
     Ok(())
 }
@@ -131,7 +134,7 @@ fn state(server: &mut Server, info: &ServerInfo) -> String {
     let (number, address, process) = (server.number, server.address, server.pid());
     let begin = format!("{number}  {address}  process {process}");
     if let Some(status) = server.exit_status() {
-        return format!("{begin}  stopped: {status}; {}", server.last_log_line());
+        return format!("{begin}  stopped: {status}; {}", printable(&server.last_log_line()));
     }
     let (role, term) = (info.text("raft_role"), info.text("term"));
     format!("{begin}  {role:<8}  term {term}")

@@ -11,6 +11,7 @@ mod proxy;
 mod backup;
 mod blocking;
 mod clients;
+mod command_line;
 mod crashes;
 mod cut_off;
 mod databases;

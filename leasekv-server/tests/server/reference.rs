@@ -87,8 +87,8 @@ fn the_page_lists_all_commands_for_members() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
     let help = command.args(["member", "--help"]).output().expect("it starts");
     let help = String::from_utf8_lossy(&help.stdout);
-    let offered = help.lines().filter_map(|it| it.strip_prefix("  ")?.split("  ").next());
-    let offered: Vec<_> = offered.filter(|it| it.starts_with(char::is_alphabetic)).collect();
+    let usages = help.lines().filter_map(|it| it.split_once("leasekv-server member "));
+    let offered: Vec<_> = usages.filter_map(|(_, usage)| usage.strip_suffix(" [OPTIONS]")).collect();
     let page = read("docs/members.md");
     let listed = page.lines().filter_map(|it| Some(it.strip_prefix("| `")?.split_once("` |")?.0));
     assert!(offered.contains(&"list"), "{help}");

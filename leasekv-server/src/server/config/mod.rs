@@ -3,7 +3,13 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`options`] | the options, and the format of the config file |
+//! | [`command_line`] | the command line, `--help` and `--version` |
+//! | [`manuals`] | the man page and the shell completions |
+//! | `released` | functions of earlier releases that the program no longer calls |
 //! | [`settings`] | the checked values of the options |
 
+pub mod command_line;
+pub mod manuals;
 pub mod options;
+mod released;
 pub mod settings;

@@ -137,7 +137,7 @@ impl Settings {
         variable: impl Fn(&str) -> Option<OsString>,
         purpose: Purpose,
     ) -> Result<Settings, String> {
-        let file = "a file's path";
+        let file = "the path of a file";
         let flag = |value: &str| match value {
             "yes" => Some(true),
             "no" => Some(false),
@@ -154,9 +154,9 @@ impl Settings {
         let advertise = given.take("advertise", "HOST:PORT, such as 10.0.0.1:7001", |value| {
             read_address(value).filter(|it| !it.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified()))
         })?;
-        let data = given.take("data", "a directory's path", path)?;
+        let data = given.take("data", "the path of a directory", path)?;
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
-        let data = data.ok_or("--data DIR is needed: the directory for all data")?;
+        let data = data.ok_or("--data DIR is needed: it names the directory for all data; see --help")?;
         let password = given.take("password-file", file, path)?;
         let password = read_password(password.as_deref(), variable(PASSWORD_VARIABLE));
         let (password, password_error) = match (password, purpose) {
@@ -176,13 +176,13 @@ impl Settings {
         let bytes = |range: std::ops::RangeInclusive<usize>| {
             move |value: &str| read_bytes(value).filter(|number| range.contains(number))
         };
-        let max_clients = given.take("max-clients", "1 to 1000000", number(1..=1_000_000))?;
-        let most = format!("1024 to {MAX_REQUEST_BYTES_LIMIT}");
+        let max_clients = given.take("max-clients", "a number from 1 to 1000000", number(1..=1_000_000))?;
+        let most = format!("a size from 1024 to {MAX_REQUEST_BYTES_LIMIT} bytes");
         let max_request = given.take("max-request", &most, bytes(1_024..=MAX_REQUEST_BYTES_LIMIT))?;
         let max_request = max_request.unwrap_or(16 << 20);
-        let seconds = "seconds above 0, such as 20 or 0.5, and 1000000 at most";
+        let seconds = "seconds above 0 and at most 1000000, such as 20 or 0.5";
         let max_request_time = given.take("max-request-time", seconds, read_seconds)?;
-        let max_buffers = "a number of bytes, 1048576 at least";
+        let max_buffers = "a size of at least 1048576 bytes";
         let max_buffers = given.take("max-buffers", max_buffers, bytes(1 << 20..=usize::MAX))?;
         let size = "a number of bytes, such as 512mb or 2gb";
         let max_memory = given.take("max-memory", size, read_bytes)?;
@@ -196,16 +196,16 @@ impl Settings {
         let own = id.unwrap_or(Id(1));
         let others = peers.keys().filter(|peer| **peer != own).count();
         if others >= MAX_MEMBERS {
-            return Err(format!("--peers: {} members, expected {MAX_MEMBERS} at most", others + 1));
+            return Err(format!("--peers makes a cluster of {} members, but the limit is {MAX_MEMBERS}", others + 1));
         }
         let is_vague = listen.ip().is_unspecified() || listen.port() == 0;
         if is_vague && advertise.is_none() && purpose == Purpose::Serve {
-            let problem = format!("--listen {listen}: the other members need an address of this one");
+            let problem = format!("--listen {listen}: the other members cannot connect to this address");
             if !join.is_empty() {
-                return Err(format!("{problem}; name it with --advertise HOST:PORT"));
+                return Err(format!("{problem}; give this member's address with --advertise HOST:PORT"));
             }
             if others > 0 && !peers.contains_key(&own) {
-                return Err(format!("{problem}; name it in --peers, too: {own}=HOST:PORT"));
+                return Err(format!("{problem}; add this member's address to --peers: {own}=HOST:PORT"));
             }
         }
         let tls = match (purpose, &certificates, authorities) {
@@ -350,21 +350,21 @@ fn tls_files(
         (None, None, None) => Ok(None),
         (Some(_), Some(_), None) if has_peers => Err(NEEDS_AUTHORITIES.to_owned()),
         (Some(certificates), Some(key), authorities) => Ok(Some(TlsFiles { certificates, key, authorities })),
-        _ => Err("--tls-cert and --tls-key are needed together".to_owned()),
+        _ => Err("--tls-cert and --tls-key must be given together".to_owned()),
     }
 }
 
 fn read_password(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, String> {
     let (origin, text) = match (file, variable) {
         (Some(path), _) => {
-            let origin = format!("--password-file {}", path.display());
+            let origin = format!("--password-file {}", text::printable(&path.to_string_lossy()));
             let bytes = std::fs::read(path).map_err(|error| format!("{origin}: {error}"))?;
             let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
             (origin, text.to_owned())
         }
         (None, Some(value)) => {
             let text = value.into_string();
-            let text = text.map_err(|_| format!("{PASSWORD_VARIABLE}: expected UTF-8"))?;
+            let text = text.map_err(|_| format!("{PASSWORD_VARIABLE} is not valid UTF-8"))?;
             (PASSWORD_VARIABLE.to_owned(), text)
         }
         (None, None) => return Ok(None),
@@ -385,7 +385,7 @@ fn refuse_exposure(listen: SocketAddr, addresses: &BTreeMap<Id, String>) -> Resu
     match exposed {
         None => Ok(()),
         Some(exposed) => Err(format!(
-            "{exposed}: other machines can reach this; set a password with --password-file FILE or {PASSWORD_VARIABLE}, \
+            "{exposed}: this address is not local; set a password with --password-file FILE or {PASSWORD_VARIABLE}, \
              or use --insecure"
         )),
     }
@@ -436,9 +436,9 @@ mod tests {
             ("--data d --listen 7001", "--listen 7001: expected IP:PORT"),
             ("--data d --peers 2=b", "--peers 2=b: expected ID=HOST:PORT"),
             ("--data d --peers 2=b:1,2=c:1", "each ID once"),
-            ("--data d --max-clients 0", "--max-clients 0: expected 1 to"),
-            ("--data d --tls-cert c", "--tls-cert and --tls-key are needed together"),
-            ("--data d --listen 0.0.0.0:1 --peers 2=b:1", "name it in --peers"),
+            ("--data d --max-clients 0", "--max-clients 0: expected a number from 1 to"),
+            ("--data d --tls-cert c", "--tls-cert and --tls-key must be given together"),
+            ("--data d --listen 0.0.0.0:1 --peers 2=b:1", "address to --peers"),
             ("--data d --password-file /none/such", "/none/such: "),
         ];
         for (line, expected) in cases {

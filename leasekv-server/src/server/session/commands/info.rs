@@ -9,6 +9,7 @@ use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::machine;
 use crate::server::session::{Shared, metrics};
 use leasekv::consensus::RoleName;
+use leasekv::disk::header::LATEST_FORMAT;
 
 /// The label of each database's line in the output of `INFO`.
 const DATABASES: [&str; redis::database::DATABASES] = [
@@ -77,6 +78,7 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
         ("disk_needed_bytes", space.needed_bytes().to_string()),
         ("disk_short", u8::from(node.directory.is_low_on_space).to_string()),
         ("data_format", member.disk_format().to_string()),
+        ("latest_data_format", LATEST_FORMAT.to_string()),
         ("log_version", member.version().to_string()),
         ("latest_log_version", LATEST_VERSION.to_string()),
     ];

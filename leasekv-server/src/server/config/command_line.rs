@@ -1,0 +1,399 @@
+//! The command line of `leasekv-server`, as clap reads it, and the texts of `--help` and `--version`.
+//!
+//! Values stay texts here, because a config file can supply them too. [`settings`](super::settings) checks them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
+
+use super::options::{GivenOptions, OptionSpec, SERVER_OPTIONS, SKIP_ENTRY, option, shown};
+use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
+use leasekv::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
+
+pub(super) const PROGRAM: &str = "leasekv-server";
+
+const USAGE: &str = "\
+leasekv-server --data DIR [OPTIONS]
+       leasekv-server --config FILE [OPTIONS]
+       leasekv-server --config FILE --dump [--skip-entry INDEX]...
+       leasekv-server --check-backup FILE
+       leasekv-server member COMMAND [OPTIONS]
+       leasekv-server cluster [OPTIONS]";
+
+const NOTES: &str = "\
+Examples:
+  leasekv-server --data /var/lib/leasekv
+  leasekv-server --id 1 --listen 127.0.0.1:7001 --data /var/lib/leasekv \\
+      --peers 2=127.0.0.1:7002,3=127.0.0.1:7003
+  leasekv-server member --help
+
+Config file:
+  One option per line, without the dashes: listen = 127.0.0.1:7001
+  An option without a value is set to yes or no: insecure = yes
+
+Environment:
+  LEASEKV_PASSWORD  the password, unless --password-file is given
+  RUST_LOG          the log level: off, warn, info (default) or debug
+
+Exit status:
+  0 stopped on request, or removed from the cluster
+  1 failed
+  2 an option, a file or an address cannot be used
+  With --check-backup: 0 whole, 1 not whole, 2 unreadable,
+  3 made by an earlier release, without a checksum";
+
+const MEMBER_NOTES: &str = "\
+Arguments:
+  OLD and ID are member IDs, as `member list` shows them.
+  NEW is the ID or address of a server that was started with --join.
+  All other options of the server are accepted too.
+
+Examples:
+  leasekv-server --join 127.0.0.1:7001 --listen 127.0.0.1:7004 --data new
+  leasekv-server member replace 2 127.0.0.1:7004 --at 127.0.0.1:7001
+
+Exit status:
+  0 done
+  1 refused, not finished, or the members' keys differ
+  2 an option or a file cannot be used";
+
+/// The headings in the server's `--help`, with their options.
+const GROUPS: [(&str, &[&str]); 6] = [
+    ("Server", &["data", "config", "listen", "http", "end-with-parent"]),
+    ("Cluster", &["id", "peers", "join", "learner", "advertise", "cluster", "hold-version"]),
+    ("Security", &["password-file", "insecure", "tls-cert", "tls-key", "tls-ca"]),
+    ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome"]),
+    ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve"]),
+    ("Backups", &["dump", "check-backup", "skip-entry"]),
+];
+
+/// The options that are allowed on the server's command line, but not in a config file.
+#[rustfmt::skip]
+const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
+    option("config", "FILE", "Read options from this file; the command line takes precedence"),
+    option("dump", "", "Print all keys in --data as requests for redis-cli --pipe, and exit"),
+    option("check-backup", "FILE", "Verify that a backup from --dump is whole, and exit; - is the standard input"),
+    SKIP_ENTRY,
+];
+
+/// The hidden option with which a package is built.
+const WRITE_MANUALS: &str = "write-manuals";
+
+/// The commands of `member`: name, operands and description.
+#[rustfmt::skip]
+const MEMBER_COMMANDS: [(&str, &[&str], &str); 7] = [
+    ("list", &[], "Show all members"),
+    ("add", &["NEW"], "Give the member NEW its vote, once it has caught up"),
+    ("remove", &["OLD"], "Remove the member OLD; its process exits"),
+    ("replace", &["OLD", "NEW"], "Add NEW and remove OLD, in the order that is safe"),
+    ("transfer", &["[ID]"], "Make the member ID the leader; without ID, any other member"),
+    ("verify", &[], "Compare the keys of all members, and name the members that differ"),
+    ("recover", &[], "After the loss of a majority: make the stopped member in --data the only member of a new cluster. Acknowledged writes may be lost"),
+];
+
+/// The options of `member`, in addition to those of a server.
+#[rustfmt::skip]
+const MEMBER_OPTIONS: &[OptionSpec] = &[
+    option("at", "HOST:PORT,...", "Any members of the cluster [default: the server at --listen]"),
+    option("config", "FILE", "A server's config file, for its address, password, TLS files and directory"),
+    option("timeout", "SECONDS", "Give up after this time [default: 600]"),
+    option("force", "", "With `member recover`: continue even if a former member answers"),
+    SKIP_ENTRY,
+];
+
+/// The options of a server that `member --help` lists.
+const SHARED_WITH_MEMBER: [&str; 3] = ["data", "password-file", "tls-ca"];
+
+/// The options of `cluster`. It also accepts those of a server, and ignores them.
+#[rustfmt::skip]
+const CLUSTER_OPTIONS: &[OptionSpec] = &[
+    option("replicas", "N", "The number of servers, 1 to 9 [default: 3]"),
+    option("port", "PORT", "The port of the first server; the others get the next ports [default: the first free ports from 7001]"),
+    option("keep", "DIR", "Store the servers' data in this directory, and keep it [default: a temporary directory]"),
+];
+
+/// The ID of the hidden argument that collects surplus operands.
+const SURPLUS: &str = "surplus";
+
+/// What a command line asks for.
+#[derive(Debug)]
+pub enum Invocation {
+    /// Print the help or the version.
+    Print(String),
+    /// Write the man page and the completions below this directory.
+    WriteManuals(PathBuf),
+    /// Run a server, `--dump` or `--check-backup`.
+    Server(Arguments),
+    Member(Arguments),
+}
+
+/// The contents of a command line.
+#[derive(Debug, Default)]
+pub struct Arguments {
+    /// The options that a config file can set as well.
+    pub given: GivenOptions,
+    /// The other options, by name. A flag has the value `yes`. The values of `--skip-entry` are joined with commas.
+    pub own: BTreeMap<&'static str, String>,
+    /// The command of `member`, and its operands.
+    pub operands: Vec<String>,
+}
+
+/// Whether a clap command includes the arguments that are accepted but not documented.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Accepted,
+    Documented,
+}
+
+/// Parses the program's arguments. Those of `cluster` go to [`parse_cluster`] instead.
+///
+/// # Errors
+///
+/// A message of one line, if an option is unknown, is given twice, or lacks its value.
+pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
+    let is_member = arguments.first().is_some_and(|first| first == "member");
+    if asks_for_help(arguments) {
+        return Ok(Invocation::Print(help(if is_member { member } else { program }(Scope::Documented))));
+    }
+    if is_member {
+        return parse_member(&arguments[1..]).map(Invocation::Member);
+    }
+    if arguments.iter().any(|argument| argument == "--version") {
+        return Ok(Invocation::Print(version()));
+    }
+    let matches = matches(server(Scope::Accepted), arguments)?;
+    if let Some(directory) = matches.get_one::<String>(WRITE_MANUALS) {
+        return Ok(Invocation::WriteManuals(directory.into()));
+    }
+    Arguments::default().with(&matches, COMMAND_LINE_OPTIONS).map(Invocation::Server)
+}
+
+/// Parses the arguments after `cluster`.
+///
+/// # Errors
+///
+/// As for [`parse`].
+pub fn parse_cluster(arguments: &[String]) -> Result<Arguments, String> {
+    Arguments::default().with(&matches(cluster(Scope::Accepted), arguments)?, CLUSTER_OPTIONS)
+}
+
+fn parse_member(arguments: &[String]) -> Result<Arguments, String> {
+    let before = matches(member(Scope::Accepted), arguments)?;
+    let (name, after) = before.subcommand().ok_or_else(|| member_usage_error(None))?;
+    let mut parsed = Arguments::default().with(&before, MEMBER_OPTIONS)?.with(after, MEMBER_OPTIONS)?;
+    parsed.operands.push(name.to_owned());
+    let ids = MEMBER_COMMANDS.iter().filter(|command| command.0 == name).flat_map(|command| command.1);
+    for operand in ids.chain(&[SURPLUS]).flat_map(|id| after.get_many::<String>(id)).flatten() {
+        // An address may begin with a hyphen, so clap takes an unknown option for an operand.
+        if operand.starts_with("--") {
+            return Err(unexpected(operand));
+        }
+        parsed.operands.push(operand.clone());
+    }
+    Ok(parsed)
+}
+
+/// Whether the arguments ask for help. That holds anywhere on the line, even after an invalid argument or in the place
+/// of a value, where clap would not see it.
+pub fn asks_for_help(arguments: &[String]) -> bool {
+    arguments.iter().any(|argument| argument == "--help" || argument == "-h")
+}
+
+/// The text of `cluster --help`. The script `run` passes its own name in `LEASEKV_COMMAND`.
+pub fn cluster_help() -> String {
+    let program = std::env::var("LEASEKV_COMMAND").unwrap_or_else(|_| PROGRAM.to_owned());
+    help(cluster(Scope::Documented).override_usage(format!("{} cluster [OPTIONS]", shown(&program))))
+}
+
+fn help(command: Command) -> String {
+    command.max_term_width(120).render_help().to_string()
+}
+
+fn version() -> String {
+    format!(
+        "{PROGRAM} {}\n\
+         log version {LATEST_VERSION} (reads and writes {FIRST_VERSION} to {LATEST_VERSION})\n\
+         disk format {LATEST_FORMAT} (reads and writes {FIRST_FORMAT} to {LATEST_FORMAT})\n",
+        env!("CARGO_PKG_VERSION")
+    )
+}
+
+impl Arguments {
+    /// Adds the options that clap has found: those of a server, and those in `own`.
+    pub(super) fn with(mut self, matches: &ArgMatches, own: &[OptionSpec]) -> Result<Arguments, String> {
+        for option in all_options(own) {
+            let name = option.name;
+            let value = match option.value {
+                "" => matches.get_flag(name).then(|| "yes".to_owned()),
+                _ => matches.get_many::<String>(name).map(|values| values.cloned().collect::<Vec<_>>().join(",")),
+            };
+            let Some(value) = value else { continue };
+            if !own.iter().any(|other| other.name == name) {
+                self.given.insert(option, value, format!("--{name}"))?;
+            } else if let Some(earlier) = self.own.get_mut(name).filter(|_| name == SKIP_ENTRY.name) {
+                *earlier += &format!(",{value}");
+            } else {
+                self.own.insert(name, value);
+            }
+        }
+        Ok(self)
+    }
+}
+
+/// The whole program, with `member` and `cluster`.
+pub(super) fn program(scope: Scope) -> Command {
+    server(scope).subcommands([member(scope), cluster(scope)]).args_conflicts_with_subcommands(true)
+}
+
+fn server(scope: Scope) -> Command {
+    let mut command = command(PROGRAM)
+        .about("A replicated, durable key-value store for Redis clients")
+        .long_about("Runs a member of a cluster, or a single durable server. Any Redis client can connect to it.")
+        .override_usage(USAGE)
+        .after_help(NOTES)
+        .arg(argument(&option("version", "", "Print the version and the data formats")));
+    let mut arguments: Vec<Arg> = arguments(COMMAND_LINE_OPTIONS).collect();
+    for (heading, names) in GROUPS {
+        for name in names {
+            let grouped = arguments.extract_if(.., |argument| argument.get_id() == name);
+            command = command.args(grouped.map(|argument| argument.help_heading(heading)));
+        }
+    }
+    let hidden = (scope == Scope::Accepted).then(|| argument(&option(WRITE_MANUALS, "DIR", "")).hide(true));
+    command.args(arguments).args(hidden)
+}
+
+fn member(scope: Scope) -> Command {
+    let is_listed = |name: &str| SHARED_WITH_MEMBER.contains(&name) || MEMBER_OPTIONS.iter().any(|it| it.name == name);
+    let options: Vec<Arg> =
+        arguments(MEMBER_OPTIONS).filter(|it| scope == Scope::Accepted || is_listed(it.get_id().as_str())).collect();
+    // Options may stand before and after the command. They are not global, because clap would then keep only the
+    // values from one side. The caller checks the operands.
+    let commands = MEMBER_COMMANDS.map(|(name, operands, about)| {
+        let operand = |id: &'static str| Arg::new(id).allow_hyphen_values(true).value_hint(ValueHint::Other);
+        let surplus = (scope == Scope::Accepted).then(|| operand(SURPLUS).num_args(1..));
+        command(name).about(about).args(&options).args(operands.iter().map(|id| operand(id))).args(surplus)
+    });
+    let usages: Vec<String> = member_forms().map(|form| format!("{PROGRAM} member {form} [OPTIONS]")).collect();
+    command("member")
+        .about("List, change or compare the members of a cluster; each command can be repeated after a failure")
+        .override_usage(usages.join("\n       "))
+        .after_help(MEMBER_NOTES)
+        .args(&options)
+        .subcommands(commands)
+}
+
+fn cluster(scope: Scope) -> Command {
+    let count = if scope == Scope::Accepted { usize::MAX } else { CLUSTER_OPTIONS.len() };
+    command("cluster")
+        .about("Start several servers on this machine, and show their status until Ctrl-C stops them")
+        .override_usage(format!("{PROGRAM} cluster [OPTIONS]"))
+        .args(arguments(CLUSTER_OPTIONS).take(count))
+}
+
+/// An empty command. Its `--help` is only there to be listed: see [`asks_for_help`].
+fn command(name: &'static str) -> Command {
+    let help = argument(&option("help", "", "Print this help")).short('h').display_order(usize::MAX);
+    Command::new(name).disable_help_flag(true).disable_help_subcommand(true).arg(help)
+}
+
+/// The options in `own`, followed by those of a server.
+fn all_options(own: &[OptionSpec]) -> impl Iterator<Item = &OptionSpec> {
+    own.iter().chain(SERVER_OPTIONS.iter().filter(|option| own.iter().all(|other| other.name != option.name)))
+}
+
+/// Describes [`all_options`] to clap. Most options in `own` may be repeated, and then the last value counts.
+pub(super) fn arguments(own: &[OptionSpec]) -> impl Iterator<Item = Arg> {
+    all_options(own).enumerate().map(|(position, option)| match option.name {
+        name if position >= own.len() || name == "check-backup" => argument(option),
+        name if name == SKIP_ENTRY.name => argument(option).action(ArgAction::Append),
+        name => argument(option).overrides_with(name),
+    })
+}
+
+pub(super) fn argument(option: &OptionSpec) -> Arg {
+    let argument = Arg::new(option.name).long(option.name).help(option.help);
+    let hint = match option.value {
+        "" => return argument.action(ArgAction::SetTrue),
+        "FILE" => ValueHint::FilePath,
+        "DIR" => ValueHint::DirPath,
+        _ => ValueHint::Other,
+    };
+    argument.value_name(option.value).value_hint(hint).allow_hyphen_values(true)
+}
+
+/// Lets clap parse the arguments. An error is worded like those for a config file, in one line.
+pub(super) fn matches(command: Command, arguments: &[String]) -> Result<ArgMatches, String> {
+    command.no_binary_name(true).try_get_matches_from(arguments).map_err(|error| {
+        let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+        // Clap names a known option together with its placeholder: `--data <DIR>`.
+        let culprit = context(ContextKind::InvalidArg);
+        let (name, placeholder) = culprit.split_once(' ').unwrap_or((&culprit, ""));
+        match error.kind() {
+            ErrorKind::UnknownArgument if culprit.starts_with('-') && !culprit.starts_with("--") => {
+                // Of `-data`, clap names only `-d`.
+                unexpected(arguments.iter().find(|argument| argument.starts_with(&culprit)).unwrap_or(&culprit))
+            }
+            ErrorKind::UnknownArgument => unexpected(&culprit),
+            ErrorKind::InvalidSubcommand => member_usage_error(Some(&context(ContextKind::InvalidSubcommand))),
+            ErrorKind::ArgumentConflict => format!("{name} is given twice"),
+            ErrorKind::TooManyValues => format!("{name} takes no value"),
+            ErrorKind::InvalidValue => format!("{name} needs {}", described(placeholder.trim_matches(['<', '>']))),
+            kind => format!("{}; see --help", kind.as_str().unwrap_or("invalid arguments")),
+        }
+    })
+}
+
+fn unexpected(argument: &str) -> String {
+    match argument.starts_with('-') && argument != "-" {
+        true => format!("unknown option {}; see --help", shown(argument.split('=').next().unwrap_or(argument))),
+        false => format!("unexpected argument {}; see --help", shown(argument)),
+    }
+}
+
+/// Says in words what the placeholder of a value stands for.
+fn described(placeholder: &str) -> String {
+    let words = match placeholder {
+        "DIR" => "a directory",
+        "FILE" => "a file",
+        "ID" => "an ID",
+        "N" => "a number",
+        "BYTES" => "a number of bytes",
+        "SECONDS" => "a number of seconds",
+        "PORT" => "a port",
+        "INDEX" => "the index of a log entry",
+        form => return format!("a value of the form {form}"),
+    };
+    words.to_owned()
+}
+
+/// The commands of `member` with their operands, such as `add NEW`.
+fn member_forms() -> impl Iterator<Item = String> {
+    MEMBER_COMMANDS.iter().map(|(name, operands, _)| [&[*name], *operands].concat().join(" "))
+}
+
+/// The error message if the command of `member` is missing or unknown, or has the wrong number of operands.
+pub fn member_usage_error(command: Option<&str>) -> String {
+    let forms: Vec<String> = member_forms().collect();
+    let (cause, expected) = match command {
+        None => ("member needs a command".to_owned(), forms.join(", ")),
+        Some(name) => match MEMBER_COMMANDS.iter().position(|known| known.0 == name) {
+            Some(position) => ("wrong number of arguments".to_owned(), format!("member {}", forms[position])),
+            None => (format!("unknown command {}", shown(name)), forms.join(", ")),
+        },
+    };
+    format!("{cause}: expected {expected}; see member --help")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_definitions_are_consistent() {
+        program(Scope::Accepted).debug_assert();
+        program(Scope::Documented).debug_assert();
+    }
+}

@@ -1,0 +1,245 @@
+//! Odd command lines keep the meaning and the exit status that they have in earlier releases. Also tests of `--help`,
+//! `--version`, the man page and the completions.
+
+use std::ffi::OsString;
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::ffi::OsStringExt;
+use std::path::Path;
+use std::process::Command;
+
+use leasekv_server::launcher::plan::Plan;
+use leasekv_server::server::config::options::{self, GivenOptions, SERVER_OPTIONS, SKIP_ENTRY};
+
+use crate::cluster::Cluster;
+use crate::operator::run_with_status;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_leasekv-server");
+
+/// The names under which the data directory of a stopped server can be found. It has the key `first`.
+const DIRECTORIES: [&str; 8] = ["d", "--x", "--", "-", "--dump", "a=b", "member", "\u{fffd}"];
+
+/// Command line, exit status, and a part of the output: of stdout with status 0, else of stderr.
+///
+/// `''` is an empty argument, and `%` a byte that is not UTF-8. `UP` is the address of a running server, `MUTE` one
+/// that never answers, and `TAKEN` a port that is in use. The standard input is the file `backup`.
+#[rustfmt::skip]
+const CASES: &[(&str, i32, &str)] = &[
+    // Values
+    ("--dump --data d", 0, "first"),
+    ("--data=d --dump", 0, "first"),
+    ("--dump --data=a=b", 0, "first"),
+    ("--dump --data --x", 0, "first"),
+    ("--dump --data=--x", 0, "first"),
+    ("--data -- --dump", 0, "first"),
+    ("--data - --dump", 0, "first"),
+    ("--data --dump --dump", 0, "first"),
+    ("--data member --dump", 0, "first"),
+    ("--dump --data %", 0, "first"),
+    ("--dump --data=%", 0, "first"),
+    ("--dump --data d --cluster ''", 2, "--cluster \"\": expected"),
+    ("--dump --data=", 2, "--data \"\": expected"),
+    ("--check-backup backup", 0, "is whole"),
+    ("--check-backup -", 0, "the standard input: the backup is whole"),
+    ("--check-backup=-", 0, "is whole"),
+    ("--check-backup - --id= --listen '' --max-clients -1", 0, "is whole"),
+    ("--check-backup good.conf", 1, "good.conf"),
+    ("--check-backup ''", 2, "No such file"),
+    // Repetitions
+    ("--dump --dump --data d", 0, "first"),
+    ("--dump --config none --config good.conf", 0, "first"),
+    ("--dump --config good.conf --config none", 2, "--config none: No such file"),
+    ("--dump --data d --skip-entry 998 --skip-entry=999", 2, "the log ends with entry"),
+    ("--dump --data d --skip-entry x --skip-entry 1,2", 2, "\"x,1,2\""),
+    ("--dump --data d --id 1 --id 1", 2, "--id is given twice"),
+    ("--dump --data d --insecure --insecure", 2, "--insecure is given twice"),
+    ("--check-backup - --check-backup -", 2, "--check-backup is given twice"),
+    // Mistakes
+    ("", 2, "--data DIR is needed"),
+    ("--port 1", 2, "unknown option --port;"),
+    ("--port=1", 2, "unknown option --port;"),
+    ("--dat d", 2, "unknown option --dat;"),
+    ("-data d", 2, "unknown option -data;"),
+    ("-V", 2, "unknown option -V;"),
+    ("-hx", 2, "unknown option"),
+    ("--%", 2, "unknown option --\u{fffd};"),
+    ("--a\x1b[2J\nb", 2, "unknown option --a\u{fffd}[2J\u{fffd}b;"),
+    ("--data d --id \x1b[2J\n", 2, "--id \u{fffd}[2J\u{fffd}: expected"),
+    ("--data", 2, "--data needs a directory"),
+    ("--data d --listen", 2, "--listen needs a value of the form IP:PORT"),
+    ("--insecure=yes", 2, "--insecure takes no value"),
+    ("--dump=", 2, "--dump takes no value"),
+    ("--help=x", 2, "--help takes no value"),
+    ("help", 2, "unexpected argument help;"),
+    ("''", 2, "unexpected argument \"\";"),
+    ("--dump --data d member list", 2, "unexpected argument member;"),
+    ("--dump --check-backup -", 2, "separate commands"),
+    ("--config bad.conf", 2, "bad.conf:2: unknown option port"),
+    // Help and version
+    ("--help", 0, "--max-clients"),
+    ("-h", 0, "--max-clients"),
+    ("--port % nonsense --help", 0, "--max-clients"),
+    ("--data --help", 0, "--max-clients"),
+    ("-- -h", 0, "--max-clients"),
+    ("--help --version", 0, "--max-clients"),
+    ("--version --help", 0, "--max-clients"),
+    ("--help member", 0, "--max-clients"),
+    ("--version", 0, "leasekv-server 0."),
+    ("nonsense --version --id", 0, "leasekv-server 0."),
+    ("--data --version", 0, "leasekv-server 0."),
+    ("member --help", 0, "--timeout"),
+    ("member add --nonsense -h", 0, "--timeout"),
+    ("member --version", 2, "unknown option --version;"),
+    ("cluster --replicas --help", 0, "--keep"),
+    ("cluster nonsense -h", 0, "--keep"),
+    ("cluster --version", 2, "unknown option --version;"),
+    // member
+    ("member list --at UP", 0, "0001"),
+    ("member --at UP list", 0, "0001"),
+    ("member --at=UP list --timeout=60", 0, "0001"),
+    ("member --listen UP list", 0, "0001"),
+    ("member --at x --timeout 0 list --at UP --timeout 60", 0, "0001"),
+    ("member list --at x --at UP --timeout x --timeout 60", 0, "0001"),
+    ("member --config none list --config good.conf --at UP", 0, "0001"),
+    ("member --at UP list --at x", 2, "--at \"x\": expected"),
+    ("member --id 7 --insecure list --max-clients 5 --learner --at UP", 0, "0001"),
+    ("member --data list list --at UP", 0, "0001"),
+    ("member list --data --version --at UP", 0, "0001"),
+    ("member --timeout 60 replace --at UP 1 --insecure 9 --data d", 1, "there is no member 0009"),
+    ("member remove --at UP 9", 1, "there is no member 0009"),
+    ("member transfer --at UP 9", 1, "the only one with a vote"),
+    ("member add -host:1 --at MUTE --timeout 1", 1, ""),
+    ("member --force recover --force --timeout x --data none", 1, "no data"),
+    ("member --skip-entry x recover --skip-entry 2 --data d", 2, "\"x,2\""),
+    ("member --id 1 list --id 1 --at UP", 2, "--id is given twice"),
+    ("member list --force --at UP", 2, "--force works only with"),
+    ("member list --dump --at UP", 2, "unknown option --dump;"),
+    ("member --at UP add --tiemout 5 2", 2, "unknown option --tiemout;"),
+    ("member --at UP add --host:1", 2, "unknown option --host:1;"),
+    ("member --at UP list 1", 2, "wrong number of arguments: expected member list;"),
+    ("member --at UP replace 1", 2, "wrong number of arguments: expected member replace OLD NEW;"),
+    ("member --at UP remove ''", 2, "expected a member's ID"),
+    ("member list --at", 2, "--at needs a value"),
+    ("member", 2, "member needs a command"),
+    ("member help", 2, "unknown command help"),
+    ("member lsit", 2, "unknown command lsit"),
+    // cluster
+    ("cluster --replicas 1 --port TAKEN --keep k", 2, "is in use"),
+    ("cluster --replicas x --replicas=1 --port 0 --port=TAKEN --keep --x --keep=", 2, "is in use"),
+    ("cluster --data d --id x --insecure --replicas 1 --port TAKEN", 2, "is in use"),
+    ("cluster --replicas 0", 2, "--replicas 0: expected a number from 1 to 9"),
+    ("cluster --port -1", 2, "--port -1: expected"),
+    ("cluster --keep", 2, "--keep needs a directory"),
+    ("cluster --config good.conf", 2, "unknown option --config;"),
+    ("cluster 3", 2, "unexpected argument 3;"),
+];
+
+#[test]
+fn odd_command_lines_keep_their_meaning() {
+    let (running, mut stopped) = (Cluster::with_data(1, &[]), Cluster::with_data(1, &[]));
+    stopped.terminate(0);
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| directory.path().join(name);
+    for name in DIRECTORIES {
+        std::os::unix::fs::symlink(stopped.data_dir(0), path(name)).expect("a link");
+    }
+    fs::write(path("backup"), stopped.dump(0)).expect("a file");
+    fs::write(path("good.conf"), "data = d\n").expect("a file");
+    fs::write(path("bad.conf"), "data = d\nport = 1\n").expect("a file");
+    let mute = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let argument = |word: &str| {
+        let word = word.replace("''", "").replace("UP", &running.address(0).to_string());
+        let word = word.replace("MUTE", &mute.local_addr().expect("an address").to_string());
+        let word = word.replace("TAKEN", &running.address(0).port().to_string());
+        OsString::from_vec(word.bytes().map(|byte| if byte == b'%' { 0xff } else { byte }).collect())
+    };
+    let mut failures = Vec::new();
+    for &(line, status, expected) in CASES {
+        let mut command = Command::new(PROGRAM);
+        command.args(line.split_terminator(' ').map(argument)).current_dir(&directory).env_remove("LEASEKV_PASSWORD");
+        let output = command.stdin(fs::File::open(path("backup")).expect("a file")).output().expect("it runs");
+        let text = String::from_utf8_lossy(if status == 0 { &output.stdout } else { &output.stderr });
+        let is_brief = status != 2 || (text.lines().count() == 1 && output.stdout.is_empty());
+        if output.status.code() != Some(status) || !text.contains(expected) || !is_brief {
+            failures.push(format!("{line:?}: {output:?}"));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn words(line: &str) -> Vec<String> {
+    line.split(' ').map(str::to_owned).collect()
+}
+
+#[test]
+fn the_last_options_of_a_cluster_count() {
+    let plan = Plan::read(words("--replicas 5 --keep a --data d --replicas=2 --keep --b")).expect("a plan");
+    assert_eq!((plan.addresses.len(), plan.directory.as_path(), plan.is_kept), (2, Path::new("--b"), true));
+}
+
+#[test]
+fn the_functions_of_earlier_releases_still_parse() {
+    let arguments = words("--skip-entry 1 recover --id 2 --skip-entry=3");
+    let (operands, rest) = options::split_operands(&arguments, &[SKIP_ENTRY]);
+    assert_eq!(operands, ["recover"]);
+    let mut given = GivenOptions::default();
+    assert_eq!(given.parse_arguments(rest.into_iter(), &[SKIP_ENTRY]).expect("valid")["skip-entry"], "1,3");
+    assert_eq!(given.take("id", "", |value| value.parse().ok()), Ok(Some(2)));
+    assert!(options::help(&[SKIP_ENTRY]).contains("--skip-entry"));
+}
+
+#[test]
+fn every_option_of_a_server_is_in_a_group() {
+    let help = run_with_status(Command::new(PROGRAM).arg("--help"), 0);
+    let (_, groups) = help.split_once("\nServer:").expect("the first group");
+    for option in SERVER_OPTIONS {
+        assert!(groups.contains(&format!("\n      --{} ", option.name)), "--{}: {help}", option.name);
+    }
+}
+
+#[test]
+fn version_and_info_name_the_same_release_and_formats() {
+    let cluster = Cluster::start(1, &[]);
+    let info = cluster.client(0).submit(&["INFO"]).text();
+    let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(&format!("{name}:"))).expect(name);
+    let (log, disk) = (field("latest_log_version"), field("latest_data_format"));
+    let expected = format!(
+        "leasekv-server {}\nlog version {log} (reads and writes 1 to {log})\n\
+         disk format {disk} (reads and writes 2 to {disk})\n",
+        field("leasekv_version")
+    );
+    assert_eq!(run_with_status(Command::new(PROGRAM).arg("--version"), 0), expected);
+}
+
+#[test]
+fn the_man_page_and_the_completions_know_all_options() {
+    let share = tempfile::tempdir().expect("a directory");
+    run_with_status(Command::new(PROGRAM).arg("--write-manuals").arg(share.path()), 0);
+    let bash = "bash-completion/completions/leasekv-server";
+    for (file, prefix) in [
+        ("man/man1/leasekv-server.1", "--"),
+        (bash, "--"),
+        ("zsh/vendor-completions/_leasekv-server", "--"),
+        ("fish/vendor_completions.d/leasekv-server.fish", "-l "),
+    ] {
+        let text = fs::read_to_string(share.path().join(file)).expect(file).replace("\\-", "-");
+        for name in SERVER_OPTIONS.iter().map(|option| option.name).chain(["dump", "at", "force", "replicas"]) {
+            assert!(text.contains(&format!("{prefix}{name}")), "{file} lacks --{name}");
+        }
+        assert!(text.contains("transfer") && !text.contains("write-manuals"), "{file}");
+    }
+    let script = r#". "$0"; COMP_WORDS=(leasekv-server "$@"); COMP_CWORD=$#
+        read -r _ _ function _ < <(complete -p leasekv-server | sed 's/ -o [a-z]*//g')
+        "$function" leasekv-server "${COMP_WORDS[$#]}" "${COMP_WORDS[$# - 1]}"; echo "${COMPREPLY[*]}""#;
+    for (line, expected) in [
+        ("mem", "member"),
+        ("--hold", "--hold-version"),
+        ("member rep", "replace"),
+        ("member add 4 --ti", "--timeout"),
+        ("cluster --k", "--keep"),
+    ] {
+        let mut command = Command::new("bash");
+        command.args(["-c", script]).arg(share.path().join(bash)).args(words(line));
+        assert_eq!(run_with_status(&mut command, 0).trim(), expected, "{line}");
+    }
+}
