@@ -1,12 +1,35 @@
 //! Tests that the simulator works when installed. A copy of the binary is put on the `PATH`, and run in folders outside
 //! the repository.
 
+#[path = "../../tests/needs/mod.rs"]
+mod needs;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
+
+use needs::{Need, trials};
+
+fn main() {
+    let python = Need::program("python3");
+    let mut all = Vec::from(trials!(
+        python,
+        [the_suggested_commands_work, a_program_that_a_shell_would_misread_is_refused_with_the_remedy]
+    ));
+    all.extend(trials!(
+        Need::NOTHING,
+        [
+            all_configs_can_be_run_in_an_empty_folder,
+            the_users_configs_win_over_the_built_in_ones,
+            the_program_calls_itself_as_the_user_does
+        ]
+    ));
+    all.extend(trials!(python, [the_courses_program_in_the_folder_plays]).map(needs::slow));
+    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+}
 
 const SHEBANG: &str = "#!/usr/bin/env python3";
 
@@ -68,7 +91,6 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-#[test]
 fn all_configs_can_be_run_in_an_empty_folder() {
     let installed = Installed::new();
     let said = installed.expect_success("leasekv-sim simple-1 --virtual --seed 1");
@@ -82,7 +104,6 @@ fn all_configs_can_be_run_in_an_empty_folder() {
     assert_eq!(left, 0, "no file is written");
 }
 
-#[test]
 fn the_users_configs_win_over_the_built_in_ones() {
     let installed = Installed::new();
     fs::create_dir(installed.folder.path().join("configs")).unwrap();
@@ -100,7 +121,6 @@ fn the_users_configs_win_over_the_built_in_ones() {
     assert!(said.contains("crash-4: there is no such config; did you mean crash-3?"), "{said}");
 }
 
-#[test]
 fn the_program_calls_itself_as_the_user_does() {
     let installed = Installed::new();
     let usage = "Usage: leasekv-sim [OPTIONS] TEST\n       leasekv-sim --from TRACE --report FILE\n";
@@ -110,7 +130,6 @@ fn the_program_calls_itself_as_the_user_does() {
     assert!(installed.expect_success(script).contains("Usage: ../project/run [OPTIONS] TEST\n"));
 }
 
-#[test]
 fn the_suggested_commands_work() {
     let installed = Installed::new();
     installed.write("forgets", &format!("{SHEBANG}\nraise SystemExit('no port')\n"), 0o755);
@@ -132,7 +151,6 @@ fn the_suggested_commands_work() {
     installed.expect_success(command);
 }
 
-#[test]
 fn the_courses_program_in_the_folder_plays() {
     let installed = Installed::new();
     let program = format!("{SHEBANG}\nprint('here I am')\n");
@@ -157,7 +175,6 @@ fn the_courses_program_in_the_folder_plays() {
     assert_eq!(said, "error: replica 4730kvstore: not executable; chmod +x 4730kvstore makes it so\n");
 }
 
-#[test]
 fn a_program_that_a_shell_would_misread_is_refused_with_the_remedy() {
     let installed = Installed::new();
     let wanted = format!("the first line must be `{SHEBANG}`");

@@ -20,10 +20,33 @@
 //! real time, all numbers are ignored. The real-time samples take half a minute, so they run only with
 //! `-- --include-ignored`.
 
+#[path = "../../tests/needs/mod.rs"]
+mod needs;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
+
+use needs::{Need, trials};
+
+fn main() {
+    let python = Need::program("python3");
+    let mut all = Vec::from(trials!(python, [the_autograder_grades_a_submission]));
+    all.extend(trials!(
+        Need::NOTHING,
+        [
+            samples_in_virtual_time_are_what_is_printed,
+            commands_in_the_pages_write_into_target_only,
+            links_lead_to_files_and_the_readme_to_every_page,
+            files_that_the_pages_name_exist,
+            options_in_the_page_of_the_replica_are_in_the_page_of_options,
+            readme_is_short,
+        ]
+    ));
+    all.extend(trials!(python, [samples_of_real_processes_have_the_shape_of_what_is_printed]).map(needs::slow));
+    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+}
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// The shell prompt in front of example commands in the documentation.
@@ -36,20 +59,16 @@ const OUTPUT_OPTIONS: [&str; 6] = ["--report", "--trace", "--json", "--history",
 /// A lock that keeps two tests from rewriting a documentation page at the same time.
 static PAGE_LOCK: Mutex<()> = Mutex::new(());
 
-#[test]
 fn samples_in_virtual_time_are_what_is_printed() {
     check_samples(|command| command.contains(" --virtual "));
 }
 
-#[test]
-#[ignore = "runs real processes for half a minute, and needs Python 3"]
 fn samples_of_real_processes_have_the_shape_of_what_is_printed() {
     check_samples(|command| !command.contains(" --virtual ") && command != "./run cluster");
 }
 
 /// Commands in the documentation may only write files into `target/`. So users who try them find no new files in `git
 /// status`.
-#[test]
 fn commands_in_the_pages_write_into_target_only() {
     for page in pages() {
         let mut text = read(&page);
@@ -72,7 +91,6 @@ fn commands_in_the_pages_write_into_target_only() {
     }
 }
 
-#[test]
 fn links_lead_to_files_and_the_readme_to_every_page() {
     for page in pages() {
         let text = read(&page);
@@ -100,7 +118,6 @@ fn links_lead_to_files_and_the_readme_to_every_page() {
 }
 
 /// All files that the documentation mentions must exist. So if a file is renamed, the documentation must be updated.
-#[test]
 fn files_that_the_pages_name_exist() {
     const DIRECTORIES: [&str; 7] = ["src", "tests", "benches", "examples", "configs", "leasekv-sim", "leasekv-server"];
     let mut files = Vec::new();
@@ -129,7 +146,6 @@ fn files_that_the_pages_name_exist() {
 }
 
 /// All options in `docs/replica.md` must also be in `docs/options.md`, which another test compares with the code.
-#[test]
 fn options_in_the_page_of_the_replica_are_in_the_page_of_options() {
     let all = read(&Path::new(ROOT).join("docs/options.md"));
     let page = read(&Path::new(ROOT).join("docs/replica.md"));
@@ -142,7 +158,6 @@ fn options_in_the_page_of_the_replica_are_in_the_page_of_options() {
     }
 }
 
-#[test]
 fn readme_is_short() {
     let lines = read(&Path::new(ROOT).join("README.md")).lines().count();
     assert!(lines <= 120, "README.md has {lines} lines, expected 120 at most");
@@ -150,7 +165,6 @@ fn readme_is_short() {
 
 /// Runs the autograder script from `docs/instructors.md` on a single test. A temporary directory stands in for
 /// `/autograder`.
-#[test]
 fn the_autograder_grades_a_submission() {
     use std::os::unix::fs::symlink;
     let page = read(&Path::new(ROOT).join("docs/instructors.md"));

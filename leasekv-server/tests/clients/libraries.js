@@ -32,8 +32,7 @@ async function all() {
       await use();
       examples.set(name, use);
     } catch (error) {
-      if (error.code !== "MODULE_NOT_FOUND") throw new Error(`in ${name}`, { cause: error });
-      console.error(`${name} is ignored: ${error.message.split("\n")[0]}`);
+      throw new Error(`in ${name}`, { cause: error });
     }
   }
   console.log("ready");

@@ -1,8 +1,8 @@
 """Uses libraries for Redis as their manuals show, before and after the leader is killed.
 
-Usage: libraries.py PORT... Each file `libraries/*.py` is an example for one library. Examples are skipped if their
-library is not installed. When all of them have worked once, "ready" is printed. Then the leader must be killed,
-and stdin closed. After that, libraries may report errors for a while, but must work again without a restart.
+Usage: libraries.py PORT... Each file `libraries/*.py` is an example for one library. When all of them have
+worked once, "ready" is printed. Then the leader must be killed, and stdin closed.
+After that, libraries may report errors for a while, but must work again without a restart.
 """
 
 import asyncio
@@ -47,8 +47,6 @@ for path in sorted(Path(__file__).with_suffix("").glob("*.py")):
     try:
         examples[path.stem] = runpy.run_path(str(path))["use"]
         call(examples[path.stem])
-    except ModuleNotFoundError as error:
-        print(f"{path.name} is ignored: {error}", file=sys.stderr)
     except Exception as error:
         raise RuntimeError(path.name) from error
 print("ready", flush=True)

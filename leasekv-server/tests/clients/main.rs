@@ -12,12 +12,8 @@
 //!
 //! Further tests cover a dead follower, a frozen leader, and higher-level libraries such as job queues.
 //!
-//! A test is ignored if its client is not installed. To install the clients:
-//!
-//! - redis-cli: install the Debian package `redis-tools`.
-//! - Python: run `pip install --target DIR redis`, and set `PYTHONPATH`.
-//! - Node.js: run `npm install --prefix DIR ioredis redis`, and set `NODE_PATH`.
-//! - Higher-level libraries: see the list in `.ci/run`.
+//! A test is ignored if its client is not installed. `.ci/install` installs all of them in `target/clients`. Name
+//! that directory in `PYTHONPATH`, and its `node_modules` in `NODE_PATH`.
 
 #[path = "../server/addresses.rs"]
 mod addresses;
@@ -33,6 +29,8 @@ mod cluster;
 
 mod embedded;
 mod log;
+#[path = "../../../tests/needs/mod.rs"]
+mod needs;
 mod queues;
 mod script;
 
@@ -44,11 +42,12 @@ use std::thread;
 
 use leasekv::linearizability::history::History;
 use leasekv::linearizability::{Outcome, check};
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Arguments, Trial};
 use rustix::process::Signal;
 
 use cluster::Cluster;
 use log::Log;
+use needs::Need;
 
 /// The number of concurrent clients (workers) in a test. No two of them write the same key.
 const WORKERS: usize = 4;
@@ -57,79 +56,104 @@ const KEYS: usize = 3;
 /// The number of replies that each client must receive before the test injects the next fault.
 const ANSWERS_PER_FAULT: usize = 25;
 
+/// What the examples in `libraries` import.
+const PYTHON_LIBRARIES: [&str; 13] = [
+    "aiocache",
+    "cachelib",
+    "django",
+    "django_redis",
+    "dogpile.cache",
+    "flask",
+    "flask_caching",
+    "flask_session",
+    "limits",
+    "pottery",
+    "redis",
+    "redis_lock",
+    "redlock",
+];
+const NODE_LIBRARIES: [&str; 14] = [
+    "@fastify/rate-limit",
+    "@keyv/redis",
+    "@sesamecare-oss/redlock",
+    "connect-redis",
+    "express",
+    "express-rate-limit",
+    "express-session",
+    "fastify",
+    "ioredis",
+    "keyv",
+    "rate-limit-redis",
+    "rate-limiter-flexible",
+    "redis-semaphore",
+    "redlock",
+];
+
 /// A function that runs Redis clients against the given servers until the test ends.
 type Workload = fn(&[SocketAddr], &Log);
 
 fn main() {
     let arguments = Arguments::from_args();
-    let has_python = succeeds("python3", &["-c", "import redis.cluster"]);
-    let has_node = succeeds("node", &["-e", "require('ioredis')"]);
-    let has_node_redis = has_node && succeeds("node", &["-e", "require('redis')"]);
+    let redis_py = &python_modules(Command::new("python3"), &["redis.cluster"]);
+    let ioredis = &node_packages(&["ioredis"]);
+    let node_clients = &node_packages(&["ioredis", "redis"]);
+    let python_libraries = &python_modules(Command::new("python3"), &PYTHON_LIBRARIES);
+    let node_libraries = &node_packages(&NODE_LIBRARIES);
     let trials = vec![
-        failover_trial("redis_rs", true, |servers, log| {
+        failover_trial("redis_rs", &Need::NOTHING, |servers, log| {
             embedded::work(log, || embedded::RedisRs::new(servers));
         }),
-        failover_trial("redis_cli", succeeds("redis-cli", &["--version"]), |servers, log| {
+        failover_trial("redis_cli", &Need::program("redis-cli"), |servers, log| {
             embedded::work(log, || embedded::RedisCli::new(servers));
         }),
-        failover_trial("redis_py", has_python, |servers, log| {
+        failover_trial("redis_py", redis_py, |servers, log| {
             script::run("python3", "redis_py.py", "cluster", servers, log);
         }),
-        failover_trial("redis_py_sentinel", has_python, |servers, log| {
+        failover_trial("redis_py_sentinel", redis_py, |servers, log| {
             script::run("python3", "redis_py.py", "sentinel", servers, log);
         }),
-        failover_trial("ioredis", has_node, |servers, log| {
+        failover_trial("ioredis", ioredis, |servers, log| {
             script::run("node", "ioredis.js", "cluster", servers, log);
         }),
-        failover_trial("ioredis_sentinel", has_node, |servers, log| {
+        failover_trial("ioredis_sentinel", ioredis, |servers, log| {
             script::run("node", "ioredis.js", "sentinel", servers, log);
         }),
-        dead_follower_trial("python3", "everyday.py", has_python),
-        dead_follower_trial("node", "everyday.js", has_node_redis),
-        dead_follower_trial("python3", "scripts.py", has_python),
-        dead_follower_trial("node", "scripts.js", has_node_redis),
+        dead_follower_trial("python3", "everyday.py", redis_py),
+        dead_follower_trial("node", "everyday.js", node_clients),
+        dead_follower_trial("python3", "scripts.py", redis_py),
+        dead_follower_trial("node", "scripts.js", node_clients),
     ];
     let trials = trials.into_iter().chain([
-        databases_trial("python3", "databases.py", has_python),
-        databases_trial("node", "databases.js", has_node_redis),
-        stopped_leader_trial("node", "frozen.js", has_node_redis, |cluster, leader| {
+        databases_trial("python3", "databases.py", redis_py),
+        databases_trial("node", "databases.js", node_clients),
+        stopped_leader_trial("node", "frozen.js", node_clients, |cluster, leader| {
             cluster.signal(leader, Signal::STOP);
         }),
-        stopped_leader_trial("python3", "libraries.py", has_python, Cluster::kill),
-        stopped_leader_trial("node", "libraries.js", has_node_redis, Cluster::kill),
+        stopped_leader_trial("python3", "libraries.py", python_libraries, Cluster::kill),
+        stopped_leader_trial("node", "libraries.js", node_libraries, Cluster::kill),
     ]);
     // The tests of job queue libraries are slow, so start them first.
     let trials = queues::trials().into_iter().chain(trials);
     libtest_mimic::run(&arguments, trials.collect()).exit();
 }
 
-/// Whether a program is installed and succeeds with these arguments.
-fn succeeds(program: &str, arguments: &[&str]) -> bool {
-    let mut command = Command::new(program);
-    command.args(arguments);
-    command.stdout(Stdio::null()).stderr(Stdio::null());
-    command.status().is_ok_and(|status| status.success())
+fn python_modules(mut python: Command, modules: &[&str]) -> Need {
+    let find = "import sys; from importlib.util import find_spec; assert all(map(find_spec, sys.argv[1:]))";
+    Need::probe(&format!("Python's {}", modules.join(", ")), python.args(["-c", find]).args(modules))
 }
 
-fn failover_trial(client: &str, is_installed: bool, work: Workload) -> Trial {
-    let name = match is_installed {
-        true => client.to_owned(),
-        false => format!("{client} (ignored: it is not installed)"),
-    };
-    let test = move || {
-        outlives_leaders(work);
-        Ok::<(), Failed>(())
-    };
-    Trial::test(name, test).with_ignored_flag(!is_installed)
+fn node_packages(packages: &[&str]) -> Need {
+    let find = "process.argv.slice(1).forEach((name) => require.resolve(name))";
+    Need::probe(&format!("Node's {}", packages.join(", ")), Command::new("node").args(["-e", find]).args(packages))
+}
+
+fn failover_trial(client: &str, need: &Need, work: Workload) -> Trial {
+    need.trial(client, move || outlives_leaders(work))
 }
 
 /// Creates a test that kills one of two followers, and then runs a client script. The script's arguments are the ports
 /// of the leader and the surviving follower.
-fn dead_follower_trial(program: &'static str, script: &'static str, is_installed: bool) -> Trial {
-    let name = match is_installed {
-        true => script.to_owned(),
-        false => format!("{script} (ignored: its clients are not installed)"),
-    };
+fn dead_follower_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
     let test = move || {
         let mut cluster = Cluster::start(3, &[]);
         let leader = cluster.leader();
@@ -146,16 +170,11 @@ fn dead_follower_trial(program: &'static str, script: &'static str, is_installed
         command.args(positions.map(|position| cluster.address(position).port().to_string()));
         run(command)
     };
-    Trial::test(name, test).with_ignored_flag(!is_installed)
+    need.trial(script, test)
 }
 
-/// Creates a test of Redis' numbered databases, which runs `script` against a single server. `is_installed` says
-/// whether the script's client libraries are installed.
-fn databases_trial(program: &'static str, script: &'static str, is_installed: bool) -> Trial {
-    let name = match is_installed {
-        true => script.to_owned(),
-        false => format!("{script} (ignored: its clients are not installed)"),
-    };
+/// Creates a test of Redis' numbered databases, which runs `script` against a single server.
+fn databases_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
     let test = move || {
         let server = Cluster::start(1, &[]);
         let mut command = Command::new(program);
@@ -163,7 +182,7 @@ fn databases_trial(program: &'static str, script: &'static str, is_installed: bo
         command.arg(server.address(0).port().to_string());
         run(command)
     };
-    Trial::test(name, test).with_ignored_flag(!is_installed)
+    need.trial(script, test)
 }
 
 /// Creates a test that stops the leader while a client script runs. The script prints "ready" and waits. The test then
@@ -173,13 +192,9 @@ fn databases_trial(program: &'static str, script: &'static str, is_installed: bo
 fn stopped_leader_trial(
     program: &'static str,
     script: &'static str,
-    is_installed: bool,
+    need: &Need,
     stop: fn(&mut Cluster, usize),
 ) -> Trial {
-    let name = match is_installed {
-        true => script.to_owned(),
-        false => format!("{script} (ignored: its clients are not installed)"),
-    };
     let test = move || {
         let mut cluster = Cluster::start(3, &[]);
         let leader = cluster.leader();
@@ -202,17 +217,13 @@ fn stopped_leader_trial(
         // If the script hangs, it must not outlive the test.
         let _ = child.kill();
         assert!(ended.expect("it ends by itself").success());
-        Ok(())
     };
-    Trial::test(name, test).with_ignored_flag(!is_installed)
+    need.trial(script, test)
 }
 
-fn run(mut command: Command) -> Result<(), Failed> {
+fn run(mut command: Command) {
     let output = command.output().expect("it is installed");
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(Failed::from(String::from_utf8_lossy(&output.stderr))),
-    }
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 fn path_of(script: &str) -> PathBuf {

@@ -17,7 +17,8 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, wait_until};
-use crate::{path_of, succeeds};
+use crate::needs::Need;
+use crate::{node_packages, path_of, python_modules};
 
 /// The number of jobs that the test enqueues as one batch.
 const JOBS: usize = 10;
@@ -65,16 +66,7 @@ const fn exactly_once(package: &'static str, example: &'static str, pending_key:
 
 pub(crate) fn trials() -> [Trial; LIBRARIES.len()] {
     LIBRARIES.map(|library| {
-        let is_installed = library.is_installed();
-        let name = match is_installed {
-            true => format!("queues/{}", library.example),
-            false => format!("queues/{} (ignored: it is not installed)", library.example),
-        };
-        let test = move || {
-            jobs_outlive_leaders(library);
-            Ok(())
-        };
-        Trial::test(name, test).with_ignored_flag(!is_installed)
+        library.need().trial(&format!("queues/{}", library.example), move || jobs_outlive_leaders(library))
     })
 }
 
@@ -138,14 +130,11 @@ impl Library {
         command
     }
 
-    fn is_installed(&self) -> bool {
-        let package = self.package;
-        if !self.is_python() {
-            return succeeds("node", &["-e", &format!("require.resolve('{package}')")]);
+    fn need(&self) -> Need {
+        match self.is_python() {
+            true => python_modules(self.interpreter(), &[self.package]),
+            false => node_packages(&[self.package]),
         }
-        let find = format!("from importlib.util import find_spec; assert find_spec('{package}')");
-        let output = self.interpreter().args(["-c", &find]).output();
-        output.is_ok_and(|output| output.status.success())
     }
 }
 

@@ -31,6 +31,8 @@ mod client;
 #[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
 mod cluster;
 mod connections;
+#[path = "../../../tests/needs/mod.rs"]
+mod needs;
 mod parsing;
 mod requests;
 mod scripts;
@@ -39,21 +41,17 @@ mod types;
 mod watches;
 
 use leasekv_server::redis::Protocol;
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::Arguments;
+
+use needs::Need;
 
 fn main() {
     let arguments = Arguments::from_args();
-    let is_missing = !server::is_installed();
-    let against_redis = |name: &str, test: fn()| {
-        let name = match is_missing {
-            true => format!("{name} (ignored: redis-server is missing)"),
-            false => name.to_owned(),
-        };
-        trial(name, test).with_ignored_flag(is_missing)
-    };
+    let redis = Need::program(server::PROGRAM);
+    let against_redis = |name: &str, test: fn()| redis.trial(name, test);
     let trials = vec![
-        trial("requests_are_those_of_redis_protocol".into(), requests::compare_with_crate),
-        trial("a_get_allocates_nothing".into(), requests::get_without_allocating),
+        Need::NOTHING.trial("requests_are_those_of_redis_protocol", requests::compare_with_crate),
+        Need::NOTHING.trial("a_get_allocates_nothing", requests::get_without_allocating),
         against_redis("replies_are_the_same_in_resp2", || answers::compare(Protocol::Resp2)),
         against_redis("replies_are_the_same_in_resp3", || answers::compare(Protocol::Resp3)),
         against_redis("transactions_are_answered_alike", answers::compare_transactions),
@@ -72,11 +70,4 @@ fn main() {
         against_redis("connections_are_told_the_same_with_a_password", connections::compare_with_password),
     ];
     libtest_mimic::run(&arguments, trials).exit();
-}
-
-fn trial(name: String, test: fn()) -> Trial {
-    Trial::test(name, move || {
-        test();
-        Ok::<(), Failed>(())
-    })
 }

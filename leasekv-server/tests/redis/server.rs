@@ -6,11 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-const PROGRAM: &str = "redis-server";
-
-pub(crate) fn is_installed() -> bool {
-    Command::new(PROGRAM).arg("--version").output().is_ok()
-}
+pub(crate) const PROGRAM: &str = "redis-server";
 
 pub(crate) struct Redis {
     process: Child,

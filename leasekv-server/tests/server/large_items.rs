@@ -2,7 +2,7 @@
 //! restart of all members.
 
 use crate::client::Value;
-use crate::cluster::{Cluster, Transport, wait_until, with_and_without_tls};
+use crate::cluster::{Cluster, Transport, wait_until};
 
 /// The maximum length of a request and of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
@@ -84,4 +84,13 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts(transport: Transpor
     assert!(stored.count() >= 2, "too few snapshots were stored");
 }
 
-with_and_without_tls!(keys_of_any_size_survive_snapshots_transfers_and_restarts,);
+#[test]
+fn plain() {
+    keys_of_any_size_survive_snapshots_transfers_and_restarts(Transport::Plain);
+}
+
+#[test]
+#[ignore = "slow"]
+fn tls() {
+    keys_of_any_size_survive_snapshots_transfers_and_restarts(Transport::Tls);
+}

@@ -16,8 +16,6 @@ mod crashes;
 mod cut_off;
 mod databases;
 mod forgetting;
-#[cfg(target_os = "linux")]
-mod full_disks;
 mod harmful;
 mod identities;
 mod invalid;

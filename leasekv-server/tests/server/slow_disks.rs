@@ -24,23 +24,20 @@ int fsync(int file) { return slow("fsync", file); }
 int fdatasync(int file) { return slow("fdatasync", file); }
 "#;
 
-/// Compiles [`SLOW_SYNCS`] and returns the path of the library; `None` if gcc is not installed.
-fn build(directory: &Path) -> Option<PathBuf> {
+/// Compiles [`SLOW_SYNCS`] and returns the path of the library. The server's build needs `cc`, too.
+fn build(directory: &Path) -> PathBuf {
     let (source, library) = (directory.join("slow.c"), directory.join("slow.so"));
     fs::write(&source, SLOW_SYNCS).expect("a file");
-    let mut gcc = Command::new("gcc");
-    gcc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
-    let status = gcc.arg("-ldl").status().ok()?;
-    assert!(status.success(), "gcc: {status}");
-    Some(library)
+    let mut cc = Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
+    let status = cc.arg("-ldl").status().expect("a C compiler");
+    assert!(status.success(), "cc: {status}");
+    library
 }
 
 fn survives_its_leader(sync_ms: u32) {
     let directory = tempfile::tempdir().expect("a directory");
-    let Some(library) = build(directory.path()) else {
-        eprintln!("IGNORED: there is no gcc to make disks slow with");
-        return;
-    };
+    let library = build(directory.path());
     let mut cluster = Cluster::launch(3, &[], None);
     (0..3).for_each(|position| cluster.kill(position));
     let library = library.display();

@@ -1,14 +1,25 @@
 //! Tests that the simulator diagnoses common programming mistakes. Each test runs a small Python replica with one
-//! deliberate bug, and checks that the simulator's first diagnosis points to that bug. Without Python 3, these tests do
-//! nothing.
+//! deliberate bug, and checks that the simulator's first diagnosis points to that bug.
 //!
 //! `raft.py` is the bug-free replica. `replica.py` has a subclass of it for each bug.
+
+#[path = "../../../tests/needs/mod.rs"]
+mod needs;
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
+
+use needs::{Need, trials};
+
+fn main() {
+    let python = Need::program("python3");
+    let mut all = Vec::from(trials!(python, [mistakes_in_the_hello, mistakes_in_elections]));
+    all.extend(trials!(python, [mistakes_in_answers, mistakes_in_replication]).map(needs::slow));
+    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+}
 
 /// A test case: (name of the mistake, expected kind of diagnosis, substrings that the diagnosis must contain). If the
 /// simulator reports several diagnoses, only the first is checked.
@@ -44,9 +55,6 @@ fn play(mistake: &str, changes: &Value) -> Value {
 /// Runs a replica with each of the bugs in `mistakes`, and checks the simulator's first diagnosis. As a control, the
 /// bug-free replica must pass without any diagnosis.
 fn check(changes: &Value, mistakes: &[Mistake]) {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return;
-    }
     let correct = play("Raft", changes);
     assert_eq!(correct["passed"], true, "{correct:#}");
     assert_eq!(correct["causes"], json!([]));
@@ -61,7 +69,6 @@ fn check(changes: &Value, mistakes: &[Mistake]) {
     }
 }
 
-#[test]
 fn mistakes_in_the_hello() {
     check(
         &json!({}),
@@ -75,7 +82,6 @@ fn mistakes_in_the_hello() {
     );
 }
 
-#[test]
 fn mistakes_in_answers() {
     check(
         &json!({}),
@@ -95,7 +101,6 @@ fn mistakes_in_answers() {
     );
 }
 
-#[test]
 fn mistakes_in_replication() {
     check(
         &json!({}),
@@ -119,7 +124,6 @@ fn mistakes_in_replication() {
     check(&slow, &[two]);
 }
 
-#[test]
 fn mistakes_in_elections() {
     check(
         &json!({"events": [{"type": "kill_leader", "time": 4}]}),

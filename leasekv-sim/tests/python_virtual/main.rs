@@ -1,4 +1,7 @@
-//! Tests that run unmodified Python replicas in virtual time. Without Python 3 these tests do nothing.
+//! Tests that run unmodified Python replicas in virtual time.
+
+#[path = "../../../tests/needs/mod.rs"]
+mod needs;
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -10,6 +13,27 @@ use std::time::Duration;
 use rayon::prelude::*;
 use serde_json::Value;
 use tempfile::TempDir;
+
+use needs::{Need, trials};
+
+fn main() {
+    let python = Need::program("python3");
+    let all = Vec::from(trials!(
+        python,
+        [
+            a_seed_repeats_the_run_of_each_style_of_replica,
+            failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them,
+            a_failure_that_the_seed_does_not_repeat_is_marked,
+            replicas_are_slower_on_an_overloaded_machine,
+            an_endless_computation_is_refused_with_its_line,
+            a_replica_can_stop_in_the_debugger,
+            ctrl_c_is_no_crash_of_a_replica,
+            what_a_replica_prints_and_why_it_fails_is_shown,
+            what_cannot_be_played_is_refused_with_the_command_for_real_time,
+        ]
+    ));
+    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+}
 
 /// The config for a short run in which one follower is killed.
 const CONFIG: &str = r#"{
@@ -35,10 +59,6 @@ const STYLES: [&str; 10] = [
     "sleeping.py",
 ];
 
-fn has_python() -> bool {
-    Command::new("python3").arg("--version").output().is_ok()
-}
-
 fn replica(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python_virtual").join(name)
 }
@@ -62,11 +82,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-#[test]
 fn a_seed_repeats_the_run_of_each_style_of_replica() {
-    if !has_python() {
-        return;
-    }
     STYLES.into_par_iter().for_each(|name| {
         let run = |seed: &str| {
             let arguments = ["--seed", seed, "--trace", "t.jsonl", "--json", "r.jsonl"];
@@ -82,11 +98,7 @@ fn a_seed_repeats_the_run_of_each_style_of_replica() {
     });
 }
 
-#[test]
 fn failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them() {
-    if !has_python() {
-        return;
-    }
     let (output, folder) = play("crash.py", &["--seeds", "3..5,9", "--jobs", "3"]);
     let said = text(&output.stdout);
     assert!(said.contains("3 runs in "), "{said}");
@@ -98,21 +110,13 @@ fn failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them() {
     assert_eq!(kept.count(), 1, "one kind of failure");
 }
 
-#[test]
 fn a_failure_that_the_seed_does_not_repeat_is_marked() {
-    if !has_python() {
-        return;
-    }
     let (output, _) = play("random_order.py", &["--seed", "1"]);
     let said = text(&output.stdout);
     assert!(said.contains("went differently"), "{said}");
 }
 
-#[test]
 fn replicas_are_slower_on_an_overloaded_machine() {
-    if !has_python() {
-        return;
-    }
     let latency = |arguments: &[&str]| {
         let (_, folder) = play("plain.py", &[arguments, &["--seed", "1", "--json", "r.jsonl"]].concat());
         let result = fs::read_to_string(folder.path().join("r.jsonl")).unwrap();
@@ -122,11 +126,7 @@ fn replicas_are_slower_on_an_overloaded_machine() {
     assert!(latency(&["--slow"]) > 5.0 * latency(&[]));
 }
 
-#[test]
 fn an_endless_computation_is_refused_with_its_line() {
-    if !has_python() {
-        return;
-    }
     let (output, _) = play("computing.py", &["--seed", "1"]);
     let said = text(&output.stderr);
     assert!(said.contains("computing.py:13"), "{said}");
@@ -152,11 +152,7 @@ while True:
 sys.stdout.buffer.write(seen)
 "#;
 
-#[test]
 fn a_replica_can_stop_in_the_debugger() {
-    if !has_python() {
-        return;
-    }
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();
     let output = Command::new("python3")
@@ -172,11 +168,7 @@ fn a_replica_can_stop_in_the_debugger() {
     assert!(said.contains("PASSED"), "{said}");
 }
 
-#[test]
 fn ctrl_c_is_no_crash_of_a_replica() {
-    if !has_python() {
-        return;
-    }
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();
     let bench = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
@@ -200,22 +192,14 @@ fn ctrl_c_is_no_crash_of_a_replica() {
     assert!(said.contains(" 0 failed"), "{said}");
 }
 
-#[test]
 fn what_a_replica_prints_and_why_it_fails_is_shown() {
-    if !has_python() {
-        return;
-    }
     let (output, _) = play("crash.py", &["--seed", "1"]);
     let said = text(&output.stdout);
     assert!(said.contains("]: KeyError: 'no such thing'"), "{said}");
     assert_eq!(output.status.code(), Some(1));
 }
 
-#[test]
 fn what_cannot_be_played_is_refused_with_the_command_for_real_time() {
-    if !has_python() {
-        return;
-    }
     for arguments in [["--seed", "4"], ["--seeds", "2"]] {
         let (output, _) = play("threads.py", &arguments);
         let said = text(&output.stderr);

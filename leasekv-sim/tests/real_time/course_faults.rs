@@ -106,6 +106,7 @@ fn without_faults_every_request_is_answered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_fifth_of_the_messages_lost_every_request_is_answered() {
     let (result, history) = run(&json!({"drops": 0.2}));
     assert_eq!(result["unanswered"], 0);
@@ -124,6 +125,7 @@ fn a_killed_leader_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn killed_followers_are_not_missed() {
     let events = json!([
         {"type": "kill_non_leader", "time": 1}, {"type": "kill_non_leader", "time": 3}

@@ -71,6 +71,7 @@ fn late_and_doubled_messages_break_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cuts_and_client_losses_break_nothing() {
     let events = json!([
         {"type": "cut", "time": 1, "from": "leader", "to": "random"},
@@ -86,6 +87,7 @@ fn cuts_and_client_losses_break_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_that_start_again_are_taken_in_again() {
     let events = json!([
         {"type": "restart", "time": 1, "replica": "leader", "down": 0.2},

@@ -9,6 +9,8 @@
 //! With `LEASEKV_BROWSER=required`, a page must also open within 3 s. This check is off by default, because it could
 //! fail on a busy machine.
 
+#[path = "../../../tests/needs/mod.rs"]
+mod needs;
 #[path = "../browser/webdriver.rs"]
 #[allow(dead_code, reason = "the other tests use the rest")]
 mod webdriver;
@@ -19,7 +21,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Arguments, Trial};
+use needs::Need;
 use serde_json::{Value, json};
 use webdriver::Browser;
 
@@ -143,34 +146,25 @@ const POWER_LOSS: &str = r#"[{"type": "power_loss", "time": 2, "down": 0.1}]"#;
 
 fn main() {
     let mut arguments = Arguments::from_args();
-    let python = Command::new("python3").arg("--version").output();
-    let missing = python.is_err();
+    let python = Need::program("python3");
     let trial = |stand_in: &'static StandIn| {
-        let name = match missing {
-            true => format!("{} (ignored: python3 is missing)", stand_in.name),
-            false if !has_browser() => format!("{} (without its page: no chromium)", stand_in.name),
-            false => stand_in.name.to_owned(),
-        };
-        Trial::test(name, || {
-            check_stand_in(stand_in);
-            Ok::<(), Failed>(())
-        })
-        .with_ignored_flag(missing)
+        let trial = python.trial(stand_in.name, || check_stand_in(stand_in));
+        // A run in real time takes 12 s.
+        match stand_in.time == Clock::Real && stand_in.name != "crash_later" {
+            true => needs::slow(trial),
+            false => trial,
+        }
     };
     let mut trials: Vec<Trial> = ALL.iter().map(trial).collect();
     for (step, outcome) in TUTORIAL_STEPS.iter().enumerate() {
         let name = format!("the_replica_of_the_page_step_{}", step + 1);
-        let test = move || {
-            check_tutorial_step(step, outcome);
-            Ok::<(), Failed>(())
-        };
-        trials.push(Trial::test(name, test).with_ignored_flag(missing));
+        trials.push(python.trial(&name, move || check_tutorial_step(step, outcome)));
     }
-    let test = || {
-        check_durable_replica();
-        Ok::<(), Failed>(())
-    };
-    trials.push(Trial::test("remembers", test).with_ignored_flag(missing));
+    trials.push(python.trial("remembers", check_durable_replica));
+    if !has_browser() {
+        // The tests above then leave out their pages.
+        trials.push(Need::new("chromium and chromium-driver", false).trial("pages", || ()));
+    }
     // By default, run only two tests at a time. Under more load, a replica can start so late that its run fails for the
     // wrong reason.
     arguments.test_threads.get_or_insert(2);

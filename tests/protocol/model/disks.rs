@@ -89,11 +89,13 @@ fn leasing(mistake: Option<Mistake>) -> BoundedModel {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_crashes_keeps_its_promises() {
     check("disks, voting", voting());
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_put_is_safe_though_its_leader_crashes() {
     check("disks, leading", leading(None));
 }

@@ -193,6 +193,7 @@ fn a_put_is_safe_along_its_route() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_put_is_safe_though_its_route_forgets() {
     check("route forgets", wiped_on_route());
 }
@@ -208,6 +209,7 @@ fn two_answerers_return_safely() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_absent_answerer_leads_safely() {
     check("absent answerer leads", absent_answerer_leads());
 }
@@ -218,6 +220,7 @@ fn a_take_over_is_overwritten_safely() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_contest_with_routes_is_safe() {
     check("contest with routes", contest());
 }

@@ -395,6 +395,7 @@ const CONTEST: Budget = Budget { campaigns: 2, crashes: 0, lost_receipts: 0, ..F
 const WAITS: Budget = Budget { waits: 2, ..FAULTS };
 
 #[test]
+#[ignore = "slow"]
 fn three_four_three_is_safe() {
     let [faults, contest] = [FAULTS, CONTEST].map(|budget| check(Scene::AddFirst, budget));
     assert_on_page("three, four, three", &format!("| {faults}; {contest} |"));
@@ -407,6 +408,7 @@ fn three_two_three_is_safe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changes_of_the_lease_are_safe() {
     let longer = check(Scene::Lease(SHORT_LEASE, LONG_LEASE), WAITS);
     let shorter = check(Scene::Lease(LONG_LEASE, SHORT_LEASE), WAITS);
@@ -415,6 +417,7 @@ fn changes_of_the_lease_are_safe() {
 
 /// Injects deliberate bugs into consensus. For each one, the search must find a violation of the listed property.
 #[test]
+#[ignore = "slow"]
 fn mistakes_about_configurations_are_found() {
     for (mistake, scene, budget, promise) in [
         (Mistake::LearnersCount, Scene::RemoveFirst, FAULTS, COMMITTED_KEPT),

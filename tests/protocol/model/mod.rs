@@ -3,8 +3,7 @@
 //!
 //! `docs/model-check.md` describes the scenarios, their limits and results, and how to read a counterexample.
 //!
-//! `cargo test` runs the small checks. The large ones take an hour:
-//! `cargo test --release --test protocol model -- --ignored --nocapture --test-threads 1`
+//! `cargo test` runs the small checks. `.ci/long models` runs the large ones, which take an hour.
 
 mod action;
 mod bounded;

@@ -81,6 +81,7 @@ fn succession_is_safe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_contest_is_safe() {
     check("contest", contest());
 }

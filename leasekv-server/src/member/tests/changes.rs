@@ -15,15 +15,23 @@ fn plan_with_changes(members: usize) -> Plan {
 
 #[test]
 fn members_come_and_go_whatever_breaks() {
-    assert_no_violations(0..8, &plan_with_changes(1));
-    assert_no_violations(0..20, &plan_with_changes(3));
-    assert_no_violations(0..4, &plan_with_changes(5));
+    assert_no_violations(0..2, &plan_with_changes(1));
+    assert_no_violations(0..6, &plan_with_changes(3));
+    assert_no_violations(0..2, &plan_with_changes(5));
+}
+
+#[test]
+#[ignore = "slow"]
+fn members_come_and_go_whatever_breaks_with_more_seeds() {
+    assert_no_violations(2..8, &plan_with_changes(1));
+    assert_no_violations(6..20, &plan_with_changes(3));
+    assert_no_violations(2..4, &plan_with_changes(5));
 }
 
 /// Runs many simulations with random membership changes. The environment variable `SEEDS=A..B` selects the seeds. Add
 /// `MEMBERS=N` to set the initial cluster size.
 #[test]
-#[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
+#[ignore = "slow: .ci/long simulation"]
 fn thousands_of_seeds_with_changes() {
     if let Some(seeds) = seeds_from_env() {
         assert_no_violations(seeds, &plan_with_changes(members_from_env()));

@@ -216,7 +216,13 @@ fn plan() -> Plan {
 
 #[test]
 fn no_two_holders_of_a_lock_have_the_same_number() {
-    assert_eq!(find_failures(0..40, 3, &plan()), []);
+    assert_eq!(find_failures(0..8, 3, &plan()), []);
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_two_holders_of_a_lock_have_the_same_number_with_more_seeds() {
+    assert_eq!(find_failures(8..40, 3, &plan()), []);
 }
 
 /// A split vote on slow disks must not delay the next election for too long. With this seed, one member is lost, and
@@ -228,7 +234,7 @@ fn a_split_vote_on_stalled_disks_ends_in_time() {
 
 /// Runs the lock simulation with 10,000 seeds. Set the environment variable `SEEDS=A..B` to choose other seeds.
 #[test]
-#[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
+#[ignore = "slow: .ci/long simulation"]
 fn thousands_of_seeds() {
     assert_eq!(find_failures(seeds_from_env().unwrap_or(0..10_000), 3, &plan()), []);
 }

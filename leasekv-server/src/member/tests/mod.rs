@@ -127,19 +127,32 @@ fn assert_no_violations(seeds: Range<u64>, plan: &Plan) -> Coverage {
 
 #[test]
 fn clients_get_what_was_promised_whatever_breaks() {
-    play_all(3, 0..40);
+    play_all(3, 0..16);
+}
+
+#[test]
+#[ignore = "slow"]
+fn clients_get_what_was_promised_whatever_breaks_with_more_seeds() {
+    play_all(3, 16..40);
 }
 
 #[test]
 fn a_cluster_of_five_and_a_single_member_keep_it_too() {
-    play_all(1, 0..5);
-    play_all(5, 0..10);
+    play_all(1, 0..2);
+    play_all(5, 0..4);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_of_five_and_a_single_member_keep_it_too_with_more_seeds() {
+    play_all(1, 2..5);
+    play_all(5, 4..10);
 }
 
 /// Runs 10,000 simulations of clusters with 1, 3 or 5 members. To choose the seeds and the cluster size yourself, set
 /// the environment variables `SEEDS=A..B` and `MEMBERS=N`.
 #[test]
-#[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
+#[ignore = "slow: .ci/long simulation"]
 fn thousands_of_seeds() {
     if let Some(seeds) = seeds_from_env() {
         return play_all(members_from_env(), seeds);
@@ -193,7 +206,14 @@ fn members_from_env() -> usize {
 #[test]
 fn followers_show_what_the_leader_had_some_seconds_ago() {
     let plan = Plan { checks_follower_reads: true, ..Plan::default() };
-    assert_eq!(find_failures(0..40, 3, &plan), []);
+    assert_eq!(find_failures(0..8, 3, &plan), []);
+}
+
+#[test]
+#[ignore = "slow"]
+fn followers_show_what_the_leader_had_some_seconds_ago_with_more_seeds() {
+    let plan = Plan { checks_follower_reads: true, ..Plan::default() };
+    assert_eq!(find_failures(8..40, 3, &plan), []);
 }
 
 /// Tests that the simulation detects bugs that are deliberately injected into consensus.

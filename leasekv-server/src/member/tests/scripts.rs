@@ -362,7 +362,7 @@ fn scripts_run_entirely_and_once_or_not_at_all_whatever_breaks() {
 
 /// Runs 10,000 simulations with scripts. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
 #[test]
-#[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
+#[ignore = "slow: .ci/long simulation"]
 fn thousands_of_seeds_with_scripts() {
     if let Some(seeds) = seeds_from_env() {
         let plan = plan(members_from_env(), std::env::var("CHANGES").is_ok());

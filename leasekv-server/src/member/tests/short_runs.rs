@@ -93,7 +93,7 @@ fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
 
 /// Plays 10,000 short runs, or `COUNT=N`. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
 #[test]
-#[ignore = "takes long; for changes of the protocol: see CONTRIBUTING.md"]
+#[ignore = "slow: .ci/long simulation"]
 fn thousands_of_seeds_with_dense_faults() {
     if let Some(seeds) = seeds_from_env() {
         let plan = plan(members_from_env(), env::var("CHANGES").is_ok());

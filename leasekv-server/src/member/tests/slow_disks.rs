@@ -96,6 +96,7 @@ fn assert_serves(syncs: &[u64]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn outages_last_for_some_syncs_however_long_they_take() {
     for sync in [0, 100, 1_000, 3_000] {
         assert_serves(&[sync; 3]);

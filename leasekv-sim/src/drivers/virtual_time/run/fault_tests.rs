@@ -152,10 +152,20 @@ fn broken(run: &Run) -> Option<String> {
 
 #[test]
 fn the_extra_configs_run_without_a_broken_promise() {
+    assert_extra_configs_pass(0..3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_extra_configs_run_without_a_broken_promise_with_more_seeds() {
+    assert_extra_configs_pass(3..SEEDS);
+}
+
+fn assert_extra_configs_pass(seeds: std::ops::Range<u64>) {
     for name in SAFE_CONFIGS {
         let config = extra(name);
         assert!(config.purpose.is_some(), "{name}");
-        for seed in 0..SEEDS {
+        for seed in seeds.clone() {
             let run = play(&config, seed);
             assert_eq!(broken(&run), None, "{name}, seed {seed}");
             let errors = &run.report.verdict.errors;

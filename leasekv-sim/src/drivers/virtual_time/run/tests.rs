@@ -147,9 +147,22 @@ impl Search {
 }
 
 #[test]
+fn a_mistake_of_each_layer_is_found() {
+    let quick = ["NoUpToDateCheck", "AnswerBeforeQuorum", "TornTakenForWhole"];
+    let searches: Vec<&Search> = SEARCHES.iter().filter(|search| quick.contains(&search.name)).collect();
+    assert_eq!(searches.len(), quick.len());
+    assert_mistakes_found(searches);
+}
+
+#[test]
+#[ignore = "slow"]
 fn every_built_in_mistake_is_found_and_the_honest_build_survives_the_same_runs() {
+    assert_mistakes_found(&SEARCHES);
+}
+
+fn assert_mistakes_found<'a>(searches: impl IntoIterator<Item = &'a Search>) {
     let mut missed = Vec::new();
-    for search in &SEARCHES {
+    for search in searches {
         let (name, config) = (search.name, search.config);
         let mut seeds = 0..MAX_SEEDS;
         let found = seeds.find_map(|seed| Some((seed, search.violation(seed, true)?)));

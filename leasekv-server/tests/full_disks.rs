@@ -1,4 +1,18 @@
-//! Tests of servers on small file systems that they fill. These need mount namespaces; without them, they say so and pass.
+//! Tests of servers on small file systems that they fill. They need mount namespaces.
+
+#[path = "server/addresses.rs"]
+mod addresses;
+#[path = "server/certificates.rs"]
+#[allow(dead_code, reason = "the server's tests use the rest")]
+mod certificates;
+#[path = "server/client.rs"]
+#[allow(dead_code, reason = "the server's tests use the rest")]
+mod client;
+#[path = "server/cluster.rs"]
+#[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
+mod cluster;
+#[path = "../../tests/needs/mod.rs"]
+mod needs;
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -9,6 +23,22 @@ use tempfile::TempDir;
 
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
+
+use needs::{Need, trials};
+
+fn main() {
+    let tmpfs = Need::new("a tmpfs from `unshare -rm`", Disk::new().is_some());
+    let all = Vec::from(trials!(
+        tmpfs,
+        [
+            writes_that_add_no_data_never_fill_a_short_disk,
+            the_followers_disks_do_not_fill_either,
+            data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots,
+            a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions,
+        ]
+    ));
+    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+}
 
 const DISK_BYTES: usize = 16 << 20;
 
@@ -44,11 +74,8 @@ impl Drop for Disk {
 }
 
 /// Starts `count` servers, each on a disk of its own.
-fn start(count: usize) -> Option<(Vec<Disk>, Cluster)> {
-    let Some(disks) = (0..count).map(|_| Disk::new()).collect::<Option<Vec<_>>>() else {
-        eprintln!("this test cannot run: `unshare -rm` cannot mount a tmpfs");
-        return None;
-    };
+fn start(count: usize) -> (Vec<Disk>, Cluster) {
+    let disks: Vec<Disk> = (0..count).map(|_| Disk::new().expect("a tmpfs")).collect();
     let mut cluster = Cluster::start(count, &[]);
     for (position, disk) in disks.iter().enumerate() {
         cluster.terminate(position);
@@ -60,7 +87,7 @@ fn start(count: usize) -> Option<(Vec<Disk>, Cluster)> {
         std::os::unix::fs::symlink(&disk.path, data).expect("a link");
         cluster.restart(position);
     }
-    Some((disks, cluster))
+    (disks, cluster)
 }
 
 fn is_refusal(reply: &Value) -> bool {
@@ -110,11 +137,8 @@ fn assert_recovers(cluster: &mut Cluster, count: usize) {
     wait_until("there is room", || (cluster.submit_with_retries(&["SET", "a", "1"]) == Value::ok()).then_some(()));
 }
 
-#[test]
 fn writes_that_add_no_data_never_fill_a_short_disk() {
-    let Some((_disks, mut cluster)) = start(1) else {
-        return;
-    };
+    let (_disks, mut cluster) = start(1);
     let text = "x".repeat(50_000);
     let count = fill(&cluster, "SET", &[&text]);
     assert!(count * text.len() > DISK_BYTES / 3, "{count} keys");
@@ -130,11 +154,8 @@ fn writes_that_add_no_data_never_fill_a_short_disk() {
     assert_recovers(&mut cluster, count);
 }
 
-#[test]
 fn the_followers_disks_do_not_fill_either() {
-    let Some((_disks, mut cluster)) = start(3) else {
-        return;
-    };
+    let (_disks, mut cluster) = start(3);
     let text = "x".repeat(50_000);
     let (count, mut connection) = (fill(&cluster, "SET", &[&text]), None);
     for _ in 0..DISK_BYTES / text.len() {
@@ -144,11 +165,8 @@ fn the_followers_disks_do_not_fill_either() {
     assert_recovers(&mut cluster, count);
 }
 
-#[test]
 fn data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots() {
-    let Some((_disks, mut cluster)) = start(1) else {
-        return;
-    };
+    let (_disks, mut cluster) = start(1);
     let mut client = cluster.leader_client();
     for script in [
         "local text = ('x'):rep(1e6) for i = 1, 20 do redis.call('PUBLISH', 'channel', text) end",
@@ -162,11 +180,8 @@ fn data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots() {
     assert_recovers(&mut cluster, count);
 }
 
-#[test]
 fn a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions() {
-    let Some((disks, mut cluster)) = start(1) else {
-        return;
-    };
+    let (disks, mut cluster) = start(1);
     let text = "x".repeat(50_000);
     let count = fill(&cluster, "SET", &[&text]);
     cluster.terminate(0);

@@ -1,0 +1,64 @@
+//! Tests that need something that a machine may lack, such as a program or a client library. All packages use this file.
+//!
+//! Such a test is shown as ignored, with the name of what is missing. With `LEASEKV_TOOLS=required` it fails instead.
+//!
+//! Rust's own harness cannot ignore a test at run time. So these test programs have `harness = false` and list their
+//! tests in `main`. The test attribute has no effect in them.
+
+#![allow(dead_code, reason = "each test program uses a part")]
+
+use std::process::{Command, Stdio};
+
+use libtest_mimic::Trial;
+
+/// Something that tests need.
+#[derive(Clone)]
+pub(crate) struct Need {
+    /// What this machine lacks; `None` if it has everything.
+    missing: Option<String>,
+}
+
+impl Need {
+    pub(crate) const NOTHING: Need = Need { missing: None };
+
+    pub(crate) fn new(name: &str, is_met: bool) -> Need {
+        Need { missing: (!is_met).then(|| name.to_owned()) }
+    }
+
+    /// A need that is met if the command succeeds.
+    pub(crate) fn probe(name: &str, command: &mut Command) -> Need {
+        let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
+        Need::new(name, status.is_ok_and(|status| status.success()))
+    }
+
+    pub(crate) fn program(name: &str) -> Need {
+        Need::probe(name, Command::new(name).arg("--version"))
+    }
+
+    pub(crate) fn trial(&self, name: &str, test: impl FnOnce() + Send + 'static) -> Trial {
+        let Some(missing) = self.missing.clone() else {
+            return Trial::test(name, || {
+                test();
+                Ok(())
+            });
+        };
+        let is_required = std::env::var_os("LEASEKV_TOOLS").is_some_and(|value| value == "required");
+        Trial::test(format!("{name} (needs {missing})"), move || Err(format!("missing: {missing}").into()))
+            .with_ignored_flag(!is_required)
+    }
+}
+
+/// Marks a test as slow, so that only `.ci/long` runs it.
+pub(crate) fn slow(trial: Trial) -> Trial {
+    trial.with_ignored_flag(true)
+}
+
+/// Makes an array of trials from a [`Need`] and the names of functions.
+#[allow(unused_macros, reason = "each test program uses a part")]
+macro_rules! trials {
+    ($need:expr, [$($test:ident),+ $(,)?]) => {
+        [$($need.trial(stringify!($test), $test)),+]
+    };
+}
+#[allow(unused_imports, reason = "each test program uses a part")]
+pub(crate) use trials;
