@@ -131,7 +131,7 @@ impl Batch {
 
     /// Returns the batch's metadata records in order.
     fn records(&self) -> impl Iterator<Item = Record> {
-        self.split().expect("it was checked on arrival").0.into_iter()
+        self.split().expect("a batch is validated on arrival").0.into_iter()
     }
 
     /// Applies this batch's timestamp and metadata records to `clock`. Keys expire by that clock, which only log
@@ -174,7 +174,7 @@ impl Batch {
 
     /// If this batch has a part of an outcome, returns that part and the record before it.
     pub fn part(&self) -> Option<(Record, Part)> {
-        let (records, rest) = self.split().expect("it was checked on arrival");
+        let (records, rest) = self.split().expect("a batch is validated on arrival");
         let record = records.last().filter(|last| last.begins_part())?;
         let start = self.requests.len() - rest.len();
         Some((*record, Part::new(Arc::clone(&self.requests), start)))
@@ -201,7 +201,7 @@ impl Batch {
     ///
     /// If the records are invalid. Batches from other members are [checked](consensus::Command::check) on arrival.
     pub fn writes(&self) -> &[u8] {
-        match self.split().expect("it was checked on arrival") {
+        match self.split().expect("a batch is validated on arrival") {
             (records, _) if records.last().is_some_and(|last| last.begins_part()) => &[],
             (_, writes) => writes,
         }
@@ -219,7 +219,7 @@ impl Batch {
             if rest.is_empty() {
                 return None;
             }
-            let (args, after) = unpack(rest).expect("it was checked on arrival");
+            let (args, after) = unpack(rest).expect("a batch is validated on arrival");
             rest = after;
             Some(args)
         })
@@ -237,8 +237,8 @@ impl consensus::Command for Batch {
         while !rest.is_empty() {
             let (args, after) = unpack(rest)?;
             let (_, args) = split_prefix(&args);
-            let spec =
-                find_write(args[0]).ok_or_else(|| format!("{:?} is no write", String::from_utf8_lossy(args[0])))?;
+            let spec = find_write(args[0])
+                .ok_or_else(|| format!("{:?} is not a write command", String::from_utf8_lossy(args[0])))?;
             if spec.command == Command::Exec {
                 transaction::check(args)?;
             }
@@ -324,7 +324,7 @@ mod tests {
         assert!(exec(&packed[..packed.len() - 1]).is_err());
         pack(&[b"later", b"a"], &mut packed);
         let problem = exec(&packed).expect_err("an unknown command");
-        assert_eq!(problem, "\"later\" is no command for a transaction");
+        assert_eq!(problem, "\"later\" is not allowed in a transaction");
         assert!(check(&batch(&[], &[&[b"exec"]])).is_err());
     }
 
@@ -333,11 +333,11 @@ mod tests {
         let later = batch(&[Record::Version(6)], &[]);
         assert_eq!(
             check(&later).expect_err("a later version"),
-            "this has version 6 of the log's contents, and this program reads versions up to 5: a newer one is needed"
+            "the data has log version 6, but this program reads versions up to 5: a newer one is needed"
         );
         let unknown = batch(&[], &[&[b"#lease", b"12345678"]]);
         assert_eq!(check(&unknown).expect_err("a later record"), "unknown record \"#lease\"");
         let misplaced = batch(&[], &[&[b"del", b"a"], &[WALL_CLOCK, b"12345678"]]);
-        assert_eq!(check(&misplaced).expect_err("no command"), "\"#day\" is no write");
+        assert_eq!(check(&misplaced).expect_err("no command"), "\"#day\" is not a write command");
     }
 }

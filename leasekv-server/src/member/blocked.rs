@@ -136,10 +136,10 @@ impl Blocked {
                 if wait.keys.len() > 1 && !examined.insert(*position) || unserved == Some(&wait.request) {
                     continue;
                 }
-                let (args, _) = unpack(&wait.request).expect("it was packed here");
+                let (args, _) = unpack(&wait.request).expect("this process packed the request");
                 let narrowed = keyspace.without_other_types(request.spec, &args);
                 let packed = narrowed.as_ref().unwrap_or(&wait.request);
-                let (args, _) = unpack(packed).expect("it was packed here");
+                let (args, _) = unpack(packed).expect("this process packed the request");
                 let woken = woken_by_group.entry(&wait.group).or_insert(0);
                 match keyspace.servable_clients(request.spec, &args) {
                     Ok(supply) if supply > *woken => {

@@ -95,7 +95,7 @@ impl Group {
 
 /// Decodes one request's arguments from the start of `rest`, and advances `rest` past them.
 fn next<'g>(rest: &mut &'g [u8]) -> Args<'g> {
-    let (args, after) = unpack(rest).expect("it was packed here");
+    let (args, after) = unpack(rest).expect("this process packed the request");
     *rest = after;
     args
 }

@@ -167,7 +167,7 @@ impl LogTime {
                     let mut clock = self.clock;
                     batch.update_clock(&mut clock);
                     let held_since = log.held_since(index);
-                    self.anchor_at(clock, id, held_since.expect("it is in the log"));
+                    self.anchor_at(clock, id, held_since.expect("the entry is in the log"));
                 }
             }
             let ms = self.ms_at(now);

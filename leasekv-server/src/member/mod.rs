@@ -62,7 +62,7 @@ mod trying;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::log::info;
+use ::log::{debug, info};
 
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION};
@@ -464,7 +464,7 @@ impl Member {
     /// Retries blocking requests, such as `BLPOP`, as if they had just arrived.
     fn wake(&mut self, blocked: Vec<Packed>) {
         for (request, args) in blocked {
-            let (args, _) = unpack(&args).expect("it was packed here");
+            let (args, _) = unpack(&args).expect("this process packed the request");
             if request.is_write() {
                 let next = self.consensus.log().last_index().next();
                 let keys = self.store.keyspace.key_ids(request.spec, &args);
@@ -634,12 +634,12 @@ impl Member {
         self.checkpoint_wanted = None;
         let again = self.requests.take_all(before.term() != leadership.term());
         if !again.is_empty() {
-            info!("processing {} requests again: {leadership:?}", again.len());
+            debug!("requests to process again: {}; the leadership is now {leadership:?}", again.len());
         }
         let blocked = self.requests.blocked.take_all();
         self.wake(blocked);
         for (request, args) in again {
-            let (args, _) = unpack(&args).expect("it was packed here");
+            let (args, _) = unpack(&args).expect("this process packed the request");
             self.serve(request, &args);
         }
     }
@@ -657,7 +657,7 @@ impl Member {
         while self.is_behind() && bytes < APPLIED_AT_ONCE && work < WORK_PER_TURN {
             let index = self.store.applied.next();
             let entry = self.consensus.log().entry(index);
-            let entry = entry.expect("what is committed is in the log");
+            let entry = entry.expect("committed entries are in the log");
             let id = LogId { term: entry.term, index };
             let group = self.requests.take_proposed(id);
             if let Some(batch) = entry.command() {
@@ -695,8 +695,7 @@ impl Member {
                 }
                 if self.version() != version {
                     info!(
-                        "the log's contents have version {} from {id} on: programs that only read earlier ones cannot use this \
-                         directory any more",
+                        "the log's contents have version {} from entry {id} on: releases that only read earlier versions can no longer use this directory",
                         self.version()
                     );
                 }

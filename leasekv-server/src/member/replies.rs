@@ -161,7 +161,7 @@ impl Replies {
     /// Drains the buffer: calls `give` for each reply and each instruction to close a connection, oldest first.
     pub(super) fn drain(&mut self, mut give: impl FnMut(ConnectionId, Outgoing<'_>)) {
         let mut rest = &self.shared[..];
-        let mut next = |length| rest.split_off(..length).expect("each slot has its bytes");
+        let mut next = |length| rest.split_off(..length).expect("the buffer holds the bytes of every slot");
         for (connection, slot) in self.slots.drain(..) {
             let outgoing = match slot {
                 Slot::Reply(length) => Outgoing::Reply(next(length).into()),

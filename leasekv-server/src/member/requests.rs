@@ -147,7 +147,7 @@ impl Requests {
         if (self.gathered.back()).is_none_or(|last| last.bytes() >= entry_bytes) {
             self.gathered.push_back(Group::default());
         }
-        let last = self.gathered.back_mut().expect("it was added above");
+        let last = self.gathered.back_mut().expect("a group was added above");
         last.add(request, args);
     }
 
@@ -237,7 +237,7 @@ impl Requests {
                         Command::Exec => &args[..1],
                         _ => &args,
                     };
-                    request.spec = find(once[0]).expect("a command");
+                    request.spec = find(once[0]).expect("the request begins with a known command");
                     group.add(request, &[&once, args].concat());
                 }
                 false => group.add(request, &args),
@@ -261,7 +261,7 @@ impl Requests {
     /// Lets `propose` append the next part of the [unfinished](Self::unfinished) outcome.
     pub(super) fn propose_part(&mut self, propose: impl FnOnce(Batch) -> LogId) {
         let proposal = self.proposed.back_mut().expect("an outcome is unfinished");
-        proposal.last = propose(proposal.unsent.pop_front().expect("it has another part"));
+        proposal.last = propose(proposal.unsent.pop_front().expect("the proposal has an unsent part"));
     }
 
     /// Removes and returns the requests that wait for `entry` to be applied; `None` if there are none.
@@ -350,7 +350,7 @@ impl Requests {
             }
         }
         if !lost.is_empty() {
-            info!("closing {} connections: no quorum", lost.len());
+            info!("no quorum; client connections to close: {}", lost.len());
             self.close(&lost);
         }
         while self.gathered.front().is_some_and(|it| is_late(self, it)) {

@@ -35,7 +35,7 @@ pub fn unpack(bytes: &[u8]) -> Result<(Args<'_>, &[u8]), String> {
     read(bytes).ok_or_else(|| {
         let start = &bytes[..bytes.len().min(16)];
         let count = bytes.len();
-        format!("no packed request: {count} bytes that begin with {start:02x?}")
+        format!("not a packed request: {count} bytes that begin with {start:02x?}")
     })
 }
 
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn a_count_without_arguments_reserves_nothing() {
         let error = unpack(&[0xff, 0xff, 0xff, 0xff, 0x0f, 1]).expect_err("no request");
-        assert_eq!(error, "no packed request: 6 bytes that begin with [ff, ff, ff, ff, 0f, 01]");
+        assert_eq!(error, "not a packed request: 6 bytes that begin with [ff, ff, ff, ff, 0f, 01]");
         assert!(unpack(&[0]).is_err(), "no arguments");
     }
 

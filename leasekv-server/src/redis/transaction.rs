@@ -39,7 +39,7 @@ fn requests<'a>(packed: Option<&&'a [u8]>) -> impl Iterator<Item = Args<'a>> + u
 /// A description of the problem if the transaction is malformed or contains an unknown command.
 pub fn check(args: &[&[u8]]) -> Result<(), String> {
     if !(2..=3).contains(&args.len()) {
-        return Err(format!("a transaction of {} words", args.len()));
+        return Err(format!("a transaction of {} arguments", args.len()));
     }
     for packed in &args[1..] {
         let mut rest = *packed;
@@ -48,7 +48,7 @@ pub fn check(args: &[&[u8]]) -> Result<(), String> {
             let name = split_prefix(&args).1[0];
             find(name).ok_or_else(|| {
                 let name = String::from_utf8_lossy(name);
-                format!("{name:?} is no command for a transaction")
+                format!("{name:?} is not allowed in a transaction")
             })?;
             rest = after;
         }

@@ -171,13 +171,13 @@ impl<T: Item> Trie<T> {
 
     /// Returns the item at `position`, which must be occupied. The caller must not change the item's key.
     pub fn get_mut(&mut self, position: &Position) -> &mut T {
-        let at = position.at.expect("the key is there");
+        let at = position.at.expect("the key exists");
         self.root.leaf_mut(position.hash).item_mut(at)
     }
 
     /// Inserts an item with a new key. `position` must be the result of calling `find` for that key.
     pub fn insert(&mut self, position: &Position, item: T) {
-        let at = position.at.expect_err("the key is not there");
+        let at = position.at.expect_err("the key must not exist yet");
         let (mut node, mut level) = (&mut self.root, 0);
         while let Node::Branch(branch) = node {
             branch.len += 1;
@@ -194,7 +194,7 @@ impl<T: Item> Trie<T> {
 
     /// Removes the item at a position. The key must exist.
     pub fn remove(&mut self, position: &Position) -> T {
-        let at = position.at.expect("the key is there");
+        let at = position.at.expect("the key exists");
         self.root.remove(position.hash, at, 0)
     }
 

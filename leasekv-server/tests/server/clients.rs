@@ -72,7 +72,7 @@ fn a_client_that_never_reads_is_cut_off(transport: Transport) {
     assert_eq!(client.submit(&["SET", "a", &"x".repeat(1_000_000)]), Value::ok());
     let pipeline = request(&["GET", "a"]).repeat(100);
     client.send(&pipeline).expect("it is read");
-    wait_until("he is cut off", || cluster.log(0).contains("all clients together too many").then_some(()));
+    wait_until("he is cut off", || cluster.log(0).contains("all clients together exceed").then_some(()));
     assert_eq!(cluster.leader_client().submit(&["STRLEN", "a"]), Value::Integer(1_000_000));
     drop(client);
 }
@@ -90,7 +90,7 @@ fn half_requests_are_kept_until_all_together_are_too_many() {
     // Together, the three partial requests exceed `--max-buffers`, so the server disconnects one client. That may be
     // `third`, so this send may fail.
     let _ = third.send(&half);
-    wait_until("one of them is cut off", || cluster.log(0).contains("all clients together too many").then_some(()));
+    wait_until("one of them is cut off", || cluster.log(0).contains("all clients together exceed").then_some(()));
     let mut rest = vec![b'x'; 100_000];
     rest.extend_from_slice(b"\r\n");
     let whole = clients.iter_mut().chain([&mut third]).filter_map(|client| {

@@ -143,7 +143,7 @@ fn a_member_ends_when_its_directory_is_emptied_while_it_runs() {
     let status = three.cluster.await_exit(leader);
     assert_eq!(status.code(), Some(1));
     let log = three.cluster.log(leader);
-    assert!(log.contains("nothing more is written"), "{log}");
+    assert!(log.contains("writing has stopped"), "{log}");
     assert_eq!(three.cluster.submit_with_retries(&["SET", "b", "2"]), Value::ok());
 }
 

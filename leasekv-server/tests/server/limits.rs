@@ -74,7 +74,7 @@ fn writes_that_need_room_are_refused_once_most_disks_are_short() {
     let others = [(first + 1) % 3, (first + 2) % 3];
     cluster.terminate(others[0]);
     cluster.restart_with(others[0], ENDLESS);
-    wait_until("it is short", || cluster.log(others[0]).contains("short of room").then_some(()));
+    wait_until("it is short", || cluster.log(others[0]).contains("low on space").then_some(()));
     assert_eq!(cluster.submit_with_retries(&["SET", "d", "1"]), Value::ok());
 
     cluster.terminate(others[1]);

@@ -57,7 +57,7 @@ fn a_silent_cut_closes_both_ends_of_all_links_and_heals() {
     let (cluster, proxies) = behind_proxies();
     proxies.iter().for_each(|it| it.stall(true));
     wait_until("both ends have given up", || {
-        let ends = ["does not answer", "nothing arrives"];
+        let ends = ["does not answer", "nothing was received"];
         (ends.iter().all(|it| count_in_logs(&cluster, it) >= 6)).then_some(())
     });
     proxies.iter().for_each(|it| it.stall(false));

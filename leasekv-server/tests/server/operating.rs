@@ -88,12 +88,12 @@ fn renewed_certificates_are_used_after_sighup_and_connections_end_properly() {
     // If the new certificate is invalid, the server keeps using the old one.
     fs::write(&cert, "no certificate").expect("a file");
     signal(&mut client, Signal::HUP);
-    says("that were read before stay in use");
+    says("keeping the previous ones");
     assert_eq!(cluster.client(0).submit(&["SET", "a", "1"]), Value::ok());
 
     after.issue(directory.path(), "127.0.0.1");
     signal(&mut client, Signal::HUP);
-    says("as they are now");
+    says("reloaded the TLS files");
     let mut renewed = Client::connect_with(cluster.address(0), Some(&after.client_config())).expect("it listens");
     assert_eq!(renewed.submit(&["GET", "a"]), Value::bulk("1"));
     assert!(cluster.client(0).try_submit(&["PING"]).is_err());

@@ -82,7 +82,7 @@ fn a_certificate_that_no_member_accepts_is_refused_at_a_reload_and_at_the_start(
         authority.issue_with(directory.path(), "127.0.0.1", change);
         cluster.signal(0, Signal::HUP);
         cluster.await_log(0, reason);
-        assert_eq!(cluster.log(0).matches("stay in use").count(), count);
+        assert_eq!(cluster.log(0).matches("keeping the previous ones").count(), count);
         cluster.spawn(1, &[]);
         assert!(!cluster.await_exit(1).success());
         assert!(cluster.log(1).contains(reason));

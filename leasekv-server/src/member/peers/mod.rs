@@ -629,7 +629,7 @@ impl Peers {
     }
 
     fn peer(&mut self, id: Id) -> &mut Peer {
-        self.peers.get_mut(&id).expect("only members are met")
+        self.peers.get_mut(&id).expect("the peer is a member")
     }
 
     /// Whether the connection to a peer is open, and this member has not rejected the peer's handshake.
@@ -814,7 +814,7 @@ impl Peers {
 }
 
 fn write(what: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(what).expect("memory takes anything")
+    postcard::to_stdvec(what).expect("writing to memory cannot fail")
 }
 
 /// Decodes the value with the storage key `key`. Returns the default if the key is missing.

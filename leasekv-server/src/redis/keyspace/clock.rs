@@ -106,7 +106,6 @@ impl Clock {
 /// The error for a version of the log format that this program cannot read.
 pub fn unknown_version(version: u64) -> String {
     format!(
-        "this has version {version} of the log's contents, and this program reads versions up to {LATEST_VERSION}: a newer one \
-         is needed"
+        "the data has log version {version}, but this program reads versions up to {LATEST_VERSION}: a newer one is needed"
     )
 }

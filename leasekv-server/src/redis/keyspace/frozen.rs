@@ -232,17 +232,17 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
         match *args {
             [b"t", time_ms, seed, ref version_fields @ ..] if is_empty && tokens.all().is_empty() => {
                 let mut clock = Clock::default();
-                clock.advance_to(number(time_ms).ok_or("a time without eight bytes")?);
+                clock.advance_to(number(time_ms).ok_or("a time that is not eight bytes long")?);
                 if !version_fields.is_empty() {
                     set_version(&mut clock, version_fields)?;
                 }
-                let seed = number(seed).ok_or("a seed without eight bytes")?;
+                let seed = number(seed).ok_or("a seed that is not eight bytes long")?;
                 *databases = Databases::new(seed);
                 databases.get_mut(0).clock = clock;
             }
             [b"o", token, reply] if is_empty => {
                 if token.len() > MAX_TOKEN_BYTES || tokens.reply(token).is_some() {
-                    return Err(format!("a token that is too long, or there twice: {}", quoted(token)));
+                    return Err(format!("a token that is too long or duplicated: {}", quoted(token)));
                 }
                 tokens.add(token, reply);
             }
@@ -255,7 +255,7 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
             }
             [b"w", database, hash, watch] => {
                 let database = number(database).filter(|it| *it < DATABASES as u64);
-                let database = database.ok_or("a watched key in no database")?;
+                let database = database.ok_or("a watched key in an invalid database")?;
                 let numbers = number(hash).zip(number(watch));
                 let (hash, watch) = numbers.ok_or("a watched key without its numbers")?;
                 let items = databases.get_mut(database as usize);
@@ -268,7 +268,7 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
             [b"p", bytes] => keyspace.parts.push(Part::new(bytes.into(), 0)),
             _ => {
                 let count = args.len();
-                return Err(format!("{count} words that are no item here, from {} on", quoted(args[0])));
+                return Err(format!("an unknown item of {count} fields, beginning with {}", quoted(args[0])));
             }
         }
     }
@@ -277,19 +277,19 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
 
 /// Reads the log format version, the leader's Unix time and the cluster's ID from a snapshot's header into `clock`.
 fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
-    let version = number(words[0]).ok_or("a version without eight bytes")?;
+    let version = number(words[0]).ok_or("a version that is not eight bytes long")?;
     let known = u32::try_from(version).ok();
     let known = known.filter(|known| (FIRST_VERSION + 1..=LATEST_VERSION).contains(known));
     clock.upgrade_to(known.ok_or_else(|| unknown_version(version))?);
     let unix_ms = match *words {
         [_, unix_ms] => unix_ms,
         [_, unix_ms, id] if clock.version() >= OUTCOME_VERSION => {
-            clock.set_cluster_id(number(id).ok_or("a cluster ID without eight bytes")?);
+            clock.set_cluster_id(number(id).ok_or("a cluster ID that is not eight bytes long")?);
             unix_ms
         }
-        _ => return Err(format!("a time of {} words", words.len())),
+        _ => return Err(format!("a time of {} fields", words.len())),
     };
-    clock.set_unix_time(number(unix_ms).ok_or("a time of day without eight bytes")?);
+    clock.set_unix_time(number(unix_ms).ok_or("a time of day that is not eight bytes long")?);
     Ok(())
 }
 
@@ -321,12 +321,12 @@ fn add_key(
         (b"", _) => None,
         (_, Some(expiry_ms)) => Some(expiry_ms),
         (_, None) => {
-            return Err(format!("an end without eight bytes, of key {}", quoted(key)));
+            return Err(format!("an expiry time that is not eight bytes long, for key {}", quoted(key)));
         }
     };
     let position = items.locate(key);
     if !items.is_last(&position) {
-        return Err(format!("key {} is there twice, or not in order", quoted(key)));
+        return Err(format!("key {} is duplicated or out of order", quoted(key)));
     }
     items.put(&position, item(expiry_ms));
     Ok(())
@@ -370,6 +370,6 @@ mod tests {
         pack(&[b"t", &[1; 8], &[0; 8], &later.to_le_bytes(), b"more"], &mut item);
         let refused = Keyspace::new(0).load_chunk(&item);
         let refused = refused.expect_err("a later version");
-        assert!(refused.starts_with("this has version 6 of"), "{refused}");
+        assert!(refused.starts_with("the data has log version 6,"), "{refused}");
     }
 }

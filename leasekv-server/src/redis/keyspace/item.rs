@@ -79,7 +79,7 @@ impl Item {
         // An iterator of known length is collected with one allocation. Converting a `Vec` would take a second one.
         let length = parts.iter().map(|part| part.len()).sum();
         let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, length).collect();
-        let mut rest = Arc::get_mut(&mut bytes).expect("it is not shared yet");
+        let mut rest = Arc::get_mut(&mut bytes).expect("a new buffer is not shared");
         for part in parts {
             let (here, after) = rest.split_at_mut(part.len());
             here.copy_from_slice(part);
@@ -98,12 +98,12 @@ impl Item {
 
     /// The expiry time, the key and the value in a packed item.
     fn unpacked(bytes: &[u8]) -> (Option<u64>, &[u8], &[u8]) {
-        let (header, rest) = bytes.split_first_chunk().expect("it was packed here");
+        let (header, rest) = bytes.split_first_chunk().expect("this process packed the item");
         let header = u32::from_le_bytes(*header);
         let (expiry_ms, rest) = match header & 1 {
             0 => (None, rest),
             _ => {
-                let (expiry_ms, rest) = rest.split_first_chunk().expect("it was packed here");
+                let (expiry_ms, rest) = rest.split_first_chunk().expect("this process packed the item");
                 (Some(u64::from_le_bytes(*expiry_ms)), rest)
             }
         };

@@ -260,7 +260,7 @@ impl Items {
             if expiry_ms > self.clock.ms {
                 break;
             }
-            let position = self.locate_by_expiry(expiry_ms, hash).expect("each end is a key's");
+            let position = self.locate_by_expiry(expiry_ms, hash).expect("every expiry time belongs to a key");
             self.remove(position);
         }
         if let Some(Contents { trie, expiries, .. }) = self.cleared.last_mut() {

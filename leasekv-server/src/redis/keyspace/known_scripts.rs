@@ -94,7 +94,7 @@ impl KnownScripts {
         if self.get(&sha1).is_some() {
             let mut evaluated = self.by_age[Origin::Eval as usize].iter();
             let position = evaluated.position(|script| script.sha1 == sha1);
-            self.forget(Origin::Eval, position.expect("it came from EVAL"));
+            self.forget(Origin::Eval, position.expect("a script from EVAL is in the EVAL sequence"));
         }
         let position = self.search(&sha1).expect_err("the script is new");
         let text = text.into();

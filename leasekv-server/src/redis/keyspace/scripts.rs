@@ -106,7 +106,7 @@ pub(super) fn run_script(
     let mut run = Run { host, database, guard };
     let (script, start) = (Script { sha1, text }, reply.position());
     let result = script::run(script, args, is_readonly, unix_ms, &mut run, reply);
-    let guard = run.guard.expect("each command returns it");
+    let guard = run.guard.expect("every command hands the guard back");
     let is_out_of_memory = matches!(result, Err(Failure::OutOfMemory));
     let checked = (guard.check(Limit::WorkingMemory, is_out_of_memory))
         .and_then(|()| guard.check_reply(reply.position() - start));
@@ -199,7 +199,7 @@ impl Keyspace {
         let mut text = String::new();
         for (name, lines) in sections.iter().filter(|(name, _)| wants_all || names(name)) {
             let gap = if text.is_empty() { "" } else { "\r\n" };
-            write!(text, "{gap}# {name}\r\n{lines}").expect("a string takes anything");
+            write!(text, "{gap}# {name}\r\n{lines}").expect("writing to a string cannot fail");
         }
         text
     }

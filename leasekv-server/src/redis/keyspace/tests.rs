@@ -359,14 +359,14 @@ fn what_is_wrong_with_a_snapshot_is_said() {
         restore(&[bytes]).expect_err("a fault")
     };
     let (time, key): (&[&[u8]], &[&[u8]]) = (&[b"t", &[1; 8], &[0; 8]], &[b"s", b"", b"a", b"1"]);
-    assert_eq!(fault(&[time, key, key]), "key \"a\" is there twice, or not in order");
-    assert_eq!(fault(&[&[b"s", b"12", b"a", b"1"]]), "an end without eight bytes, of key \"a\"");
-    assert_eq!(fault(&[&[b"x", b""]]), "2 words that are no item here, from \"x\" on");
-    assert_eq!(fault(&[key, time]), "3 words that are no item here, from \"t\" on");
-    assert_eq!(fault(&[&[b"l", b"", b"a"]]), "3 words that are no item here, from \"l\" on");
+    assert_eq!(fault(&[time, key, key]), "key \"a\" is duplicated or out of order");
+    assert_eq!(fault(&[&[b"s", b"12", b"a", b"1"]]), "an expiry time that is not eight bytes long, for key \"a\"");
+    assert_eq!(fault(&[&[b"x", b""]]), "an unknown item of 2 fields, beginning with \"x\"");
+    assert_eq!(fault(&[key, time]), "an unknown item of 3 fields, beginning with \"t\"");
+    assert_eq!(fault(&[&[b"l", b"", b"a"]]), "an unknown item of 3 fields, beginning with \"l\"");
     let large = vec![0; MAX_VALUE_BYTES + 1];
     assert_eq!(fault(&[&[b"s", b"", b"a", &large]]), "a key or a value of more than 16777216 bytes: \"a\"");
-    assert!(restore(&[vec![9]]).expect_err("a fault").starts_with("no packed request: "));
+    assert!(restore(&[vec![9]]).expect_err("a fault").starts_with("not a packed request: "));
 }
 
 #[test]

@@ -92,7 +92,7 @@ impl Tokens {
     /// Removes the oldest tokens beyond the limits.
     pub(super) fn evict(&mut self) {
         while self.all.len() > MAX_TOKENS || (self.bytes > MAX_BYTES && self.all.len() > 1) {
-            let oldest = self.all.pop_front().expect("there are more than one");
+            let oldest = self.all.pop_front().expect("more than one token is stored");
             self.evicted += 1;
             self.bytes -= oldest.bytes();
             self.numbers.remove(&oldest.token);

@@ -158,7 +158,7 @@ impl Trial<'_> {
         let (savepoint, start) = (self.keyspace.save(), reply.position());
         reply.guard = Some(Guard::new(&self.keyspace.limits));
         self.run(spec, args, reply);
-        let guard = reply.guard.take().expect("it was set above");
+        let guard = reply.guard.take().expect("the guard was set above");
         let Some(limit) = guard.reached().or_else(|| self.lacking_space()) else {
             return self.keyspace.databases.keep_journal();
         };

@@ -20,7 +20,7 @@ use super::{Collection, Text};
 type HashRow<'a> = (&'a [u8], &'a [u8], u64, u64);
 
 fn encoded<'a>(row: impl Serialize) -> Cow<'a, [u8]> {
-    postcard::to_stdvec(&row).expect("memory takes anything").into()
+    postcard::to_stdvec(&row).expect("writing to memory cannot fail").into()
 }
 
 impl Collection {

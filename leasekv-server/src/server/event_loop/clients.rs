@@ -105,14 +105,14 @@ impl Server {
         let Some((bytes @ 1.., number, from)) = sizes.max() else {
             return false;
         };
-        warn!("closing {from}: it holds {bytes} bytes, and all clients together too many");
+        warn!("closing {from}: it buffers {bytes} bytes, and all clients together exceed --max-buffers");
         self.cut_off(Connections::index_of(number));
         true
     }
 
     pub(super) fn cut_off(&mut self, index: usize) {
         if let Some(connection) = self.shared.connections.take(index) {
-            self.close(&connection, "it was cut off");
+            self.close(&connection, "it was disconnected by the server");
         }
     }
 }

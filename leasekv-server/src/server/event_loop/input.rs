@@ -64,7 +64,7 @@ impl Server {
                 (connection.is_half_closed, connection.is_drained) = (true, true);
                 return Ok(());
             }
-            Ok(0) if connection.is_done() => return Err("it was closed".to_owned()),
+            Ok(0) if connection.is_done() => return Err("the other side closed it".to_owned()),
             // EOF. The other side may only have half-closed the connection, so still send the pending replies.
             Ok(0) => {
                 connection.is_closing = true;

@@ -50,14 +50,14 @@ impl Server {
             match accepted {
                 Ok((socket, from)) => {
                     if let Err(problem) = self.add_connection(socket, from, listener) {
-                        warn!("a connection from {from}: {problem}");
+                        warn!("refusing a connection from {from}: {problem}");
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     // Give up for now. `do_housekeeping` tries again.
-                    return warn!("no connection can be accepted: {error}");
+                    return warn!("cannot accept connections: {error}");
                 }
             }
         }
@@ -70,7 +70,7 @@ impl Server {
         if count >= (allowed + SPARE_CONNECTIONS).min(Connections::MAX) {
             // Write errors are ignored: the client may have disconnected.
             let _ = socket.write(greeting::TOO_MANY);
-            return Err("there are too many".to_owned());
+            return Err("too many connections".to_owned());
         }
         let set_up = socket.set_nodelay(true);
         set_up.and_then(|()| machine::keep_alive(&socket)).map_err(|error| error.to_string())?;

@@ -40,7 +40,7 @@ impl Server {
         if !connection.liveness.is_in_use() {
             // The peer has reconnected. Its handshake alone did not show that, because it may have been a late one.
             let is_old = |other: &Connection| other.liveness.is_in_use() || other.id < connection.id;
-            self.disconnect(from, "the member has opened another one", is_old);
+            self.disconnect(from, "the member has opened a new connection", is_old);
         }
         let (mut at, mut has_ping, mut has_answer) = (0, false, false);
         while let Some(frame) = frames::next_frame(bytes, &mut at)? {
@@ -79,7 +79,7 @@ impl Server {
         for index in dead {
             if let Some(mut connection) = self.shared.connections.take(index) {
                 connection.stream.abort();
-                self.close(&connection, "nothing arrives on it");
+                self.close(&connection, "nothing was received for too long");
             }
         }
     }

@@ -150,7 +150,7 @@ impl Server {
         let disk_waker = Arc::clone(&waker);
         let node = Node::start(&settings, move || {
             if let Err(error) = disk_waker.wake() {
-                warn!("the loop cannot be woken: {error}");
+                warn!("cannot wake the event loop: {error}");
             }
         })?;
         if let Some(tls) = &tls {
@@ -253,7 +253,7 @@ impl Server {
             self.do_housekeeping();
             if self.shared.node.peers.is_removed() {
                 let id = self.shared.node.identity.id;
-                error!("member {id} was removed from its cluster, so this process ends. To join again, {REJOIN}");
+                error!("member {id} was removed from its cluster, so this process exits. To join again, {REJOIN}");
                 return Ok(());
             }
             if self.drive_shutdown() {
@@ -292,7 +292,7 @@ impl Server {
         if let Err(error) = self.poll.poll(events, Some(wait))
             && error.kind() != ErrorKind::Interrupted
         {
-            warn!("waiting for events: {error}");
+            warn!("cannot wait for events: {error}");
         }
     }
 
@@ -339,12 +339,12 @@ impl Server {
     /// Reads the TLS certificates and keys again.
     fn reload(&self) {
         let (Some(tls), Some(files)) = (&self.tls, &self.shared.settings.tls) else {
-            return info!("SIGHUP: there are no TLS files to read again");
+            return info!("SIGHUP: there are no TLS files to reload");
         };
         match tls.reload_for(files, &Usage::of(&self.shared.node)) {
-            Ok(()) => info!("SIGHUP: new connections use the TLS files as they are now"),
+            Ok(()) => info!("SIGHUP: reloaded the TLS files for new connections"),
             Err(problem) => {
-                warn!("SIGHUP: the TLS files that were read before stay in use: {problem}")
+                warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}")
             }
         }
     }

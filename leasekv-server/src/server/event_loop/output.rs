@@ -80,7 +80,7 @@ impl Server {
             }
         }
         if connection.is_closing && connection.is_done() {
-            self.close(&connection, "it has ended");
+            self.close(&connection, "the session has ended");
             return export::send(*connection, self.poll.registry());
         }
         self.shared.connections.put_back(connection);

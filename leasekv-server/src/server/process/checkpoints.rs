@@ -58,7 +58,7 @@ impl Checkpoints {
         let thread = std::thread::Builder::new().name("checkpoint".to_owned());
         match thread.spawn(move || answer(&keys, &asked, &shared)) {
             Ok(thread) => self.0.push_back(Kept { id, index, questions, answers, thread }),
-            Err(error) => warn!("a checkpoint cannot be kept: {error}"),
+            Err(error) => warn!("cannot keep a checkpoint: {error}"),
         }
     }
 

@@ -225,13 +225,13 @@ fn write(to: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     to.extend_from_slice(&[0; 4]);
     body(to);
     let length = to.len() - start - 4;
-    let length = u32::try_from(length).expect("no frame has 4 GiB");
+    let length = u32::try_from(length).expect("a frame is smaller than 4 GiB");
     to[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
 fn encode(what: &impl Serialize, to: &mut Vec<u8>) {
     let bytes = std::mem::take(to);
-    *to = postcard::to_extend(what, bytes).expect("memory takes anything");
+    *to = postcard::to_extend(what, bytes).expect("writing to memory cannot fail");
 }
 
 /// Reads the version at the beginning of a connection. Returns `None` if it has not arrived yet.
@@ -245,7 +245,7 @@ pub fn version(bytes: &[u8]) -> Result<Option<u32>, String> {
         return Err("it does not begin as a member's connection does".to_owned());
     }
     let version = bytes.get(MAGIC.len()..OPENING_BYTES);
-    Ok(version.map(|bytes| u32::from_le_bytes(bytes.try_into().expect("four bytes"))))
+    Ok(version.map(|bytes| u32::from_le_bytes(bytes.try_into().expect("the slice has four bytes"))))
 }
 
 /// Returns the data of the frame that begins at `at`, and moves `at` to its end. Returns `None` if the frame is not
@@ -260,7 +260,7 @@ pub fn next<'a>(bytes: &'a [u8], at: &mut usize, max: usize) -> Result<Option<&'
     };
     let length = (u32::from_le_bytes(*length) & !STATUS_FLAG) as usize;
     if length > max {
-        return Err(format!("a frame of {length} bytes, {max} are allowed"));
+        return Err(format!("a frame of {length} bytes, but at most {max} are allowed"));
     }
     let frame = rest.get(..length);
     if frame.is_some() {
@@ -277,7 +277,7 @@ fn take_if_any<'a, T: Deserialize<'a>>(rest: &'a [u8]) -> Result<Option<T>, Stri
 /// Decodes a value from the beginning of `bytes`. Returns the value and the remaining bytes.
 fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String> {
     let read = postcard::take_from_bytes(bytes);
-    read.map_err(|error| format!("{} bytes that cannot be read: {error}", bytes.len()))
+    read.map_err(|error| format!("{} bytes that cannot be decoded: {error}", bytes.len()))
 }
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ struct Turn {
 
 /// Locks a value that the event loop shares with the thread.
 pub fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
-    value.lock().expect("no thread panics with the lock")
+    value.lock().expect("no thread panics while it holds the lock")
 }
 
 impl KeepAlive {

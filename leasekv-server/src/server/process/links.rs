@@ -215,7 +215,7 @@ impl Links {
                 self.links.push(Link::new(
                     to,
                     addresses.map(str::to_owned).collect(),
-                    token.expect("there are few links"),
+                    token.expect("the number of links fits into a token"),
                 ));
                 continue;
             };
@@ -530,7 +530,7 @@ impl Link {
         self.is_looking_up = false;
         let is_waiting = matches!(self.state, State::Resolving(_));
         let problem = match found {
-            Ok(all) if all.is_empty() => "the name has no address".to_owned(),
+            Ok(all) if all.is_empty() => "the host name does not resolve".to_owned(),
             Err(error) => error.to_string(),
             Ok(all) => {
                 self.found = Some((name, all));

@@ -35,7 +35,7 @@ pub fn limit_retransmission(socket: impl AsFd, timeout: Duration) {
     let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     #[cfg(target_os = "linux")]
     if let Err(error) = sockopt::set_tcp_user_timeout(socket, ms) {
-        warn!("TCP's timeout cannot be set: {error}");
+        warn!("cannot set the TCP timeout: {error}");
     }
     #[cfg(not(target_os = "linux"))]
     let _ = (socket, ms);
@@ -45,7 +45,7 @@ pub fn limit_retransmission(socket: impl AsFd, timeout: Duration) {
 pub fn lower_thread_priority() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(10) {
-        warn!("a thread's priority cannot be lowered: {error}");
+        warn!("cannot lower a thread's priority: {error}");
     }
 }
 
@@ -95,5 +95,5 @@ pub fn end_with_parent() -> Result<(), String> {
         asked.map_err(|error| format!("--end-with-parent: {error}"))
     }
     #[cfg(not(target_os = "linux"))]
-    Err("--end-with-parent: only Linux can do that".to_owned())
+    Err("--end-with-parent: only supported on Linux".to_owned())
 }

@@ -126,7 +126,7 @@ impl Node {
         let peers = Peers::start(members, address, version, &metadata, now);
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
         let (cluster, keys) = (identity.cluster, member.keyspace().len());
-        info!("member {id} of cluster {cluster:032x} with {keys} keys");
+        info!("member {id} of cluster {cluster:032x}, keys: {keys}");
         let has_led = member.consensus().voted_for() == Some(id);
         let mut node = Node {
             member,
@@ -150,7 +150,7 @@ impl Node {
         node.peers.record_start(rand::random());
         let failed = |failure: Failure| failure.to_string();
         node.store();
-        let ticket = node.storing_peers.expect("a start is to be kept");
+        let ticket = node.storing_peers.expect("every start stores the peers' state");
         while !node.directory.is_durable(ticket) {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();

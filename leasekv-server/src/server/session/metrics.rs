@@ -128,13 +128,13 @@ impl Metrics {
         let histograms = [
             ("write_seconds", "Time from a write's arrival to its reply", &self.writes),
             ("read_seconds", "Time from a read's arrival to its reply", &self.reads),
-            ("sync_seconds", "Time until something was durable on the disk", &self.syncs),
+            ("sync_seconds", "Time until a write was durable on disk", &self.syncs),
         ];
         for (name, help, histogram) in histograms {
             registry.register(name, help, histogram.clone());
         }
         let mut text = self.counters(connections);
-        encode(&mut text, &registry).expect("a string takes anything");
+        encode(&mut text, &registry).expect("writing to a string cannot fail");
         text
     }
 
@@ -171,7 +171,7 @@ impl Metrics {
         vec![
             ("leader", "1 if this member leads", f64::from(u8::from(node.leads()))),
             ("leader_known", "1 if a leader is known", f64::from(u8::from(node.claimed_leader().is_some()))),
-            ("term", "The present term", consensus.term().0 as f64),
+            ("term", "The current term", consensus.term().0 as f64),
             ("lease_seconds", "The time for which reads may still be served without messages to other members", lease.as_secs_f64()),
             ("age_seconds", "How much older the keys here may be than the leader's", age),
             ("last_index", "The last entry of the log", log.last_index().0 as f64),
@@ -191,8 +191,8 @@ impl Metrics {
             ("max_memory_bytes", "The value of --max-memory; 0 if there is no limit", member.max_memory.unwrap_or(0) as f64),
             ("resident_bytes", "The memory of the process that is in RAM", resident),
             ("disk_free_bytes", "Disk space that is free for the log and the next snapshot", space.free_bytes() as f64),
-            ("disk_needed_bytes", "The free disk space below which the disk is short", space.needed_bytes() as f64),
-            ("disk_short", "1 if the disk is short of space", f64::from(u8::from(node.directory.is_low_on_space))),
+            ("disk_needed_bytes", "The free disk space below which the disk counts as low on space", space.needed_bytes() as f64),
+            ("disk_short", "1 if the disk is low on space", f64::from(u8::from(node.directory.is_low_on_space))),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),
             ("voter", "1 if this member has a vote", f64::from(u8::from(consensus.members().is_voter(member.id())))),
             ("voters", "Members that have a vote", voters as f64),

@@ -127,7 +127,7 @@ impl DiskSpace {
     pub fn check_files_exist(&self) -> Result<(), Failure> {
         match self.measured.is_emptied.load(Ordering::Relaxed) {
             true => Err(Failure {
-                operation: "go on",
+                operation: "continue",
                 path: self.directory.display().to_string(),
                 kind: ErrorKind::NotFound,
                 message: "the files in it were removed".to_owned(),
@@ -177,8 +177,8 @@ impl DiskSpace {
         if (free < needed) != self.is_low {
             self.is_low = free < needed;
             match self.is_low {
-                true => warn!("the disk is short of room: {free} bytes are free, and {needed} should be"),
-                false => info!("the disk has room again: {free} bytes are free"),
+                true => warn!("the disk is low on space: {free} bytes are free, but {needed} are needed"),
+                false => info!("the disk has enough space again: {free} bytes are free"),
             }
         }
         self.is_low

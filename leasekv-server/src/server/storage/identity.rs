@@ -85,7 +85,7 @@ impl Identity {
         known.extend(consensus.known_peers().chain([self.id]));
         let is_unused = !consensus.has_log() && consensus.voted_for().is_none();
         if is_unused && given.len() > 1 || stored.is_none() && known.is_subset(&given) {
-            return Ok(Some(postcard::to_stdvec(&given).expect("memory takes anything")));
+            return Ok(Some(postcard::to_stdvec(&given).expect("writing to memory cannot fail")));
         }
         let known: Vec<String> = known.iter().map(Id::to_string).collect();
         Err(format!(

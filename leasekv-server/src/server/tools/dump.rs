@@ -28,7 +28,7 @@ pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
     let written = match files::open(settings)? {
         Some(keys) => {
             let export = Export::begin(&keys, settings.max_request_bytes);
-            export.expect("it is the only one").write(&mut to)
+            export.expect("no other export is running").write(&mut to)
         }
         None => {
             asking::copy(settings, &mut to)?;
@@ -36,5 +36,5 @@ pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
         }
     };
     let written = written.and_then(|()| to.into_inner()?.end());
-    written.map_err(|error| format!("the keys cannot be written: {error}"))
+    written.map_err(|error| format!("cannot write the keys: {error}"))
 }

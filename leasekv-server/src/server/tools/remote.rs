@@ -122,7 +122,7 @@ impl Server {
                 reached => return reached,
             }
         }
-        let problem = problems.unwrap_or_else(|| "the name has no address".to_owned());
+        let problem = problems.unwrap_or_else(|| "the host name does not resolve".to_owned());
         Err(RequestError::Connection(problem))
     }
 

@@ -97,14 +97,14 @@ pub fn send(connection: Connection, registry: &Registry) {
     };
     let copy = move |stream| match copy(&export, stream) {
         Ok(()) => info!("{from} was sent a dump of all keys"),
-        Err(error) => warn!("a dump for {from} broke off: {error}"),
+        Err(error) => warn!("a dump for {from} was interrupted: {error}"),
     };
     let begun = registry.deregister(stream.socket()).and_then(|()| {
         let thread = std::thread::Builder::new().name("export".to_owned());
         thread.spawn(move || copy(stream))
     });
     if let Err(error) = begun {
-        warn!("no dump for {from}: {error}");
+        warn!("cannot send a dump to {from}: {error}");
     }
 }
 

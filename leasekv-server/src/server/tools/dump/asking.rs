@@ -33,7 +33,7 @@ pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), Strin
         .request(&[COMMAND, "DIRECTORY", &identity])
         .map_err(|problem| match ErrorReply::parse(&problem.to_string()) {
             ErrorReply::UnknownCommand => format!(
-                "the server at {listen} is of another release, which cannot send its keys: stop it, then its files are read"
+                "the server at {listen} runs another release, which cannot send its keys: stop it, then its files are read"
             ),
             _ => format!("a server uses {directory}, but not the one at --listen {listen}: {problem}"),
         })?;

@@ -75,7 +75,7 @@ pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
         let request = ["MOVE", &id, &address, &expected];
         let report = |reason: &str| info!("waiting to join: {reason}");
         if let Err(problem) = cluster.submit_with_retries(&request, report) {
-            warn!("--join: the cluster has not taken the address {address}: {problem}");
+            warn!("--join: the cluster has not accepted the address {address}: {problem}");
         }
     };
     let thread = std::thread::Builder::new().name("join".to_owned());
@@ -200,10 +200,10 @@ impl<'s> Cluster<'s> {
 pub(super) fn explained(error: &str, address: &str) -> String {
     match ErrorReply::parse(error) {
         ErrorReply::UnknownCommand => {
-            format!("the server at {address} is of an older release, or is no leasekv-server")
+            format!("the server at {address} runs an older release, or is not a leasekv-server")
         }
         ErrorReply::Syntax => {
-            format!("the server at {address} is of an older release, which lacks this command")
+            format!("the server at {address} runs an older release, which lacks this command")
         }
         ErrorReply::Refused(reason) => reason.to_owned(),
         ErrorReply::NeedsPassword => format!(

@@ -172,10 +172,13 @@ impl Round<'_> {
         let usual = most_common(&summaries);
         let (mut text, mut are_equal) = (String::new(), !summaries.is_empty());
         for ((member, address), answer) in self.members.iter().zip(answers) {
-            let count = |summary: &str| summary.split(' ').next().unwrap_or_default().to_owned();
+            let count = |summary: &str| match summary.split(' ').next().unwrap_or_default() {
+                "1" => "1 key".to_owned(),
+                count => format!("{count} keys"),
+            };
             let state = match answer {
-                Ok(summary) if usual == Some(summary) => format!("has {} keys", count(summary)),
-                Ok(summary) => format!("DIFFERS, with {} keys", count(summary)),
+                Ok(summary) if usual == Some(summary) => format!("has {}", count(summary)),
+                Ok(summary) => format!("DIFFERS, with {}", count(summary)),
                 Err(Unanswered::Missed) => "was NOT COMPARED: it has missed the checkpoint".to_owned(),
                 Err(Unanswered::Failed(problem)) => format!("was NOT COMPARED: {problem}"),
             };
