@@ -49,8 +49,8 @@ pub fn warnings(text: &str) -> impl Iterator<Item = String> {
         }
         let (name, today) = OBSOLETE_NAMES.iter().find(|it| it.0 == name)?;
         Some(match today {
-            Some(today) => format!("the option {name} is called {today} today"),
-            None => format!("the option {name} has no effect any more"),
+            Some(today) => format!("the option {name} has been renamed to {today}"),
+            None => format!("the option {name} no longer has any effect"),
         })
     })
 }
@@ -196,7 +196,7 @@ impl Options {
         let slot = self.slots().into_iter().find_map(|(_, known, slot)| (known == name).then_some(slot));
         let Some(slot) = slot else {
             let known: Vec<_> = self.slots().iter().map(|(_, known, _)| *known).collect();
-            return Err(format!("no option {name:?}; there are {}", known.join(", ")));
+            return Err(format!("unknown option {name:?}; the options are {}", known.join(", ")));
         };
         slot.set(value).map_err(|expected| format!("{name}: {value:?} is not {expected}"))
     }
@@ -306,7 +306,7 @@ fn parse_duration(text: &str) -> Result<Duration, &'static str> {
         _ => return Err(EXPECTED),
     };
     if time > MAX_DURATION {
-        return Err("a time of an hour at most");
+        return Err("a time of at most an hour");
     }
     Ok(time)
 }
@@ -335,9 +335,9 @@ mod tests {
         assert_eq!(
             warnings,
             [
-                "the option election_timeout_min is called election_timeout today",
-                "the option perish has no effect any more",
-                "the option replies has no effect any more",
+                "the option election_timeout_min has been renamed to election_timeout",
+                "the option perish no longer has any effect",
+                "the option replies no longer has any effect",
             ]
         );
         let page = include_str!("../docs/options.md");
@@ -369,10 +369,10 @@ mod tests {
     fn mistakes_are_named() {
         for (text, part) in [
             ("lease", "name=value"),
-            ("leese=1s", "no option \"leese\"; there are lease,"),
+            ("leese=1s", "unknown option \"leese\"; the options are lease,"),
             ("lease=300", "lease: \"300\" is not a time such as 250us, 300ms or 2s"),
             ("lease=2h", "is not a time"),
-            ("lease=99999s", "is not a time of an hour at most"),
+            ("lease=99999s", "is not a time of at most an hour"),
             ("max_put_bytes=-1", "max_put_bytes: \"-1\" is not a whole number"),
             ("plan=ring", "plan: \"ring\" is not route or star"),
             ("heartbeat_interval=20s", "election_timeout at least"),

@@ -119,7 +119,7 @@ impl Replica {
     /// If the options are inconsistent ([`Options::check`]), or `peers` contains `id` or a duplicate.
     pub fn new(id: Id, peers: &[Id], options: Options, seed: u64, now: Time) -> Replica {
         if let Err(constraint) = options.check() {
-            panic!("the options do not fit together: {constraint}");
+            panic!("inconsistent options: {constraint}");
         }
         Replica {
             consensus: Consensus::new(id, peers, options.consensus, seed, now),
@@ -147,7 +147,7 @@ impl Replica {
         now: Time,
     ) -> Result<Replica, String> {
         if let Err(constraint) = options.check() {
-            panic!("the options do not fit together: {constraint}");
+            panic!("inconsistent options: {constraint}");
         }
         let Restored { consensus, store, settled } = restored;
         let consensus =

@@ -124,9 +124,9 @@ fn another_replicas_or_clusters_directory_is_refused() {
         one_line_message(&opened.expect_err("it is refused"))
     };
     let said = refused(DirectoryOwner { replica: Id(4), ..OWNER });
-    assert!(said.contains("replica 0003, and replica 0004"), "{said}");
+    assert!(said.contains("replica 0003, but replica 0004"), "{said}");
     let said = refused(DirectoryOwner { cluster: 0xABD, ..OWNER });
-    assert!(said.contains("ABC, and cluster 0"), "{said}");
+    assert!(said.contains("ABC, but cluster 0"), "{said}");
     let header = temp_dir.path().join("header");
     assert!(said.starts_with(&header.display().to_string()), "{said}");
 }
@@ -140,7 +140,7 @@ fn a_later_format_is_refused() {
     let text = String::from_utf8_lossy(&text).replace("format 2", "format 7");
     fs::write(&header, text).expect("written");
     let said = one_line_message(&open(temp_dir.path()).expect_err("it is refused"));
-    assert!(said.contains("format 7, and format 6"), "{said}");
+    assert!(said.contains("format 7, but format 6"), "{said}");
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn damage_is_refused_with_file_and_offset_and_seen_by_an_inspection() {
         "replica 0003 of cluster 00000000000000000000000000000ABC, format 2",
         "hard state: term 11, voted for 0004, incarnation 00C0FFEE",
         "log: entries 41 to 100 of terms 5 to 11, ",
-        "  snapshot-000000000040: through entry 40 of term 5, 3000 bytes and 3 beside them",
+        "  snapshot-000000000040: through entry 40 of term 5, 3000 bytes and 3 bytes of extra data",
         "damage: none",
     ] {
         assert!(sound.contains(line), "{line} is not in\n{sound}");
@@ -282,7 +282,7 @@ fn damage_is_refused_with_file_and_offset_and_seen_by_an_inspection() {
     let said = one_line_message(&open(temp_dir.path()).expect_err("it is damaged"));
     let expected = format!("{}, byte ", last.display());
     assert!(said.starts_with(&expected), "{said}");
-    assert!(said.contains("its checksum differs"), "{said}");
+    assert!(said.contains("checksum mismatch"), "{said}");
     let seen = inspect(temp_dir.path()).expect("it can be listed");
     assert_eq!(seen.damage, [said]);
     assert_eq!(seen.owner, Some(OWNER));

@@ -59,7 +59,7 @@ fn run(arguments: &[&str]) -> Output {
 #[test]
 fn bad_arguments_are_named_in_one_line_with_status_2() {
     for (arguments, expected) in [
-        (&[][..], "found 0 arguments"),
+        (&[][..], "the number of arguments is 0"),
         (&["4711", "0000"], "found 0"),
         (&["70000", "0000", "0001"], "\"70000\""),
         (&["4711", "zero", "0001"], "\"zero\""),
@@ -78,7 +78,7 @@ fn bad_arguments_are_named_in_one_line_with_status_2() {
 #[test]
 fn a_bad_option_is_named_in_one_line_with_status_2() {
     for (options, expected) in [
-        ("leese=1s", "LEASEKV_OPTIONS: no option \"leese\""),
+        ("leese=1s", "LEASEKV_OPTIONS: unknown option \"leese\""),
         ("lease=300", "LEASEKV_OPTIONS: lease: \"300\""),
         ("lease=0ms", "LEASEKV_OPTIONS: lease must be above 0"),
     ] {

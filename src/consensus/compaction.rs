@@ -80,12 +80,12 @@ impl<S: Restorable> Compactor<S> {
         let log = &consensus.core.log;
         assert!(
             last <= log.commit_index() && last > consensus.snapshot_last().index,
-            "a snapshot through {last} is of no use, committed through {}",
+            "a snapshot through {last} is not needed, committed through {}",
             log.commit_index()
         );
         debug!("a snapshot through {last}: {} items", state.item_count());
         consensus.core.snapshot = Some(Snapshot {
-            last: log.id_at(last).expect("what is committed is in the log"),
+            last: log.id_at(last).expect("committed entries are in the log"),
             term_starts: log.term_starts_through(last),
             configuration: log.configuration_at(last).cloned(),
             state,

@@ -368,7 +368,7 @@ impl<C: Command> Core<C> {
         }
         let number = self.write_tracker.begin_write(self.now, summary);
         let last = self.log.last_index();
-        let extent = self.log.write_tracker_mut().expect("it is kept on stable storage");
+        let extent = self.log.write_tracker_mut().expect("a node with storage tracks its writes");
         let LogChanges { is_replaced, truncate_after, first } = extent.begin_write(number, last);
         Some(Write {
             number,
@@ -443,7 +443,7 @@ impl<C: Command> Core<C> {
         self.known_incarnations += usize::from(known.is_none());
         let known = *known.get_or_insert(incarnation);
         if known != incarnation {
-            error!("{peer} was {known} and has come back as {incarnation} without its memory: ignoring it");
+            error!("ignoring {peer}, which has restarted without its state (incarnation {incarnation}, was {known})");
         }
         known == incarnation
     }

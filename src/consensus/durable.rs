@@ -102,10 +102,10 @@ impl<C: Command> Restored<C> {
     pub fn check_fixed(&self, members: &Members) -> Result<(), String> {
         let HardState { voted_for, peer_incarnations, .. } = &self.hard_state;
         if let Some(id) = voted_for.filter(|&id| !members.contains(id)) {
-            return Err(format!("the stored vote is for {id}, which is no member"));
+            return Err(format!("the stored vote is for {id}, which is not a member"));
         }
         if let Some((id, _)) = peer_incarnations.iter().find(|(id, _)| !members.is_peer(*id)) {
-            return Err(format!("the stored peer {id} is no other member"));
+            return Err(format!("the stored peer {id} is not one of the other members"));
         }
         let is_configured = self.snapshot.iter().any(|it| it.configuration.is_some())
             || self.entries.iter().any(|it| matches!(it.payload, Payload::Configuration(_)));
@@ -125,7 +125,10 @@ impl<C: Command> Restored<C> {
         for entry in &self.entries {
             let (index, term) = (last.index.next(), entry.term);
             if term < last.term {
-                return Err(format!("the stored entry {index} is of term {term}, behind one of {}", last.term));
+                return Err(format!(
+                    "the stored entry {index} has term {term}, but follows an entry of term {}",
+                    last.term
+                ));
             }
             last = LogId { term, index };
             let checked = entry.check(index, members);

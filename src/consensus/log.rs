@@ -238,7 +238,7 @@ impl<C> Log<C> {
 
     fn held_from(&self, start: Index) -> impl Iterator<Item = &TimedEntry<C>> {
         let first = self.base.id.index.next();
-        assert!(start >= first, "entries from {start} on are wanted, but the log begins at {first}");
+        assert!(start >= first, "entries from {start} on were requested, but the log begins at {first}");
         let skipped = (start.0 - first.0).min(self.entries.len() as u64) as usize;
         self.entries.iter_from(skipped)
     }
@@ -297,7 +297,7 @@ impl<C: Command> Log<C> {
     pub fn append(&mut self, now: Time, entry: Entry<C>) -> LogId {
         assert!(
             entry.term >= self.last().term,
-            "terms must not fall along the log: {} after {}",
+            "terms must not decrease along the log: {} after {}",
             entry.term,
             self.last()
         );
@@ -348,7 +348,7 @@ impl<C: Command> Log<C> {
             self.commit
         );
         let held = self.entries.pop_front();
-        let held = held.expect("what is committed is in the log");
+        let held = held.expect("committed entries are in the log");
         self.bytes -= held.bytes;
         self.base.id = LogId { term: held.entry.term, index: first };
         self.base.term_starts.note(self.base.id);

@@ -69,7 +69,7 @@ impl<C: Command> Consensus<C> {
     /// If the options are inconsistent.
     pub fn with_members(initial_members: Members, options: Options, seed: u64, now: Time) -> Consensus<C> {
         if let Err(constraint) = options.check() {
-            panic!("the options do not fit together: {constraint}");
+            panic!("inconsistent options: {constraint}");
         }
         let mut core = Core::new(initial_members, options, seed, now);
         let role = Role::Follower(Follower::at_start(&mut core));
@@ -99,14 +99,14 @@ impl<C: Command> Consensus<C> {
         now: Time,
     ) -> Result<Consensus<C>, String> {
         if let Err(constraint) = options.check() {
-            panic!("the options do not fit together: {constraint}");
+            panic!("inconsistent options: {constraint}");
         }
         restored.check(&initial_members)?;
         if !options.members_change {
             restored.check_fixed(&initial_members)?;
         }
         let mut core = Core::restored(initial_members, options, restored, seed, now);
-        info!("starting again in term {} with a log through {}", core.term, core.log.last());
+        info!("restarting in term {} with a log through {}", core.term, core.log.last());
         let led = core.voted_for == Some(core.own_id()) && core.log.last().term == core.term;
         let role = match led && core.options.makes(Mistake::LeaseSurvivesRestart) {
             true => Role::Leader(Box::new(Leader::resume(&mut core))),
@@ -222,7 +222,7 @@ impl<C: Command> Consensus<C> {
             return Err(NotLeader);
         }
         if self.core.log.commit_index() == self.core.log.last_index() {
-            info!("the lease is over: renewing it");
+            info!("the lease has expired: renewing it");
             self.core.append(Payload::Noop);
         }
         Ok(())
@@ -337,17 +337,17 @@ impl<C: Command> Consensus<C> {
     fn accepts(&mut self, from: Id, message: &Message<C>) -> bool {
         let core = &mut self.core;
         if !core.accepts_from(from) {
-            warn!("ignoring a message from {from}, which is no member: {message}");
+            warn!("ignoring a message from {from}, which is not a member: {message}");
             return false;
         }
         let furthest = core.term.0.saturating_add(core.options.limits.max_term_jump);
         if message.term.0 > furthest {
-            warn!("ignoring a message from {from} from an absurd term: {message}");
+            warn!("ignoring a message from {from} with an implausibly high term: {message}");
             return false;
         }
         let origin = origin(from, message);
         if !core.accepts_from(origin) {
-            warn!("ignoring a message on behalf of {origin}, which is no other member: {message}");
+            warn!("ignoring a message on behalf of {origin}, which is not one of the other members: {message}");
             return false;
         }
         core.meet_before_votes(from, message.term) || core.check_incarnation(from, message.incarnation)
@@ -602,7 +602,7 @@ impl<C: Command> Consensus<C> {
             }
             Transition::Candidate { leader_suspected, voters, last_log_ids } => {
                 let Some(term) = core.term.0.checked_add(1).map(Term) else {
-                    warn!("the terms are used up: no further election is possible");
+                    warn!("the highest term has been reached: no further election is possible");
                     return None;
                 };
                 core.enter_term(term);
@@ -647,9 +647,9 @@ impl<C: Command> Consensus<C> {
     fn assert_invariants(&self) {
         let core = &self.core;
         assert!(core.log.commit_index() <= core.log.last_index());
-        assert!(core.log.last().term <= core.term, "an entry from the future");
+        assert!(core.log.last().term <= core.term, "the log has an entry of a later term than the current one");
         match &self.role {
-            Role::Follower(_) => assert!(!core.is_leader(), "following oneself"),
+            Role::Follower(_) => assert!(!core.is_leader(), "a node must not follow itself"),
             Role::PreCandidate(_) => assert_eq!(core.leader, None),
             Role::Candidate(_) => {
                 assert_eq!((core.voted_for, core.leader), (Some(core.own_id()), None));

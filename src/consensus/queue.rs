@@ -69,7 +69,7 @@ impl<T> Queue<T> {
         if (self.front_offset + self.len).is_multiple_of(BLOCK_LEN) {
             self.blocks.push_back(VecDeque::new());
         }
-        let block = self.blocks.back_mut().expect("there is one with room");
+        let block = self.blocks.back_mut().expect("the last block has room");
         block.push_back(item);
         self.len += 1;
     }

@@ -24,7 +24,7 @@ impl TermStarts {
         let begins_so = firsts.first().is_some_and(|first| first.index > Index::ZERO);
         match firsts.windows(2).all(ascends) && begins_so && ends_so && firsts.len() <= MAX_TERM_STARTS {
             true => Ok(TermStarts(firsts)),
-            false => Err(format!("{firsts:?} are no first entries of terms up to {last}")),
+            false => Err(format!("{firsts:?} are not the first entries of terms up to {last}")),
         }
     }
 

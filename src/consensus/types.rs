@@ -26,7 +26,7 @@ impl Index {
     ///
     /// If this is [`Index::ZERO`].
     pub fn previous(self) -> Index {
-        Index(self.0.checked_sub(1).expect("nothing lies before index 0"))
+        Index(self.0.checked_sub(1).expect("only an index above 0 has a predecessor"))
     }
 }
 

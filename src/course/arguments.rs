@@ -26,17 +26,17 @@ Arguments:
   <peer ID>   the other replicas' IDs, in any order
 
 Options:
-  -h, --help     print this
+  -h, --help     print this help
   -V, --version  print the version
 
 Environment:
-  RUST_LOG         what is told on stderr: info (roles, terms, leaders, leases), debug (every message)
+  RUST_LOG         the level of the log on stderr: info (roles, terms, leaders, leases), debug (every message)
   LEASEKV_OPTIONS  the protocol's options, such as lease=250ms,heartbeat_interval=1s; the same for all
-                   replicas of a cluster, or its promises are void
-  REPLICA_DIRECTORY  a directory of this replica's own, in which it keeps its memory: started again with it, it is the
-                   same replica. Without it, all that it knows ends with its process
+                   replicas of a cluster, or its guarantees do not hold
+  REPLICA_DIRECTORY  the directory in which this replica stores its state, so that it survives a restart.
+                   Each replica needs its own. Without it, the state is kept in memory only
 
-A replica sends `hello` to the port and ends by itself soon after nobody listens there any more.
+A replica sends `hello` to the port and exits soon after that port is closed.
 ";
 
 /// The action that the command line requests.
@@ -68,13 +68,16 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, Str
             "-h" | "--help" => return Ok(Command::Help),
             "-V" | "--version" => return Ok(Command::Version),
             option if option.starts_with('-') => {
-                return Err(format!("unknown option {option:?}; there are --help and --version"));
+                return Err(format!("unknown option {option:?}; the options are --help and --version"));
             }
             _ => {}
         }
     }
     let [port, id, peers @ ..] = arguments.as_slice() else {
-        return Err(format!("expected <UDP port> <own ID> <peer ID> ..., found {} arguments", arguments.len()));
+        return Err(format!(
+            "expected <UDP port> <own ID> <peer ID> ..., but the number of arguments is {}",
+            arguments.len()
+        ));
     };
     let port = match port.parse() {
         Ok(0) | Err(_) => {
@@ -90,7 +93,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, Str
     for peer in peers {
         let peer = parse_id("peer ID", peer)?;
         if members.contains(&peer) {
-            return Err(format!("peer ID {peer}: expected IDs that differ from each other"));
+            return Err(format!("peer ID {peer}: the IDs must be distinct"));
         }
         members.push(peer);
     }
@@ -144,8 +147,8 @@ mod tests {
     #[test]
     fn a_bad_argument_is_named_with_its_value_and_what_was_expected() {
         for (line, expected) in [
-            ("", "found 0 arguments"),
-            ("4711", "found 1 arguments"),
+            ("", "the number of arguments is 0"),
+            ("4711", "the number of arguments is 1"),
             ("4711 0001", "expected 1 to 20 peer IDs, found 0"),
             ("0 0001 0002", "\"0\": expected a number from 1 to 65535"),
             ("65536 0001 0002", "\"65536\": expected a number"),
@@ -153,8 +156,8 @@ mod tests {
             ("4711 1 0002", "own ID \"1\": expected four hexadecimal digits"),
             ("4711 FFFF 0002", "own ID \"FFFF\": expected"),
             ("4711 0001 00G2", "peer ID \"00G2\": expected"),
-            ("4711 0001 0002 0002", "0002: expected IDs that differ"),
-            ("4711 0001 0001", "0001: expected IDs that differ"),
+            ("4711 0001 0002 0002", "0002: the IDs must be distinct"),
+            ("4711 0001 0001", "0001: the IDs must be distinct"),
             ("4711 0001 0002 --fast", "unknown option \"--fast\""),
         ] {
             let message = parse_line(line).expect_err(line);

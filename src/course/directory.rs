@@ -30,7 +30,7 @@ pub fn open(
     let waker = Waker::new(registry, DISK)?;
     let wake = move || {
         if let Err(error) = waker.wake() {
-            warn!("the loop cannot be woken: {error}");
+            warn!("cannot wake the event loop: {error}");
         }
     };
     let Arguments { id, peers, .. } = arguments;

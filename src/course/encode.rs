@@ -250,5 +250,5 @@ fn write_text(buffer: &mut Vec<u8>, text: &str) {
         buffer.extend_from_slice(text.as_bytes());
         return buffer.push(b'"');
     }
-    serde_json::to_writer(buffer, text).expect("a text can be written to memory as JSON");
+    serde_json::to_writer(buffer, text).expect("serializing a string to memory cannot fail");
 }

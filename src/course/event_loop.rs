@@ -52,7 +52,7 @@ pub fn serve<M: StorageBackend>(
     let mut reporter = StateReporter::if_enabled();
     encode_hello(&mut datagram, arguments.id);
     mailbox.send(&datagram, WhenFull::Queue, poll.registry());
-    info!("replica {} with peers {:?}", arguments.id, Peers(&arguments.peers));
+    info!("replica {} with peers {}", arguments.id, Peers(&arguments.peers));
     loop {
         for _ in 0..MAX_RECEIVED_AT_ONCE {
             let Some(bytes) = mailbox.receive() else {
@@ -91,7 +91,7 @@ pub fn serve<M: StorageBackend>(
             reporter.report(&replica.view());
         }
         if mailbox.is_simulator_gone() {
-            info!("nobody listens on port {port} any more: ending");
+            info!("port {port} is closed: exiting");
             return Ok(());
         }
         if !mailbox.may_have_more() || mailbox.has_unsent() {
@@ -131,7 +131,7 @@ fn decode_input(bytes: &[u8], arguments: &Arguments) -> Option<Input> {
         Incoming::Request { to, request } => {
             let client = request.client;
             if client.is_unknown() || client == arguments.id || arguments.peers.contains(&client) {
-                warn!("ignoring a request from {client}, which is no client");
+                warn!("ignoring a request from {client}, which is not a client");
                 return None;
             }
             (to, Input::Request(request))
@@ -148,8 +148,8 @@ fn decode_input(bytes: &[u8], arguments: &Arguments) -> Option<Input> {
 /// Formats IDs as on the command line, with four hexadecimal digits each.
 struct Peers<'a>(&'a [Id]);
 
-impl std::fmt::Debug for Peers<'_> {
+impl std::fmt::Display for Peers<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|id| format_args!("{id}").to_string())).finish()
+        f.write_str(&self.0.iter().map(Id::to_string).collect::<Vec<_>>().join(", "))
     }
 }

@@ -137,7 +137,7 @@ impl Mailbox {
         let bytes = self.unsent_bytes + datagram.len();
         if bytes > MAX_UNSENT_BYTES {
             let count = self.unsent.len();
-            return warn!("{count} answers wait for room in the socket's buffer: dropping one");
+            return warn!("the socket's buffer is full and {count} answers are queued: dropping one");
         }
         self.unsent_bytes = bytes;
         self.unsent.push_back(datagram.to_vec());
@@ -177,7 +177,7 @@ impl Mailbox {
 
     fn set_interest(&mut self, interest: Interest, registry: &Registry) {
         if let Err(error) = registry.reregister(&mut self.socket, SOCKET, interest) {
-            warn!("the socket cannot be watched: {error}");
+            warn!("cannot poll the socket: {error}");
         }
     }
 }

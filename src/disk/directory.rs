@@ -180,7 +180,7 @@ impl<F: Files> Directory<F> {
         for batch in batches {
             let most = self.last_index.max(self.bounds.snapshot_index) + 1;
             let first = batch.first_entry;
-            assert!(first.is_none_or(|first| first <= most), "entry {first:?} leaves a gap behind entry {}", most - 1);
+            assert!(first.is_none_or(|first| first <= most), "entry {first:?} leaves a gap after entry {}", most - 1);
             self.buffer.extend_from_slice(&batch.items);
             self.hard_state = batch.hard_state.or(self.hard_state);
             self.metadata.extend(batch.metadata.iter().cloned());
@@ -195,7 +195,7 @@ impl<F: Files> Directory<F> {
         if is_first {
             self.access.sync_directory()?;
         }
-        self.segments.back_mut().expect("there is one").bytes += length;
+        self.segments.back_mut().expect("the log has at least one segment").bytes += length;
         self.bytes_written += length;
         self.next_frame += 1;
         Ok(())
@@ -212,7 +212,7 @@ impl<F: Files> Directory<F> {
     ///
     /// If this program does not know the format.
     pub fn raise_format(&mut self, format: u32) -> Result<(), Failure> {
-        assert!(format <= LATEST_FORMAT, "format {format} is not known");
+        assert!(format <= LATEST_FORMAT, "unknown format {format}");
         if format > self.format {
             header::write(&mut self.access, self.owner, format)?;
             self.format = format;
@@ -337,7 +337,7 @@ impl<F: Files> Directory<F> {
     }
 
     fn segment(&self) -> &Segment {
-        self.segments.back().expect("there is one")
+        self.segments.back().expect("the log has at least one segment")
     }
 
     /// Extends the last log segment's file to at least `bytes` bytes.
@@ -416,7 +416,7 @@ fn create<F: Files>(access: &mut Access<F>, listing: &Listing, owner: DirectoryO
         return Err(OpenError::Damaged(Damage {
             path: access.display_path(names::HEADER),
             offset: 0,
-            found: "the file is missing, but there are a log or snapshots".to_owned(),
+            found: "the file is missing, but the directory has a log or snapshots".to_owned(),
         }));
     }
     let leftovers = (listing.temporary.iter().cloned()).chain(listing.segments.first().map(|_| name.clone()));
@@ -459,7 +459,7 @@ fn check_owner<F: Files>(access: &Access<F>, owner: DirectoryOwner) -> Result<u3
 /// The log's last write is repeated before the sync. If the previous process's sync of that write failed, the kernel
 /// has marked the unwritten pages as clean, and a sync alone would skip them. All earlier writes are already durable.
 fn repair_and_sync<F: Files>(access: &mut Access<F>, log: &Log) -> Result<Handle<F::File>, Failure> {
-    let segment = log.segments.last().expect("there is one");
+    let segment = log.segments.last().expect("the log has at least one segment");
     let mut file = access.open(&names::segment(segment.number))?;
     if access.settings.injects(Mistake::StartNotSynced) {
         return Ok(file);

@@ -32,7 +32,7 @@ pub struct TornTail {
 impl fmt::Display for TornTail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let TornTail { at, bytes } = self;
-        write!(f, "{at}; a crash has left this unfinished, {bytes} bytes are cut")
+        write!(f, "{at}; a crash left this write incomplete, {bytes} bytes are discarded")
     }
 }
 
@@ -78,11 +78,11 @@ impl fmt::Display for OpenError {
             }
             OpenError::Foreign { path, what, found, expected } => write!(
                 f,
-                "{path}: the directory is of {what} {found}, and {what} {expected} was asked for; use this one's own directory"
+                "{path}: the directory was written for {what} {found}, but {what} {expected} is expected; check the path"
             ),
             OpenError::Damaged(damage) => write!(
                 f,
-                "{damage}. Nothing was changed. Try once more, in case only the reading failed. If it stays so, durable \
+                "{damage}. Nothing was changed. Try again, in case it was a temporary read error. If the error persists, durable \
                  data is lost: move the directory away, and do not bring the replica back under its ID"
             ),
         }
@@ -120,7 +120,7 @@ impl fmt::Display for Failure {
         let Failure { operation, path, message, .. } = self;
         write!(
             f,
-            "{path}: cannot {operation}: {message}; nothing more is written, and what was not durable before may be lost"
+            "{path}: cannot {operation}: {message}; writing has stopped, and data that was not yet durable may be lost"
         )
     }
 }

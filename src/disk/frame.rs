@@ -200,7 +200,7 @@ pub(super) fn read_from_rest(
     let actual = header.number;
     let damaged = |found: String| Fault { found, is_torn: false };
     if let Some(number) = number.filter(|&number| number != actual) {
-        return Err(damaged(format!("a whole frame {actual}, where frame {number} was expected")));
+        return Err(damaged(format!("found frame {actual}, expected frame {number}")));
     }
     if header.length > MAX_BODY_BYTES {
         let length = header.length;
@@ -213,7 +213,7 @@ pub(super) fn read_from_rest(
         let takes = header.length + OVERHEAD_BYTES;
         let left = rest.len();
         return Err(Fault {
-            found: format!("frame {actual} takes {takes} bytes, and the file has {left} of them"),
+            found: format!("frame {actual} needs {takes} bytes, but the file has only {left} left"),
             is_torn: true,
         });
     };
@@ -223,7 +223,7 @@ pub(super) fn read_from_rest(
         let (found, is_torn) = match missing {
             _ if end == 0 => (format!("the end of frame {actual} was never written"), true),
             0 => {
-                let found = format!("frame {actual} was changed after it was written: its checksum differs");
+                let found = format!("frame {actual} was changed after it was written: checksum mismatch");
                 (found, false)
             }
             _ => (format!("{missing} sectors of frame {actual} were never written"), true),
@@ -250,15 +250,15 @@ fn header_fault(rest: &[u8], offset: usize) -> Fault {
     let its_sectors = (offset + HEADER_BYTES).next_multiple_of(SECTOR_BYTES) - offset;
     let its_sectors = &rest[..rest.len().min(its_sectors)];
     let (found, is_torn) = if rest.len() < HEADER_BYTES {
-        ("the file ends within the beginning of a frame", true)
+        ("the file ends within a frame header", true)
     } else if is_blank(&rest[..HEADER_BYTES])
         // The header's last byte is a nonzero marker. If the marker and all later bytes are zero, the write was torn.
         || is_blank(&rest[HEADER_BYTES - 1..])
         || blank_sectors(its_sectors, offset) > 0
     {
-        ("the beginning of a frame was never written", true)
+        ("a frame header was never written", true)
     } else {
-        let found = "the beginning of a frame was changed after it was written";
+        let found = "a frame header was changed after it was written";
         (found, false)
     };
     Fault { found: found.to_owned(), is_torn }

@@ -84,7 +84,7 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
     let start = title.len();
     let frame = match frame::read(&bytes, FrameOwner::Header, start, Some(frame_number(format))) {
         Ok(Some(frame)) => frame,
-        Ok(None) => return Err(damage("nothing, or nothing but zeros".to_owned())),
+        Ok(None) => return Err(damage("no data, or only zeros".to_owned())),
         Err(fault) => return Err(damage(fault.found)),
     };
     let mut items = Items::of(&bytes[frame.body.clone()]);
@@ -100,7 +100,7 @@ pub(super) fn read<F: Files>(access: &Access<F>) -> Result<(DirectoryOwner, u32)
             let replica = Id(replica);
             Ok((DirectoryOwner { cluster, replica, seed }, format))
         }
-        _ => Err(damage("something besides a header".to_owned())),
+        _ => Err(damage("unexpected data besides the header".to_owned())),
     }
 }
 

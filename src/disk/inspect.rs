@@ -172,7 +172,7 @@ impl fmt::Display for Contents {
             (Some(DirectoryOwner { cluster, replica, .. }), Some(format)) => {
                 writeln!(f, "replica {replica} of cluster {cluster:032X}, format {format}")?;
             }
-            _ => writeln!(f, "not known whose")?,
+            _ => writeln!(f, "owner unknown")?,
         }
         match self.hard_state {
             Some(state) => {
@@ -191,7 +191,7 @@ impl fmt::Display for Contents {
         for segment in &self.segments {
             let SegmentSummary { name, bytes, first_frame, next_frame } = segment;
             match next_frame - first_frame {
-                0 => writeln!(f, "  {name}: nothing yet")?,
+                0 => writeln!(f, "  {name}: empty")?,
                 _ => writeln!(f, "  {name}: frames {first_frame} to {}, {bytes} bytes", next_frame - 1)?,
             }
         }
@@ -202,13 +202,16 @@ impl fmt::Display for Contents {
         }
         for snapshot in &self.snapshots {
             let SnapshotSummary { name, index, term, bytes, extra_bytes } = snapshot;
-            writeln!(f, "  {name}: through entry {index} of term {term}, {bytes} bytes and {extra_bytes} beside them")?;
+            writeln!(
+                f,
+                "  {name}: through entry {index} of term {term}, {bytes} bytes and {extra_bytes} bytes of extra data"
+            )?;
         }
         for name in &self.temporary {
-            writeln!(f, "not finished: {name}")?;
+            writeln!(f, "incomplete: {name}")?;
         }
         for name in &self.others {
-            writeln!(f, "none of ours: {name}")?;
+            writeln!(f, "unknown file: {name}")?;
         }
         if let Some(torn) = &self.torn {
             writeln!(f, "torn: {torn}")?;

@@ -186,7 +186,7 @@ impl<'a> Items<'a> {
             PIECE => Item::Piece(self.bytes()?),
             END => Item::End { bytes: self.number()?, log_from: self.number()? },
             METADATA => Item::Metadata { key: self.take(1)?[0], bytes: self.bytes()? },
-            _ => return Err(format!("an item of the unknown kind {kind}")),
+            _ => return Err(format!("an item of unknown kind {kind}")),
         };
         Ok(Some(item))
     }
@@ -195,7 +195,7 @@ impl<'a> Items<'a> {
         let rest = &self.body[self.at..];
         let bytes = rest.get(..length).ok_or_else(|| {
             let left = rest.len();
-            format!("an item wants {length} bytes more, and its frame has {left}")
+            format!("an item needs {length} more bytes, but its frame has only {left}")
         })?;
         self.at += length;
         Ok(bytes)
@@ -229,7 +229,7 @@ impl<'a> Items<'a> {
 }
 
 fn too_large(number: u64) -> String {
-    format!("the number {number}, which is too large for its place")
+    format!("the number {number}, which is too large for its field")
 }
 
 #[cfg(test)]

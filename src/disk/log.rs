@@ -92,7 +92,7 @@ impl<F: Files> Reader<'_, F> {
         };
         for (&number, expected) in numbers.iter().zip(numbers[0]..) {
             if number != expected {
-                let found = format!("the file is missing, but {} is there", names::segment(number));
+                let found = format!("the file is missing, but {} exists", names::segment(number));
                 return Err(self.damage(expected, 0, found).into());
             }
             let file = self.access.read(&names::segment(number))?;
@@ -132,7 +132,7 @@ impl<F: Files> Reader<'_, F> {
                 Ok(Some(frame)) => frame,
                 Ok(None) if at > 0 || (is_last && !is_first) => return Ok(last_frame),
                 Ok(None) => {
-                    let found = "the file is empty, or has nothing but zeros".to_owned();
+                    let found = "the file is empty, or contains only zeros".to_owned();
                     return Err(self.damage(number, 0, found));
                 }
                 Err(fault) => {
@@ -149,7 +149,7 @@ impl<F: Files> Reader<'_, F> {
             self.log.next_frame = frame.number + 1;
             last_frame = Some(frame.start()..frame.end());
             at = frame.end();
-            let segment = self.log.segments.last_mut().expect("this one");
+            let segment = self.log.segments.last_mut().expect("the segment being read is in the list");
             segment.bytes = at as u64;
         }
     }
@@ -202,7 +202,9 @@ impl<F: Files> Reader<'_, F> {
             result = match items.next() {
                 Ok(None) if is_first => Err("an empty frame".to_owned()),
                 Ok(None) => break,
-                Ok(Some(Item::Begin { .. })) if !is_first => Err("the beginning of a segment within it".to_owned()),
+                Ok(Some(Item::Begin { .. })) if !is_first => {
+                    Err("a segment header in the middle of a segment".to_owned())
+                }
                 Ok(Some(item)) if is_first => self.begin(item, number, frame.number),
                 Ok(Some(item)) => self.item(item, frame.number),
                 Err(found) => Err(found),
@@ -213,7 +215,7 @@ impl<F: Files> Reader<'_, F> {
 
     fn begin(&mut self, item: Item<'_>, number: u64, frame: u64) -> Result<(), String> {
         let Item::Begin { segment, previous_bytes, last_index } = item else {
-            return Err("the segment does not begin with its beginning".to_owned());
+            return Err("the segment does not begin with a segment header".to_owned());
         };
         if segment != number {
             return Err(format!("this is segment {segment} of the log"));
@@ -225,7 +227,7 @@ impl<F: Files> Reader<'_, F> {
             let is = before.bytes;
             return Err(format!("the segment before this one had {previous_bytes} bytes, and now has {is}"));
         }
-        let current = self.log.segments.last_mut().expect("this one");
+        let current = self.log.segments.last_mut().expect("the segment being read is in the list");
         current.first_frame = frame;
         current.last_index = last_index;
         self.log.last_index = last_index;
@@ -261,7 +263,7 @@ impl<F: Files> Reader<'_, F> {
                 }
                 self.log.last_index = index;
             }
-            _ => return Err("something that does not belong into a log".to_owned()),
+            _ => return Err("an item that does not belong in a log".to_owned()),
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ impl RealFiles {
         let io_error = |operation: &'static str, shown_path: String| {
             move |error: io::Error| OpenError::Io { operation, path: shown_path, message: error.to_string() }
         };
-        create_dir_durably(path).map_err(io_error("make the directory", path.display().to_string()))?;
+        create_dir_durably(path).map_err(io_error("create the directory", path.display().to_string()))?;
         let file = OpenOptions::new()
             .write(true)
             .create(true)

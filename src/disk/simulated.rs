@@ -224,7 +224,7 @@ impl SimulatedDisk {
     pub fn flip(&self, name: &str, byte: usize, bits: u8) {
         let mut disk = self.disk();
         let file = disk.names[name];
-        let file = disk.files.get_mut(&file).expect("it has a name");
+        let file = disk.files.get_mut(&file).expect("a name refers to an existing file");
         file.visible[byte] ^= bits;
         // Flip the durable copy too, if this byte has one.
         if let Some(byte) = file.durable.get_mut(byte) {
@@ -245,7 +245,7 @@ impl SimulatedDisk {
     }
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.0.lock().expect("no thread panics with the lock")
+        self.0.lock().expect("no thread panics while it holds the lock")
     }
 }
 
@@ -321,7 +321,7 @@ impl Completion {
 }
 
 fn halted_error() -> io::Error {
-    io::Error::other("the machine stands still (simulated)")
+    io::Error::other("the machine has stopped (simulated)")
 }
 
 impl Files for SimulatedDisk {
@@ -385,7 +385,7 @@ impl Files for SimulatedDisk {
                 completion = Completion::Partial(io::Error::new(ErrorKind::StorageFull, full));
             }
         }
-        let it = disk.files.get_mut(&file.0).expect("an open file is there");
+        let it = disk.files.get_mut(&file.0).expect("an open file exists");
         it.write(offset, &bytes[..written]);
         completion.result()
     }
@@ -396,7 +396,7 @@ impl Files for SimulatedDisk {
         let is_made = matches!(completion, Completion::Full) || disk.rng.random();
         if is_made {
             let length = usize::try_from(length).expect("a file fits into memory");
-            let it = disk.files.get_mut(&file.0).expect("an open file is there");
+            let it = disk.files.get_mut(&file.0).expect("an open file exists");
             it.set_length(length);
         }
         completion.result()
@@ -406,7 +406,7 @@ impl Files for SimulatedDisk {
         let mut disk = self.disk();
         let completion = disk.begin_call()?;
         let Disk { files, rng, is_stopped, .. } = &mut *disk;
-        let it = files.get_mut(&file.0).expect("an open file is there");
+        let it = files.get_mut(&file.0).expect("an open file exists");
         match completion {
             Completion::Full => it.flush_dirty(it.visible.len(), || true),
             // A simulated crash interrupted the sync. The sectors stay dirty, so a power loss may keep or lose them.

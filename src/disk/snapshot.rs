@@ -128,21 +128,25 @@ pub(super) fn read<F: Files>(access: &Access<F>, index: u64, visit: Visitor<'_>)
             }
             (Item::End { bytes: its, log_from }, Some(_)) if its == bytes => {
                 return match reader.is_at_end()? {
-                    true => Ok(SnapshotInfo { meta: meta.expect("there is one"), bytes, log_from }),
-                    false => Err(damage("something behind the snapshot's end".to_owned()).into()),
+                    true => Ok(SnapshotInfo {
+                        meta: meta.expect("a snapshot's metadata precedes its end"),
+                        bytes,
+                        log_from,
+                    }),
+                    false => Err(damage("data after the end of the snapshot".to_owned()).into()),
                 };
             }
             (Item::End { bytes: its, .. }, _) => {
-                let found = format!("the end of a snapshot of {its} bytes, after {bytes} of them");
+                let found = format!("the snapshot should have {its} bytes, but ends after {bytes}");
                 return Err(damage(found).into());
             }
             _ => {
-                let found = "something that is not expected there in a snapshot";
+                let found = "an unexpected item in a snapshot";
                 return Err(damage(found.to_owned()).into());
             }
         }
     }
-    unreachable!("frames are counted without an end")
+    unreachable!("the range of frame numbers is unbounded")
 }
 
 /// A buffered reader for a snapshot's file. Only the section in `bytes` is in memory.
@@ -186,7 +190,7 @@ impl<F: Files> SnapshotReader<'_, F> {
                 self.offset = frame.end();
                 only_item(&rest[frame.body.start - offset..frame.body.end - offset])
             }
-            Ok(None) => Err("nothing, or nothing but zeros, before the snapshot's end".to_owned()),
+            Ok(None) => Err("no data, or only zeros, before the end of the snapshot".to_owned()),
             Err(fault) => Err(fault.found),
         })
     }
@@ -202,6 +206,6 @@ fn only_item(body: &[u8]) -> Result<Item<'_>, String> {
     let mut items = Items::of(body);
     match (items.next()?, items.next()?) {
         (Some(item), None) => Ok(item),
-        _ => Err("a frame with no item or several of them in a snapshot".to_owned()),
+        _ => Err("a snapshot frame that does not have exactly one item".to_owned()),
     }
 }

@@ -117,7 +117,7 @@ struct Compaction {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no thread panics with the lock")
+        self.state.lock().expect("no thread panics while it holds the lock")
     }
 
     /// Wakes the writing thread. The lock is released first, because the thread would otherwise wake up only to wait
@@ -165,10 +165,10 @@ impl Writer {
         let is_full = |it: &mut State| it.bytes >= MAX_WAITING_BYTES && it.progress.failure.is_none();
         let mut state = self.shared.state();
         if is_full(&mut state) {
-            log::warn!("pausing: {} MiB wait for the disk", state.bytes >> 20);
+            log::warn!("pausing: {} MiB are waiting to be written to disk", state.bytes >> 20);
         }
         let state = self.shared.has_room.wait_while(state, is_full);
-        let mut state = state.expect("no thread panics with the lock");
+        let mut state = state.expect("no thread panics while it holds the lock");
         if state.progress.failure.is_some() {
             return;
         }
@@ -250,10 +250,10 @@ impl<W: Fn()> Drop for Worker<W> {
     fn drop(&mut self) {
         if thread::panicking() {
             self.fail(Failure {
-                operation: "go on",
-                path: "the thread that writes".to_owned(),
+                operation: "continue",
+                path: "the data directory".to_owned(),
                 kind: ErrorKind::Other,
-                message: "it has panicked".to_owned(),
+                message: "the disk writer has panicked".to_owned(),
             });
         }
     }
@@ -340,7 +340,7 @@ impl<W: Fn()> Worker<W> {
                 return Some(state.next_turn());
             }
             let woken = self.shared.has_work.wait(state);
-            state = woken.expect("no thread panics with the lock");
+            state = woken.expect("no thread panics while it holds the lock");
         }
     }
 

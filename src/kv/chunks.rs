@@ -131,7 +131,7 @@ impl ChunkMap {
         if let Some(before) = last.and_then(|chunk| chunk.inner.last())
             && (before.hash, &before.inner.key) >= (hash, &put.key)
         {
-            return Err(format!("key {:?} behind {:?}", put.key, before.inner.key));
+            return Err(format!("key {:?} is out of order after {:?}", put.key, before.inner.key));
         }
         self.bytes += bytes(&put);
         self.push(hash, put);

@@ -63,7 +63,7 @@ impl consensus::Command for Command {
     fn check(&self, index: Index, members: &Members) -> Result<(), String> {
         let member = |id: Id| match members.contains(id) {
             true => Ok(()),
-            false => Err(format!("{id} is no member")),
+            false => Err(format!("{id} is not a member")),
         };
         match self {
             Command::Put(put) => member(put.answerer),

@@ -52,7 +52,7 @@ impl SnapshotState for FrozenStore {
         let request_hashes = self.request_hashes.iter().skip(start);
         for request_hash in request_hashes {
             item.clear();
-            write!(item, "a{request_hash:016x}").expect("texts take anything");
+            write!(item, "a{request_hash:016x}").expect("writing to a string cannot fail");
             if !part.add(&item) {
                 return (part.text.into_bytes(), end as u64);
             }
@@ -61,7 +61,7 @@ impl SnapshotState for FrozenStore {
         for put in self.latest.iter_from(end.saturating_sub(self.request_hashes.len())) {
             let Put { key, value, .. } = &**put;
             item.clear();
-            write!(item, "p{}:{}:{key}{value}", key.len(), value.len()).expect("texts take anything");
+            write!(item, "p{}:{}:{key}{value}", key.len(), value.len()).expect("writing to a string cannot fail");
             if !part.add(&item) {
                 break;
             }
@@ -102,7 +102,7 @@ pub(super) fn parse_items(text: &str) -> impl Iterator<Item = Result<Item<'_>, S
         let Some((item, after)) = parse_item(rest) else {
             let what: String = rest.chars().take(40).collect();
             rest = "";
-            return Some(Err(format!("no item of a snapshot: {what:?}")));
+            return Some(Err(format!("invalid snapshot item: {what:?}")));
         };
         rest = after;
         Some(Ok(item))

@@ -68,7 +68,7 @@ impl Service {
     /// If the options are inconsistent ([`Options::check`]).
     pub fn new(id: Id, options: Options, now: Time) -> Service {
         if let Err(constraint) = options.check() {
-            panic!("the options do not fit together: {constraint}");
+            panic!("inconsistent options: {constraint}");
         }
         Service {
             store: Store::new(options.limits.max_remembered_puts),
@@ -213,11 +213,11 @@ impl Service {
                 let term_start = consensus.log().last_index();
                 self.replies.begin_leading(term_start);
                 if !self.waiting.held.is_empty() {
-                    info!("serving {} held requests", self.waiting.held.len());
+                    info!("serving held requests: {}", self.waiting.held.len());
                 }
             }
             Leadership::Following(leader) if !self.waiting.held.is_empty() => {
-                info!("redirecting {} held requests to {leader}", self.waiting.held.len());
+                info!("redirecting held requests to {leader}: {}", self.waiting.held.len());
             }
             Leadership::Following(_) | Leadership::Leaderless => {}
         }
@@ -260,7 +260,7 @@ impl Service {
                 self.has_apply_backlog = false;
                 break;
             }
-            let entry = log.entry(index).expect("what is committed is in the log");
+            let entry = log.entry(index).expect("committed entries are in the log");
             let took_effect = match entry.command() {
                 Some(Command::Put(put)) => self.store.apply(put),
                 Some(Command::TakeOver(_)) | None => true,
@@ -305,7 +305,7 @@ impl Service {
             },
             Some(leader) if self.was_just_redirected(consensus.now(), &request) => {
                 let client = request.client;
-                info!("client {client} was sent to leader {leader} and is back: suspecting it");
+                info!("client {client} came back after a redirect to leader {leader}: suspecting the leader");
                 consensus.suspect_leader();
                 self.sync_with_consensus(consensus, routes);
                 self.hold(consensus, request);
@@ -416,7 +416,7 @@ impl Service {
         let last_on_route = routes.end_of_next_route(consensus);
         let answerer = self.replies.answerer(consensus, routes);
         let put = Arc::new(Put { key, value, client, mid, answerer: answerer.unwrap_or(last_on_route) });
-        let at = consensus.propose(Command::Put(Arc::clone(&put))).expect("only a leader takes puts in");
+        let at = consensus.propose(Command::Put(Arc::clone(&put))).expect("only a leader accepts puts");
         self.replies.sync_with_log(consensus, None);
         if self.options.makes(Mistake::AnswerBeforeQuorum) {
             return self.answer_put(consensus, &put);
@@ -441,7 +441,7 @@ impl Service {
         }
         while let Some(request) = self.waiting.take_overdue(consensus, &self.options) {
             let to = self.waiting.next_redirect_target(consensus);
-            info!("no leader: passing client {} on to {to}", request.client);
+            info!("no leader: redirecting client {} to {to}", request.client);
             self.answer(request.client, request.mid, to, Outcome::Redirect);
         }
     }

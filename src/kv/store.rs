@@ -90,7 +90,7 @@ impl Restorable for Store {
     }
 
     fn load_part(&mut self, part: &[u8]) -> Result<(), String> {
-        let text = str::from_utf8(part).map_err(|error| format!("no text: {error}"))?;
+        let text = str::from_utf8(part).map_err(|error| format!("not UTF-8: {error}"))?;
         for item in parse_items(text) {
             match item? {
                 Item::RequestHash(request_hash) => {

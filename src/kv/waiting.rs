@@ -82,7 +82,7 @@ impl Waiting {
             }
             held.until = longest.min(now + options.timing.client_hold);
             let back = self.held.push(held, &options.limits);
-            back.expect("there was room for it just now");
+            back.expect("the request's slot was just freed");
         }
         Some(self.reads.pop_expired(now)?.request)
     }

@@ -61,7 +61,7 @@ fn unwritten_value(
         if puts.is_empty() {
             return Some(format!("{said}, which nothing ever put"));
         }
-        puts.iter().all(|put| is_before(get, put)).then(|| format!("{said}, which was not put before the get was over"))
+        puts.iter().all(|put| is_before(get, put)).then(|| format!("{said}, which was not put before the get returned"))
     })
 }
 
@@ -93,7 +93,7 @@ fn stale_read(operations: &[Operation], names: &ValueLabels, by_value: &HashMap<
         });
         if let Some(seen) = seen {
             return Some(format!(
-                "{said} although {} was over before it began, and nothing put {value} in between",
+                "{said} although {} completed before it began, and nothing put {value} in between",
                 names.noun(seen)
             ));
         }
@@ -125,14 +125,14 @@ fn contradiction(operations: &[Operation], names: &ValueLabels, by_value: &HashM
             };
             let because = |(first, second): (&Operation, &Operation)| {
                 format!(
-                    "{} was over before {} began, so {} came first",
+                    "{} completed before {} began, so {} came first",
                     names.noun(first),
                     names.noun(second),
                     names.value(first)
                 )
             };
             return Some(format!(
-                "{} and {} come from one put each; {}, but {}",
+                "{} and {} were each put only once; {}, but {}",
                 names.text(one),
                 names.text(other),
                 because(there),

@@ -241,7 +241,7 @@ fn a_read_from_the_future() {
         get b               |-|
         ",
         &[2, 3],
-        r#"get by 0002 returned "b", which was not put before the get was over"#,
+        r#"get by 0002 returned "b", which was not put before the get returned"#,
     );
 }
 
@@ -254,7 +254,7 @@ fn a_put_that_never_returned_is_seen_and_then_unseen() {
         get -           |-|
         ",
         &[1, 2, 3],
-        r#"get by 0003 returned "" although get of "a" by 0002 was over before it began, and nothing put "" in between"#,
+        r#"get by 0003 returned "" although get of "a" by 0002 completed before it began, and nothing put "" in between"#,
     );
 }
 
@@ -270,7 +270,7 @@ fn concurrent_puts_are_seen_in_opposite_orders() {
         get a           |-|
         ",
         &[1, 2, 3, 4, 5, 6],
-        r#""a" and "b" come from one put each; get of "a" by 0003 was over before get of "b" by 0004 began, so "a" came first, but get of "b" by 0005 was over before get of "a" by 0006 began, so "b" came first"#,
+        r#""a" and "b" were each put only once; get of "a" by 0003 completed before get of "b" by 0004 began, so "a" came first, but get of "b" by 0005 completed before get of "a" by 0006 began, so "b" came first"#,
     );
 }
 
@@ -360,9 +360,9 @@ client  request  operation               from ms      to ms
 0005          4  get "0123456789a…"    66.000000  71.000000         |---|
 0006          5  get "0123456789a…"#2  73.000000  75.000000                |---|
 
-"0123456789a…" and "0123456789a…"#2 come from one put each; get of "0123456789a…" by 0005 was over
+"0123456789a…" and "0123456789a…"#2 were each put only once; get of "0123456789a…" by 0005 completed
 before get of "0123456789a…"#2 by 0006 began, so "0123456789a…" came first, but put "0123456789a…"#2
-by 0002 was over before get of "0123456789a…" by 0005 began, so "0123456789a…"#2 came first"##
+by 0002 completed before get of "0123456789a…" by 0005 began, so "0123456789a…"#2 came first"##
     );
 }
 

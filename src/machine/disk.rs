@@ -253,7 +253,7 @@ impl<C: Storable> Disk<C> {
 
     /// Executes the disk operations `ops`. Adjacent writes are combined into one batch.
     fn execute(&mut self, ops: &[DiskOp<C>]) -> Result<(), Failure> {
-        let directory = self.directory.as_mut().expect("its replica runs");
+        let directory = self.directory.as_mut().expect("a running replica has an open directory");
         let mut batches: Vec<Batch> = Vec::new();
         for op in ops {
             let jobs = match op {
@@ -295,7 +295,7 @@ impl<C: Storable> Disk<C> {
         ops.append(&mut self.waiting);
         self.restart_at = None;
         if self.directory.is_some() {
-            self.execute(&ops).expect("nothing fails here");
+            self.execute(&ops).expect("no disk faults are injected here");
             apply_to_image(&mut self.durable, &ops);
         }
         self.directory = None;

@@ -78,11 +78,11 @@ impl Answers {
         attempt.is_refused |= matches!(answer.outcome, Outcome::Redirect | Outcome::Fail);
         match (&answer.outcome, attempt.committed_at) {
             (Outcome::Stored, None) => {
-                broken("no ok before the commit", format!("{id} says ok to {mid}, which is not committed"))
+                broken("no ok before the commit", format!("{id} acknowledges {mid}, which is not committed"))
             }
             (Outcome::Stored, Some(at)) if was_stored && last_take_over <= at => broken(
                 "a second ok only after a take-over",
-                format!("{id} says ok to {mid} once more, and nobody has taken it over"),
+                format!("{id} acknowledges {mid} again without a take-over"),
             ),
             (Outcome::Redirect | Outcome::Fail, Some(_)) => broken(
                 "no redirect of a committed put",
@@ -96,7 +96,7 @@ impl Answers {
         if !self.attempts.contains_key(mid) {
             self.attempts.insert(mid.to_owned(), Attempt::default());
         }
-        self.attempts.get_mut(mid).expect("it is there by now")
+        self.attempts.get_mut(mid).expect("the attempt was inserted above")
     }
 
     /// Hashes the recorded answers for the model checker.

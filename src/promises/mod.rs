@@ -164,7 +164,7 @@ impl Promises {
         }
         if let Some(end) = before.lease_end.filter(|end| *end <= before.time) {
             let over = (before.time - end).as_secs_f64() * 1e3;
-            let what = format!("{id} answers {mid} under a lease that has been over for {over:.3} ms");
+            let what = format!("{id} answers {mid} under a lease that expired {over:.3} ms ago");
             return broken("lease", what);
         }
         let term = before.leader_term.unwrap_or(view.term());

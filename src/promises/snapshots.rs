@@ -27,7 +27,7 @@ impl Promises {
         if store_hash(&expected) != store_hash(view.service().store()) {
             return broken(
                 "a snapshot is the state that its entries make",
-                format!("{id} has installed another one through {base}"),
+                format!("{id} has installed a different snapshot through {base}"),
             );
         }
         self.check_unanswered(view)
@@ -52,7 +52,10 @@ impl Promises {
             if put.answerer == id && !is_taken_over {
                 return broken(
                     "a snapshot covers what is answered",
-                    format!("{id} has installed one through {base} without having answered {} at {index}", put.mid),
+                    format!(
+                        "{id} has installed a snapshot through {base} without having answered {} at {index}",
+                        put.mid
+                    ),
                 );
             }
         }

@@ -105,7 +105,7 @@ impl Routes {
     /// If the options are inconsistent ([`Options::check`]).
     pub fn new(options: Options) -> Routes {
         if let Err(constraint) = options.check() {
-            panic!("the options do not fit together: {constraint}");
+            panic!("inconsistent options: {constraint}");
         }
         let remembered = match options.plan {
             Plan::Route => options.remembered_attempts,

@@ -166,11 +166,11 @@ pub fn read_extra(bytes: &[u8], last: LogId) -> Result<(TermStarts, Option<Confi
 
 pub(super) fn write(what: &impl Serialize, to: &mut Vec<u8>) {
     let empty = std::mem::take(to);
-    *to = postcard::to_extend(what, empty).expect("memory takes anything");
+    *to = postcard::to_extend(what, empty).expect("writing to memory cannot fail");
 }
 
 fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String> {
-    let problem = |error| format!("{} bytes that cannot be read: {error}", bytes.len());
+    let problem = |error| format!("{} bytes that cannot be decoded: {error}", bytes.len());
     postcard::take_from_bytes(bytes).map_err(problem)
 }
 

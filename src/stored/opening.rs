@@ -117,7 +117,7 @@ pub fn open_with<C: Storable, S: Recoverable<C>>(
     let files = RealFiles::lock(path).map_err(|error| error.to_string())?;
     let (directory, contents) = read(files, settings, options)?;
     if let Some(torn) = &contents.torn {
-        log::info!("a crash had left something unfinished, which is cut off: {torn}");
+        log::info!("discarding an incomplete write after a crash: {torn}");
     }
     Ok((Writer::start(directory, wake), contents))
 }
@@ -236,7 +236,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
             }
             RecoveredItem::TruncateAfter(index) => {
                 let kept = index.checked_sub(self.applied.index.0);
-                let kept = kept.ok_or_else(|| format!("entries behind {index} are cut off, which were committed"))?;
+                let kept = kept.ok_or_else(|| format!("committed entries after {index} were truncated"))?;
                 let gone = self.entries.drain(self.entries.len().min(kept as usize)..);
                 self.held_bytes -= gone.map(|(_, bytes)| bytes).sum::<usize>();
             }
@@ -280,7 +280,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
             let (index, term) = (self.applied.index.next(), entry.term);
             let wrong = |problem| format!("the stored entry {index}: {problem}");
             if term < self.applied.term {
-                return Err(wrong(format!("it is of {term}, behind {}", self.applied)));
+                return Err(wrong(format!("it has term {term}, but follows entry {}", self.applied)));
             }
             self.applied = LogId { term, index };
             if self.term_starts.last().is_none_or(|first| first.term < term) {
@@ -307,9 +307,9 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
         let recovered = match hard_state {
             None => None,
             Some(state) => {
-                let guard = guard.ok_or("the stored hard state lacks the peers' lives")?;
+                let guard = guard.ok_or("the stored hard state lacks the peers' incarnations")?;
                 let (is_newcomer, peer_incarnations) = codec::read_data_loss_guard(&guard)
-                    .map_err(|problem| format!("the stored lives of the peers: {problem}"))?;
+                    .map_err(|problem| format!("the stored incarnations of the peers: {problem}"))?;
                 let hard_state = HardState {
                     term: Term(state.term),
                     voted_for: state.vote.map(Id),
@@ -317,7 +317,7 @@ impl<C: Storable, S: Recoverable<C>> Recovery<C, S> {
                     is_newcomer,
                     peer_incarnations,
                 };
-                let attachment = attachment.ok_or("the stored hard state stands alone")?;
+                let attachment = attachment.ok_or("the stored hard state lacks its accompanying metadata")?;
                 Some(self.into_recovered(hard_state, attachment)?)
             }
         };

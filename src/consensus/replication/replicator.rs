@@ -273,7 +273,7 @@ impl Replicator {
         let Some((&first, rest)) = route.split_first() else {
             return;
         };
-        assert!(response_wanted || rest.is_empty(), "only what wants a response is passed on");
+        assert!(response_wanted || rest.is_empty(), "only messages that expect a response are forwarded");
         if rest.is_empty() && self.follower(first).transfer().is_some() {
             return self.send_part(core, first, in_doubt);
         }
@@ -385,7 +385,7 @@ impl Replicator {
         for receipt in &response.receipts {
             let follower = receipt.follower;
             let Some(progress) = self.find_mut(follower) else {
-                debug!("ignoring a receipt from {from} for {follower}, which is no member");
+                debug!("ignoring a receipt from {from} for {follower}, which is not a member");
                 continue;
             };
             if !core.check_incarnation(follower, receipt.incarnation) {
@@ -398,7 +398,7 @@ impl Replicator {
                     progress.note_matched(index, last);
                 }
                 AppendOutcome::Matched(index) => {
-                    error!("ignoring {follower}, which claims to hold {index}, beyond our last {last}")
+                    error!("ignoring {follower}, which claims to hold {index}, beyond the last entry {last}")
                 }
                 AppendOutcome::Refused { .. }
                     if core.has_reliable_links && response.sent_at < progress.backed_off_at =>
@@ -429,7 +429,7 @@ impl Replicator {
             return;
         };
         info!(
-            "{id} lacks entries from {} on, which are gone: sending a snapshot through {}",
+            "{id} lacks entries from {} on, which were compacted: sending a snapshot through {}",
             progress.next, snapshot.last
         );
         progress.state = State::Snapshot(SnapshotTransfer::new(snapshot));
@@ -455,7 +455,7 @@ impl Replicator {
         response: SnapshotResponse,
     ) {
         let Some(progress) = self.find_mut(from) else {
-            return error!("ignoring {from}, which is no follower");
+            return error!("ignoring {from}, which is not a follower");
         };
         progress.contact.note_heard(core.now);
         if let State::Snapshot(transfer) = &mut progress.state {
@@ -490,7 +490,9 @@ impl Replicator {
         let sent = self.voters(core).map(|progress| progress.sent_through);
         let possible = nth_largest(core.members.quorum() - 1, sent);
         if reported > possible || core.now < self.earliest_commit_time {
-            error!("ignoring {from}, which takes {reported} for committed; we have sent a quorum {possible}");
+            error!(
+                "ignoring {from}, which reports {reported} as committed; a quorum was only sent entries through {possible}"
+            );
             return Index::ZERO;
         }
         reported

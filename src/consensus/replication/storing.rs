@@ -20,7 +20,7 @@ pub(crate) fn receive_append<C: Command>(core: &mut Core<C>, leader: Id, append:
         let matched = match store(core, previous, entries) {
             Ok(matched) => matched,
             Err(problem) => {
-                return error!("ignoring an append from {leader} that no leader can have sent: {problem}");
+                return error!("ignoring an invalid append from {leader}: {problem}");
             }
         };
         // Commit no further than the end of this append. Any later entries in this log may differ from the leader's.
@@ -68,13 +68,13 @@ fn store<C: Command>(core: &mut Core<C>, previous: LogId, entries: &[Entry<C>]) 
     for (position, entry) in entries.iter().enumerate() {
         let id = LogId { term: entry.term, index: last.index.next() };
         if id.term < last.term || id.term > core.term {
-            return Err(format!("{id} behind {last} in term {}", core.term));
+            return Err(format!("{id} follows {last} in term {}", core.term));
         }
         // Find the first entry that the log lacks. The log is overwritten only from there, so that a delayed append
         // cannot remove newer entries.
         if first_new.is_none() && !core.log.holds(id) {
             if id.index <= core.log.commit_index() {
-                return Err(format!("{id} in the place of what is committed"));
+                return Err(format!("{id} would replace a committed entry"));
             }
             first_new = Some(position);
         }
@@ -87,7 +87,7 @@ fn store<C: Command>(core: &mut Core<C>, previous: LogId, entries: &[Entry<C>]) 
         let kept = Index(previous.index.0 + position as u64);
         if kept < core.log.last_index() {
             let (from, term) = (kept.next(), core.term);
-            info!("replacing entries from {from} on by those of term {term}");
+            info!("replacing entries from {from} on with those of term {term}");
             core.log.truncate_after(kept);
         }
         for entry in &entries[position..] {

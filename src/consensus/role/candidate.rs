@@ -260,7 +260,7 @@ impl Candidate {
     ) -> Candidate {
         core.is_newcomer &= core.log.last() != LogId::default();
         core.vote_for(core.own_id());
-        info!("standing for election in term {}", core.term);
+        info!("starting an election in term {}", core.term);
         // Without disks, it is enough to ask the voters that granted the pre-vote. With disks, ask all voters: some may
         // have withheld the pre-vote only because they were busy writing.
         let voters = match core.options.storage {

@@ -89,7 +89,7 @@ impl Leader {
         };
         let created_at = match core.options.makes(Mistake::LeaseFromAnswer) {
             true => core.now,
-            false => core.log.held_since(held).expect("it is in the log"),
+            false => core.log.held_since(held).expect("an entry that a quorum holds is in the leader's log"),
         };
         if !self.lease.was_held() {
             info!("first commit of term {}: through {held}", core.term);

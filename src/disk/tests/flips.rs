@@ -160,7 +160,7 @@ fn what_is_cut_and_what_is_blank_are_told_as_they_are() {
         let start = if name == "header" { 28 } else { 0 };
         bad.write(&mut file, start, &[0; 200]).expect("written");
         let message = reopen(&bad).expect_err("it is damaged").to_string();
-        assert!(message.contains("nothing but zeros"), "{message}");
+        assert!(message.contains("only zeros"), "{message}");
     }
 }
 

@@ -252,7 +252,10 @@ impl Replies {
     /// Records what a peer reports: how far it has applied the log, and which puts it knows to be answered.
     pub(in crate::kv) fn receive_report(&mut self, from: Id, report: AnswerReport) {
         if report.settled > report.applied {
-            return error!("ignoring {from}, which takes for settled what it has not applied: {report:?}");
+            return error!(
+                "ignoring {from}, which reports {} as settled but only {} as applied",
+                report.settled, report.applied
+            );
         }
         let applied = self.applied.entry(from).or_default();
         self.needs_settling |= report.applied > *applied || report.settled > self.reported_settled;
@@ -294,7 +297,7 @@ impl Replies {
 
     /// Records that the entry at `index` has been applied. Returns the puts that this replica must answer now.
     pub(in crate::kv) fn on_applied(&mut self, log: &Log<Command>, index: Index) -> Vec<Arc<Put>> {
-        let at = log.id_at(index).expect("what is applied is in the log");
+        let at = log.id_at(index).expect("applied entries are in the log");
         self.proposed.remove_committed(at);
         self.applied.insert(self.own, index);
         self.needs_settling = true;
@@ -323,7 +326,7 @@ impl Replies {
             item.is_answered = true;
             let put = Arc::clone(&item.put);
             if item.was_assigned_to(self.own, self.own_forgotten) {
-                info!("put {} may have been answered before this start", put.mid);
+                info!("put {} may have been answered before this restart", put.mid);
                 continue;
             }
             if self.is_superseded(put_index, &put, commit) {
@@ -405,7 +408,7 @@ impl Replies {
             if let Some(&through) = self.forgotten.get(&from)
                 && self.owes_answers(consensus, from, answered, through)
             {
-                info!("{from} has started again: taking over its answers after {answered}");
+                info!("{from} has restarted: taking over its answers after {answered}");
                 return Some(self.take_over_from(from, answered));
             }
             let Some(silence) = routes.silence(consensus, from) else {

@@ -210,7 +210,7 @@ impl Ledger {
     fn truncate_after(&mut self, kept: Index) {
         self.seen = kept;
         while let Some((_, item)) = self.items.pop_back_if(|(index, _)| *index > kept) {
-            let key = self.key_hashes.pop_back().expect("each item has one");
+            let key = self.key_hashes.pop_back().expect("each item has a key hash");
             if !item.is_settled {
                 self.decrement_unsettled(item.assignment().answerer, item.put.client, key);
             }

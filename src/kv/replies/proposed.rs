@@ -26,7 +26,7 @@ impl ProposedPuts {
     /// Starts tracking a put that this replica has just appended to the log.
     pub(super) fn add(&mut self, at: LogId, put: &Arc<Put>) {
         let before = self.0.insert((at.index, at.term), Arc::clone(put));
-        assert!(before.is_none(), "a place in the log is taken once a term");
+        assert!(before.is_none(), "a log index is used once per term");
     }
 
     /// Stops tracking a put because its entry is committed.
@@ -47,7 +47,7 @@ impl ProposedPuts {
     /// Removes and returns the puts that can no longer take effect.
     pub(super) fn take_overwritten(&mut self, log: &Log<Command>) -> Vec<Arc<Put>> {
         let commit = log.commit_index();
-        let last = log.id_at(commit).expect("what is committed is in the log");
+        let last = log.id_at(commit).expect("committed entries are in the log");
         // A put that is missing from this log can never be committed if:
         // - another entry is committed at the put's index, or
         // - the last committed entry has a higher term than the put. Every future leader has that entry, and the put

@@ -72,7 +72,7 @@ impl<C: Command> Disks<C> {
             Some((term, vote)) if now.0 < term || now.0 == term && vote.is_some() && vote != now.1 => broken(
                 "what is durable is there after a crash",
                 format!(
-                    "{id} had {term} and a vote for {vote:?} on its disk, and starts again with {now:?}; its log went through {before}"
+                    "{id} had {term} and a vote for {vote:?} on its disk, and restarts with {now:?}; its log went through {before}"
                 ),
             ),
             _ => Ok(()),
@@ -141,7 +141,7 @@ impl<C: Command> Disk<C> {
             true => Ok(()),
             false => broken(
                 "nothing is claimed before it is durable",
-                format!("{id} votes for {vote} in term {term}, and its disk does not know"),
+                format!("{id} votes for {vote} in term {term}, but the vote is not on its disk"),
             ),
         }
     }

@@ -53,6 +53,6 @@ impl<C: Command> RaftChecker<C> {
     pub fn note_state_lost(&mut self, id: Id) {
         self.replicas[usize::from(id.0)] = ReplicaState { has_lost_state: true, ..ReplicaState::default() };
         let nothing = self.disks.restarted(id, None);
-        nothing.expect("nothing is kept");
+        nothing.expect("a restart without a disk has no state to check");
     }
 }

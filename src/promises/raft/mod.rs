@@ -216,7 +216,7 @@ impl<C: Command> RaftChecker<C> {
         let Some(covered) = covered.filter(|it| it.last().map(|last| last.0) == Some(base.term)) else {
             return broken(
                 "a snapshot covers what is committed",
-                format!("{id} has installed one through {base}, which is not committed"),
+                format!("{id} has installed a snapshot through {base}, which is not committed"),
             );
         };
         self.replicas[usize::from(id.0)].mirror.install(covered);
@@ -275,7 +275,7 @@ impl<C: Command> RaftChecker<C> {
                 let id = leader.members().own_id();
                 return broken(
                     "receipts are true",
-                    format!("{id} takes {peer} to hold its log through {matched}, but it does not"),
+                    format!("{id} believes that {peer} holds its log through {matched}, but it does not"),
                 );
             }
         }
@@ -301,7 +301,7 @@ impl<C: Command> RaftChecker<C> {
             return Ok(());
         }
         known.commit = commit;
-        let own = known.mirror.at(commit).expect("what is committed is in the log");
+        let own = known.mirror.at(commit).expect("committed entries are in the log");
         let through = Index(self.committed.len() as u64);
         // The entries that this replica commits must match those that any replica committed before. Compare the two
         // sequences up to the end of the shorter one.
@@ -324,7 +324,7 @@ impl<C: Command> RaftChecker<C> {
         }
         let at = LogId { term: own.0, index: commit };
         for index in (through.next().0..=commit.0).map(Index) {
-            let entry = known.mirror.at(index).expect("what is committed is in the log");
+            let entry = known.mirror.at(index).expect("committed entries are in the log");
             self.committed.push(entry);
         }
         // The lease check needs the latest term with a committed entry. Update it for followers too, because the last
@@ -419,7 +419,10 @@ fn check_leader_stickiness<C: Command>(
     match &message.body {
         Body::PreVoteResponse(response) if response.granted && is_loyal => broken(
             "no pre-vote against a leader that is heard",
-            format!("{} is for {candidate}, having heard the leader {heard_ago:?} ago", sender.members().own_id()),
+            format!(
+                "{} grants {candidate} a pre-vote, though it heard from the leader {heard_ago:?} ago",
+                sender.members().own_id()
+            ),
         ),
         _ => Ok(()),
     }
