@@ -56,7 +56,7 @@ fn error_message(output: &Output) -> String {
 #[test]
 fn a_linearizable_history_is_one_line_and_status_0() {
     let output = check(&history("v"));
-    assert_eq!(stable_stdout(&output), "h.jsonl: linearizable, 2 operations on 1 keys\n");
+    assert_eq!(stable_stdout(&output), "h.jsonl: linearizable, 2 operations on 1 key\n");
     assert_eq!(output.status.code(), Some(0));
 }
 
@@ -113,7 +113,7 @@ fn a_minus_reads_the_standard_input() {
     input.write_all(history("v").as_bytes()).unwrap();
     drop(input);
     let output = child.wait_with_output().unwrap();
-    assert_eq!(stable_stdout(&output), "standard input: linearizable, 2 operations on 1 keys\n");
+    assert_eq!(stable_stdout(&output), "standard input: linearizable, 2 operations on 1 key\n");
     assert_eq!(output.status.code(), Some(0));
 }
 

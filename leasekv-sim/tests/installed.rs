@@ -172,7 +172,7 @@ fn the_courses_program_in_the_folder_plays() {
 
     installed.write("4730kvstore", &program, 0o644);
     let said = installed.expect_refusal("leasekv-sim simple-1");
-    assert_eq!(said, "error: replica 4730kvstore: not executable; chmod +x 4730kvstore makes it so\n");
+    assert_eq!(said, "error: replica 4730kvstore: not executable; run chmod +x 4730kvstore\n");
 }
 
 fn a_program_that_a_shell_would_misread_is_refused_with_the_remedy() {

@@ -166,7 +166,7 @@ fn known_names(config: &Value) -> Names {
     let file = directory.path().join("wrong.json");
     fs::write(&file, config.to_string()).expect("a config");
     let error = run(&[file.to_str().expect("a plain name"), "--virtual"]);
-    let list = ["known are ", "one of "].iter().find_map(|start| Some(error.trim_end().split_once(start)?.1));
+    let list = ["the keys are ", "one of "].iter().find_map(|start| Some(error.trim_end().split_once(start)?.1));
     let list = list.unwrap_or_else(|| panic!("a list of names: {error}"));
     list.split(", ").map(str::to_owned).collect()
 }

@@ -39,7 +39,7 @@ pub fn rerun_commands(sweeps: &[Sweep]) -> String {
     }
     match text.is_empty() {
         true => text,
-        false => format!("Play the failed seeds again, for example after a correction:\n{text}"),
+        false => format!("Run the failed seeds again, for example after a fix:\n{text}"),
     }
 }
 
@@ -64,7 +64,7 @@ pub fn check_reproducible(
         let now = finished.trace.map(|trace| file::digest(&trace));
         if finished.report.complete && now.as_ref() != before.get(&(config.clone(), seed)) {
             let line = format!(
-                "Note: {config} with seed {seed} went differently when it was played again. The program depends on \
+                "Note: {config} with seed {seed} behaved differently when it was run again. The program depends on \
                  something that the seed does not decide, such as the order of a set of objects, or a file.\n"
             );
             text.push_str(&line);

@@ -35,7 +35,7 @@ impl Summary<'_> {
     /// The last line of output: the number of runs, of failures and of violations.
     pub fn last_line(&self) -> String {
         let interrupted = match self.was_interrupted {
-            true => format!("Interrupted, of {} runs these were played: ", self.planned),
+            true => format!("Interrupted before all {} runs were done: ", self.planned),
             false => String::new(),
         };
         let runs = self.runs();

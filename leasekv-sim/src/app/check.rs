@@ -7,6 +7,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Instant;
 
+use crate::verdict::causes::plural;
 use leasekv::linearizability::history::History;
 use leasekv::linearizability::{Outcome, check};
 
@@ -33,15 +34,14 @@ pub fn check_file(path: &Path, to: &mut impl Write) -> Result<u8, String> {
     }
     let outcome = check(&history.operations);
     let seconds = start.elapsed().as_secs_f64();
-    let operations = history.operations.len();
+    let operations = plural(history.operations.len() as u64, "operation");
     let (status, verdict, picture) = match &outcome {
         Outcome::Linearizable { keys } => {
-            let verdict = format!("linearizable, {operations} operations on {keys} keys");
+            let verdict = format!("linearizable, {operations} on {}", plural(*keys as u64, "key"));
             (LINEARIZABLE, verdict, String::new())
         }
         Outcome::Violation(violation) => {
-            let mut verdict =
-                format!("not linearizable, {operations} operations, violated keys: {}", violation.violated_keys);
+            let mut verdict = format!("not linearizable, {operations}, violated keys: {}", violation.violated_keys);
             if violation.undecided_keys > 0 {
                 verdict += &format!(", too hard to decide: {}", violation.undecided_keys);
             }
@@ -49,7 +49,7 @@ pub fn check_file(path: &Path, to: &mut impl Write) -> Result<u8, String> {
         }
         Outcome::GaveUp { keys, key, states } => {
             let verdict = format!(
-                "undecided, {operations} operations, keys too hard to decide: {keys}; \
+                "undecided, {operations}, keys too hard to decide: {keys}; \
                  gave up on {key:?} after {states} states"
             );
             (UNDECIDED, verdict, String::new())

@@ -87,7 +87,7 @@ fn run(options: &Options) -> Result<u8, String> {
     if let (Some(from), Some(report)) = (&options.from, &options.report) {
         if !input::is_stdio(from) && output_files::are_same(from, report) {
             let path = from.display();
-            return Err(format!("{path}: --from and --report need a file each"));
+            return Err(format!("{path}: --from and --report need different files"));
         }
         let mut written = Written::default();
         written.note("report", Ok(trace_files::trace_to_page(from, report, &options.term_key)?));

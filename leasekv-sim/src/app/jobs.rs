@@ -93,7 +93,7 @@ pub fn run_all(
         let (sender, receiver) = channel();
         for _ in 0..settings.at_a_time {
             let signals = context.signals.for_another_thread();
-            let signals = signals.map_err(|error| format!("signals cannot be handled: {error}"))?;
+            let signals = signals.map_err(|error| format!("cannot install signal handlers: {error}"))?;
             let terminal = context.terminal.for_another_thread(settings.at_a_time == 1);
             let watchdog = context.watchdog;
             let (queue, start_lock, sender) = (&queue, &start_lock, sender.clone());
@@ -103,7 +103,7 @@ pub fn run_all(
                 run_worker(queue, start_lock, settings, &mut context, &sender);
             };
             let started = thread::Builder::new().name("run".to_owned()).spawn_scoped(scope, work);
-            started.map_err(|error| format!("a thread does not start: {error}"))?;
+            started.map_err(|error| format!("cannot start a thread: {error}"))?;
         }
         drop(sender);
         let (mut next, mut done) = (0, 0);

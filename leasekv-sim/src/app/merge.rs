@@ -27,7 +27,7 @@ pub fn merge(files: &[PathBuf], outputs: BatchOutputs) -> Result<Outcome, String
         let mut seen = HashSet::with_capacity(sweep.samples.len());
         if let Some(twice) = sweep.samples.iter().find(|it| !seen.insert(it.seed)) {
             let (config, seed) = (&sweep.config, twice.seed);
-            return Err(format!("{config}: seed {seed} is there twice"));
+            return Err(format!("{config}: seed {seed} occurs twice"));
         }
     }
     let planned = sweeps.iter().map(|sweep| sweep.samples.len() as u64).sum();

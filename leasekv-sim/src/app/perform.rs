@@ -28,12 +28,12 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let ReplicaMode::Embedded(options) = &plan.replicas else {
         return Err("only embedded replicas can be swept".to_owned());
     };
-    let signals = Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
+    let signals = Signals::install().map_err(|error| format!("cannot install signal handlers: {error}"))?;
     let threads = rayon::ThreadPoolBuilder::new()
         .num_threads(plan.jobs)
         .thread_name(|_| "run".to_owned())
         .build()
-        .map_err(|error| format!("a thread does not start: {error}"))?;
+        .map_err(|error| format!("cannot start a thread: {error}"))?;
     let runs = seeds.count() * plan.tasks.len() as u64;
     // Ignore a write error here. If stdout is closed, the error comes up again when the results are printed.
     let heading = plan.heading(Paint::new(false));

@@ -57,7 +57,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     ];
     let is_piped = |path: &&PathBuf| is_suite && input::is_stdio(path);
     if let Some((name, _)) = per_task.iter().find(|(_, path)| path.as_ref().is_some_and(is_piped)) {
-        return Err(format!("{name} -: `all` writes a file for each test, so it needs a file's name"));
+        return Err(format!("{name} -: `all` writes a file for each test, so it needs a file name"));
     }
     for task in &tasks {
         let wanted = per_task.iter().filter_map(|&(name, path)| Some((name, of_task(path?, task))));
@@ -154,7 +154,7 @@ fn refuse_same_file(wanted: &[(&str, PathBuf)]) -> Result<(), String> {
         let mut before = wanted[..position].iter();
         if let Some((other, _)) = before.find(|(_, other)| output_files::are_same(other, path)) {
             let path = path.display();
-            return Err(format!("{path}: {other} and {name} need a file each"));
+            return Err(format!("{path}: {other} and {name} need different files"));
         }
     }
     Ok(())
@@ -189,7 +189,7 @@ fn replicas(options: &Options) -> Result<ReplicaMode, String> {
         return Ok(ReplicaMode::Python(program, machine));
     }
     if options.slow {
-        return Err("--slow: only a replica in Python can be played on a slow machine".to_owned());
+        return Err("--slow: only a replica in Python can be run on a simulated slow machine".to_owned());
     }
     if options.r#virtual {
         for warning in option_warnings(std::env::var_os(OPTIONS_VARIABLE)) {

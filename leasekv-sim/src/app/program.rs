@@ -47,7 +47,7 @@ pub fn in_directory(directory: &Path) -> Option<PathBuf> {
 ///
 /// If the operating system cannot report the path.
 pub fn simulator_path() -> Result<PathBuf, String> {
-    std::env::current_exe().map_err(|error| format!("the simulator does not find its own program: {error}"))
+    std::env::current_exe().map_err(|error| format!("the bench cannot find its own executable: {error}"))
 }
 
 /// Whether `program` is one of this project's executables: the running simulator, or `leasekv` in the same directory.
@@ -82,7 +82,7 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
         return Err(wrong("not a program file".to_owned()));
     }
     if metadata.permissions().mode() & 0o111 == 0 {
-        return Err(wrong(format!("not executable; chmod +x {shown} makes it so")));
+        return Err(wrong(format!("not executable; run chmod +x {shown}")));
     }
     if metadata.len() == 0 {
         return Err(wrong("an empty file".to_owned()));
@@ -104,8 +104,8 @@ pub fn check_python(program: &Path) -> Result<(), String> {
     match line.starts_with("#!") && line.contains("python") {
         true => Ok(()),
         false => Err(format!(
-            "replica {}: only programs in Python can be played in virtual time, and its first line does not name \
-             python3; without --virtual it is played in real time",
+            "replica {}: only programs in Python can run in virtual time, and its first line does not name \
+             python3; without --virtual it runs in real time",
             program.display()
         )),
     }
@@ -142,7 +142,7 @@ fn check_shebang(head: &[u8]) -> Result<(), String> {
     };
     if let Some(line) = line.strip_suffix('\r') {
         return Err(format!(
-            "the first line must be `{line}`, without the carriage return at its end; save the file with Unix line ends"
+            "the first line must be `{line}`, without the carriage return at its end; save the file with Unix line endings"
         ));
     }
     let missing = |name: &str| {

@@ -52,9 +52,9 @@ pub enum BatchStatus {
 /// An error message in one line, if no more runs can be made.
 pub fn run(plan: Plan) -> Result<Outcome, String> {
     let itself = program::simulator_path()?;
-    let mut signals = Signals::install().map_err(|error| format!("signals cannot be handled: {error}"))?;
-    let watchdog = Watchdog::start(&itself).map_err(|error| format!("the watchdog does not start: {error}"))?;
-    let mut terminal = Terminal::open().map_err(|error| format!("the terminal thread does not start: {error}"))?;
+    let mut signals = Signals::install().map_err(|error| format!("cannot install signal handlers: {error}"))?;
+    let watchdog = Watchdog::start(&itself).map_err(|error| format!("cannot start the watchdog: {error}"))?;
+    let mut terminal = Terminal::open().map_err(|error| format!("cannot start the terminal thread: {error}"))?;
     let mut context = RunContext { watchdog: &watchdog, signals: &mut signals, terminal: &mut terminal };
     let mut outcome = perform(plan, &mut context)?;
     if let Some(error) = terminal.close() {

@@ -94,7 +94,7 @@ fn kind(event: &Section<'_>, type_name: &Value, roster: Roster) -> Result<Planne
             let (from, to) = (who(event, "from", roster)?, who(event, "to", roster)?);
             if from == to && from != Who::Random {
                 let value = event.required("to", "")?;
-                return Err(event.invalid_value("to", value, "another replica than `from`"));
+                return Err(event.invalid_value("to", value, "a replica other than `from`"));
             }
             Ok(PlannedFault::Cut { cut: (from, to) })
         }

@@ -49,7 +49,7 @@ impl<'a> Section<'a> {
             None => Ok(()),
             Some((key, value)) => {
                 let key: String = key.chars().take(QUOTED_CHARACTERS).collect();
-                let allowed = format!("unknown key; known are {}", known.join(", "));
+                let allowed = format!("unknown key; the keys are {}", known.join(", "));
                 Err(self.invalid_value(key.escape_default().to_string().as_str(), value, &allowed))
             }
         }

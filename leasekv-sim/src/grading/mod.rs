@@ -17,6 +17,7 @@ pub mod points;
 use std::fmt::Write as _;
 
 use crate::config::Metric;
+use crate::verdict::causes::plural;
 use crate::verdict::samples::{Sample, Sweep};
 use crate::verdict::scoring::Tier;
 
@@ -51,11 +52,12 @@ fn description(sweep: &Sweep) -> String {
     let failed = sweep.samples.iter().filter(|sample| !is_good(sample));
     for sample in failed.take(MAX_DESCRIBED) {
         let (seed, why, command) = (sample.seed, why(sample), &sweep.command);
-        write!(text, "\nSeed {seed}: {why}\nRepeat it: {command} --seed {seed}\n").expect("memory");
+        write!(text, "\nSeed {seed}: {why}\nRepeat it: {command} --seed {seed}\n")
+            .expect("writing to a string cannot fail");
     }
     if all - good > MAX_DESCRIBED {
         let more = all - good - MAX_DESCRIBED;
-        writeln!(text, "\nand {more} more failed runs").expect("memory");
+        writeln!(text, "\nand {}", plural(more as u64, "more failed run")).expect("writing to a string cannot fail");
     }
     if good == all {
         text += &metrics(sweep);
@@ -76,7 +78,7 @@ fn metrics(sweep: &Sweep) -> String {
             Metric::MedianLatency => format!("{:.3} ms", value * 1e3),
             _ => value.to_string(),
         };
-        writeln!(text, "{}: {shown} ({tier})", metric.name()).expect("memory");
+        writeln!(text, "{}: {shown} ({tier})", metric.name()).expect("writing to a string cannot fail");
     }
     text
 }

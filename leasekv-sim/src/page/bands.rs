@@ -60,7 +60,7 @@ pub(super) fn choose(messages: &[Message], limit: usize) -> Selection {
             break;
         }
     }
-    let mut chosen = chosen.expect("there is a window");
+    let mut chosen = chosen.expect("there is at least one window");
     // Even after merging, there may be too many messages. Drop the excess.
     chosen.kept.truncate(2 * limit);
     let size = chosen.kept.len();

@@ -327,7 +327,7 @@ fn truncated(data: &RawValue, cut: usize) -> Cow<'_, RawValue> {
     }
     let end = (0..=cut).rev().find(|end| text.is_char_boundary(*end));
     let short = format!("{}… ({} bytes, in full in the trace)", &text[..end.unwrap_or(0)], text.len());
-    Cow::Owned(to_raw_value(&short).expect("a text can be written"))
+    Cow::Owned(to_raw_value(&short).expect("serializing a string cannot fail"))
 }
 
 /// Builds the HTML page's table of replica state changes. If `states` is longer than `limit`, only changes of role,

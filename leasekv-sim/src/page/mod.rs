@@ -75,7 +75,7 @@ fn assemble(title: &str, data: &str, scripts: &[&str]) -> String {
     page.push_str("<link rel=\"icon\" href=\"data:,\">\n");
     page.push_str(&format!("<title>{title} · leasekv</title>\n"));
     page.push_str(&format!("<style>\n{STYLE}</style>\n</head>\n<body>\n"));
-    page.push_str("<noscript>This page draws with JavaScript, which is switched off.</noscript>\n");
+    page.push_str("<noscript>This page needs JavaScript, which is disabled.</noscript>\n");
     page.push_str("<script type=\"application/json\" id=\"data\">");
     page.push_str(&data);
     page.push_str("</script>\n<script>\n\"use strict\";\n");

@@ -140,7 +140,7 @@ pub fn encode(request: &ClientRequest, to: Id) -> Vec<u8> {
         key: &request.key,
         value: request.value.as_deref(),
     })
-    .expect("a struct of texts can always be written")
+    .expect("serializing a struct of strings cannot fail")
 }
 
 /// Returns the beginning of `text`, without control characters, for one line of output.
@@ -240,7 +240,7 @@ impl<'a> LenientField<'a> {
         match self {
             LenientField::Text(text) => Ok(text),
             LenientField::Absent => Err(format!("no `{key}`: {}", quoted(whole))),
-            LenientField::Other => Err(format!("`{key}` is not a text: {}", quoted(whole))),
+            LenientField::Other => Err(format!("`{key}` is not a string: {}", quoted(whole))),
         }
     }
 

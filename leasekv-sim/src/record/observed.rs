@@ -20,6 +20,8 @@ pub const MAX_HOPS: usize = 6;
 pub struct Observed {
     /// The observations about each replica, by the replica's index.
     pub replicas: Vec<ObservedReplica>,
+    /// Why the clients' history is not linearizable, in one sentence. Set when the run is evaluated.
+    pub history_violation: Option<String>,
     /// The redirects, keyed by `(redirecting replica, target)`.
     pub redirects: BTreeMap<(Id, Id), Redirects>,
     /// The request that was redirected most often.
@@ -155,6 +157,8 @@ pub struct Death {
     pub time: Duration,
     /// The exit status of the process, or the reason why the simulator killed the replica.
     pub reason: String,
+    /// The exit status, if the process exited with one.
+    pub exit_code: Option<i32>,
     /// Whether the simulator killed the replica for sending an unreadable datagram.
     pub sent_unreadable: bool,
     /// The last lines of the replica's stderr.

@@ -53,17 +53,17 @@ pub fn text(comparison: &Comparison, baseline: &str) -> String {
     let _ = writeln!(
         text,
         "Against {baseline}: {worse} worse, {better} better, {noise} within noise \
-         (by chance anything is called a change in {percent} % of such comparisons)."
+         (chance alone shows a change in {percent} % of such comparisons)."
     );
     if !comparison.without_baseline.is_empty() {
         let configs = named(&comparison.without_baseline);
-        let _ = writeln!(text, "Not in it, so not compared: {configs}.");
+        let _ = writeln!(text, "Not in the baseline, so not compared: {configs}.");
     }
     if !comparison.without_latencies.is_empty() {
         let configs = named(&comparison.without_latencies);
         let _ = writeln!(
             text,
-            "Made in another way (in virtual time, or more at a time), so times are not compared: {configs}."
+            "Run differently (in virtual time, or more at a time), so times are not compared: {configs}."
         );
     }
     if let Some((configs, needed)) = &comparison.too_few_runs {
@@ -116,7 +116,7 @@ mod tests {
             "┆   -50.0 % ┆ 2e-9 ┆ better │",
             "┆ from none ┆",
             "Against old.jsonl: 2 worse, 1 better, 5 within noise",
-            "Not in it, so not compared: new.",
+            "Not in the baseline, so not compared: new.",
             "change: c1, c2, c3, c4, c5 and 2 more. At least 19",
         ] {
             assert!(shown.contains(part), "{part} in {shown}");

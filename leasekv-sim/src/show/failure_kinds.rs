@@ -143,9 +143,9 @@ mod tests {
     fn what_differs_from_run_to_run_is_no_part_of_a_kind() {
         for (one, other, kind) in [
             (
-                "35 gets unanswered: at most 10% of the 60 gets drawn may",
-                "7 gets unanswered: at most 10% of the 61 gets drawn may",
-                "N gets unanswered: at most N% of the N gets drawn may",
+                "35 gets unanswered: the limit is 10% of the 60 gets planned",
+                "7 gets unanswered: the limit is 10% of the 61 gets planned",
+                "N gets unanswered: the limit is N% of the N gets planned",
             ),
             (
                 "replica 0003 died on its own: exit status 1\n  Traceback",

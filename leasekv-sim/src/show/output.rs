@@ -86,7 +86,7 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
         Linearizability::Unchecked => {}
         Linearizability::Holds => writeln!(text, "History: linearizable.")?,
         Linearizability::Undecided => {
-            writeln!(text, "History: too hard to say whether it is linearizable.")?;
+            writeln!(text, "History: too hard to decide whether it is linearizable.")?;
         }
         Linearizability::Violated(_) => {
             let said = paint.bad("History: not linearizable, see below.");
@@ -95,11 +95,11 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
     }
     writeln!(text, "\n{}", paint.heading("## Performance Tests"))?;
     if report.violates_linearizability() {
-        writeln!(text, "Worth nothing, for the history is not linearizable.")?;
+        writeln!(text, "No credit, because the history is not linearizable.")?;
     } else if report.passed() {
         write_tiers(text, report, paint)?;
     } else {
-        writeln!(text, "Not judged, for the run was not correct.")?;
+        writeln!(text, "Not judged, because the run was not correct.")?;
     }
     reasons::write_hints(text, report, "", paint)?;
     write_verdict(text, report, paint)
@@ -214,7 +214,7 @@ fn write_statistics(text: &mut String, report: &Report, paint: Paint) -> std::fm
     row("Outages after kills of a leader:", &outages(report))?;
     row("Turns by requests fired together:", &bursts(counters))?;
     if let Some(late) = late(&report.host_delays) {
-        row("Simulator late:", &late)?;
+        row("Bench late:", &late)?;
     }
     row("Seed:", &report.seed)
 }
@@ -279,7 +279,7 @@ fn late(lateness: &HostDelays) -> Option<String> {
             Waiter::Simulator => "it".to_owned(),
             Waiter::Replica(id) => format!("replica {id}"),
         };
-        format!("{who} had no processor for {}", milliseconds(Some(*time)))
+        format!("{who} waited for a processor for {}", milliseconds(Some(*time)))
     }));
     (!texts.is_empty()).then(|| texts.join("; "))
 }
@@ -357,7 +357,7 @@ pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: 
                     let who = match fault.kind {
                         // Other faults' texts begin with a verb, so they need a subject. A death's text has one.
                         FaultKind::Died { .. } => "",
-                        _ => "the simulator ",
+                        _ => "the bench ",
                     };
                     format!("{at}, {ago:.3} s after {who}{}", fault.text)
                 }
@@ -406,7 +406,7 @@ pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
     );
     let _ = write_errors(&mut text, report, "         ", true, paint);
     if let Some(late) = late(&report.host_delays) {
-        let _ = writeln!(text, "         Simulator late: {late}");
+        let _ = writeln!(text, "         Bench late: {late}");
     }
     let _ = write_violation(&mut text, report, paint);
     text

@@ -199,7 +199,7 @@ fn faults(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> (String, V
         let (sign, meaning) = match &fault.kind {
             FaultKind::Kill { .. } => ('X', "X kill".to_owned()),
             FaultKind::Died { .. } => ('!', "! died by itself".to_owned()),
-            FaultKind::Start { .. } => ('A', "A started again".to_owned()),
+            FaultKind::Start { .. } => ('A', "A restarted".to_owned()),
             FaultKind::Pause { .. } => ('P', format!("P{wave} pause")),
             FaultKind::Resume { .. } => ('R', "R resume".to_owned()),
             FaultKind::Split(_) => ('S', format!("S{line} split")),

@@ -8,6 +8,7 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, ContentArrangement, Table};
 
 use crate::config::Metric;
+use crate::verdict::causes::plural;
 use crate::verdict::samples::Sweep;
 
 /// The largest number of violations that are listed for a config.
@@ -38,7 +39,7 @@ pub fn tables(sweeps: &[Sweep]) -> String {
             table.add_row(row);
         }
         align(&mut table);
-        writeln!(text, "\n{}{unit}\n{table}", metric.name()).expect("memory");
+        writeln!(text, "\n{}{unit}\n{table}", metric.name()).expect("writing to a string cannot fail");
     }
     let mut table = new_table(&["config", "p50: median", "max", "p99: median", "max", "longest: median", "max"]);
     for sweep in sweeps {
@@ -51,7 +52,7 @@ pub fn tables(sweeps: &[Sweep]) -> String {
         table.add_row(row);
     }
     align(&mut table);
-    writeln!(text, "\nrequest latency (ms{shared})\n{table}").expect("memory");
+    writeln!(text, "\nrequest latency (ms{shared})\n{table}").expect("writing to a string cannot fail");
     doomed(sweeps, &mut text);
     lost_tiers(sweeps, &mut text);
     let mut table = new_table(&["config", "kills", "min", "median", "p99", "max"]);
@@ -66,7 +67,8 @@ pub fn tables(sweeps: &[Sweep]) -> String {
     }
     if table.row_count() > 0 {
         align(&mut table);
-        writeln!(text, "\noutage after the kill of a leader (ms{shared})\n{table}").expect("memory");
+        writeln!(text, "\noutage after the kill of a leader (ms{shared})\n{table}")
+            .expect("writing to a string cannot fail");
     }
     text
 }
@@ -91,7 +93,7 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
     for sweep in sweeps {
         let lost = COUNTED.map(|metric| {
             let index = Metric::ALL.iter().position(|it| *it == metric);
-            sweep.lost_tiers(index.expect("one of all"))
+            sweep.lost_tiers(index.expect("the metric is in the list of all metrics"))
         });
         for (total, lost) in total.iter_mut().zip(lost) {
             *total += lost;
@@ -102,8 +104,8 @@ fn lost_tiers(sweeps: &[Sweep], text: &mut String) {
         table.add_row(row("sum", total));
     }
     align(&mut table);
-    let meaning = "how many worse than the best that could be had in that run, on average";
-    writeln!(text, "\nloss of tiers ({meaning})\n{table}").expect("memory");
+    let meaning = "average number of tiers below the best reachable one";
+    writeln!(text, "\nloss of tiers ({meaning})\n{table}").expect("writing to a string cannot fail");
 }
 
 /// Writes a table that splits each config's failed requests into "doomed" ones and others. A request is doomed if it
@@ -134,7 +136,7 @@ fn doomed(sweeps: &[Sweep], text: &mut String) {
     if table.row_count() > 0 {
         align(&mut table);
         let meaning = "sent to a replica at the moment of its kill: nobody could have answered";
-        writeln!(text, "\nfailures that are doomed ({meaning})\n{table}").expect("memory");
+        writeln!(text, "\nfailures that are doomed ({meaning})\n{table}").expect("writing to a string cannot fail");
     }
 }
 
@@ -146,10 +148,12 @@ pub fn failures(sweep: &Sweep) -> String {
     let mut listed = 0;
     let violations = sweep.violations().count();
     for (seed, what) in sweep.violations().take(MAX_LISTED) {
-        writeln!(text, "VIOLATION {what}\n  {command} --seed {seed} --report report.html").expect("memory");
+        writeln!(text, "VIOLATION {what}\n  {command} --seed {seed} --report report.html")
+            .expect("writing to a string cannot fail");
     }
     if violations > MAX_LISTED {
-        writeln!(text, "... and {} more violations", violations - MAX_LISTED).expect("memory");
+        writeln!(text, "... and {}", plural((violations - MAX_LISTED) as u64, "more violation"))
+            .expect("writing to a string cannot fail");
     }
     let failed = sweep.samples.iter().filter(|sample| sample.violation.is_none() && !sample.passed);
     for sample in failed.clone() {
@@ -158,11 +162,12 @@ pub fn failures(sweep: &Sweep) -> String {
         }
         listed += 1;
         writeln!(text, "failed    {}\n  {command} --seed {} --report report.html", sample.main_cause, sample.seed)
-            .expect("memory");
+            .expect("writing to a string cannot fail");
     }
     let failed = failed.count();
     if failed > listed {
-        writeln!(text, "... and {} more failed runs", failed - listed).expect("memory");
+        writeln!(text, "... and {}", plural((failed - listed) as u64, "more failed run"))
+            .expect("writing to a string cannot fail");
     }
     text
 }

@@ -34,7 +34,7 @@ pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16
     let shared = match reports.first().map_or(0, |report| report.host_delays.concurrent_runs) {
         0 => String::new(),
         others => {
-            format!("{SHARED} {} runs at a time: these times are those of a machine that they share\n", others + 1)
+            format!("{SHARED} {} runs at a time: they share the machine, which affects these times\n", others + 1)
         }
     };
     let estimated = match reports.iter().any(|report| report.host_delays.is_estimated) {

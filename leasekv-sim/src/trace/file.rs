@@ -94,7 +94,7 @@ pub fn read(from: impl BufRead) -> Result<Trace, String> {
         }
         let record = read_line(line).map_err(wrong)?;
         if ended {
-            return Err(wrong("expected nothing behind the event `end`".into()));
+            return Err(wrong("expected nothing after the event `end`".into()));
         }
         if let Some(time) = time(&record) {
             if time < now {
@@ -145,7 +145,7 @@ pub fn read(from: impl BufRead) -> Result<Trace, String> {
     }
     match trace {
         None => Err("an empty file, expected a trace".to_owned()),
-        Some(_) if !ended => Err("the trace is not whole: expected a last line with \"event\":\"end\"".to_owned()),
+        Some(_) if !ended => Err("the trace is incomplete: expected a last line with \"event\":\"end\"".to_owned()),
         Some(trace) => Ok(trace),
     }
 }
@@ -180,7 +180,7 @@ fn read_line(line: &[u8]) -> Result<Record, String> {
         })
     }
     let tag: Tag =
-        serde_json::from_slice(line).map_err(|error| format!("no line of a trace: {}", describe_json_error(&error)))?;
+        serde_json::from_slice(line).map_err(|error| format!("not a trace line: {}", describe_json_error(&error)))?;
     let event = tag.event.as_str();
     Ok(match event {
         "start" => Record::Start(body(line, event)?),
@@ -289,10 +289,10 @@ mod tests {
         let version = START.replace("\"version\":1", "\"version\":2");
         for (text, said) in [
             (String::new(), "an empty file"),
-            ("x\n".to_owned(), "line 1: no line of a trace"),
+            ("x\n".to_owned(), "line 1: not a trace line"),
             (MESSAGE.to_owned(), "line 1: expected the event `start`"),
             (version, "line 1: `version` 2, expected 1"),
-            (START.to_owned(), "the trace is not whole"),
+            (START.to_owned(), "the trace is incomplete"),
             (format!("{START}{START}"), "line 2: a second `start`"),
             (format!("{START}\n{}", MESSAGE.replace("lost", "gone")), "line 3: `message`: unknown variant `gone`"),
             (format!("{START}{MESSAGE}{MESSAGE}"), "line 3: message number 0, expected 1"),

@@ -94,7 +94,7 @@ impl RunResults {
         // An empty file probably means that results were lost, so report it as an error.
         match self.runs > runs_before {
             true => Ok(()),
-            false => Err("no results are in it".to_owned()),
+            false => Err("it contains no results".to_owned()),
         }
     }
 
@@ -102,7 +102,7 @@ impl RunResults {
         let line: Line = serde_json::from_slice(bytes).map_err(|error| {
             let text = error.to_string();
             let end = text.rfind(" at line ").unwrap_or(text.len());
-            format!("no result of a run: {}", &text[..end])
+            format!("not the result of a run: {}", &text[..end])
         })?;
         if self.runs == MAX_RUNS {
             return Err(format!("more than {MAX_RUNS} runs"));
@@ -139,7 +139,7 @@ impl RunResults {
         // A config's runs are summarised together, so they must all have the same command line and settings.
         if sweep.command != command || sweep.run_mode != run_mode {
             return Err(format!(
-                "{} was played otherwise before: `{}`, {} at a time; here `{command}`, {} at a time",
+                "{} was run differently before: `{}`, {} at a time; here `{command}`, {} at a time",
                 line.config, sweep.command, sweep.run_mode.jobs, run_mode.jobs
             ));
         }
@@ -151,7 +151,7 @@ impl RunResults {
 fn sample(line: Line) -> Result<Sample, String> {
     let ms = |ms: f64| {
         let time = Duration::try_from_secs_f64(ms / 1e3);
-        time.map_err(|_| format!("{ms:?} is no time in milliseconds"))
+        time.map_err(|_| format!("{ms:?} is not a time in milliseconds"))
     };
     let by_name = Metric::ALL.each_ref();
     let values = by_name.map(|metric| line.metrics.get(metric.name()).copied().flatten());
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn a_file_without_results_is_refused() {
-        assert_eq!(read("").unwrap_err(), "no results are in it");
+        assert_eq!(read("").unwrap_err(), "it contains no results");
     }
 
     #[test]
@@ -254,12 +254,12 @@ mod tests {
         let good = r#"{"config":"c","seed":1,"passed":true}"#;
         let with = |more: &str| good.replace('}', &format!(",{more}}}"));
         for (line, said) in [
-            ("{", "line 2: no result of a run: EOF while parsing an object"),
-            ("7", "line 2: no result of a run: invalid type: integer `7`, expected struct Line"),
-            ("{}", "line 2: no result of a run: missing field `config`"),
-            (&with(r#""outages_ms":[-1]"#), "line 2: -1.0 is no time in milliseconds"),
-            (&with(r#""outages_ms":[1e300]"#), "line 2: 1e300 is no time"),
-            (&with(r#""jobs":2"#), "line 2: c was played otherwise before: `c`, 1 at a time; here `c`, 2 at a time"),
+            ("{", "line 2: not the result of a run: EOF while parsing an object"),
+            ("7", "line 2: not the result of a run: invalid type: integer `7`, expected struct Line"),
+            ("{}", "line 2: not the result of a run: missing field `config`"),
+            (&with(r#""outages_ms":[-1]"#), "line 2: -1.0 is not a time in milliseconds"),
+            (&with(r#""outages_ms":[1e300]"#), "line 2: 1e300 is not a time"),
+            (&with(r#""jobs":2"#), "line 2: c was run differently before: `c`, 1 at a time; here `c`, 2 at a time"),
             (&"x".repeat(2 << 20), "line 2: longer than 1048576 bytes"),
         ] {
             let found = read(&format!("{good}\n{line}\n")).expect_err(said);

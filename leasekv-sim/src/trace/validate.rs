@@ -37,7 +37,7 @@ impl LogLengths {
             let follows_snapshot = covered.is_some() && (1..=MAX_INDEX).contains(from);
             if !follows_snapshot && !(1..=*length + 1).contains(from) {
                 return Err(format!(
-                    "`log` from index {from}, expected 1 to {}, for the log has {length} entries",
+                    "`log` from index {from}, expected 1 to {}, because the log has {length} entries",
                     *length + 1
                 ));
             }

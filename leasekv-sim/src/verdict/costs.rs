@@ -15,7 +15,7 @@ const MAX_SHOWN: usize = 3;
 /// that grade, or if the metric is the latency.
 pub fn explain(report: &Report, metric: Metric) -> Vec<String> {
     let index = Metric::ALL.iter().position(|it| *it == metric);
-    let index = index.expect("it is one of all");
+    let index = index.expect("the metric is in the list of all metrics");
     let tier = report.verdict.tiers[index];
     if lost_tiers(tier, report.verdict.reachable[index]) == 0 {
         return Vec::new();
@@ -73,7 +73,7 @@ fn failures(report: &Report) -> Vec<String> {
     let fails = report.counters.get_failures + report.counters.put_failures;
     let mut lines = Vec::new();
     if fails > 0 {
-        lines.push(format!("{} said fail", plural(fails, "answer")));
+        lines.push(format!("{} of type fail", plural(fails, "answer")));
     }
     let all = &report.observed.unanswered;
     lines.extend(
@@ -91,8 +91,8 @@ pub fn last_seen(attempt: &Unanswered) -> String {
     let at = seconds(attempt.time);
     let why = match (attempt.fate, attempt.to) {
         (Fate::Lost, _) => "the network lost it",
-        (_, None) => "nobody was alive to be asked",
-        (Fate::NotReady, _) => "it had not said hello",
+        (_, None) => "no replica was alive to receive it",
+        (Fate::NotReady, _) => "it had not sent its hello",
         (_, Some(to)) => return format!("last seen at {at} when {to} got it"),
     };
     match attempt.to {

@@ -53,12 +53,13 @@ pub struct Report {
 
 impl Report {
     /// Evaluates a finished run: computes its verdict, checks linearizability, and diagnoses any failure.
-    pub fn of(run: RunData) -> Report {
+    pub fn of(mut run: RunData) -> Report {
         // The history is not checked if the run was interrupted, or if no request was completed.
-        let linearizability = match &run.history {
-            Some(history) if run.complete && run.counters.completed > 0 => Linearizability::of(history),
-            _ => Linearizability::Unchecked,
+        let (linearizability, explanation) = match &run.history {
+            Some(history) if run.complete && run.counters.completed > 0 => Linearizability::with_explanation(history),
+            _ => (Linearizability::Unchecked, None),
         };
+        run.observed.history_violation = explanation;
         let verdict = judge(&run.config, &run.counters, &run.evidence);
         let causes = causes::causes(&RuleInput {
             config: &run.config,

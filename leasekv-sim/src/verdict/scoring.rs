@@ -78,7 +78,7 @@ pub struct Verdict {
 ///
 /// If `tier` is better than `reachable`, which means that `reachable` was miscalculated.
 pub fn lost_tiers(tier: Tier, reachable: Tier) -> u8 {
-    assert!(tier >= reachable, "{tier:?} is better than what could be had, {reachable:?}");
+    assert!(tier >= reachable, "{tier:?} is better than the best reachable tier, {reachable:?}");
     tier.number() - reachable.number()
 }
 
@@ -159,7 +159,7 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
     let mut at_most = |what: &str, number: u64, of: u64, fraction: f64, made: &str| {
         if number as f64 > of as f64 * fraction {
             let most = percent(fraction);
-            errors.push(format!("{number} {what}: at most {most} of the {of} {made} may"));
+            errors.push(format!("{number} {what}: the limit is {most} of the {of} {made}"));
         }
     };
     at_most(
@@ -167,14 +167,14 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         evidence.unanswered_get,
         counters.generated_get,
         config.maximum_get_fail_fraction,
-        "gets drawn",
+        "gets planned",
     );
     at_most(
         "puts unanswered",
         evidence.unanswered_put,
         counters.generated_put,
         config.maximum_put_fail_fraction,
-        "puts drawn",
+        "puts planned",
     );
     // A client that has not stored any key yet sends a put instead of a planned get. Too many such replacements fail
     // the run, because they suggest that puts go unanswered. But some happen even with correct replicas. So they count
@@ -186,11 +186,11 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         false => 0,
     };
     at_most(
-        "gets had to become puts, for their clients had stored nothing yet",
+        "gets had to become puts, because their clients had stored nothing yet",
         without_key,
         counters.generated_get,
         config.maximum_get_generation_fail_fraction,
-        "gets drawn",
+        "gets planned",
     );
     let min_messages = min_messages(config);
     if evidence.any_put_acknowledged && (counters.total_msgs as f64) < min_messages {
@@ -283,7 +283,7 @@ mod tests {
         // - no get replaced by a put for lack of a key to read (0.1 × 5, rounded down)
         // - at least 12.5 messages (5 puts × 5 replicas, halved because puts may be batched)
         assert_eq!(error_of(|_, evidence| evidence.unanswered_get = 1), "");
-        assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("at most 20% of"));
+        assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("the limit is 20% of"));
         assert_eq!(error_of(|_, evidence| evidence.unanswered_put = 2), "");
         assert!(error_of(|_, evidence| evidence.unanswered_put = 3).contains("3 puts unanswered"));
         // One get was replaced by a put, because its client had no key to read yet. That exceeds the limit, but the
@@ -295,8 +295,7 @@ mod tests {
         };
         assert_eq!(
             error_of(unanswered),
-            "1 gets had to become puts, for their clients had stored nothing yet: at most 10% of the \
-             5 gets drawn may"
+            "1 gets had to become puts, because their clients had stored nothing yet: the limit is 10% of the 5 gets planned"
         );
         let doomed = |counters: &mut Counters, evidence: &mut Evidence| {
             unanswered(counters, evidence);

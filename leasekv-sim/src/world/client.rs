@@ -196,7 +196,7 @@ impl Clients {
     /// client with no key to read yet sends a put instead.
     pub fn planned_gets(&self, requests: u32) -> u32 {
         let gets = (0..requests).filter(|&number| self.random_choices(number).wants_get);
-        u32::try_from(gets.count()).expect("no more than there are requests")
+        u32::try_from(gets.count()).expect("the count is at most the number of requests")
     }
 
     fn random_choices(&self, number: u32) -> RandomChoices {
@@ -422,7 +422,7 @@ impl Clients {
                 Reaction::Wrong(text, details)
             }
             None => {
-                let text = format!("ok to a get of {} without a text as `value`", request.key);
+                let text = format!("ok to a get of {} without a string as `value`", request.key);
                 Reaction::Wrong(text, None)
             }
         }

@@ -33,6 +33,8 @@ pub enum Input<'a, P> {
     /// A replica's process has exited on its own: `(replica index, exit status)`. This counts as a crash, even if the
     /// simulator notices it only after the run.
     Died(usize, String),
+    /// Like [`Input::Died`], for a process whose exit status is a number.
+    Exited(usize, i32),
     /// The replica with this index was asked to exit, did not do so in time, and was killed.
     HadToBeKilled(usize),
     /// A crashed replica's last output on stderr: `(replica index, lines)`. Reported after [`Input::Died`].

@@ -146,9 +146,17 @@ impl Observer {
         self.observed.replicas[replica].death.get_or_insert(Death {
             time: now,
             reason: reason.to_owned(),
+            exit_code: None,
             sent_unreadable,
             stderr_tail: Vec::new(),
         });
+    }
+
+    /// Records the exit status of a dead replica's process.
+    pub(super) fn note_exit_code(&mut self, replica: usize, code: Option<i32>) {
+        if let Some(death) = &mut self.observed.replicas[replica].death {
+            death.exit_code = code;
+        }
     }
 
     /// Records the last lines of a dead replica's stderr.

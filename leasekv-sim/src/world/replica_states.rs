@@ -156,7 +156,7 @@ impl ReplicaStates {
         let taken = taken.filter(|(replica, it)| it.presumed_dead && !self.has_died(*replica));
         let taken = taken.map(|(replica, _)| {
             let id = roster.replica(replica);
-            format!("replica {id} counts as died: it was sent something before its hello")
+            format!("replica {id} counts as dead: it was sent something before its hello")
         });
         let taken: Vec<String> = taken.collect();
         let deaths = self.deaths.into_iter().map(|(_, text)| text);

@@ -106,7 +106,8 @@ impl<P: Clone> Simulation<P> {
     pub fn step(&mut self, now: Duration, input: Input<'_, P>) {
         self.output.now = self.output.now.max(now);
         match input {
-            Input::Died(replica, how) => self.note_exit(replica, &how),
+            Input::Died(replica, how) => self.note_exit(replica, &how, None),
+            Input::Exited(replica, code) => self.note_exit(replica, &format!("exit status {code}"), Some(code)),
             Input::StderrTail(replica, words) => self.output.observer.note_stderr_tail(replica, &words),
             _ if self.finished => return,
             Input::HadToBeKilled(replica) => self.note_ignored_sigterm(replica),
@@ -394,7 +395,7 @@ impl<P: Clone> Simulation<P> {
         output.observer.note_contact_before_hello(replica, by, output.now);
         if self.states.presume_dead(replica) {
             let id = self.roster.replica(replica);
-            output.note(format!("takes replica {id} for dead from now on: it was sent something before its hello"));
+            output.note(format!("treats replica {id} as dead from now on: it was sent something before its hello"));
         }
     }
 
@@ -504,14 +505,14 @@ impl<P: Clone> Simulation<P> {
                     let text = format!("kills the leader, replica {}", self.leader);
                     self.kill(leader, text, KillMode::Forever);
                 }
-                None => self.output.note("kills no leader: none is known to live"),
+                None => self.output.note("kills no leader: none is known to be alive"),
             }
             self.forget_leader();
         } else if let Some(victim) = self.pick_target(who, None, rng) {
             let text = format!("kills replica {}", self.roster.replica(victim));
             self.kill(victim, text, KillMode::Forever);
         } else {
-            self.output.note("kills no replica: only one lives");
+            self.output.note("kills no replica: only one is alive");
         }
     }
 
@@ -526,7 +527,7 @@ impl<P: Clone> Simulation<P> {
         } else if let Some(replica) = self.pick_target(who, None, rng) {
             self.stop(replica, how, down);
         } else {
-            let text = "stops nobody: no such replica is known to live";
+            let text = "stops nobody: no such replica is known to be alive";
             self.output.note(text);
         }
     }
@@ -577,7 +578,7 @@ impl<P: Clone> Simulation<P> {
             }
             (Some(_), Some(_)) => self.output.note("cuts nothing: both ends are the leader"),
             _ => {
-                let text = "cuts nothing: no such replica is known to live";
+                let text = "cuts nothing: no such replica is known to be alive";
                 self.output.note(text);
             }
         }
@@ -585,14 +586,14 @@ impl<P: Clone> Simulation<P> {
 
     fn pause(&mut self, who: Who, duration: Option<Duration>, rng: &mut StreamRng) {
         let Some(replica) = self.pick_target(who, None, rng) else {
-            let text = "pauses nobody: no such replica is known to live";
+            let text = "pauses nobody: no such replica is known to be alive";
             return self.output.note(text);
         };
         let output = &mut self.output;
         let end = duration.map_or(Duration::MAX, |duration| output.now + duration);
         let id = self.roster.replica(replica);
         if self.states.pause(replica, end) {
-            output.note(format!("pauses replica {id}, which stands still already"));
+            output.note(format!("pauses replica {id}, which is already paused"));
         } else {
             output.observer.set_paused(replica, true);
             let text = format!("pauses replica {id}");
@@ -623,8 +624,8 @@ impl<P: Clone> Simulation<P> {
         let id = self.roster.replica(replica);
         let does = match how {
             KillMode::Forever | KillMode::Crash => "kills",
-            KillMode::Restart => "ends",
-            KillMode::Wipe => "kills, and empties the directory of,",
+            KillMode::Restart => "stops",
+            KillMode::Wipe => "kills and wipes",
         };
         let what = match self.leader == id {
             true => "the leader, replica",
@@ -719,7 +720,7 @@ impl<P: Clone> Simulation<P> {
     // The next functions handle replicas that die unexpectedly.
 
     /// Handles a replica whose process has ended by itself.
-    fn note_exit(&mut self, replica: usize, how: &str) {
+    fn note_exit(&mut self, replica: usize, how: &str, code: Option<i32>) {
         if self.states.has_died(replica) {
             return;
         }
@@ -731,6 +732,7 @@ impl<P: Clone> Simulation<P> {
         };
         self.states.note_exit(replica);
         self.note_death(replica, how, false, format!("replica {id} died {when}: {how}"));
+        self.output.observer.note_exit_code(replica, code);
         if !started {
             self.end_early(format!("replica {id} did not start, the run ends early"));
         }
@@ -744,7 +746,7 @@ impl<P: Clone> Simulation<P> {
         self.turn.note_input();
         let id = self.roster.replica(replica);
         self.output.note_incorrect(format!("unreadable datagram from {id}: {why}"));
-        let text = format!("replica {id} is closed and counts as died, for its datagram is {why}");
+        let text = format!("replica {id} is closed and counts as dead, because its datagram is {why}");
         self.note_death(replica, why, true, text);
         self.silence(replica);
         let how = KillMode::Forever;
@@ -766,7 +768,7 @@ impl<P: Clone> Simulation<P> {
             return;
         }
         let id = self.roster.replica(replica);
-        self.output.note(format!("replica {id} did not end when asked to, and was killed"));
+        self.output.note(format!("replica {id} did not exit on SIGTERM, and was killed"));
         let now = self.output.now;
         self.output.observer.note_ignored_sigterm(replica, now);
     }

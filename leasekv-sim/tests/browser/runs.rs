@@ -310,10 +310,10 @@ fn a_foreign_replica_is_drawn_from_outside() {
     let y = browser.number("leasekv.diagram.laneY(1)");
     browser.click_at("#diagram", (300.0, y + 1.0));
     let panel = browser.text("#panel");
-    assert!(panel.contains("does not tell of its state"), "{panel}");
+    assert!(panel.contains("does not report its state"), "{panel}");
     browser
         .run("leasekv.showMessage(leasekv.data.messages.kind.findIndex((it) => leasekv.data.kinds[it] === 'append'))");
-    assert!(browser.text("#panel").contains("Not known"));
+    assert!(browser.text("#panel").contains("Unknown"));
     assert_eq!(browser.console_errors(), json!([]));
 }
 

@@ -94,7 +94,7 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
 
     let played = FinishedRun::new("configs/simple-1.json", 1);
     let mut lines = played.lines.clone();
-    let shared = "8 runs were made at a time";
+    let shared = "8 runs at a time: they share";
     browser.open(&played.render(&lines));
     assert!(!browser.text("body").contains(shared));
     let end = lines.last_mut().unwrap();

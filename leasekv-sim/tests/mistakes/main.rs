@@ -74,10 +74,10 @@ fn mistakes_in_the_hello() {
         &json!({}),
         &[
             ("HelloWithoutLeader", "no_hello", &["the first message of 0000 is malformed: no `leader`"]),
-            ("HelloWithNull", "no_hello", &["`leader` is not a text"]),
+            ("HelloWithNull", "no_hello", &["`leader` is not a string"]),
             ("HelloAsDictionary", "no_hello", &["use `json.dumps`"]),
             ("HelloEncodedTwice", "no_hello", &["`json.dumps` was called twice"]),
-            ("SpeaksAtOnce", "late_hello", &[" spoke too early: to 00", "wait a second"]),
+            ("SpeaksAtOnce", "late_hello", &[" sent a message too early: to 00", "wait a second"]),
         ],
     );
 }
@@ -94,8 +94,8 @@ fn mistakes_in_answers() {
             ("LowerCaseMid", "incorrect", &["no `MID`: {"]),
             ("LowerCaseClient", "incorrect", &["IDs have upper-case letters"]),
             ("WrongType", "incorrect", &["`success` is not ok, redirect or fail"]),
-            ("NoValue", "incorrect", &["without a text as `value`"]),
-            ("LeaderAsNumber", "incorrect", &["`leader` is not a text: {"]),
+            ("NoValue", "incorrect", &["without a string as `value`"]),
+            ("LeaderAsNumber", "incorrect", &["`leader` is not a string: {"]),
             ("AnswersOnlyPuts", "unanswered", &["answers puts, but left "]),
         ],
     );
@@ -108,7 +108,7 @@ fn mistakes_in_replication() {
             ("AnswersBeforeQuorum", "early_answer", &["3 of 5 replicas must have a put"]),
             ("StopsAnswering", "unanswered", &["has answered no client since ", "though it still sends"]),
             ("OneValue", "incorrect", &["what the last put to the same key has stored"]),
-            ("RepeatsPuts", "incorrect", &["the old value of put #", "carried out an old put again"]),
+            ("RepeatsPuts", "incorrect", &["the old value of put #", "applied an old put again"]),
             ("ManyHeartbeats", "message_storm", &["which ended the run; 50 % `append` mostly by "]),
             ("SameTimeout", "no_answers", &["draw each election timeout at random"]),
             ("Exits", "crash", &[" without an error: a replica must run until it is killed"]),

@@ -113,7 +113,7 @@ fn failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them() {
 fn a_failure_that_the_seed_does_not_repeat_is_marked() {
     let (output, _) = play("random_order.py", &["--seed", "1"]);
     let said = text(&output.stdout);
-    assert!(said.contains("went differently"), "{said}");
+    assert!(said.contains("behaved differently"), "{said}");
 }
 
 fn replicas_are_slower_on_an_overloaded_machine() {

@@ -67,7 +67,7 @@ fn late_and_doubled_messages_break_nothing() {
     assert_eq!(result["unanswered"], 0, "{result}");
     let puts_take = result["request_latency_ms"]["p99"].as_f64();
     assert!(puts_take.is_some_and(|ms| ms >= 10.0), "{result}");
-    assert!(text.contains("drift is for virtual time only"), "{text}");
+    assert!(text.contains("drift only has an effect in virtual time"), "{text}");
 }
 
 #[test]

@@ -158,13 +158,13 @@ fn a_replica_counts_as_dead_if_it_sends_no_text_or_gets_a_message_too_soon() {
     puppets.serve(&[]);
     let (text, result) = puppets.end();
     assert_eq!(result["passed"], false);
-    let closed = "replica 0003 is closed and counts as died, for its datagram is empty";
-    let taken = "replica 0004 counts as died: it was sent something before its hello";
+    let closed = "replica 0003 is closed and counts as dead, because its datagram is empty";
+    let taken = "replica 0004 counts as dead: it was sent something before its hello";
     for error in [closed, taken] {
         let errors = result["errors"].as_array().unwrap();
         assert!(errors.iter().any(|it| it == error), "{errors:?}");
     }
-    for said in [closed, "replica 0000 spoke too early: to 0004 at"] {
+    for said in [closed, "replica 0000 sent a message too early: to 0004 at"] {
         assert!(text.contains(said), "{said}: {text}");
     }
     assert_eq!(result["metrics"]["total_msgs"], 3);

@@ -114,7 +114,7 @@ fn an_interrupted_sweep_sums_up_what_it_has_played() {
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(143));
     let text = stdout(&output);
-    assert!(text.contains("Interrupted, of 100000 runs"), "{text}");
+    assert!(text.contains("Interrupted before all 100000 runs"), "{text}");
     let page = fs::read_to_string(page).unwrap();
     assert!(page.ends_with("</html>\n"));
 }

@@ -88,7 +88,7 @@ fn a_minus_is_the_standard_output_and_nothing_else_is_printed_there() {
     assert!(unread.status.code() <= Some(1), "{}", stderr(&unread));
 
     let two = run(&bench, "short.json --virtual --json - --report -");
-    assert_eq!(stderr(&two), "error: -: --json and --report need a file each\n");
+    assert_eq!(stderr(&two), "error: -: --json and --report need different files\n");
     let all = run(&bench, "all --virtual --history - -c ../configs");
     assert_eq!(all.status.code(), Some(2));
 }

@@ -102,7 +102,7 @@ fn runs_at_the_same_time_are_told_in_their_order_and_their_times_are_marked() {
     assert_eq!(text.matches(" tests\n").count(), 6, "{text}");
     for part in [
         "┆ median latency* ┆",
-        "\n* 8 runs at a time: these times are those of a machine that they share\n",
+        "\n* 8 runs at a time: they share the machine, which affects these times\n",
         "Passed 0 out of 17 tests\n",
     ] {
         assert!(text.contains(part), "{part:?} in {text}");
@@ -173,7 +173,7 @@ exit"#;
             assert_eq!(output.status.code(), Some(status));
             let text = stdout(&output);
             assert_eq!(text.matches("  Interrupted after ").count(), 3, "{text}");
-            let last = "Interrupted, of 5 runs these were played: 0 runs in ";
+            let last = "Interrupted before all 5 runs were done: 0 runs in ";
             assert!(text.contains(last), "{text}");
         }
         assert_eq!(files(&bench), before, "there is nothing to draw");
@@ -222,7 +222,7 @@ fn a_baseline_tells_what_is_worse_and_what_is_the_same() {
     bench.write("bad.jsonl", "{\"config\": 7}\n");
     let output = sweep(&bench, "", &["--seeds", "2", "--baseline", "bad.jsonl"]);
     assert_eq!(output.status.code(), Some(2));
-    let said = "error: bad.jsonl: line 1: no result of a run: ";
+    let said = "error: bad.jsonl: line 1: not the result of a run: ";
     assert!(stderr(&output).starts_with(said), "{}", stderr(&output));
 }
 
@@ -258,11 +258,11 @@ fn merged_parts_are_the_whole() {
 
     let twice = merge(&["a.jsonl", "whole.jsonl"]);
     assert_eq!(twice.status.code(), Some(2));
-    assert_eq!(stderr(&twice), "error: short: seed 0 is there twice\n");
+    assert_eq!(stderr(&twice), "error: short: seed 0 occurs twice\n");
     sweep(&bench, "lease=250ms", &["--seeds", "4..6", "--json", "other.jsonl"]);
     let mixed = merge(&["a.jsonl", "other.jsonl"]);
     assert_eq!(mixed.status.code(), Some(2));
-    let said = "error: other.jsonl: line 1: short was played otherwise before: ";
+    let said = "error: other.jsonl: line 1: short was run differently before: ";
     assert!(stderr(&mixed).starts_with(said), "{}", stderr(&mixed));
 }
 

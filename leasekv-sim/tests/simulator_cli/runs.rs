@@ -311,7 +311,7 @@ kill -9 $!
 (sleep 0.3; kill -CONT $PPID) &
 exit 1"#;
     let output = bench.run(&bench.script("dies", script), &["--silence"]);
-    for said in ["replica 0004 died on its own: exit status 1", "Simulator late:  "] {
+    for said in ["replica 0004 died on its own: exit status 1", "Bench late:  "] {
         assert!(stdout(&output).contains(said), "{}", stdout(&output));
     }
 }

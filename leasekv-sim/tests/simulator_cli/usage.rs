@@ -143,10 +143,10 @@ fn one_file_for_two_things_is_refused_before_it_is_emptied() {
     for history in ["out", "./out"] {
         let output = bench.run(&echo_replica(), &["--json", "out", "--history", history]);
         assert_eq!(output.status.code(), Some(2));
-        let said = format!("error: {history}: --json and --history need a file each\n");
+        let said = format!("error: {history}: --json and --history need different files\n");
         assert_eq!(stderr(&output), said);
     }
-    let said = "error: out: --history and --report need a file each\n";
+    let said = "error: out: --history and --report need different files\n";
     let output = bench.run(&echo_replica(), &["--history", "out", "--report", "out"]);
     assert_eq!(stderr(&output), said);
     assert_eq!(fs::read_to_string(bench.path("out")).unwrap(), "old");
@@ -164,11 +164,11 @@ fn a_bad_trace_is_named_with_its_line_and_keeps_the_report() {
     bench.write("broken.jsonl", &format!("{start}\n{{\"event\":\"fault\"}}\n"));
     for (from, said) in [
         ("none.jsonl", "none.jsonl: No such file"),
-        ("short.json", "short.json: line 1: no line of a trace: missing field `event`"),
-        ("cut.jsonl", "cut.jsonl: the trace is not whole"),
+        ("short.json", "short.json: line 1: not a trace line: missing field `event`"),
+        ("cut.jsonl", "cut.jsonl: the trace is incomplete"),
         ("broken.jsonl", "broken.jsonl: line 2: `fault`: missing field `time_ns`"),
         (".", ".: a directory"),
-        ("report.html", "report.html: --from and --report need a file each"),
+        ("report.html", "report.html: --from and --report need different files"),
     ] {
         let output = Command::new(simulator())
             .current_dir(bench.directory.path())

@@ -77,15 +77,15 @@ const ALL: [StandIn; 13] = [
         ..stand_in(
             "redirect_in_circle",
             "redirects_in_a_circle",
-            &["clients are sent round in circles: request #", " → "],
+            &["clients are redirected in a loop: request #", " → "],
         )
     },
-    stand_in("never_hello", "no_hello", &["no replica ever said hello"]),
-    stand_in("late_hello", "late_hello", &["replica 0002 said hello too late: ", " spoke to 0002 at "]),
+    stand_in("never_hello", "no_hello", &["no replica ever sent a hello"]),
+    stand_in("late_hello", "late_hello", &["replica 0002 sent its hello too late: ", " sent 0002 a message at "]),
     stand_in(
         "crash_at_start",
         "crash_at_start",
-        &[" crashed at the start, before its hello", "AttributeError: 'Crash' object has no attribute 'greeting'"],
+        &[" crashed at startup, before sending a hello", "AttributeError: 'Crash' object has no attribute 'greeting'"],
     ),
     StandIn {
         time: Clock::Real,
@@ -119,7 +119,7 @@ const ALL: [StandIn; 13] = [
     StandIn {
         fails: None,
         time: Clock::Real,
-        ..stand_in("print_without_end", "prints_without_end", &[" prints without end: ", " MB in "])
+        ..stand_in("print_without_end", "prints_without_end", &[" prints excessively: ", " MB in "])
     },
     StandIn {
         events: POWER_LOSS,
@@ -129,7 +129,7 @@ const ALL: [StandIn; 13] = [
             "incorrect",
             &[
                 " had acknowledged put #",
-                "replicas 0000, 0001, 0002, 0003 and 0004 had started again, and what was acknowledged must outlive that",
+                "replicas 0000, 0001, 0002, 0003 and 0004 had restarted, and acknowledged puts must survive a restart",
             ],
         )
     },
@@ -137,7 +137,7 @@ const ALL: [StandIn; 13] = [
         events: r#"[{"type": "restart", "time": 1, "replica": "0001", "down": 0.1}]"#,
         fails: Some(false),
         time: Clock::Real,
-        ..stand_in("ignores_sigterm", "ignores_sigterm", &["replica 0001 did not end on SIGTERM and had to be killed"])
+        ..stand_in("ignores_sigterm", "ignores_sigterm", &["replica 0001 did not exit on SIGTERM and had to be killed"])
     },
 ];
 

@@ -94,16 +94,16 @@ fn every_wrong_value_is_named_with_its_file_its_key_and_what_is_allowed() {
         (json!({"max_packets": 0}), "f.json: max_packets = 0: a whole number from 1"),
         (json!({"seed": 1.5}), "f.json: seed = 1.5: a whole number"),
         (json!({"wait": 3}), "f.json: wait = 3: this key is called start_wait"),
-        (json!({"colour": 3}), "f.json: colour = 3: unknown key; known are lifetime, "),
+        (json!({"colour": 3}), "f.json: colour = 3: unknown key; the keys are lifetime, "),
         (json!({"tests": 3}), "f.json: tests = 3: an object"),
-        (json!({"tests": {"x": 3}}), "f.json: tests.x = 3: unknown key; known are benchmarks"),
+        (json!({"tests": {"x": 3}}), "f.json: tests.x = 3: unknown key; the keys are benchmarks"),
         (
             json!({"tests": {"maximum_put_fail_fraction": 2}}),
             "f.json: tests.maximum_put_fail_fraction = 2: a number from 0 to 1",
         ),
         (
             json!({"tests": {"benchmarks": {"speed": []}}}),
-            "f.json: tests.benchmarks.speed = []: unknown key; known are total_msgs, failures",
+            "f.json: tests.benchmarks.speed = []: unknown key; the keys are total_msgs, failures",
         ),
         (
             json!({"tests": {"benchmarks": {"failures": [1, 2]}}}),
@@ -131,7 +131,7 @@ fn every_wrong_value_is_named_with_its_file_its_key_and_what_is_allowed() {
         ),
         (
             json!({"events": [{"type": "part_end", "time": 1, "who": 1}]}),
-            "f.json: events[0].who = 1: unknown key; known are type, time",
+            "f.json: events[0].who = 1: unknown key; the keys are type, time",
         ),
     ] {
         let mut value = example();

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::drivers::real::replica_process::ExitEvent;
 use crate::drivers::real::strays::{self, ProcessTag};
 use crate::record::time::nanoseconds;
 use leasekv::course::arguments::DIRECTORY_VARIABLE;
@@ -180,7 +181,7 @@ impl Process {
                 "it has not waited for anything in {} s, or its Python ignores PYTHONPATH: leave out the options -I and -E",
                 STARTUP_TIMEOUT.as_secs()
             ),
-            _ => format!("it has neither waited nor looked at the clock for {} s", HANG_TIMEOUT.as_secs()),
+            _ => format!("it has neither waited nor read the clock for {} s", HANG_TIMEOUT.as_secs()),
         }
     }
 
@@ -263,20 +264,22 @@ impl Process {
         }
     }
 
-    /// Waits for the process to exit, and returns its exit status as text. A process that has sent too much or does not
-    /// exit is killed, and the text then gives that reason.
-    pub(super) fn wait_for_exit(mut self) -> String {
+    /// Waits for the process to exit, and returns how it ended. A process that has sent too much or does not
+    /// exit is killed, and the event then gives that reason.
+    pub(super) fn wait_for_exit(mut self) -> ExitEvent {
         if self.has_flooded {
-            return format!("killed for more than {MAX_OUTPUTS_PER_TURN} datagrams or lines without waiting");
+            return ExitEvent::Died(format!(
+                "killed for more than {MAX_OUTPUTS_PER_TURN} datagrams or lines without waiting"
+            ));
         }
         // Give up after half a second, so that a stuck process cannot hold up the run.
         for _ in 0..100 {
             if let Ok(Some(status)) = self.child.try_wait() {
-                return status.to_string();
+                return ExitEvent::of(status);
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        "it does not exit".to_owned()
+        ExitEvent::Died("it does not exit".to_owned())
     }
 }
 
@@ -307,7 +310,7 @@ mod tests {
         theirs.write_all(&[0; 17]).unwrap();
         theirs.write_all(&(MAX_OUTPUTS_PER_TURN + 1).to_le_bytes()).unwrap();
         assert_eq!(process.wait_for_turn(Duration::ZERO).unwrap().next, Next::Ends);
-        let how = process.wait_for_exit();
+        let ExitEvent::Died(how) = process.wait_for_exit() else { panic!("the process exited with a status") };
         assert!(how.contains("more than 1000000 datagrams"), "{how}");
     }
 }

@@ -18,6 +18,7 @@ use crate::config::Config;
 use crate::drivers::real::directories::Directories;
 use crate::drivers::real::printed::Outputs;
 use crate::drivers::real::processes::{RunContext, to_owned_envelope};
+use crate::drivers::real::replica_process::ExitEvent;
 use crate::drivers::real::state_lines::{StateLines, StateSender};
 use crate::drivers::real::strays::ProcessTag;
 use crate::drivers::virtual_time::inboxes::Inboxes;
@@ -112,7 +113,7 @@ struct Replica {
 enum Event {
     Datagram(Rc<[u8]>, MessageNumber),
     /// The process has ended by itself, with this exit status.
-    Died(String),
+    Died(ExitEvent),
 }
 
 struct Driver<'o> {
@@ -276,7 +277,7 @@ impl<'o> Driver<'o> {
             }
             Event::Died(how) => {
                 let words = std::mem::take(&mut replica.stderr_tail);
-                self.simulation.step(self.now, Input::Died(index, how));
+                self.simulation.step(self.now, how.into_input(index));
                 let words = Input::StderrTail(index, words.into());
                 self.simulation.step(self.now, words);
             }
@@ -358,7 +359,7 @@ impl<'o> Driver<'o> {
                 let how = replica.process.take().map(Process::wait_for_exit);
                 // Report the exit with a delay, so that the replica's last datagrams arrive first.
                 let known_at = turn.now + 2 * HOP[1];
-                let died = Event::Died(how.unwrap_or_default());
+                let died = Event::Died(how.unwrap_or_else(|| ExitEvent::Died(String::new())));
                 self.queue.push(known_at, (index, died));
             }
         }
@@ -371,7 +372,7 @@ impl<'o> Driver<'o> {
 
     fn refusal(&self, why: &str) -> String {
         let program = self.spec.program.display();
-        format!("replica {program} cannot be played in virtual time: {why}")
+        format!("replica {program} cannot run in virtual time: {why}")
     }
 
     fn receive(&mut self, from: usize, bytes: &[u8], context: &mut RunContext<'_>) -> Result<(), String> {

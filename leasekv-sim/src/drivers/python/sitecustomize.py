@@ -403,7 +403,7 @@ if _SETTINGS:
         while frame and frame.f_code.co_filename == __file__:
             frame = frame.f_back
         place = f"{frame.f_code.co_filename}:{frame.f_lineno}" if frame else "an unknown line"
-        bench.refuse(f"it computes without waiting or looking at the clock, at {place}")
+        bench.refuse(f"it computes without waiting or reading the clock, at {place}")
 
     def _end() -> None:
         outputs[0].finish()

@@ -113,7 +113,7 @@ impl<'w> Children<'w> {
     /// If the directory cannot be emptied, or the program cannot be started.
     pub fn restart(&mut self, replica: usize, wiped: bool) -> io::Result<u32> {
         let one = &mut self.replicas[replica];
-        assert!(one.process.has_exited(), "one life at a time");
+        assert!(one.process.has_exited(), "a replica has one process at a time");
         if let Some(all) = self.directories.as_ref().filter(|_| wiped) {
             all.create_empty(one.arguments.id)?;
         }
@@ -286,10 +286,7 @@ mod tests {
         let (watchdog, told) = Watchdog::stand_in();
         let mut children = Children::new(&watchdog, DirectoryMode::Nowhere).unwrap();
         start(&mut children, "false");
-        assert_eq!(
-            poll_until_gone(&mut children),
-            [(0, ExitEvent::Died("exit status 1".to_owned())), (0, ExitEvent::LastWords(Vec::new()))]
-        );
+        assert_eq!(poll_until_gone(&mut children), [(0, ExitEvent::Exited(1)), (0, ExitEvent::LastWords(Vec::new()))]);
         drop(children);
         drop(watchdog);
         assert!(Watchdog::groups_left(told).is_empty());
@@ -303,7 +300,7 @@ mod tests {
         wait_until("it is dead", || children.replicas[0].process.is_dead());
         children.terminate(0, Instant::now());
         let endings = poll_until_gone(&mut children);
-        assert_eq!(endings[0], (0, ExitEvent::Died("exit status 1".to_owned())));
+        assert_eq!(endings[0], (0, ExitEvent::Exited(1)));
     }
 
     #[test]

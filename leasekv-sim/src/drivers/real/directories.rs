@@ -50,7 +50,7 @@ impl Directories {
         Directories::new(parent, true).map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => {
                 let text =
-                    format!("{error}: expected a new directory, for replicas take what is in theirs for their own");
+                    format!("{error}: expected a new directory, because replicas would load the old state in it");
                 io::Error::new(error.kind(), text)
             }
             _ => error,

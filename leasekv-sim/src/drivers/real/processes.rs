@@ -172,7 +172,7 @@ pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, 
         in_bursts: !spec.config.punctual,
     };
     if spec.show_notes && spec.config.faults.clock_drift_ppm > 0 {
-        let text = "processes share one clock: its drift is for virtual time only, without effect here";
+        let text = "processes share one clock: clock drift only has an effect in virtual time";
         driver.note(text);
     }
     let result = driver.play(context.signals);
@@ -358,12 +358,7 @@ impl Driver<'_> {
                 self.exit_events.push((replica, ending));
                 continue;
             }
-            let input = match ending {
-                ExitEvent::Died(how) => Input::Died(replica, how),
-                ExitEvent::LastWords(words) => Input::StderrTail(replica, words),
-                ExitEvent::HadToBeKilled => Input::HadToBeKilled(replica),
-            };
-            self.simulation.step(self.started.elapsed(), input);
+            self.simulation.step(self.started.elapsed(), ending.into_input(replica));
             self.carry_out();
         }
     }
@@ -379,7 +374,7 @@ impl Driver<'_> {
             match self.children.restart(replica, wiped) {
                 Ok(process) => self.monitor.set_pid(replica, process),
                 Err(error) => {
-                    let how = format!("it cannot be started again: {error}");
+                    let how = format!("it cannot be restarted: {error}");
                     self.exit_events.push((replica, ExitEvent::Died(how)));
                 }
             }

@@ -15,6 +15,7 @@ use super::guard::guard;
 use super::reading::{PipeState, Reader};
 use super::strays::{self, ProcessTag};
 use super::watchdog::Watchdog;
+use crate::world::interface::Input;
 
 /// The time that a replica has to exit after SIGTERM, before it gets SIGKILL.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_millis(500);
@@ -53,12 +54,38 @@ enum Phase {
 /// A report on how a replica's process has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExitEvent {
-    /// The process has ended by itself. Contains its exit status.
+    /// The process has exited by itself, with this status.
+    Exited(i32),
+    /// The process has ended without an exit status, for example by a signal. Contains the reason.
     Died(String),
-    /// The last lines that the process printed on stderr, if any. Reported after [`ExitEvent::Died`].
+    /// The last lines that the process printed on stderr, if any. Reported after its end.
     LastWords(Vec<String>),
     /// The process was asked to exit, did not do so in time, and was killed.
     HadToBeKilled,
+}
+
+impl ExitEvent {
+    /// The event for a process that has ended by itself.
+    pub(in crate::drivers) fn of(status: ExitStatus) -> ExitEvent {
+        match (status.code(), status.signal()) {
+            (Some(code), _) => ExitEvent::Exited(code),
+            (None, Some(signal)) => ExitEvent::Died(match signal_hook::low_level::signal_name(signal) {
+                Some(name) => format!("killed by signal {signal} ({name})"),
+                None => format!("killed by signal {signal}"),
+            }),
+            (None, None) => ExitEvent::Died("ended".to_owned()),
+        }
+    }
+
+    /// The input that reports this event of `replica` to the simulation.
+    pub(in crate::drivers) fn into_input<'a, P>(self, replica: usize) -> Input<'a, P> {
+        match self {
+            ExitEvent::Exited(code) => Input::Exited(replica, code),
+            ExitEvent::Died(how) => Input::Died(replica, how),
+            ExitEvent::LastWords(words) => Input::StderrTail(replica, words),
+            ExitEvent::HadToBeKilled => Input::HadToBeKilled(replica),
+        }
+    }
 }
 
 impl ReplicaProcess {
@@ -144,7 +171,7 @@ impl ReplicaProcess {
         self.output.may_have_output()
     }
 
-    /// Polls the process, and reports if it has ended. A crash is reported in two parts: `Died` at once, and
+    /// Polls the process, and reports if it has ended. A crash is reported in two parts: the end at once, and
     /// `LastWords` when the remaining output has been read.
     pub(super) fn poll(&mut self, now: Instant, watchdog: &Watchdog) -> Vec<ExitEvent> {
         let mut endings = Vec::new();
@@ -154,7 +181,7 @@ impl ReplicaProcess {
         };
         match (self.phase, ended) {
             (Phase::Running, Some(status)) => {
-                endings.push(ExitEvent::Died(describe_exit(status)));
+                endings.push(ExitEvent::of(status));
                 self.phase = Phase::Draining(now);
                 self.kill_strays();
             }
@@ -210,15 +237,4 @@ impl ReplicaProcess {
 fn in_background(work: impl FnOnce() + Send + 'static) -> Option<JoinHandle<()>> {
     let started = thread::Builder::new().name("strays".to_owned()).spawn(work);
     started.ok()
-}
-
-fn describe_exit(status: ExitStatus) -> String {
-    match (status.code(), status.signal()) {
-        (Some(code), _) => format!("exit status {code}"),
-        (None, Some(signal)) => match signal_hook::low_level::signal_name(signal) {
-            Some(name) => format!("killed by signal {signal} ({name})"),
-            None => format!("killed by signal {signal}"),
-        },
-        (None, None) => "ended".to_owned(),
-    }
 }

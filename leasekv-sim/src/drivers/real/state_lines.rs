@@ -59,7 +59,7 @@ impl StateSender {
     }
 
     fn push(&self, arrival: Duration, text: Option<String>) {
-        let mut lines = self.lines.lock().expect("no thread panics with the lock");
+        let mut lines = self.lines.lock().expect("no thread panics while it holds the lock");
         if lines.len() < MAX_LINES {
             lines.push((self.process, arrival, text));
         }
@@ -90,7 +90,7 @@ impl StateLines {
     pub(in crate::drivers) fn into_states(self, roster: &Roster) -> Vec<State> {
         let mut reports: Vec<(ProcessKey, u64, StateReport)> = Vec::new();
         let mut states = Vec::new();
-        let mut lines = self.lines.lock().expect("no thread panics with the lock");
+        let mut lines = self.lines.lock().expect("no thread panics while it holds the lock");
         for (life, arrival, text) in std::mem::take(&mut *lines) {
             let arrival = nanoseconds(arrival);
             match text {

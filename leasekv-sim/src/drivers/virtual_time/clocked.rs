@@ -92,7 +92,7 @@ impl SimNode {
         let (seed, clock) = (self.seed.wrapping_add(self.start_count), self.clock.read(now));
         self.replica = match restored {
             Some(restored) => Replica::restore(id, &peers, options, restored, seed, clock)
-                .unwrap_or_else(|problem| panic!("{id} cannot start again: {problem}")),
+                .unwrap_or_else(|problem| panic!("{id} cannot restart: {problem}")),
             None => Replica::new(id, &peers, options, seed, clock),
         };
         self.alive = true;

@@ -128,7 +128,7 @@ impl Driver {
             batch: Vec::new(),
             hop_rng: Stream::LoopbackLatency.rng(spec.seed),
             disk_rng,
-            hop_latency: Uniform::new_inclusive(HOP_MIN, HOP_MAX).expect("a range"),
+            hop_latency: Uniform::new_inclusive(HOP_MIN, HOP_MAX).expect("HOP_MIN is at most HOP_MAX"),
             oversleep: (!spec.config.punctual).then(|| Oversleep::new(spec.seed)),
             now: Duration::ZERO,
             steps: 0,
@@ -490,7 +490,7 @@ impl Driver {
                 StartOutcome::Recovered(recovered, _) => recovered.map(|memory| Restored {
                     consensus: memory.consensus,
                     store: memory.store,
-                    settled: codec::read_index(&memory.attachment).expect("a replica wrote it"),
+                    settled: codec::read_index(&memory.attachment).expect("the replica stored a valid index"),
                 }),
                 StartOutcome::Refused(problem) => {
                     return self.transcript.disk(now, index, &problem);
@@ -557,7 +557,7 @@ impl Driver {
             if next > end {
                 let promise = "what is committed is there after a restart of all";
                 let what = format!(
-                    "{} s after all replicas have started again, too few hold the log through {through}",
+                    "{} s after all replicas have restarted, too few hold the log through {through}",
                     RECOVERY_TIMEOUT.as_secs()
                 );
                 return self.checks.fail(promise, end, what);

@@ -31,7 +31,7 @@ impl Run {
         match self.violation {
             _ if self.report.complete => None,
             Some(_) => Some("a guarantee was broken"),
-            None => Some("the replicas reached the simulator's limit of steps"),
+            None => Some("the replicas reached the bench's step limit"),
         }
     }
 }
@@ -57,7 +57,7 @@ pub fn run_catching_panics(spec: &RunSpec) -> Run {
         Violation {
             promise: "a core stopped",
             time: driver.now,
-            description: message.unwrap_or_else(|| "it does not say why".to_owned()),
+            description: message.unwrap_or_else(|| "a panic without a message".to_owned()),
         }
     });
     finish(driver, stopped)

@@ -60,14 +60,14 @@ impl Transcript {
 
     /// Records that an output of replica `index` reached the simulator.
     pub(super) fn reached_simulator(&mut self, now: Duration, index: usize, output: &Output) {
-        self.line(now, format_args!("simulator hears {index:04X}: {output:?}"));
+        self.line(now, format_args!("bench hears {index:04X}: {output:?}"));
     }
 
     /// Records an action of the simulator.
     pub(super) fn action<P: fmt::Debug>(&mut self, now: Duration, action: &Action<P>) {
         match action {
-            Action::Note(text) => self.line(now, format_args!("simulator {text}")),
-            _ => self.line(now, format_args!("simulator acts: {action:?}")),
+            Action::Note(text) => self.line(now, format_args!("bench {text}")),
+            _ => self.line(now, format_args!("bench acts: {action:?}")),
         }
     }
 

@@ -3,7 +3,7 @@
 const FATES = ["delivered", "lost", "cut", "dead", "not ready", "overflow", "under way"];
 const FATE_TEXTS = [
   "arrived", "lost by the network", "cut by a partition", "its receiver was dead",
-  "its receiver was not there yet", "too many waited for its receiver", "still under way at the end",
+  "its receiver had not started yet", "its receiver's queue was full", "still in flight at the end",
 ];
 const EFFECTS = ["completed", "retry", "duplicate", "wrong", "unexpected"];
 
@@ -301,12 +301,12 @@ L.model = (data) => {
         if (restarted(place.replica, place.time, states.time[list[at]])) break;
         const gone = change.log && change.log.from <= place.index && states.time[list[at]] > place.time;
         if (gone) {
-          step(states.time[list[at]], `${name(place.replica)} takes it out of its log again`,
+          step(states.time[list[at]], `${name(place.replica)} removes it from its log`,
             { kind: "removed", replica: place.replica });
           break;
         }
         if (change.commit !== undefined && change.commit >= place.index) {
-          step(states.time[list[at]], `${name(place.replica)} knows it committed`,
+          step(states.time[list[at]], `${name(place.replica)} knows that it is committed`,
             { kind: "commit", replica: place.replica });
           break;
         }

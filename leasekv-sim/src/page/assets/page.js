@@ -124,7 +124,7 @@
           effects.known ? null : el("p", { class: "soft" }, "Probably: the replica's next change after it."),
           ...effects.states.map((index) => changeText(messages.to[n], index)),
         ] : el("p", { class: "soft" }, effects.known ? "Nothing that can be seen from outside."
-          : "Not known: this replica does not tell of its state, or nothing changed."),
+          : "Unknown: this replica does not report its state, or nothing changed."),
         sentThen.length ? el("p", {}, "It then sent: ", sentThen.slice(0, 12).flatMap((other) => [messageLink(other, summary(other)), "; "])) : null,
       ] : null,
       el("h3", {}, "Datagram"), json(messages.data[n]));
@@ -157,7 +157,7 @@
     const id = model.name(replica);
     if (!told) {
       fill(`${id} at ${L.seconds(time, 1)}`, rows([["state", alive]]),
-        el("p", { class: "soft" }, "This replica does not tell of its state; only what the simulator sees is known."),
+        el("p", { class: "soft" }, "This replica does not report its state; only what the bench sees is known."),
         words.printedAt(replica, time));
       say(`${id} is ${alive}`);
       return;
@@ -344,7 +344,7 @@
     const list = model.find(search.value);
     const lines = list.length ? [] : model.linesWith(search.value);
     found.textContent = search.value.trim() === "" ? "" : list.length ? `${list.length} attempts`
-      : lines.length ? `${lines.length} ${lines.length === 1 ? "line" : "lines"} of output` : "nothing of that name";
+      : lines.length ? `${lines.length} ${lines.length === 1 ? "line" : "lines"} of output` : "no match";
     if (lines.length) fill(`“${search.value.trim()}” in what replicas printed`, words.lineList(lines));
     return list;
   };
@@ -441,11 +441,11 @@
             el("div", { class: "row kinds", role: "group", "aria-label": "types of messages" }, kindFilter),
             el("div", { class: "row" }, el("span", { class: "group", role: "group", "aria-label": "replicas" }, replicaFilter),
               clientFilter, reset, el("span", { class: "spring" }), shownCount)),
-          el("p", { id: "keys", class: "soft keys" }, "Wheel or + − zoom, drag or ← → pan, Home shows all, N P messages, F follow its request, L replicas’ states, Esc lets go.")),
+          el("p", { id: "keys", class: "soft keys" }, "Wheel or + − zoom, drag or ← → pan, Home shows all, N P messages, F follow its request, L replicas’ states, Esc clears the selection.")),
         panel),
       ...violationEvents.slice(1).map(violations),
       el("section", { class: "plots", "aria-label": "plots" },
-        el("figure", {}, el("figcaption", {}, "Latency of each answer, by when it was asked for; ▲ never answered"),
+        el("figure", {}, el("figcaption", {}, "Latency of each answer, by the time of its request; ▲ never answered"),
           latencyCanvas, legend([["ok"], ["redirect", "diamond"], ["fail", "cross"]]), latencyTable()),
         el("figure", {}, el("figcaption", {}, "Messages between replicas a second, by type"), rateCanvas,
           legend(plots.stacked.map((kind) => [data.kinds[kind]])), rateTable()),

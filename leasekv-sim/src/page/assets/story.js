@@ -24,11 +24,11 @@ L.story = (model, plots, told, hooks) => {
       lines.push(el("li", { class: "bad" }, `‖ The run was interrupted at ${L.seconds(end, 3e10)} and is not judged.`));
     } else if (!data.violations.length) {
       const texts = told.causes.flatMap((cause) => [cause.text, ...(cause.evidence ?? []).map((it) => it.text)]);
-      const known = (error) => texts.includes(error.trim()) || /^replica \w+ (died|counts as died|is closed)|incorrect messages or values:$/.test(error);
+      const known = (error) => texts.includes(error.trim()) || /^replica \w+ (died|counts as (dead|died)|is closed)|incorrect messages or values:$/.test(error);
       (results.errors ?? []).filter((error) => !known(error)).forEach((error) => lines.push(el("li", { class: "bad" }, `✗ ${error}`)));
     }
     (results.warnings ?? []).forEach((warning) => lines.push(el("li", { class: "bad" }, `! ${warning}`)));
-    if (results.jobs > 1) lines.push(el("li", {}, `${results.jobs} runs were made at a time: these times are those of a machine that they share.`));
+    if (results.jobs > 1) lines.push(el("li", {}, `${results.jobs} runs at a time: they share the machine, which affects these times.`));
     plots.outages.forEach(({ kill, lasted, open }) => {
       const event = model.events.find((e) => e.fault === kill);
       lines.push(el("li", {}, `Leader ${kill.replica} killed at `, go(event), open

@@ -109,7 +109,7 @@ L.violations = (model, hooks) => {
 
   return (event) => {
     const { violation, mids } = event;
-    const kind = { invariant: "A promise of the protocol was broken", history: "What clients saw cannot be explained",
+    const kind = { invariant: "A guarantee of the protocol was broken", history: "What clients saw cannot be explained",
       incorrect: "A wrong answer or message" }[violation.kind] ?? "A violation";
     const replay = data.start.command;
     return L.el("section", { class: "violation", "aria-label": "violation" },

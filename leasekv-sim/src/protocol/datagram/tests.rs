@@ -54,7 +54,7 @@ fn an_answer_has_a_kind_a_mid_and_perhaps_a_value() {
     assert_eq!(value(r#","MID":"m","value":12"#), None);
     assert!(wrong(&text("ok", "")).starts_with("no `MID`"));
     assert!(wrong(&text("done", "")).starts_with("no `MID`"), "first");
-    assert!(wrong(&text("ok", r#","MID":4"#)).contains("`MID` is not a text"));
+    assert!(wrong(&text("ok", r#","MID":4"#)).contains("`MID` is not a string"));
     assert!(wrong(&text("done", r#","MID":"m""#)).contains("unknown type"));
 }
 
@@ -105,10 +105,10 @@ fn what_is_malformed_is_said() {
         (r#"{"src":"0000","leader":"FFFF","type":"x"}"#, "no `dst`"),
         (r#"{"src":"0000","dst":"0001","type":"x"}"#, "no `leader`"),
         (r#"{"src":"0000","dst":"0001","leader":"FFFF"}"#, "no `type`"),
-        (r#"{"src":"0000","dst":"0001","leader":"FFFF","type":1}"#, "`type` is not a text"),
+        (r#"{"src":"0000","dst":"0001","leader":"FFFF","type":1}"#, "`type` is not a string"),
         (r#"{"src":"000","dst":"0001","leader":"FFFF","type":"x"}"#, "`src` is not four"),
-        (r#"{"src":0,"dst":"0001","leader":"FFFF","type":"x"}"#, "`src` is not a text"),
-        (r#"{"src":"0000","dst":"0001","leader":null,"type":"x"}"#, "`leader` is not a text"),
+        (r#"{"src":0,"dst":"0001","leader":"FFFF","type":"x"}"#, "`src` is not a string"),
+        (r#"{"src":"0000","dst":"0001","leader":null,"type":"x"}"#, "`leader` is not a string"),
         (r#"{"src":"0000","dst":"_001","leader":"FFFF","type":"x"}"#, "`dst` is not four"),
     ] {
         let error = parse(text).unwrap_err();

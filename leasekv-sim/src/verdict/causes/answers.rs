@@ -3,7 +3,6 @@
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, join_with_and, plural, seconds};
 use crate::record::observed::{DEATH_GRACE_PERIOD, Origin, WrongValue};
-use crate::verdict::history_check::Linearizability;
 use leasekv::id::Id;
 
 /// The report of a failed run mentions redirects to dead replicas if there were at least this many.
@@ -27,7 +26,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
     let text = format!(
         "{} acknowledged before a quorum can have had {}: replica {} answered #{} when {}; {} of {replicas} \
          replicas must have a put before it is acknowledged",
-        plural(count, "put was").replace("put wass", "puts were"),
+        format_args!("{} {}", plural(count, "put"), if count == 1 { "was" } else { "were" }),
         if count == 1 { "it" } else { "them" },
         first.by,
         first.request,
@@ -108,34 +107,26 @@ fn advice(input: &RuleInput<'_>, wrong: &WrongValue) -> String {
             "a get returns what the last put to the same key has stored".to_owned()
         }
         _ if !restarted.is_empty() => format!(
-            "{} had started again, and what was acknowledged must outlive that, in the replica's directory",
+            "{} had restarted, and acknowledged puts must survive a restart, in the replica's directory",
             format_replicas(&restarted)
         ),
         _ if wrong.named_leader != by => format!(
-            "it is no leader, for it named {} as the leader, and only the leader may answer",
+            "it is not the leader, since it named {} as the leader, and only the leader may answer",
             wrong.named_leader
         ),
         (_, Some(leader)) if leader != by => {
             format!("{leader} was the leader by then, and a leader must hear from a majority before it answers a get")
         }
-        _ if acknowledged_by == Some(by) => {
-            "it had both, so it carried out an old put again or lost a new one".to_owned()
-        }
+        _ if acknowledged_by == Some(by) => "it had both, so it applied an old put again or lost a new one".to_owned(),
         _ => "it became the leader without that put; a new leader must keep its log, a majority must have a put \
-              before it is acknowledged, and replicas must vote only for candidates that lack nothing"
+              before it is acknowledged, and replicas must vote only for candidates whose log is up to date"
             .to_owned(),
     }
 }
 
 /// Reports a history that is not linearizable.
 pub(super) fn not_linearizable(input: &RuleInput<'_>) -> Option<Cause> {
-    let Linearizability::Violated(how) = input.linearizability else {
-        return None;
-    };
-    // The checker's text is a diagram followed by an explanation. Keep only the explanation, which is the last
-    // paragraph.
-    let said = how.rsplit("\n\n").next().unwrap_or_default();
-    let said = said.lines().collect::<Vec<_>>().join(" ");
+    let said = input.observed.history_violation.as_ref()?;
     let restarted = input.observed.replicas.iter();
     let restarted = restarted.filter(|it| !it.started.is_zero());
     let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
@@ -143,7 +134,7 @@ pub(super) fn not_linearizable(input: &RuleInput<'_>) -> Option<Cause> {
     let perhaps = match restarted.is_empty() {
         true => String::new(),
         false => format!(
-            "; {} had started again: what was acknowledged must outlive that, in the replica's directory",
+            "; {} had restarted: acknowledged puts must survive a restart, in the replica's directory",
             format_replicas(&restarted)
         ),
     };
@@ -183,13 +174,15 @@ pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
         let mut ids: Vec<String> = dead.iter().map(|(pair, _)| which(pair).to_string()).collect();
         ids.sort();
         ids.dedup();
-        join_with_and(&ids)
+        ids
     };
     let (from, to) = (ids(|pair| pair.0), ids(|pair| pair.1));
     let text = format!(
-        "{from} {} clients to {to}, {}: {count} times, later than {} after the death",
-        if from.len() > 4 { "redirect" } else { "redirects" },
-        if to.len() > 4 { "which are dead" } else { "which is dead" },
+        "{} {} clients to {}, {}: {count} times, later than {} after the death",
+        join_with_and(&from),
+        if from.len() > 1 { "redirect" } else { "redirects" },
+        join_with_and(&to),
+        if to.len() > 1 { "which are dead" } else { "which is dead" },
         seconds(DEATH_GRACE_PERIOD).replace(".000", ""),
     );
     let evidence = dead.iter().filter_map(|((from, to), it)| {
@@ -239,7 +232,7 @@ pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Cause> {
         format!("in the end {}", way.join(" → "))
     };
     let text = format!(
-        "clients are sent round in circles: request #{} was redirected {} times in {}, {how}",
+        "clients are redirected in a loop: request #{} was redirected {} times in {}, {how}",
         most.request,
         most.count,
         seconds(most.last.saturating_sub(most.first)),

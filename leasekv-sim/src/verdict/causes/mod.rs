@@ -19,8 +19,9 @@ mod silence;
 mod starting;
 mod traffic;
 
+pub(crate) use cause::plural;
 pub use cause::{Cause, Evidence, RuleInput};
-pub(super) use cause::{join_with_and, milliseconds, plural, seconds};
+pub(super) use cause::{join_with_and, milliseconds, seconds};
 pub(super) use traffic::by_count;
 
 /// Diagnoses a run. Returns the definite causes, root cause first, and then the hints (causes that are only likely).

@@ -80,12 +80,12 @@ fn no_put_since(input: &RuleInput<'_>, since: Duration, killed: String, id: Id, 
         seconds(input.duration.saturating_sub(since)),
     );
     let evidence = [
-        Evidence::at(since, Some(id), None, format!("the simulator kills {killed}")),
+        Evidence::at(since, Some(id), None, format!("the bench kills {killed}")),
         Evidence::at(
             first.time,
             first.to,
             Some(first.request),
-            format!("#{} is asked, and never answered", first.request),
+            format!("#{} is sent, and never answered", first.request),
         ),
     ];
     Some(Cause::new("no_recovery", text).with_evidence(evidence.into_iter(), 0))
@@ -167,7 +167,7 @@ pub(super) fn no_answers(input: &RuleInput<'_>) -> Option<Cause> {
     let fails = input.counters.get_failures + input.counters.put_failures;
     let text = match answers {
         0 => format!(
-            "no request was answered: {} were handed over, and no replica said anything to a client",
+            "no request was answered: {} were delivered, and no replica sent anything to a client",
             plural(asked, "request")
         ),
         _ => format!(

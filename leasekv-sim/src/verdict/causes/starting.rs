@@ -7,10 +7,8 @@ use crate::record::observed::{Death, ObservedReplica};
 use leasekv::id::Id;
 
 /// The exit status of a script whose interpreter does not exist.
-const COMMAND_NOT_FOUND: &str = "exit status 127";
+const COMMAND_NOT_FOUND: i32 = 127;
 
-/// The exit statuses of a process that ended without an error.
-const CLEAN_EXITS: [&str; 2] = ["exit status 0", "exit status: 0"];
 /// A replica counts as slow to start if it takes this long to send its `hello`.
 const SLOW_START: Duration = Duration::from_secs(1);
 
@@ -20,14 +18,14 @@ pub(super) fn crash_at_start(input: &RuleInput<'_>) -> Option<Cause> {
     let (first, death) = crashed.first()?;
     let others = match crashed.len() {
         1 => String::new(),
-        count => format!(" ({} more too)", count - 1),
+        count => format!(" and {} more", count - 1),
     };
     let start = match was_restarted(first) {
-        true => "when it was started again",
-        false => "at the start",
+        true => "when it was restarted",
+        false => "at startup",
     };
     let text = format!(
-        "replica {} crashed {start}, before its hello{others} ({}): {}",
+        "replica {}{others} crashed {start}, before sending a hello ({}): {}",
         first.id,
         death.reason,
         most_relevant_line(death),
@@ -47,8 +45,8 @@ pub(super) fn crash(input: &RuleInput<'_>) -> Option<Cause> {
     };
     let text = match death.sent_unreadable {
         true => format!("replica {} was closed at {at}{others}: its datagram is {}", first.id, death.reason),
-        false if CLEAN_EXITS.contains(&death.reason.as_str()) => format!(
-            "replica {} ended at {at}{others}, without an error: a replica must run until it is killed",
+        false if death.exit_code == Some(0) => format!(
+            "replica {} exited at {at}{others}, without an error: a replica must run until it is killed",
             first.id
         ),
         false => {
@@ -73,18 +71,18 @@ pub(super) fn no_hello(input: &RuleInput<'_>) -> Option<Cause> {
     }
     let ids: Vec<Id> = silent.iter().map(|replica| replica.id).collect();
     let who = match ids.len() == input.config.replicas {
-        true => "no replica ever said hello".to_owned(),
-        false => format!("{} never said hello", format_replicas(&ids)),
+        true => "no replica ever sent a hello".to_owned(),
+        false => format!("{} never sent a hello", format_replicas(&ids)),
     };
     let tried = silent.iter().find_map(|it| Some((it.id, it.instead_of_hello.as_ref()?)));
     let why = match tried {
         Some((id, why)) => format!("the first message of {id} is {why}"),
-        None => "a replica must send it first, for until then it is sent nothing".to_owned(),
+        None => "a replica must send it first, because it receives nothing until then".to_owned(),
     };
     let text = format!("{who}: {why}");
     let evidence = silent.iter().filter_map(|replica| {
         let (time, by) = replica.contacted_before_hello?;
-        let text = format!("{by} spoke to {}, in vain", replica.id);
+        let text = format!("{by} sent {} a message, which was not delivered", replica.id);
         Some(Evidence::at(time, Some(replica.id), None, text))
     });
     Some(Cause::new("no_hello", text).with_evidence(evidence, 0))
@@ -101,12 +99,12 @@ pub(super) fn no_second_hello(input: &RuleInput<'_>) -> Option<Cause> {
     let first = silent.iter().min_by_key(|replica| replica.started)?;
     let ids: Vec<Id> = silent.iter().map(|replica| replica.id).collect();
     let text = format!(
-        "{} said no hello after a restart (the first at {}): until then a replica is sent nothing",
+        "{} sent no hello after a restart (the first at {}): a replica receives nothing until it does",
         format_replicas(&ids),
         seconds(first.started),
     );
     let evidence = silent.iter().map(|replica| {
-        let text = format!("{} is started again, and says no hello", replica.id);
+        let text = format!("{} is restarted, and sends no hello", replica.id);
         Evidence::at(replica.started, Some(replica.id), None, text)
     });
     let cause = Cause::new("no_second_hello", text).with_evidence(evidence, silent.len() as u64);
@@ -120,13 +118,12 @@ pub(super) fn ignores_sigterm(input: &RuleInput<'_>) -> Option<Cause> {
     let (_, first) = stubborn.iter().min_by_key(|(_, time)| *time)?;
     let ids: Vec<Id> = stubborn.iter().map(|(id, _)| *id).collect();
     let text = format!(
-        "{} did not end on SIGTERM and had to be killed (the first at {}): what a replica wants to do at \
-         its end, it has half a second for",
+        "{} did not exit on SIGTERM and had to be killed (the first at {}): a replica has half a second to shut down",
         format_replicas(&ids),
         seconds(*first),
     );
     let evidence = stubborn.iter().map(|(id, time)| {
-        let text = format!("{id} is killed, for it does not end");
+        let text = format!("{id} is killed, because it does not exit");
         Evidence::at(*time, Some(*id), None, text)
     });
     Some(Cause::hint("ignores_sigterm", text).with_evidence(evidence, stubborn.len() as u64))
@@ -153,16 +150,15 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
     let speaker = input.observed.replicas.iter().any(|it| it.id == *by);
     let text = match speaker && hello.saturating_sub(first.started) < SLOW_START {
         true => format!(
-            "replica {by} spoke too early: to {} at {}, whose hello came at {}; the others need time to start, \
-             so wait a second before the first message after the hello. Who is spoken to before its hello counts \
-             as died, here {}",
+            "replica {by} sent a message too early: to {} at {}, whose hello came at {}; the others need time to start, \
+             so wait a second before the first message after the hello. A replica that is sent a message before its hello counts as dead, here {}",
             first.id,
             seconds(*early),
             seconds(*hello),
             format_replicas(&ids),
         ),
         false => format!(
-            "{} said hello too late: {by} spoke to {} at {}, its hello came at {}; it counts as died, and \
+            "{} sent its hello too late: {by} sent {} a message at {}, its hello came at {}; it counts as dead, and \
              no client asks it",
             format_replicas(&ids),
             first.id,
@@ -171,7 +167,8 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
         ),
     };
     let evidence = late.iter().map(|(replica, hello, early, by)| {
-        let text = format!("{by} spoke to {}, {} before its hello", replica.id, seconds(hello.saturating_sub(*early)));
+        let text =
+            format!("{by} sent {} a message {} before its hello", replica.id, seconds(hello.saturating_sub(*early)));
         Evidence::at(*early, Some(replica.id), None, text)
     });
     let count = late.len() as u64;
@@ -192,7 +189,7 @@ fn dead<'a>(input: &RuleInput<'a>, which: impl Fn(&ObservedReplica) -> bool) -> 
 fn most_relevant_line(death: &Death) -> String {
     let words = death.stderr_tail.iter().map(|line| line.trim());
     let mut said = words.filter(|it| !it.is_empty());
-    let told = match death.reason == COMMAND_NOT_FOUND {
+    let told = match death.exit_code == Some(COMMAND_NOT_FOUND) {
         true => said.next(),
         false => said.next_back(),
     };
@@ -206,7 +203,7 @@ fn crash_cause(kind: &'static str, text: String, crashed: &[(&ObservedReplica, &
             0 => "nothing on stderr".to_owned(),
             count => format!("{} on stderr", plural(count as u64, "last line")),
         };
-        let text = format!("{} ended: {}; {said}", replica.id, death.reason);
+        let text = format!("{} exited: {}; {said}", replica.id, death.reason);
         Evidence::at(death.time, Some(replica.id), None, text)
     });
     let words = crashed.first().map(|(_, death)| death.stderr_tail.clone());

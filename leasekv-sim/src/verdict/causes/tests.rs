@@ -76,6 +76,7 @@ fn death(time: Duration, words: &[&str]) -> Death {
     Death {
         time,
         reason: "exit status 1".to_owned(),
+        exit_code: Some(1),
         sent_unreadable: false,
         stderr_tail: words.iter().map(|it| (*it).to_owned()).collect(),
     }
@@ -102,7 +103,8 @@ fn a_script_whose_interpreter_is_missing_is_named_by_the_first_line() {
     let found = diagnose(|scene| {
         let replica = &mut scene.observed.replicas[0];
         replica.hello = None;
-        replica.death = Some(Death { reason: "exit status 127".to_owned(), ..death(s(1), &words) });
+        replica.death =
+            Some(Death { reason: "exit status 127".to_owned(), exit_code: Some(127), ..death(s(1), &words) });
         scene.evidence.deaths = vec!["replica 0000 died before its hello: exit status 127".to_owned()];
     });
     assert!(found[0].text.ends_with(words[0]), "{found:?}");
@@ -123,7 +125,7 @@ fn a_crash_is_named_by_the_last_line_and_quoted_in_whole() {
     assert_eq!(found[0].kind, "crash_at_start");
     assert_eq!(
         found[0].text,
-        "replica 0001 crashed at the start, before its hello (1 more too) (exit status 1): KeyError: 'x'"
+        "replica 0001 and 1 more crashed at startup, before sending a hello (exit status 1): KeyError: 'x'"
     );
     assert_eq!(found[0].quote, traceback);
     assert_eq!(found[0].time_ns(), Some(1_000_000_000));
@@ -142,19 +144,19 @@ fn a_missing_or_late_hello_is_reported_before_its_consequences() {
         replica.hello = None;
         replica.contacted_before_hello = Some((s(5), Id(0x17)));
         scene.observed.two_leaders.add(TwoLeaders { time: s(9), one: Id(0), other: Id(1) });
-        scene.evidence.deaths = vec!["replica 0004 counts as died".to_owned()];
+        scene.evidence.deaths = vec!["replica 0004 counts as dead".to_owned()];
     });
     assert_eq!(kinds(&silent), ["no_hello"], "nothing is guessed at");
-    assert!(silent[0].text.starts_with("replica 0004 never said hello"));
-    assert_eq!(silent[0].evidence[0].text, "0017 spoke to 0004, in vain");
+    assert!(silent[0].text.starts_with("replica 0004 never sent a hello"));
+    assert_eq!(silent[0].evidence[0].text, "0017 sent 0004 a message, which was not delivered");
     let late = diagnose(|scene| {
         let replica = &mut scene.observed.replicas[4];
         replica.hello = Some(s(6));
         replica.contacted_before_hello = Some((s(5), Id(0x17)));
-        scene.evidence.deaths = vec!["replica 0004 counts as died".to_owned()];
+        scene.evidence.deaths = vec!["replica 0004 counts as dead".to_owned()];
     });
     assert_eq!(kinds(&late), ["late_hello"]);
-    assert!(late[0].text.contains("0017 spoke to 0004 at 5.000 s, its hello came at 6.000 s"));
+    assert!(late[0].text.contains("0017 sent 0004 a message at 5.000 s, its hello came at 6.000 s"));
 }
 
 #[test]
@@ -175,7 +177,7 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
         (replica.started, replica.hello) = (s(9), None);
         replica.death = Some(death(s(10), &["no memory"]));
     });
-    let text = "replica 0001 crashed when it was started again, before its hello (exit status 1): no memory";
+    let text = "replica 0001 crashed when it was restarted, before sending a hello (exit status 1): no memory";
     assert_eq!(crashed[0].text, text);
 }
 
@@ -183,22 +185,22 @@ fn a_replica_that_does_not_come_back_is_named_if_it_had_the_time() {
 fn a_replica_that_has_to_be_killed_is_named() {
     let found = diagnose(|scene| scene.observed.replicas[3].ignored_sigterm = Some(s(7)));
     assert_eq!(kinds(&found), ["ignores_sigterm?"]);
-    assert!(found[0].text.starts_with("replica 0003 did not end on SIGTERM"));
+    assert!(found[0].text.starts_with("replica 0003 did not exit on SIGTERM"));
 }
 
 #[test]
 fn where_replicas_have_started_again_they_may_have_forgotten_something() {
-    let picture = "Key \"k\":\n\nput |--|\n\nget returned \"\"\nalthough";
     let violated = |started: u64| {
         let found = diagnose(|scene| {
-            scene.linearizability = Linearizability::Violated(picture.to_owned());
+            scene.linearizability = Linearizability::Violated("a diagram".to_owned());
+            scene.observed.history_violation = Some("get returned \"\" although".to_owned());
             scene.observed.replicas[3].started = s(started);
         });
         found[0].text.clone()
     };
     let said = "what the clients saw is not linearizable: get returned \"\" although";
     assert_eq!(violated(0), said);
-    let more = "; replica 0003 had started again: what was acknowledged must outlive that, in the replica's directory";
+    let more = "; replica 0003 had restarted: acknowledged puts must survive a restart, in the replica's directory";
     assert_eq!(violated(9), format!("{said}{more}"));
 }
 
@@ -210,8 +212,8 @@ fn an_answer_before_the_quorum_is_the_cause_of_what_is_not_linearizable() {
     assert_eq!(kinds(&diagnose(early)), ["early_answer?"]);
     let found = diagnose(|scene| {
         early(scene);
-        let drawn = "Key \"k\":\n2 operations\n\n0017 |--|\n\nget returned \"\" although\n1 was put";
-        scene.linearizability = Linearizability::Violated(drawn.to_owned());
+        scene.linearizability = Linearizability::Violated("a diagram".to_owned());
+        scene.observed.history_violation = Some("get returned \"\" although 1 was put".to_owned());
     });
     assert_eq!(kinds(&found), ["early_answer", "not_linearizable"]);
     assert_eq!(found[1].text, "what the clients saw is not linearizable: get returned \"\" although 1 was put");

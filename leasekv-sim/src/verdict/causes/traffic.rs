@@ -117,13 +117,13 @@ pub(super) fn two_leaders(input: &RuleInput<'_>) -> Option<Cause> {
     }
     let (one, other) = (first.one.min(first.other), first.one.max(first.other));
     let text = format!(
-        "there may be two leaders: {one} and {other} said in turns that they lead, {} from {} on, \
+        "there may be two leaders: {one} and {other} took turns claiming to lead, {} from {} on, \
          without a partition",
         times(two.count),
         seconds(first.time),
     );
     let evidence = two.examples.iter().map(|it| {
-        let text = format!("{} says that it leads, so did {} just before", it.one, it.other);
+        let text = format!("{} claims to lead, as did {} just before", it.one, it.other);
         Evidence::at(it.time, Some(it.one), None, text)
     });
     Some(Cause::hint("two_leaders", text).with_evidence(evidence, two.count))
@@ -166,7 +166,7 @@ pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Cause> {
     let loud: Vec<_> = loud.collect();
     let most = loud.iter().max_by_key(|it| it.printed.bytes)?;
     let text = format!(
-        "replica {} prints without end: {:.0} MB in {}; that may be what it spends its time on",
+        "replica {} prints excessively: {:.0} MB in {}; that may be what it spends its time on",
         most.id,
         most.printed.bytes as f64 / 1e6,
         plural(most.printed.lines, "line"),

@@ -104,7 +104,7 @@ fn every_wrong_new_key_is_named_with_what_is_allowed() {
         (json!({"latency": {"type": "uniform", "max_ms": 2}}), "latency.min_ms is missing: a number"),
         (
             json!({"latency": {"type": "uniform", "min_ms": 1, "max_ms": 2, "mean_ms": 1}}),
-            "latency.mean_ms = 1: unknown key; known are type, min_ms, max_ms",
+            "latency.mean_ms = 1: unknown key; the keys are type, min_ms, max_ms",
         ),
         (
             json!({"latency": {"type": "exponential", "mean_ms": 20, "max_ms": 2}}),
@@ -132,7 +132,7 @@ fn every_wrong_new_key_is_named_with_what_is_allowed() {
 fn every_wrong_new_event_is_named_with_what_is_allowed() {
     const SIDES: &str = "a list of lists of replicas, each named at most once (an ID from";
     for (event, said) in [
-        (json!({"type": "isolate_leader", "sides": []}), "sides = []: unknown key; known are type, time".to_owned()),
+        (json!({"type": "isolate_leader", "sides": []}), "sides = []: unknown key; the keys are type, time".to_owned()),
         (json!({"type": "split"}), format!("sides is missing: {SIDES} \"0000\" to \"0004\")")),
         (json!({"type": "split", "sides": ["0000"]}), format!("sides = [\"0000\"]: {SIDES}")),
         (json!({"type": "split", "sides": [["0005"]]}), format!("sides = [[\"0005\"]]: {SIDES}")),
@@ -148,7 +148,7 @@ fn every_wrong_new_event_is_named_with_what_is_allowed() {
         ),
         (
             json!({"type": "cut", "from": "leader", "to": "leader"}),
-            "to = \"leader\": another replica than `from`".to_owned(),
+            "to = \"leader\": a replica other than `from`".to_owned(),
         ),
         (json!({"type": "pause"}), "replica is missing: \"leader\", \"random\" or".to_owned()),
         (json!({"type": "pause", "replica": "0009"}), "replica = \"0009\": \"leader\", \"random\" or an ID".to_owned()),
@@ -162,7 +162,7 @@ fn every_wrong_new_event_is_named_with_what_is_allowed() {
         ),
         (
             json!({"type": "resume", "duration": 1}),
-            "duration = 1: unknown key; known are type, time, replica".to_owned(),
+            "duration = 1: unknown key; the keys are type, time, replica".to_owned(),
         ),
         (json!({"type": "crash", "replica": "leader"}), "down is missing: a number from 0 to 86400 seconds".to_owned()),
         (json!({"type": "wipe", "down": 1}), "replica is missing: \"leader\", \"random\" or".to_owned()),
@@ -172,7 +172,7 @@ fn every_wrong_new_event_is_named_with_what_is_allowed() {
         ),
         (
             json!({"type": "power_loss", "down": 1, "replica": "0001"}),
-            "replica = \"0001\": unknown key; known are type, time, down".to_owned(),
+            "replica = \"0001\": unknown key; the keys are type, time, down".to_owned(),
         ),
     ] {
         let mut event = event;

@@ -168,7 +168,7 @@ fn a_replica_that_is_sent_a_message_before_its_hello_is_taken_for_dead_but_goes_
     assert!(kills(&actions).iter().all(|killed| *killed != 4 && *killed != 0));
     assert!(requests(&actions).iter().all(|(to, _)| *to != 4));
     let report = stage.report();
-    let said = "replica 0004 counts as died: it was sent something before its hello";
+    let said = "replica 0004 counts as dead: it was sent something before its hello";
     assert_eq!(report.verdict.errors[0], said);
 }
 
@@ -218,7 +218,7 @@ fn a_replica_that_sends_what_is_no_text_is_closed_and_counts_as_died() {
     assert_eq!(
         report.verdict.errors[..3],
         [
-            "replica 0002 is closed and counts as died, for its datagram is empty",
+            "replica 0002 is closed and counts as dead, because its datagram is empty",
             "1 incorrect messages or values:",
             "  unreadable datagram from 0002: empty",
         ]
