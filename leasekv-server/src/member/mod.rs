@@ -601,6 +601,10 @@ impl Member {
         }
         self.update_leadership();
         self.apply(&clock);
+        if self.store.applied != applied && self.requests.gathered().front().is_some_and(|next| next.is_costly) {
+            // The last outcome must not take memory beside the next trial's.
+            self.store.compact(&mut self.consensus, self.options.log_bytes);
+        }
         self.requests.blocked.popping.retain(|_, index| *index > self.store.applied);
         let ready = self.requests.blocked.take_ready(&self.store.keyspace, &mut self.requests.replies);
         self.wake(ready);

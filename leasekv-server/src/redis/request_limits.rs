@@ -160,7 +160,9 @@ impl RequestLimits {
                 Error::MEMORY_FULL,
                 self.max_memory.unwrap_or_default()
             ),
-            Limit::Disk => return Error::DISK_FULL,
+            Limit::Disk => {
+                format!("{}. The request would use the reserve of the disks (--disk-reserve)", Error::DISK_FULL)
+            }
             Limit::Outcome => format!(
                 "ERR the request has reached the size limit for its outcome, {} bytes of writes (--max-outcome)",
                 self.outcome_bytes

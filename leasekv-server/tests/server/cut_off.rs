@@ -31,6 +31,8 @@ fn a_leader_that_is_cut_off_closes_its_clients_and_stops_claiming_to_lead() {
     assert!(info.contains("role:slave") && info.contains("master_link_status:down"), "{info}");
     assert!(matches!(observer.submit(&["ROLE"]), Value::List(role) if role[0] == Value::bulk("slave")));
     assert!(matches!(observer.submit(&["HELLO"]), Value::List(all) if all.contains(&Value::bulk("replica"))));
+    assert!(observer.submit(&["CLUSTER", "NODES"]).text().contains("myself,master,fail"));
+    assert!(observer.submit(&["CLUSTER", "SLOTS"]).text().starts_with("CLUSTERDOWN"));
 
     signal_others(&cluster, leader, Signal::CONT);
     assert_eq!(cluster.submit_with_retries(&["GET", "first"]), Value::bulk("kept"));

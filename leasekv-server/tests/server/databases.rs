@@ -170,3 +170,19 @@ fn there_is_one_database_where_others_could_not_be_read() {
         assert_eq!(sizes(&mut client), ["db0:keys=1", "db1:keys=1"]);
     }
 }
+
+#[test]
+fn select_waits_for_the_other_members_of_a_new_cluster() {
+    let mut cluster = Cluster::launch(0, &[], None);
+    let addresses = crate::addresses::free_addresses(3);
+    let positions: Vec<usize> = addresses.iter().map(|address| cluster.add(*address)).collect();
+    cluster.set_peers(&addresses);
+    cluster.restart(positions[0]);
+    let mut client = cluster.client(positions[0]);
+    let sent_at = std::time::Instant::now();
+    client.send(&crate::client::request(&["SELECT", "1"])).expect("it is read");
+    positions[1..].iter().for_each(|position| cluster.spawn(*position, &[]));
+    // On a slow machine, the others may miss the time that SELECT waits.
+    let reply = client.read().expect("a reply");
+    assert!(reply == Value::ok() || sent_at.elapsed().as_secs() >= 3, "{reply:?}");
+}

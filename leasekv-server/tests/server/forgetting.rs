@@ -198,3 +198,22 @@ fn two_new_members_found_a_cluster_and_the_third_joins_later() {
     wait_until("it is ready", || three.get_ready(2).contains(" 200 ").then_some(()));
     three.await_key(2, "a");
 }
+
+#[test]
+fn a_recent_copy_does_not_displace_a_member_that_runs() {
+    let mut three = ProbedCluster::start();
+    let (cluster, address) = (&mut three.cluster, free_addresses(1)[0]);
+    let (leader, twin) = (cluster.leader(), cluster.add(address));
+    let follower = (leader + 1) % 3;
+    // Once the follower has saved its last stamp, the copy lacks nothing.
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    copy(&cluster.data_dir(follower), &cluster.data_dir(twin));
+    cluster.restart(twin);
+    wait_until("the leader refuses the copy", || cluster.log(leader).contains("refusing a member").then_some(()));
+    cluster.kill(twin);
+
+    cluster.kill(follower);
+    cluster.restart(follower);
+    assert_eq!(cluster.submit_with_retries(&["SET", "b", "1"]), Value::ok());
+    three.await_key(follower, "b");
+}

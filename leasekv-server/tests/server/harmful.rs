@@ -183,3 +183,11 @@ fn many_short_elements_reach_the_limit_before_the_process_does() {
     assert_error(&reply, "OOM", "--max-memory");
     await_everywhere(&cluster, &["DBSIZE"], &Value::Integer(1));
 }
+
+#[test]
+fn large_outcomes_in_a_pipeline_do_not_add_up() {
+    let cluster = small_cluster(&[]);
+    let script = "local s = string.rep('x', 1000000) for i = 1, 140 do redis.call('SET', 'k', s) end return 1";
+    let requests = vec![["EVAL", script, "0"].map(str::to_owned).to_vec(); 2];
+    assert_eq!(pipeline(&mut cluster.leader_client(), &requests), [Value::Integer(1), Value::Integer(1)]);
+}

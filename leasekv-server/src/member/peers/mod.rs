@@ -121,6 +121,8 @@ pub struct Peers {
 struct Peer {
     /// The state of the outgoing connection to the peer.
     link: LinkState,
+    /// Whether the peer has accepted this process before, so that its answer need not be awaited again.
+    has_accepted: bool,
     /// Why the outgoing connection has last failed.
     link_problem: String,
     /// The address at which this member last reached the peer.
@@ -410,6 +412,13 @@ impl Peers {
         (handshake.is_some() || refusal.is_some()).then(|| HandshakeResponse { refusal, lineage: Some(self.lineage()) })
     }
 
+    /// Whether this handshake would be accepted in place of another process of `from` that is still connected.
+    pub fn would_displace(&self, from: Id, handshake: &Handshake) -> bool {
+        let connected = self.peers.get(&from).filter(|peer| peer.is_connected && peer.process.start.is_some());
+        connected.is_some_and(|peer| handshake.history.stamp().is_some_and(|stamp| !peer.process.has_sent(&stamp)))
+            && self.refusal_reason(from, Some(handshake)).is_none()
+    }
+
     fn accept(&mut self, from: Id, handshake: Option<&Handshake>) {
         let peer = self.peers.entry(from).or_default();
         peer.rejected = None;
@@ -613,7 +622,9 @@ impl Peers {
     }
 
     pub fn note_link(&mut self, to: Id, link: LinkState) {
-        self.peer(to).link = link;
+        let peer = self.peer(to);
+        peer.link = link;
+        peer.has_accepted |= link == LinkState::Open;
     }
 
     /// Records that this member has reached the peer `to` at `address`.
@@ -746,7 +757,8 @@ impl Peers {
     /// At startup, it must first wait a limited time for its peers to answer its handshakes. It must also stay out of
     /// Raft while a peer rejects it for having lost data or having been removed.
     pub fn takes_part(&self, now: Time) -> bool {
-        let is_awaited = |peer: &Peer| matches!(peer.link, LinkState::Connecting | LinkState::Unaccepted);
+        let is_awaited =
+            |peer: &Peer| !peer.has_accepted && matches!(peer.link, LinkState::Connecting | LinkState::Unaccepted);
         let awaits_answer = self.is_in_startup_wait(now) && self.peers.values().any(is_awaited);
         !awaits_answer && self.refused().is_none()
     }

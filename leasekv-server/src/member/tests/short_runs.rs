@@ -91,6 +91,12 @@ fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
     assert_no_violations(2_135..2_136, &plan(3, false));
 }
 
+/// In this run, a member loses its link to a removed one within the first second after its start.
+#[test]
+fn a_member_that_has_just_started_drops_no_entries_when_another_link_breaks() {
+    assert_no_violations(7_477..7_478, &plan(3, true));
+}
+
 /// Plays 10,000 short runs, or `COUNT=N`. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
 #[test]
 #[ignore = "slow: .ci/long simulation"]

@@ -171,6 +171,7 @@ impl Trial<'_> {
         reply.truncate(start);
         reply.error(&match limit {
             Limit::KeyMemory if !is_costly => Error::MEMORY_FULL,
+            Limit::Disk if !is_costly => Error::DISK_FULL,
             _ => guard.limits().error(limit),
         });
     }

@@ -58,6 +58,8 @@ pub struct Settings {
     pub max_outcome_bytes: usize,
     /// The memory limit for all clients' buffers together, in bytes. It applies separately to requests and to replies.
     pub max_buffer_bytes: usize,
+    /// Whether `--max-buffers` is not given.
+    pub has_default_buffers: bool,
     /// The memory limit for the keyspace, in bytes. `None` if there is no limit.
     pub max_memory: Option<usize>,
     /// The disk space in bytes that must stay free in addition to the space for the next snapshot. `None` chooses the
@@ -121,6 +123,14 @@ impl fmt::Debug for Password {
 const MAX_REQUEST_BYTES_LIMIT: usize = 32 << 20;
 
 impl Settings {
+    /// Lowers the default of `--max-buffers` for a server with `--max-memory` whose process may use `process_bytes`.
+    pub fn fit_buffers_into(&mut self, process_bytes: usize) {
+        if self.has_default_buffers && self.max_memory.is_some() {
+            let least = (2 * self.max_request_bytes).max(32 << 20);
+            self.max_buffer_bytes = self.max_buffer_bytes.min((process_bytes / 6).max(least));
+        }
+    }
+
     /// The most bytes of unread replies for one client. Only replies that are far longer than their estimates get here,
     /// because the server reads no requests beyond `--max-buffers`.
     pub fn max_unread_bytes(&self) -> usize {
@@ -235,7 +245,8 @@ impl Settings {
             max_request_bytes: max_request,
             max_request_time: max_request_time.unwrap_or(RequestLimits::default().time),
             max_outcome_bytes: max_outcome.unwrap_or(RequestLimits::default().outcome_bytes),
-            max_buffer_bytes: max_buffers.unwrap_or(default_buffer_bytes(max_memory, max_request)),
+            max_buffer_bytes: max_buffers.unwrap_or(256 << 20),
+            has_default_buffers: max_buffers.is_none(),
             max_memory,
             disk_reserve: disk_reserve.map(|bytes| bytes as u64),
             ends_with_parent: ends_with_parent.unwrap_or(false),
@@ -269,11 +280,6 @@ impl Settings {
             _ => configured.to_owned(),
         }
     }
-}
-
-/// The default for `--max-buffers`: as much as for the keys, but enough for two requests, and 256 MiB at most.
-fn default_buffer_bytes(max_memory: Option<usize>, max_request_bytes: usize) -> usize {
-    max_memory.unwrap_or(usize::MAX).clamp((2 * max_request_bytes).max(32 << 20), 256 << 20)
 }
 
 /// The form of a list of addresses, for error messages.

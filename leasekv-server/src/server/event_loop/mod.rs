@@ -122,6 +122,9 @@ impl Server {
             machine::end_with_parent()?;
         }
         settings.max_clients = machine::raise_file_limit(settings.max_clients);
+        if let Some(bytes) = machine::memory_limit() {
+            settings.fit_buffers_into(bytes);
+        }
         let poll = Poll::new().map_err(system)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(system)?);
         let tls = settings.tls.as_ref().map(Tls::read).transpose()?;

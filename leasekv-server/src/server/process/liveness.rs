@@ -93,6 +93,11 @@ impl Incoming {
         self.heard_at.is_some()
     }
 
+    /// Whether the peer has sent something so recently that it has not missed two pings.
+    pub fn is_lively(&self, now: Time) -> bool {
+        self.heard_at.is_some_and(|at| now.since(at) < PING_INTERVAL * 5 / 2)
+    }
+
     /// Records that bytes have arrived, with or without a ping. Returns whether to acknowledge them.
     pub fn note_bytes(&mut self, now: Time, has_ping: bool) -> bool {
         self.heard_at = Some(now);

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::time::Duration;
 
 use log::warn;
@@ -55,6 +56,17 @@ pub fn resident_bytes() -> Option<u64> {
     let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes << 10)
+}
+
+/// The memory that this process may use, in bytes: the least of its resource limits and of those of its control groups.
+pub fn memory_limit() -> Option<usize> {
+    let own = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let group = groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/");
+    let files = Path::new(group).ancestors().map(|group| format!("/sys/fs/cgroup{}/memory.max", group.display()));
+    let files = files.chain(["/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned()]);
+    let of_groups = files.map(|file| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
+    usize::try_from(of_groups.chain(own).flatten().min()?).ok()
 }
 
 /// Tries to raise the open-file limit enough for `clients` connections. Returns the number of clients that the server

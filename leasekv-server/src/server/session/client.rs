@@ -42,6 +42,8 @@ pub struct Client {
     /// The database that is selected if the client's last request, a transaction, runs. Later requests wait until that
     /// is known.
     pub next_database: Option<usize>,
+    /// Until when a `SELECT` waits for a new cluster to get its databases. Only a connection's first one waits.
+    pub awaits_databases_until: Option<Time>,
     /// The estimated length of the reply to a request that waits for memory; 0 if there is no such request.
     pub wanted_bytes: usize,
     /// Whether the client's last `SELECT` was refused because the store had only one database.
@@ -134,6 +136,7 @@ impl Client {
             watches: Vec::new(),
             database: 0,
             next_database: None,
+            awaits_databases_until: None,
             wanted_bytes: 0,
             is_in_wrong_database: false,
             is_for_sentinel: None,

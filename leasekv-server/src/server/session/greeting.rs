@@ -9,6 +9,7 @@ use super::connections::{Connection, Remote};
 use crate::member::peers::{self, handshake::Refusal};
 use crate::server::process::frames::{self, Hello};
 use leasekv::consensus::Time;
+use leasekv::id::Id;
 
 /// The error that a new client gets when the connection limit is reached. The text is the same as in Redis.
 pub const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -57,6 +58,13 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         _ => Err(format!("it uses version {version} of the members' protocol, this one uses {}", frames::VERSION)),
     };
     let refusal = match checked {
+        // Either a copy of a running member's directory was started, or the member's machine has just restarted. Give no
+        // answer, so that the sender soon tries again.
+        Ok((from, Some(handshake)))
+            if shared.node.peers.would_displace(from, &handshake) && is_running(from, shared, now) =>
+        {
+            format!("another process is still connected as member {from}")
+        }
         Ok((from, handshake)) => {
             let peers = &mut shared.node.peers;
             let answer = peers.receive_handshake(from, handshake.as_ref());
@@ -88,6 +96,13 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
     warn!("refusing a member from {}: {refusal}", connection.from);
     connection.is_closing = true;
     Ok(bytes.len())
+}
+
+fn is_running(member: Id, shared: &Shared, now: Time) -> bool {
+    let mut connections = shared.connections.iter();
+    connections.any(|it| {
+        matches!(it.remote, Remote::Member(id) if id == member) && !it.is_half_closed && it.liveness.is_lively(now)
+    })
 }
 
 /// Checks the identity, the password and the certificate of another member.

@@ -27,6 +27,9 @@ const REFUSED_AFTER: Duration = Duration::from_secs(1);
 /// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
 const REDIRECTED_FOR: Duration = Duration::from_secs(1);
 
+/// How long `SELECT` waits for the other members of a new cluster. Some clients ignore a refusal, and go on in database 0.
+const DATABASES_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// A read of this many bytes suggests that more of a pipeline follows.
 const LONG_READ_BYTES: usize = 4 << 10;
 
@@ -65,6 +68,9 @@ fn admit(
         || client.next_database.is_some()
         || client.is_readonly && shared.node.is_catching_up(now)
     {
+        return Admission::Wait;
+    }
+    if client.awaits_databases_until.is_some_and(|until| now < until) && databases::are_awaited(shared) {
         return Admission::Wait;
     }
     let room = shared.settings.max_buffer_bytes;
@@ -135,6 +141,10 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 {
                     // Decide again, with the reply's length.
                     (at, client.wanted_bytes) = (start, bytes);
+                    continue;
+                }
+                if client.awaits_databases_until.is_none() && databases::selects_awaited(&args, shared) {
+                    (at, client.awaits_databases_until) = (start, Some(now + DATABASES_TIMEOUT));
                     continue;
                 }
                 let caller = commands::Caller {

@@ -6,7 +6,7 @@
 //!
 //! Some clients do not start until they have connected to every replica. So `CLUSTER SLOTS` omits unreachable replicas.
 
-use crate::redis::Reply;
+use crate::redis::{Error, Reply};
 use crate::server::process::node::Node;
 use crate::server::session::Shared;
 use leasekv::consensus::Time;
@@ -33,6 +33,17 @@ pub(super) fn members(shared: &Shared) -> Vec<NodeInfo> {
     ids.into_iter().map(|id| node_info(node, id)).collect()
 }
 
+/// Like [`members`], but the last leader counts as failed if this member is cut off, even if it is that leader.
+fn shard(shared: &Shared) -> Vec<NodeInfo> {
+    let mut members = members(shared);
+    members[0].is_reachable &= !is_cut_off(shared);
+    members
+}
+
+fn is_cut_off(shared: &Shared) -> bool {
+    shared.node.is_cut_off(shared.node.now())
+}
+
 pub(super) fn node_info(node: &Node, id: Id) -> NodeInfo {
     let address = node.address(id).and_then(|address| address.rsplit_once(':'));
     let (host, port) = address.unwrap_or_default();
@@ -55,6 +66,9 @@ pub(super) fn own_id(shared: &Shared) -> String {
 }
 
 pub(super) fn slots(shared: &Shared, reply: &mut Reply<'_>) {
+    if is_cut_off(shared) {
+        return reply.error(&Error::CLUSTER_DOWN);
+    }
     let mut members = members(shared);
     let mut is_master = true;
     members.retain(|member| std::mem::take(&mut is_master) || member.is_reachable);
@@ -72,7 +86,7 @@ pub(super) fn slots(shared: &Shared, reply: &mut Reply<'_>) {
 }
 
 pub(super) fn shards(shared: &Shared, reply: &mut Reply<'_>) {
-    let members = members(shared);
+    let members = shard(shared);
     let applied = shared.node.member.stats().applied.0;
     reply.array(1);
     reply.map(2);
@@ -103,7 +117,7 @@ pub(super) fn shards(shared: &Shared, reply: &mut Reply<'_>) {
 }
 
 pub(super) fn nodes(shared: &Shared) -> String {
-    let members = members(shared);
+    let members = shard(shared);
     let term = shared.node.member.consensus().term();
     let master = &members[0].name;
     let lines = members.iter().enumerate().map(|(position, member)| {

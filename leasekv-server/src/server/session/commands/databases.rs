@@ -45,6 +45,20 @@ fn has_databases(shared: &Shared) -> bool {
     }
 }
 
+/// Whether a new cluster may be about to get its databases, which it does once all members have met.
+pub fn are_awaited(shared: &Shared) -> bool {
+    let member = &shared.node.member;
+    member.keyspace().is_empty()
+        && !member.has_upgraded_format()
+        && !shared.settings.holds_version
+        && !has_databases(shared)
+}
+
+/// Whether a request selects a database that [may soon exist](are_awaited).
+pub fn selects_awaited(args: &[&[u8]], shared: &Shared) -> bool {
+    matches!(args, [name, number] if name.eq_ignore_ascii_case(b"select") && *number != b"0") && are_awaited(shared)
+}
+
 fn is_held_back(shared: &Shared) -> bool {
     let node = &shared.node;
     node.peers.version() == FIRST_VERSION && !node.member.has_upgraded_format()
