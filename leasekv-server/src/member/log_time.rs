@@ -76,6 +76,11 @@ impl LogTime {
         }
     }
 
+    /// The age of the timestamp in a leader's last entry, in milliseconds.
+    pub(super) fn ms_since_stamp(&self, now: Time) -> u64 {
+        self.ms_at(now).saturating_sub(self.clock.ms())
+    }
+
     /// Whether this machine's wall clock has jumped. A leader should then write the new time to the log soon, because
     /// commands such as `EXPIREAT` take the Unix time from the log, not from the local clock.
     pub(super) fn has_wall_clock_jumped(&self, now: Time) -> bool {

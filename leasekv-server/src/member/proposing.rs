@@ -14,7 +14,7 @@ use leasekv::consensus::{LogId, Time};
 /// keys expire by the timestamps in the log, not by each member's clock.
 const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
 /// The age from which an entry's timestamp misleads a member that receives it.
-const OLD_ENTRY_AGE: Duration = Duration::from_millis(200);
+const OLD_ENTRY_MS: u64 = 200;
 
 impl Member {
     /// Creates log entries from the queued requests, until too many entries are in flight. An entry may also be created
@@ -22,25 +22,27 @@ impl Member {
     ///
     /// `clock` is read again after a trial, which can take seconds.
     pub(super) fn propose(&mut self, clock: &impl Fn() -> Time) {
+        let last = self.consensus.log().last_index();
         while self.propose_part() || self.can_propose() && self.propose_next(clock) {}
-        if std::mem::take(&mut self.has_new_link) && self.must_follow_old_entries() {
+        let is_sending = std::mem::take(&mut self.has_new_link) || self.consensus.log().last_index() > last;
+        if is_sending && self.must_follow_old_entries() {
             let batch = self.log_time.stamp(self.consensus.now(), FIRST_VERSION, None, &[]);
             let id = self.consensus.propose(batch).expect("this member leads");
             self.requests.note_proposed(id, VecDeque::new(), Group::default());
         }
     }
 
-    /// Whether the entries that have waited for a link must be followed by one with the current time, even if this leader
-    /// doubts its quorum. The peer cannot tell their age. If it were elected, keys would expire late.
+    /// Whether entries that have waited for a link, a trial or earlier parts must be followed by one with the current
+    /// time, even if this leader doubts its quorum. A peer cannot tell their age. If it were elected, keys would expire
+    /// late.
     fn must_follow_old_entries(&self) -> bool {
         let log = self.consensus.log();
-        let is_old = |at| self.consensus.now().since(at) >= OLD_ENTRY_AGE;
         let may_append = self.leadership.term().is_some()
             && self.requests.unfinished().is_none()
-            && self.requests.proposed().len() < self.options.max_full_in_flight;
+            && self.requests.proposed().len() <= self.options.max_full_in_flight;
         may_append
             && self.store.keyspace.next_expiry_ms().is_some()
-            && log.held_since(log.last_index()).is_some_and(is_old)
+            && self.log_time.ms_since_stamp(self.consensus.now()) >= OLD_ENTRY_MS
             && self.consensus.match_indices().any(|(_, matched)| matched < log.last_index())
     }
 

@@ -34,7 +34,7 @@ pub fn rerun_commands(sweeps: &[Sweep]) -> String {
             // A single seed needs a trailing comma: `--seeds 17` would mean the seeds 0 to 16.
             let comma = if shown.len() == 1 { "," } else { "" };
             let list = shown.join(",") + comma;
-            writeln!(text, "  {} --seeds {list}", sweep.command).expect("memory");
+            writeln!(text, "  {} --seeds {list}", sweep.command).expect("writing to a string cannot fail");
         }
     }
     match text.is_empty() {

@@ -126,7 +126,8 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
         let table = table::table(&reports, total, paint, context.terminal.columns());
         context.terminal.text(format!("\n{table}"));
         if complete < total {
-            let note = format!("Interrupted: {complete} tests were run.\n");
+            let note =
+                format!("Interrupted: {complete} {} run.\n", if complete == 1 { "test was" } else { "tests were" });
             context.terminal.text(note);
         }
     }

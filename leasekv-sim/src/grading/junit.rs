@@ -23,7 +23,8 @@ pub fn xml(sweeps: &[Sweep], took: Duration) -> String {
             None => format!("<system-out>{details}</system-out>"),
             Some(why) => format!("<failure message=\"{why}\">{details}</failure>"),
         };
-        writeln!(text, "<testcase classname=\"leasekv\" name=\"{name}\">{result}</testcase>").expect("memory");
+        writeln!(text, "<testcase classname=\"leasekv\" name=\"{name}\">{result}</testcase>")
+            .expect("writing to a string cannot fail");
     }
     text + "</testsuite>\n</testsuites>\n"
 }

@@ -489,7 +489,11 @@ impl Replicator {
         }
         let sent = self.voters(core).map(|progress| progress.sent_through);
         let possible = nth_largest(core.members.quorum() - 1, sent);
-        if reported > possible || core.now < self.earliest_commit_time {
+        if core.now < self.earliest_commit_time {
+            // The follower may have that index from an earlier leader, whose lease is still being waited out.
+            return Index::ZERO;
+        }
+        if reported > possible {
             error!(
                 "ignoring {from}, which reports {reported} as committed; a quorum was only sent entries through {possible}"
             );

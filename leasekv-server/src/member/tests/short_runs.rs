@@ -85,10 +85,12 @@ fn scripts_and_links_keep_their_guarantees_under_dense_faults() {
     play_mix(100).assert_complete(true);
 }
 
-/// In this run, a restarted member receives an entry that has waited 2.5 s for its link, and is then elected.
+/// In these runs, a restarted member is elected after it has received an entry, or the last parts of an outcome, that
+/// had waited 2.5 s for its link.
 #[test]
 fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
     assert_no_violations(2_135..2_136, &plan(3, false));
+    assert_no_violations(3_266..3_267, &plan(3, false));
 }
 
 /// In this run, a member loses its link to a removed one within the first second after its start.

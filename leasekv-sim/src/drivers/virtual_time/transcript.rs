@@ -74,7 +74,7 @@ impl Transcript {
     fn line(&mut self, now: Duration, what: fmt::Arguments<'_>) {
         if let Some(text) = &mut self.0 {
             let (seconds, nanos) = (now.as_secs(), now.subsec_nanos());
-            writeln!(text, "{seconds}.{nanos:09} {what}").expect("memory");
+            writeln!(text, "{seconds}.{nanos:09} {what}").expect("writing to a string cannot fail");
         }
     }
 }
