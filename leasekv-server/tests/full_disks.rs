@@ -18,6 +18,8 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -41,6 +43,8 @@ fn main() {
 }
 
 const DISK_BYTES: usize = 16 << 20;
+/// The pause after a refusal. A refusal may last only until a snapshot is stored and the free space is measured again.
+const PAUSE: Duration = Duration::from_millis(20);
 
 /// A tmpfs of `DISK_BYTES`. It exists in the namespace of a process that ends when its input is closed.
 struct Disk {
@@ -101,7 +105,10 @@ fn fill(cluster: &Cluster, command: &str, arguments: &[&str]) -> usize {
         let key = count.to_string();
         let words = [&[command, &key], arguments].concat();
         match cluster.addresses().submit_with_retries(&mut connection, &words) {
-            reply if is_refusal(&reply) => refusals += 1,
+            reply if is_refusal(&reply) => {
+                refusals += 1;
+                thread::sleep(PAUSE);
+            }
             Value::Error(error) => panic!("{error}"),
             _ => (count, refusals) = (count + 1, 0),
         }
@@ -113,6 +120,7 @@ fn fill(cluster: &Cluster, command: &str, arguments: &[&str]) -> usize {
 fn flood(client: &mut Client, words: &[&str], count: usize) -> usize {
     let mut accepted = 0;
     for _ in 0..count / 20 {
+        let before = accepted;
         client.send(&request(words).repeat(20)).expect("it is read");
         for _ in 0..20 {
             match client.read().expect("a reply") {
@@ -120,6 +128,9 @@ fn flood(client: &mut Client, words: &[&str], count: usize) -> usize {
                 Value::Error(error) => panic!("{error}"),
                 _ => accepted += 1,
             }
+        }
+        if accepted == before {
+            thread::sleep(PAUSE);
         }
     }
     accepted
