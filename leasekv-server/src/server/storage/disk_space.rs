@@ -73,6 +73,8 @@ pub struct DiskSpace {
     queued_bytes: u64,
     /// The free space that the next snapshots need, as of the last call of [`is_low`](Self::is_low).
     snapshot_bytes: u64,
+    /// The size of the keys that no stored bytes stand for.
+    unstored_bytes: u64,
     is_low: bool,
 }
 
@@ -86,6 +88,8 @@ struct Measurement {
     free_and_written_bytes: AtomicU64,
     /// The free space plus the size of the snapshots and the log.
     capacity_bytes: AtomicU64,
+    /// The size of the newest whole snapshot.
+    snapshot_bytes: AtomicU64,
     /// Whether the directory is empty or does not exist.
     is_emptied: AtomicBool,
 }
@@ -114,6 +118,7 @@ impl DiskSpace {
             watcher: thread.thread().clone(),
             queued_bytes: 0,
             snapshot_bytes: 0,
+            unstored_bytes: 0,
             is_low: false,
         })
     }
@@ -168,11 +173,15 @@ impl DiskSpace {
 
     /// Decides whether the disk is short of space for a keyspace of `key_bytes`, and logs a change.
     pub fn is_low(&mut self, key_bytes: usize) -> bool {
+        let newest_snapshot = self.measured.snapshot_bytes.load(Ordering::Acquire);
         let (free, keys) = (self.free_bytes(), key_bytes as u64);
         // Short commands can create much data. The next snapshot then takes more space than it frees, and must still
         // leave room for the one after it.
         let capacity = self.measured.capacity_bytes.load(Ordering::Relaxed);
-        self.snapshot_bytes = keys + keys.saturating_sub(capacity.saturating_sub(free));
+        let unstored = keys.saturating_sub(capacity.saturating_sub(free));
+        // Only a snapshot makes up for that. Further log does not, because it may be newer than the snapshot.
+        self.unstored_bytes = self.unstored_bytes.max(unstored).min(keys.saturating_sub(newest_snapshot));
+        self.snapshot_bytes = keys + self.unstored_bytes;
         let needed = self.needed_bytes();
         if (free < needed) != self.is_low {
             self.is_low = free < needed;
@@ -205,7 +214,7 @@ impl DiskSpace {
 
     /// How long the log may become before the disk needs a snapshot of `key_bytes`. At least 2.
     pub fn log_budget(&self, key_bytes: usize) -> usize {
-        let headroom = self.free_bytes().saturating_sub(key_bytes as u64);
+        let headroom = self.free_bytes().saturating_sub(key_bytes as u64 + self.unstored_bytes);
         let spare = headroom.saturating_sub(self.reserve.0);
         to_usize(spare.max(headroom / 4).max(self.reserve.margin() / 64))
     }
@@ -249,6 +258,8 @@ impl Measurement {
         self.capacity_bytes.store(capacity, Ordering::Relaxed);
         let free = free.saturating_add(written);
         self.free_and_written_bytes.store(free, Ordering::Relaxed);
+        // Store this last, so that a new snapshot never counts before the space that it has taken.
+        self.snapshot_bytes.store(newest.map_or(0, |(_, bytes)| bytes), Ordering::Release);
     }
 }
 
