@@ -180,6 +180,12 @@ impl LogTime {
         }
     }
 
+    /// Records that the leader's snapshot, which has `clock`, was installed. A member that has seen no entry yet counts
+    /// from there, because its wall clock could make keys expire early.
+    pub(super) fn note_snapshot(&mut self, now: Time, clock: Clock) {
+        self.anchor.get_or_insert(Reading { ms: clock.ms(), at: now });
+    }
+
     /// Updates a follower's estimate of the cluster-wide time from the timestamp of `entry`, which was just applied.
     /// Does nothing on a leader, which is the source of the timestamps.
     pub(super) fn note_applied(&mut self, consensus: &Consensus<Batch>, entry: LogId, clock: Clock) {

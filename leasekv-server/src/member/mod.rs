@@ -597,6 +597,7 @@ impl Member {
         let applied = self.store.applied;
         self.store.install_snapshot(&mut self.consensus);
         if self.store.applied != applied {
+            self.log_time.note_snapshot(self.consensus.now(), self.store.keyspace.clock());
             self.requests.blocked.note_changes([None].into_iter());
         }
         self.update_leadership();

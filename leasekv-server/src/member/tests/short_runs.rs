@@ -99,6 +99,12 @@ fn a_member_that_has_just_started_drops_no_entries_when_another_link_breaks() {
     assert_no_violations(7_477..7_478, &plan(3, true));
 }
 
+/// In this run, a new member with a wall clock that is ahead gets only a snapshot, and is then elected.
+#[test]
+fn keys_do_not_expire_early_at_a_member_that_has_only_a_snapshot() {
+    assert_no_violations(8_323..8_324, &plan(3, true));
+}
+
 /// Plays 10,000 short runs, or `COUNT=N`. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
 #[test]
 #[ignore = "slow: .ci/long simulation"]

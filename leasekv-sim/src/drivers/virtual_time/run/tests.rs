@@ -280,5 +280,5 @@ fn a_run_is_aborted_at_the_limit_of_steps() {
     driver.play();
     let run = finish(driver, None);
     assert_eq!(run.violation, None);
-    assert!(run.aborted().is_some_and(|why| why.contains("steps")));
+    assert!(run.aborted().is_some_and(|why| why.contains("step limit")));
 }
