@@ -391,6 +391,13 @@ impl Member {
         self.requests.blocked.has(connection)
     }
 
+    /// The connections with a transaction that waits for its trial.
+    pub fn untried_transactions(&self) -> impl Iterator<Item = ConnectionId> {
+        let requests =
+            self.requests.gathered().iter().filter(|group| group.is_costly).flat_map(|group| &group.requests);
+        requests.filter(|request| request.spec.command == Command::Exec).map(|request| request.connection)
+    }
+
     /// Times out a client's blocking request early, because the client seems to have disconnected.
     pub fn unblock(&mut self, connection: ConnectionId) {
         if let Some(request) = self.requests.blocked.cancel(connection) {

@@ -21,7 +21,7 @@ const HEAD_BYTES: u64 = 256;
 ///
 /// 1. The `given` path. The name `leasekv` selects the built-in replica, unless such a file exists.
 /// 2. A student's program in the current directory, named `3700kvstore` or `4730kvstore`, unless
-///    [`SKIPPED_VARIABLE`] lists it.
+///    `SKIPPED_VARIABLE` lists it.
 /// 3. The built-in replica.
 pub fn chosen(given: Option<&Path>) -> Option<PathBuf> {
     match given {

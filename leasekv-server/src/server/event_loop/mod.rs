@@ -241,9 +241,7 @@ impl Server {
             for index in channels::deliver(&mut self.shared, &mut self.dirty) {
                 self.cut_off(index);
             }
-            for index in std::mem::take(&mut self.dirty) {
-                self.send(index);
-            }
+            self.send_all();
             let length = self.shared.node.now().since(polled_at);
             was_long = length >= LONG_TURN;
             if was_long {

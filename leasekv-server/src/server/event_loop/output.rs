@@ -1,9 +1,11 @@
 //! Sends replies, and closes connections.
 
+use std::collections::BTreeSet;
+
 use log::{debug, info};
 
 use super::Server;
-use crate::member::{self, Outgoing};
+use crate::member::{ConnectionId, Outgoing};
 use crate::server::session::Shared;
 use crate::server::session::commands::{export, transactions};
 use crate::server::session::connections::{Connection, Remote, mark_dirty};
@@ -51,6 +53,23 @@ impl Server {
         });
     }
 
+    /// Sends the output of the dirty connections. The replies `QUEUED` wait until their transaction is in the log,
+    /// because ioredis does not repeat a transaction of which it has received some replies.
+    pub(super) fn send_all(&mut self) {
+        let untried: BTreeSet<ConnectionId> = self.shared.node.member.untried_transactions().collect();
+        for index in std::mem::take(&mut self.dirty) {
+            let must_wait = self.shared.connections.get(index).is_some_and(|connection| {
+                untried.contains(&ConnectionId(connection.id))
+                    && connection.stuck_since.is_none()
+                    && connection.client().is_some_and(|client| client.waiting() == 1)
+            });
+            match must_wait {
+                true => self.dirty.push(index),
+                false => self.send(index),
+            }
+        }
+    }
+
     /// Sends the output of a connection. Closes the connection if it is ending and all replies are sent.
     pub(super) fn send(&mut self, index: usize) {
         let Some(mut connection) = self.shared.connections.take(index) else {
@@ -95,7 +114,7 @@ impl Server {
                 debug!("client {}: {reason}", connection.from);
                 connections.clients -= 1;
                 client.subscriptions.unsubscribe_all(connection.id, &node.member);
-                node.member.note_client_disconnected(member::ConnectionId(connection.id));
+                node.member.note_client_disconnected(ConnectionId(connection.id));
                 let now = node.now();
                 transactions::unwatch(&client.watches, &mut node.member, now);
             }
