@@ -1,5 +1,5 @@
 //! Functions for command lines that earlier releases offered. The program itself uses
-//! [`command_line`](super::command_line).
+//! [`command_line`].
 
 use std::collections::BTreeMap;
 

@@ -106,7 +106,7 @@ impl Server {
     }
 
     /// Releases the state of a closed connection. If the connection came from a peer, reports the loss to Raft. The
-    /// caller must already have [taken](Connections::take) the connection out of the table.
+    /// caller must already have taken the connection out of the table.
     pub(super) fn close(&mut self, connection: &Connection, reason: &str) {
         let Shared { node, connections, .. } = &mut self.shared;
         match &connection.remote {
