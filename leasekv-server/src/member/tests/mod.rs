@@ -229,16 +229,12 @@ fn mistakes_are_found() {
 #[test]
 #[ignore = "takes a minute"]
 fn rare_mistakes_are_found() {
-    let mistakes = [
-        Mistake::CommitOlderTerms,
-        Mistake::VoteTwice,
-        Mistake::NoUpToDateCheck,
-        Mistake::TruncateMatching,
-        Mistake::NoDriftMargin,
-        Mistake::NoPreVoteRefusal,
-    ];
-    for mistake in mistakes {
+    for mistake in [Mistake::CommitOlderTerms, Mistake::NoDriftMargin, Mistake::NoPreVoteRefusal] {
         assert_mistake_found(mistake, 2_000);
+    }
+    // These need many elections, which short runs have at a tenth of the cost.
+    for mistake in [Mistake::VoteTwice, Mistake::NoUpToDateCheck] {
+        assert_mistake_found_in(short_runs::plan(3, false), mistake, 5_000);
     }
 }
 
@@ -248,6 +244,8 @@ fn rare_mistakes_are_found() {
 #[ignore = "takes many minutes; for a person who changes what breaks by chance"]
 fn search_for_the_rarest_mistakes() {
     let mistakes = [
+        // This one needs an append that arrives after a later one, which is rare on connections.
+        Mistake::TruncateMatching,
         Mistake::LeaseFromAnswer,
         Mistake::HeldSinceLost,
         Mistake::InstallOverNewer,
