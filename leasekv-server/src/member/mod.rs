@@ -80,7 +80,7 @@ use lost_leader::LostLeader;
 use options::WORK_PER_TURN;
 use requests::{Packed, Requests};
 use store::Store;
-use transferring::Transfer;
+use transferring::{Failover, Transfer};
 
 pub use batch::Batch;
 pub use observer::ApplyObserver;
@@ -162,6 +162,7 @@ pub struct Member {
     steps_down_at: Option<Time>,
     /// The hand-over that an operator has asked for. It ends at `steps_down_at`.
     transfer: Option<Transfer>,
+    failover: Option<Failover>,
     /// The time spent on costly reads since the last [`advance`](Self::advance).
     reading_time: Duration,
     /// The number of a checkpoint that this leader has to log.
@@ -272,6 +273,7 @@ impl Member {
             commit_latency: CommitLatency::default(),
             steps_down_at: None,
             transfer: None,
+            failover: None,
             has_readers: false,
             has_new_link: false,
             resigns_at: None,
@@ -618,6 +620,7 @@ impl Member {
         self.wake(ready);
         self.requests.note_progress(self.consensus.follower_busy_at());
         self.requests.handle_timeouts(self.consensus.now(), &self.options);
+        self.continue_failover();
         self.maintain_configuration();
         self.propose(&clock);
         self.hand_over();

@@ -1,9 +1,23 @@
 //! Moves the leadership at an operator's request. The hand-over is that of a shutdown, but the member stays.
 
+use std::time::Duration;
+
 use super::Member;
 use super::goal::{GoalError, Health};
 use super::peers::Peers;
+use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
+
+/// How long a leader that was asked to hand over to any voter does so again whenever it is elected itself.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request to hand over to any voter, which no operator's command repeats.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Failover {
+    /// The term of the last attempt.
+    term: Term,
+    until: Time,
+}
 
 /// A hand-over in progress.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +72,18 @@ impl Member {
             self.resigns_at = Some(now);
             self.steps_down_at = Some(now + 2 * self.health_timeout());
             self.transfer = Some(Transfer { to, has_asked: false });
+            let until = self.failover.map_or(now + FAILOVER_TIMEOUT, |it| it.until);
+            self.failover = to.is_none().then_some(Failover { term: self.consensus.term(), until });
+        }
+    }
+
+    /// Hands over again if the successor has lost its election to this member, as it does while its links are opening.
+    pub(super) fn continue_failover(&mut self) {
+        let consensus = &self.consensus;
+        let has_successor = consensus.leader().is_some() && !consensus.is_leader();
+        self.failover.take_if(|it| has_successor || it.until <= consensus.now());
+        if self.failover.is_some_and(|it| it.term < consensus.term()) && self.check_transfer().is_ok() {
+            self.begin_transfer(None);
         }
     }
 
