@@ -62,7 +62,13 @@ impl Net {
             net.replicas.push(replica);
             socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
             let mut bytes = [0; 65_536];
-            let (length, from) = socket.recv_from(&mut bytes).expect("a hello");
+            let (length, from) = loop {
+                match socket.recv_from(&mut bytes) {
+                    // A signal, such as SIGCHLD for another test's replica, ends a read that has a timeout.
+                    Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                    received => break received.expect("a hello"),
+                }
+            };
             let hello: Value = serde_json::from_slice(&bytes[..length]).expect("JSON");
             assert_eq!(hello, json!({"src": id, "dst": "FFFF", "leader": "FFFF", "type": "hello"}));
             socket.set_nonblocking(true).expect("a mode");

@@ -185,7 +185,10 @@ impl Both {
         let mut answers = Vec::new();
         while !answers.ends_with(END) {
             let mut bytes = [0; 65_536];
-            let count = self.redis.read(&mut bytes).expect("answers");
+            let count = match self.redis.read(&mut bytes) {
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                read => read.expect("answers"),
+            };
             assert!(count > 0, "Redis closed the connection");
             answers.extend_from_slice(&bytes[..count]);
         }

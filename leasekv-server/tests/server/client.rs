@@ -169,9 +169,13 @@ impl Client {
 
     /// Blocks until the server closes the connection (`true`), or until data arrives or the read times out (`false`).
     pub(crate) fn is_closed(&mut self) -> bool {
-        match self.wire.fill_buf() {
-            Ok(bytes) => bytes.is_empty(),
-            Err(error) => error.kind() == ErrorKind::ConnectionReset,
+        loop {
+            match self.wire.fill_buf() {
+                Ok(bytes) => return bytes.is_empty(),
+                // A signal, such as SIGCHLD for another test's server, ends a read that has a timeout.
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return error.kind() == ErrorKind::ConnectionReset,
+            }
         }
     }
 }
