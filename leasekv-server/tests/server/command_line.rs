@@ -193,7 +193,8 @@ fn every_option_of_a_server_is_in_a_group() {
     let help = run_with_status(Command::new(PROGRAM).arg("--help"), 0);
     let (_, groups) = help.split_once("\nServer:").expect("the first group");
     for option in SERVER_OPTIONS {
-        assert!(groups.contains(&format!("\n      --{} ", option.name)), "--{}: {help}", option.name);
+        let is_listed = |line: &str| line.split(' ').nth(6) == Some(&format!("--{}", option.name));
+        assert!(groups.lines().any(is_listed), "--{}: {help}", option.name);
     }
 }
 

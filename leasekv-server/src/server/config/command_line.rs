@@ -35,6 +35,8 @@ Config file:
 
 Environment:
   LEASEKV_PASSWORD  the password, unless --password-file is given
+  LEASEKV_STANDALONE_PASSWORD
+                    the same for --standalone-password-file
   RUST_LOG          the log level: off, warn, info (default) or debug
 
 Exit status:
@@ -61,9 +63,9 @@ Exit status:
 
 /// The headings in the server's `--help`, with their options.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Server", &["data", "config", "listen", "http", "end-with-parent"]),
+    ("Server", &["data", "config", "listen-standalone", "listen", "http", "end-with-parent"]),
     ("Cluster", &["id", "peers", "join", "learner", "advertise", "cluster", "hold-version"]),
-    ("Security", &["password-file", "insecure", "tls-cert", "tls-key", "tls-ca"]),
+    ("Security", &["password-file", "standalone-password-file", "insecure", "tls-cert", "tls-key", "tls-ca"]),
     ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome"]),
     ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve"]),
     ("Backups", &["dump", "check-backup", "skip-entry"]),

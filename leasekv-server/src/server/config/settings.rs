@@ -20,6 +20,9 @@ use leasekv::text;
 /// The environment variable that may contain the password.
 pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
 
+/// The same for the standalone port.
+pub const STANDALONE_PASSWORD_VARIABLE: &str = "LEASEKV_STANDALONE_PASSWORD";
+
 /// The error message when a cluster member has TLS enabled but no CA file.
 pub const NEEDS_AUTHORITIES: &str = "--tls-ca FILE is needed: members check each other's certificates";
 
@@ -29,6 +32,12 @@ pub struct Settings {
     pub id: Option<Id>,
     /// The address on which the server listens for clients and other members.
     pub listen: SocketAddr,
+    /// The address at which this member looks like an ordinary Redis server.
+    pub listen_standalone: Option<SocketAddr>,
+    /// The one or two passwords for that address. Empty if `password` applies there.
+    pub standalone_passwords: Vec<Password>,
+    /// The file from which those passwords were read.
+    pub standalone_password_file: Option<PathBuf>,
     /// The initial members of a new cluster, each with its "host:port". This server is a member even if not listed.
     pub peers: BTreeMap<Id, String>,
     /// The addresses of an existing cluster to join. Used only if the data directory is empty.
@@ -158,6 +167,8 @@ impl Settings {
         let socket = "IP:PORT, such as 127.0.0.1:7001";
         let listen = given.take("listen", socket, |value| value.parse().ok())?;
         let listen = listen.unwrap_or(SocketAddr::from((Ipv4Addr::LOCALHOST, 6379)));
+        let listen_standalone: Option<SocketAddr> =
+            given.take("listen-standalone", socket, |value| value.parse().ok())?;
         let peers = "ID=HOST:PORT,..., such as 2=127.0.0.1:7002,3=127.0.0.1:7003, each ID once";
         let peers = given.take("peers", peers, read_peers)?.unwrap_or_default();
         let join = given.take("join", ADDRESSES, read_addresses)?.unwrap_or_default();
@@ -172,6 +183,13 @@ impl Settings {
         let (password, password_error) = match (password, purpose) {
             (Err(problem), Purpose::Dump | Purpose::Client) => (None, Some(problem)),
             (password, _) => (password?, None),
+        };
+        let standalone_password_file = given.take("standalone-password-file", file, path)?;
+        let standalone_passwords = match purpose == Purpose::Serve && listen_standalone.is_some() {
+            true => {
+                read_standalone_passwords(standalone_password_file.as_deref(), variable(STANDALONE_PASSWORD_VARIABLE))?
+            }
+            false => Vec::new(),
         };
         let is_insecure = given.take("insecure", "yes or no", flag)?.unwrap_or(false);
         let certificates = given.take("tls-cert", file, path)?;
@@ -227,10 +245,34 @@ impl Settings {
         };
         if password.is_none() && !is_insecure && purpose == Purpose::Serve {
             refuse_exposure(listen, &peers)?;
+            if let Some(address) = listen_standalone.filter(|it| !it.ip().is_loopback())
+                && standalone_passwords.is_empty()
+            {
+                return Err(format!(
+                    "--listen-standalone {address}: this address is not local; set a password with \
+                     --standalone-password-file FILE or --password-file FILE, or use --insecure"
+                ));
+            }
+        }
+        if standalone_password_file.is_some() && listen_standalone.is_none() && purpose == Purpose::Serve {
+            return Err("--standalone-password-file has no effect without --listen-standalone IP:PORT".to_owned());
+        }
+        let overlaps = |other: &SocketAddr| {
+            let has_same_ip = other.ip() == listen.ip() || other.ip().is_unspecified() || listen.ip().is_unspecified();
+            has_same_ip && other.is_ipv4() == listen.is_ipv4() && other.port() == listen.port() && other.port() != 0
+        };
+        if let Some(address) = listen_standalone.filter(|it| overlaps(it) && purpose == Purpose::Serve) {
+            return Err(format!(
+                "--listen-standalone {address}: --listen uses this port, as {listen}; give --listen another one, such as \
+                 127.0.0.1:7001"
+            ));
         }
         Ok(Settings {
             id,
             listen,
+            listen_standalone,
+            standalone_passwords,
+            standalone_password_file,
             peers,
             join,
             is_learner: is_learner.unwrap_or(false),
@@ -254,6 +296,14 @@ impl Settings {
             skipped_entries: BTreeSet::new(),
             is_forced: false,
         })
+    }
+
+    /// The passwords of which a client must send one. Empty if it needs none.
+    pub fn client_passwords(&self, is_standalone: bool) -> &[Password] {
+        match is_standalone && !self.standalone_passwords.is_empty() {
+            true => &self.standalone_passwords,
+            false => self.password.as_slice(),
+        }
     }
 
     /// Chooses the address at which others reach this member. `configured` is the member's address in the Raft
@@ -360,26 +410,52 @@ fn tls_files(
     }
 }
 
-fn read_password(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, String> {
-    let (origin, text) = match (file, variable) {
+/// Reads the text of a file, or else of an environment variable. Returns it behind its origin, for error messages.
+fn read_secret(
+    (option, file): (&str, Option<&Path>),
+    (name, variable): (&str, Option<OsString>),
+) -> Result<Option<(String, String)>, String> {
+    Ok(Some(match (file, variable) {
         (Some(path), _) => {
-            let origin = format!("--password-file {}", text::printable(&path.to_string_lossy()));
+            let origin = format!("{option} {}", text::printable(&path.to_string_lossy()));
             let bytes = std::fs::read(path).map_err(|error| format!("{origin}: {error}"))?;
             let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
             (origin, text.to_owned())
         }
         (None, Some(value)) => {
-            let text = value.into_string();
-            let text = text.map_err(|_| format!("{PASSWORD_VARIABLE} is not valid UTF-8"))?;
-            (PASSWORD_VARIABLE.to_owned(), text)
+            (name.to_owned(), value.into_string().map_err(|_| format!("{name} is not valid UTF-8"))?)
         }
         (None, None) => return Ok(None),
-    };
-    let text = text.trim_end_matches(['\r', '\n']);
-    if text.is_empty() || text.len() > 512 {
-        return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
+    }))
+}
+
+fn check_password(origin: &str, text: &str) -> Result<Password, String> {
+    match text.is_empty() || text.len() > 512 {
+        true => Err(format!("{origin}: expected a password of 1 to 512 bytes")),
+        false => Ok(Password(text.to_owned())),
     }
-    Ok(Some(Password(text.to_owned())))
+}
+
+fn read_password(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, String> {
+    let secret = read_secret(("--password-file", file), (PASSWORD_VARIABLE, variable))?;
+    secret.map(|(origin, text)| check_password(&origin, text.trim_end_matches(['\r', '\n']))).transpose()
+}
+
+/// Reads the passwords for the standalone port: one per line. Blank lines are ignored.
+///
+/// # Errors
+///
+/// If the file cannot be read, or does not have one or two valid passwords.
+pub fn read_standalone_passwords(file: Option<&Path>, variable: Option<OsString>) -> Result<Vec<Password>, String> {
+    let secret = read_secret(("--standalone-password-file", file), (STANDALONE_PASSWORD_VARIABLE, variable))?;
+    let Some((origin, text)) = secret else {
+        return Ok(Vec::new());
+    };
+    let lines: Vec<&str> = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).collect();
+    match lines.len() {
+        1 | 2 => lines.into_iter().map(|line| check_password(&origin, line)).collect(),
+        count => Err(format!("{origin}: expected one or two passwords, one per line, but found {count}")),
+    }
 }
 
 /// Checks that a server without a password uses only local addresses. Otherwise anyone on the network might be able to
