@@ -146,6 +146,14 @@ impl<C: Command> Consensus<C> {
         self.assert_invariants();
     }
 
+    /// Tells a follower that `entry` is committed, if the caller has heard that from a leader before any append says so.
+    /// Has no effect unless the log holds that entry.
+    pub fn note_committed(&mut self, entry: LogId) {
+        if matches!(self.role, Role::Follower(_)) && self.core.log.id_at(entry.index) == Some(entry) {
+            self.core.commit_at_least(entry.index);
+        }
+    }
+
     /// Tells a follower that its leader seems to have failed. The suspicion lasts until the leader is heard from again.
     pub fn suspect_leader(&mut self) {
         if let Role::Follower(follower) = &mut self.role {

@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{Clock, LATEST_VERSION, unknown_version};
 use crate::redis::keyspace::outcome::Part;
+use crate::redis::marks::Mark;
 use crate::redis::{Args, Command, find_write, pack, transaction, unpack};
 use leasekv::consensus::{self, Index, Members, bytes};
 use leasekv::stored::codec::Storable;
@@ -207,23 +208,27 @@ impl Batch {
         }
     }
 
-    /// Returns the unpacked requests in order.
+    /// Returns the unpacked requests in order, without [marks](crate::redis::marks).
     ///
     /// # Panics
     ///
     /// If the records or the requests are invalid. Batches from other members are
     /// [checked](consensus::Command::check) on arrival.
     pub fn requests(&self) -> impl Iterator<Item = Args<'_>> {
-        let mut rest = self.writes();
-        std::iter::from_fn(move || {
-            if rest.is_empty() {
-                return None;
-            }
-            let (args, after) = unpack(rest).expect("a batch is validated on arrival");
-            rest = after;
-            Some(args)
-        })
+        unpack_all(self.writes()).filter(|args| !Mark::is_one(args))
     }
+}
+
+/// Unpacks the writes of a valid batch, or their end.
+pub(super) fn unpack_all(mut rest: &[u8]) -> impl Iterator<Item = Args<'_>> {
+    std::iter::from_fn(move || {
+        if rest.is_empty() {
+            return None;
+        }
+        let (args, after) = unpack(rest).expect("a batch is validated on arrival");
+        rest = after;
+        Some(args)
+    })
 }
 
 impl consensus::Command for Batch {

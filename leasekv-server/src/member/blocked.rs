@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::forwarding::Claims;
 use super::replies::{ConnectionId, Replies};
 use super::requests::{Packed, Request};
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
@@ -24,6 +25,8 @@ struct Waiter {
     request: Request,
     wait: BlockingRequest,
     until: Time,
+    /// The applied index when the request arrived. It tells its age to other members.
+    since: Index,
 }
 
 /// The blocking requests that wait for a change of their keys.
@@ -31,7 +34,7 @@ struct Waiter {
 pub(super) struct Blocked {
     /// The queue position and arrival time of each connection's latest blocking request. They are kept here so that a
     /// request that wakes up but finds no data can return to its old place, with its old deadline.
-    positions: BTreeMap<ConnectionId, (Position, Time)>,
+    positions: BTreeMap<ConnectionId, (Position, Time, Index)>,
     last_position: Position,
     /// The woken requests that are running again, as they were while they waited.
     woken: BTreeMap<ConnectionId, BlockingRequest>,
@@ -44,6 +47,7 @@ pub(super) struct Blocked {
     ///
     /// Reads of these keys wait for the pop. In Redis, no read can run between a push and the pop that it triggers.
     pub popping: BTreeMap<KeyId, Index>,
+    pub claims: Claims,
 }
 
 impl Blocked {
@@ -52,22 +56,28 @@ impl Blocked {
     }
 
     /// Assigns the next queue position to a new blocking request.
-    pub(super) fn assign_position(&mut self, request: &Request) {
+    pub(super) fn assign_position(&mut self, request: &Request, applied: Index) {
         self.last_position += 1;
         self.woken.remove(&request.connection);
-        self.positions.insert(request.connection, (self.last_position, request.arrived_at));
+        self.positions.insert(request.connection, (self.last_position, request.arrived_at, applied));
+    }
+
+    /// Whether the connection's latest blocking request has not been cancelled.
+    pub(super) fn is_wanted(&self, connection: ConnectionId) -> bool {
+        self.positions.contains_key(&connection)
     }
 
     /// Cancels a connection's wait. Returns its waiting request, if any.
     pub(super) fn cancel(&mut self, connection: ConnectionId) -> Option<Request> {
-        let (position, _) = self.positions.remove(&connection)?;
+        let (position, ..) = self.positions.remove(&connection)?;
+        self.claims.release(position);
         self.woken.remove(&connection);
         Some(self.remove(position)?.request)
     }
 
     pub(super) fn has(&self, connection: ConnectionId) -> bool {
         let position = self.positions.get(&connection);
-        position.is_some_and(|(position, _)| self.waiters.contains_key(position))
+        position.is_some_and(|(position, ..)| self.waiters.contains_key(position))
     }
 
     /// Handles the reply to a command such as `BLPOP`. If the command found no data and has not been
@@ -80,13 +90,17 @@ impl Blocked {
         let wait = woken.unwrap_or(wait);
         // This command may have left data in its keys, so recheck the other requests that are blocked on them.
         self.note_changes(wait.keys.iter().copied().map(Some));
-        let Some(&(position, since)) = self.positions.get(&request.connection).filter(|_| is_empty) else {
+        let Some(&(position, arrived_at, since)) = self.positions.get(&request.connection) else {
             return false;
         };
-        let until = if wait.timeout.is_zero() { Time::NEVER } else { since + wait.timeout };
+        if !is_empty {
+            self.claims.release(position);
+            return false;
+        }
+        let until = if wait.timeout.is_zero() { Time::NEVER } else { arrived_at + wait.timeout };
         self.by_key.extend(wait.keys.iter().map(|key| (*key, position)));
         self.by_timeout.insert((until, position));
-        self.waiters.insert(position, Waiter { request, wait, until });
+        self.waiters.insert(position, Waiter { request, wait, until, since });
         true
     }
 
@@ -123,13 +137,23 @@ impl Blocked {
     /// Removes and returns the blocked requests for which data has arrived, oldest first.
     ///
     /// Also fails requests that have become invalid, such as an `XREADGROUP` whose consumer group was deleted.
-    pub(super) fn take_ready(&mut self, keyspace: &Keyspace, replies: &mut Replies) -> Vec<Packed> {
+    ///
+    /// `may_claim` tells the connections whose requests are announced to the other members.
+    pub(super) fn take_ready(
+        &mut self,
+        keyspace: &Keyspace,
+        replies: &mut Replies,
+        now: Time,
+        may_claim: impl Fn(ConnectionId) -> bool,
+    ) -> Vec<Packed> {
+        self.claims.drop_overdue(now);
+        self.changed.extend(self.claims.freed.drain(..));
         let (mut ready, mut failed) = (BTreeMap::new(), BTreeMap::new());
         let mut examined = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
             let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
             for (_, position) in self.by_key.range((key, 0)..=(key, Position::MAX)) {
-                let Waiter { request, wait, .. } = &self.waiters[position];
+                let Waiter { request, wait, since, .. } = &self.waiters[position];
                 // Skip this request if:
                 // - it waits on several keys, and was already checked under another key, or
                 // - an identical request has just found no data (common among the idle workers of a job queue).
@@ -142,35 +166,52 @@ impl Blocked {
                 let (args, _) = unpack(packed).expect("this process packed the request");
                 let woken = woken_by_group.entry(&wait.group).or_insert(0);
                 match keyspace.servable_clients(request.spec, &args) {
-                    Ok(supply) if supply > *woken => {
+                    Ok(supply)
+                        if supply > *woken
+                            && !(request.is_write() && self.claims.must_yield(*since, wait, supply - *woken, now)) =>
+                    {
                         *woken += usize::from(request.is_write());
                         ready.insert(*position, narrowed.clone());
                     }
-                    Ok(_) => unserved = Some(&wait.request),
+                    Ok(_) => {
+                        unserved = Some(&wait.request);
+                        if request.is_write() && may_claim(request.connection) {
+                            self.claims.claim(*position, *since, wait, now);
+                        }
+                    }
                     Err(error) => drop(failed.insert(*position, (*request, error))),
                 }
             }
         }
         for (position, (request, error)) in failed {
             self.remove(position);
+            self.claims.release(position);
             replies.add(request.connection, request.protocol, |reply| reply.error(&error));
         }
         ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed)).collect()
     }
 
-    /// Removes and returns all requests, oldest first.
-    pub(super) fn take_all(&mut self) -> Vec<Packed> {
-        std::iter::from_fn(|| self.wake(*self.waiters.keys().next()?, None)).collect()
+    /// Removes and returns all requests but those of the connections that `stays` selects, oldest first.
+    pub(super) fn take_all(&mut self, stays: impl Fn(ConnectionId) -> bool) -> Vec<Packed> {
+        let leaving = self.waiters.iter().filter(|(_, waiter)| !stays(waiter.request.connection));
+        let leaving: Vec<Position> = leaving.map(|(position, _)| *position).collect();
+        leaving.into_iter().filter_map(|position| self.wake(position, None)).collect()
     }
 
     /// Removes and returns a request that has timed out.
     pub(super) fn take_timed_out(&mut self, now: Time) -> Option<Request> {
-        let (_, position) = self.by_timeout.first().filter(|(until, _)| *until <= now)?;
-        Some(self.remove(*position)?.request)
+        let &(_, position) = self.by_timeout.first().filter(|(until, _)| *until <= now)?;
+        self.claims.release(position);
+        Some(self.remove(position)?.request)
     }
 
-    /// The time at which the next request times out.
+    /// The time at which the next request times out, or stops leaving an element to another member.
     pub(super) fn next_timeout(&self) -> Option<Time> {
-        self.by_timeout.first().map(|(until, _)| *until)
+        self.by_timeout.first().map(|(until, _)| *until).into_iter().chain(self.claims.deadline()).min()
+    }
+
+    /// Whether some requests must be checked again.
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
     }
 }

@@ -4,10 +4,37 @@ use super::replies::Replies;
 use super::requests::Request;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::BlockingRequest;
-use crate::redis::{Args, pack, unpack};
+use crate::redis::{Args, Spec, pack, unpack};
 
 /// An upper bound on the memory that one word of a write takes as a key or an element, besides its own bytes.
 const BYTES_PER_WORD: usize = 128;
+
+/// What writes ask of the log and the keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    /// Their size, with the padding that they ask for.
+    pub bytes: usize,
+    /// As in [`Group::growth`].
+    pub growth: usize,
+    pub is_costly: bool,
+}
+
+impl Load {
+    /// The load of one write, whose encoding has `packed_bytes`.
+    pub(super) fn of_write(spec: &Spec, args: &[&[u8]], packed_bytes: usize) -> Load {
+        let bytes = packed_bytes + padding_bytes(spec, args);
+        Load { bytes, growth: bytes + args.len() * BYTES_PER_WORD, is_costly: spec.is_costly(args) }
+    }
+}
+
+impl std::ops::Add for Load {
+    type Output = Load;
+
+    fn add(self, other: Load) -> Load {
+        let is_costly = self.is_costly || other.is_costly;
+        Load { bytes: self.bytes + other.bytes, growth: self.growth + other.growth, is_costly }
+    }
+}
 
 /// Requests that wait for the same log entry, in the order of their arrival.
 #[derive(Debug, Default)]
@@ -15,6 +42,8 @@ pub(super) struct Group {
     pub requests: Vec<Request>,
     /// The encoded arguments of all write requests. They are dropped when the entry is proposed.
     pub writes: Vec<u8>,
+    /// Their length in the entry. Forwarded requests may follow them there.
+    pub logged_bytes: usize,
     /// The arguments of all read requests, encoded one after the other.
     reads: Vec<u8>,
     /// The most padding, in bytes, that this group's `SETRANGE` commands can add by writing past the end of a value.
@@ -43,6 +72,10 @@ impl Group {
     /// The size of the requests, with the padding that they ask for.
     pub(super) fn bytes(&self) -> usize {
         self.writes.len() + self.reads.len() + self.gap_bytes
+    }
+
+    pub(super) fn load(&self) -> Load {
+        Load { bytes: self.bytes(), growth: self.growth, is_costly: self.is_costly }
     }
 
     pub(super) fn add(&mut self, request: Request, args: &[&[u8]]) {

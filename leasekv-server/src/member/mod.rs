@@ -2,8 +2,8 @@
 //! is the job of its caller, the *driver*.
 //!
 //! All writes from one iteration of the driver's event loop become one log entry, so they share one append and one
-//! sync. Clients connect to the leader, which answers each connection's requests in order. While the leader holds its
-//! lease, it answers reads without contacting other members.
+//! sync. The leader answers each connection's requests in order. While it holds its lease, it answers reads without
+//! contacting other members. A follower redirects a client to the leader, or forwards its requests.
 //!
 //! The log format has a version, so that different releases can run together during an upgrade. Once all members
 //! support the latest version, the leader logs a switch to it. The switch applies to all later entries, and cannot be
@@ -17,6 +17,7 @@
 //! | this one | the [`Member`] itself |
 //! | `requests` | requests that wait for the log or for a leader |
 //! | `group` | the requests that share a log entry |
+//! | [`forwarding`] | serves clients at any member, and across a change of the leader |
 //! | `blocked` | blocking requests that wait for a change of their keys |
 //! | `replies` | replies that the driver has not taken yet |
 //! | [`batch`] | the command in a log entry: the requests of one iteration |
@@ -38,6 +39,7 @@ pub mod batch;
 mod blocked;
 mod commit_latency;
 mod configuring;
+pub mod forwarding;
 mod freshness;
 pub mod goal;
 mod group;
@@ -68,9 +70,10 @@ use crate::redis::database::split_prefix;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION};
 use crate::redis::transaction::commands;
 use crate::redis::{Command, DiskRoom, Error, Frozen, Keyspace, Kind, RequestLimits, Spec, slot, unpack};
+use batch::unpack_all;
 use commit_latency::CommitLatency;
+use forwarding::{Forwarding, Out};
 use freshness::Freshness;
-use group::Group;
 use leasekv::consensus::snapshot::Snapshot;
 use leasekv::consensus::{Consensus, Envelope, Index, LogId, Members, Message, Term, Time, Write};
 use leasekv::id::Id;
@@ -79,7 +82,7 @@ use log_time::LogTime;
 use lost_leader::LostLeader;
 use options::WORK_PER_TURN;
 use requests::{Packed, Requests};
-use store::Store;
+use store::{Store, run_batch, run_writes};
 use transferring::{Failover, Transfer};
 
 pub use batch::Batch;
@@ -125,6 +128,7 @@ pub struct Member {
     store: Store,
     leadership: Leadership,
     requests: Requests,
+    forwarding: Forwarding,
     log_time: LogTime,
     lost_leader: Option<LostLeader>,
     freshness: Freshness,
@@ -259,6 +263,7 @@ impl Member {
             consensus,
             leadership: Leadership::Leaderless,
             requests: Requests::default(),
+            forwarding: Forwarding::new(id, seed, now),
             freshness: Freshness::default(),
             addresses,
             options,
@@ -327,6 +332,7 @@ impl Member {
     /// Records that a part of a long message from `peer` has arrived.
     pub fn note_receiving(&mut self, now: Time, peer: Id) {
         self.consensus.note_receiving(now, peer);
+        self.note_peer_busy();
     }
 
     /// Records that the writes from [`take_write`](Self::take_write) are durable, up to and including write `number`.
@@ -339,6 +345,7 @@ impl Member {
     pub fn note_peer_disconnected(&mut self, now: Time, peer: Id) {
         self.consensus.set_clock(now);
         self.log_time.note_disconnect(&self.consensus, peer);
+        self.requests.blocked.claims.remove_all(|member| member == peer);
         if self.consensus.leader() == Some(peer) {
             self.lost_leader = Some(LostLeader { id: peer, since: now, link: peers::LinkState::Unreachable });
         }
@@ -347,6 +354,7 @@ impl Member {
     /// Records that a new link to `peer` has opened. Messages on the previous one may have been lost.
     pub fn note_link_opened(&mut self, peer: Id) {
         self.consensus.note_link_opened(peer);
+        self.forwarding.note_link_opened();
         self.has_new_link = true;
     }
 
@@ -367,6 +375,7 @@ impl Member {
         self.allow_version(peers.version());
         self.consensus.allow_bootstrap(peers.may_bootstrap(now));
         self.update_addresses(peers);
+        self.update_links(peers);
     }
 
     /// Allows the log format to be upgraded to version `latest`. All members must be able to read that version.
@@ -386,6 +395,7 @@ impl Member {
     /// Records that a client has disconnected. Its requests may still take effect.
     pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
         self.requests.note_disconnected(connection);
+        self.forwarding.origin.note_disconnected(connection);
     }
 
     /// Whether a client's blocking request waits for data.
@@ -414,12 +424,7 @@ impl Member {
     /// free space. Where the log [has trials](Self::has_trials), those decide nearly all cases.
     pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
         if self.has_trials() {
-            // `ONCE` passes, because a repeated request must get its first reply.
-            let is_refused = self.lacks_disk
-                && self.leadership.term().is_some()
-                && spec.command != Command::Once
-                && spec.may_add(args);
-            return is_refused.then_some(Error::DISK_FULL);
+            return self.leadership.term().and_then(|_| self.standalone_refusal(spec, args));
         }
         if self.lacks_disk && spec.kind == Kind::Write && self.leadership.term().is_some() {
             let logged = args.iter().map(|arg| arg.len() + 1).sum();
@@ -455,6 +460,15 @@ impl Member {
         (used > max_memory).then_some(Error::MEMORY_FULL)
     }
 
+    /// Like [`refusal`](Self::refusal), for a [standalone](Self::open_standalone) connection at any member.
+    pub fn standalone_refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+        if !self.has_trials() {
+            return self.refusal(spec, args);
+        }
+        // `ONCE` passes, because a repeated request must get its first reply.
+        (self.lacks_disk && spec.command != Command::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
+    }
+
     /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn submit(&mut self, request: Request, args: &[&[u8]]) {
@@ -465,7 +479,7 @@ impl Member {
             self.update_leadership();
         }
         if request.spec.may_block() {
-            self.requests.blocked.assign_position(&request);
+            self.requests.blocked.assign_position(&request, self.store.applied);
         }
         self.serve(request, args);
     }
@@ -477,15 +491,21 @@ impl Member {
             if request.is_write() {
                 let next = self.consensus.log().last_index().next();
                 let keys = self.store.keyspace.key_ids(request.spec, &args);
-                self.requests.blocked.popping.extend(keys.map(|key| (key, next)));
+                match self.forwards(request.connection) {
+                    true => self.forwarding.origin.note_popping(keys),
+                    false => self.requests.blocked.popping.extend(keys.map(|key| (key, next))),
+                }
             }
             self.serve(Request { arrived_at: self.consensus.now(), ..request }, &args);
         }
     }
 
-    /// Dispatches a request: answers it, queues it for the next log entry, redirects it to the leader, or holds it
-    /// until there is a working leader.
+    /// Dispatches a request: answers it, queues it for the next log entry, forwards or redirects it to the leader, or
+    /// holds it until there is a working leader.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
+        if self.forwards(request.connection) {
+            return self.forward(request, args);
+        }
         // A read must not be answered before earlier requests of its connection.
         let may_read =
             !request.is_write() && !self.requests.has_any_of(request.connection) && !self.awaits_pop(&request, args);
@@ -610,14 +630,18 @@ impl Member {
             self.requests.blocked.note_changes([None].into_iter());
         }
         self.update_leadership();
+        self.prepare_forwarding(self.store.applied != applied);
         self.apply(&clock);
-        if self.store.applied != applied && self.requests.gathered().front().is_some_and(|next| next.is_costly) {
+        if self.store.applied != applied && self.awaits_trial() {
             // The last outcome must not take memory beside the next trial's.
             self.store.compact(&mut self.consensus, self.options.log_bytes);
         }
         self.requests.blocked.popping.retain(|_, index| *index > self.store.applied);
-        let ready = self.requests.blocked.take_ready(&self.store.keyspace, &mut self.requests.replies);
+        let (keyspace, now) = (&self.store.keyspace, self.consensus.now());
+        let may_claim = |it| self.forwarding.origin.serves(it) && keyspace.clock().version() >= OUTCOME_VERSION;
+        let ready = self.requests.blocked.take_ready(keyspace, &mut self.requests.replies, now, may_claim);
         self.wake(ready);
+        self.advance_forwarding();
         self.requests.note_progress(self.consensus.follower_busy_at());
         self.requests.handle_timeouts(self.consensus.now(), &self.options);
         self.continue_failover();
@@ -629,7 +653,14 @@ impl Member {
         // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
         self.update_leadership();
         self.freshness.update(&self.consensus, self.is_behind());
+        self.finish_forwarding();
         self.assert_invariants();
+    }
+
+    /// Whether the next entry has a costly request.
+    fn awaits_trial(&self) -> bool {
+        self.requests.gathered().front().is_some_and(|next| next.is_costly)
+            || self.forwarding.inbox.plan(0, self.options.entry_bytes).2.is_costly
     }
 
     /// Checks whether the leader, or its ability to serve clients, has changed. If so, dispatches the waiting requests
@@ -651,7 +682,8 @@ impl Member {
         if !again.is_empty() {
             debug!("requests to process again: {}; the leadership is now {leadership:?}", again.len());
         }
-        let blocked = self.requests.blocked.take_all();
+        let has_switched = self.version() >= OUTCOME_VERSION;
+        let blocked = self.requests.blocked.take_all(|it| has_switched && self.forwarding.origin.serves(it));
         self.wake(blocked);
         for (request, args) in again {
             let (args, _) = unpack(&args).expect("this process packed the request");
@@ -681,22 +713,26 @@ impl Member {
                     observer.before(index, batch);
                 }
                 let (version, now_ms) = (self.version(), self.log_ms());
+                let max_bytes = self.options.max_reply_bytes;
+                let untried = group.as_ref().filter(|group| group.tried.is_none());
+                untried.inspect(|group| self.store.run(batch, group, now_ms, max_bytes, &mut self.requests));
+                let (keyspace, out) = (&mut self.store.keyspace, &mut Out { requests: &mut self.requests, max_bytes });
+                let origin = &mut self.forwarding.origin;
+                let intercept = &mut |keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]]| {
+                    origin.intercept(keyspace, spec, args, out)
+                };
+                match untried {
+                    Some(group) => run_writes(keyspace, unpack_all(&batch.writes()[group.logged_bytes..]), intercept),
+                    None => run_batch(keyspace, batch, intercept),
+                }
                 match group {
-                    Some(Group { tried: Some(tried), .. }) => {
-                        run_without_replies(&mut self.store.keyspace, batch);
-                        self.requests.answer_tried(tried);
+                    Some(group) => group.tried.into_iter().for_each(|tried| self.requests.answer_tried(tried)),
+                    // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages,
+                    // which may predate the current subscriptions.
+                    None if self.staleness(self.consensus.now()).is_none() => {
+                        self.store.keyspace.channels().messages.clear()
                     }
-                    Some(group) => {
-                        self.store.run(batch, &group, now_ms, self.options.max_reply_bytes, &mut self.requests)
-                    }
-                    None => {
-                        run_without_replies(&mut self.store.keyspace, batch);
-                        // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their
-                        // messages, which may predate the current subscriptions.
-                        if self.staleness(self.consensus.now()).is_none() {
-                            self.store.keyspace.channels().messages.clear();
-                        }
-                    }
+                    None => {}
                 }
                 self.requests.blocked.note_changes(self.store.keyspace.changed_keys());
                 if let Some(observer) = &mut self.observer {
@@ -786,8 +822,11 @@ impl Member {
     pub fn deadline(&self) -> Time {
         let now = self.consensus.now();
         // Requests are left over if long reads have used up the last turn.
-        let has_leftovers = !self.requests.gathered().is_empty() && self.has_applied_all();
-        if self.is_behind() || (self.must_upgrade_format() || has_leftovers) && self.can_propose() {
+        let has_leftovers = self.has_queued_requests() && self.has_applied_all();
+        if self.is_behind()
+            || self.requests.blocked.has_changes()
+            || (self.must_upgrade_format() || has_leftovers) && self.can_propose()
+        {
             return now;
         }
         let gives_up_at = self.requests.next_timeout(&self.options);
@@ -795,6 +834,7 @@ impl Member {
         let times = [
             gives_up_at,
             self.next_expiry_wakeup(),
+            self.forwarding_deadline(),
             resigns_at,
             self.steps_down_at,
             self.lost_leader.and_then(|it| it.failed_at()),
@@ -849,18 +889,21 @@ impl Member {
     pub fn has_room(&self) -> bool {
         // Pending replies count towards the limit too, because a short request may have a long reply.
         // All waiting requests may have to be held, so stay below that limit.
-        let waiting = self.requests.waiting_for_log() + self.requests.held();
+        let origin = &self.forwarding.origin;
+        let waiting = self.requests.waiting_for_log() + self.requests.held() + origin.len();
         waiting < self.options.max_held_requests / 4 * 3
-            && self.requests.bytes() < self.options.max_gathered_bytes
+            && self.requests.bytes() + origin.bytes() < self.options.max_gathered_bytes
             && self.reading_time < WORK_PER_TURN
     }
 
     /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no
-    /// replies left to send. Unless it is the only voter, it must also have stopped leading.
+    /// replies left to send. Unless it is the only voter, it must also have stopped leading, and have answered the requests that it forwards.
     pub fn has_resigned(&self) -> bool {
         let is_alone = self.consensus.members().is_sole_voter();
         let is_done = self.requests.proposed().len() == 0 && self.requests.replies.is_empty();
-        self.resigns_at.is_some() && is_done && (is_alone || self.leadership.term().is_none())
+        self.resigns_at.is_some()
+            && is_done
+            && (is_alone || self.leadership.term().is_none() && self.forwarding.origin.len() == 0)
     }
 
     pub fn id(&self) -> Id {
@@ -915,7 +958,7 @@ impl Member {
     pub fn stats(&self) -> MemberStats {
         MemberStats {
             applied: self.store.applied,
-            waiting: self.requests.waiting_for_log(),
+            waiting: self.requests.waiting_for_log() + self.forwarding.origin.len(),
             held: self.requests.held(),
             blocked: self.requests.blocked.len(),
         }

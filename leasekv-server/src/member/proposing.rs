@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::batch::Record;
-use super::group::Group;
+use super::group::{Group, Load};
 use super::requests::Requests;
 use super::{Leadership, Member};
 use crate::redis::keyspace::clock::FIRST_VERSION;
@@ -61,8 +61,9 @@ impl Member {
     /// Proposes one group of requests, or an entry without any. Returns whether it has.
     fn propose_next(&mut self, clock: &impl Fn() -> Time) -> bool {
         let is_idle = self.requests.proposed().len() == 0;
-        let has_work = |group: &Group| !group.writes.is_empty() || self.needs_trial(group);
+        let has_work = |group: &Group| !group.writes.is_empty() || self.needs_trial(group.load());
         let changes_something = self.requests.gathered().iter().any(has_work)
+            || !self.forwarding.inbox.is_empty()
             || self.requests.needs_entry
             || self.checkpoint_wanted.is_some()
             || self.must_upgrade_format();
@@ -88,18 +89,22 @@ impl Member {
         }
         let now = self.consensus.now();
         // An upgrade has an entry of its own, because the new format decides how requests are logged.
-        let (version, mut group) = match self.must_upgrade_format() {
-            true => (self.allowed_version, Group::default()),
-            false => (FIRST_VERSION, self.requests.next_group()),
+        let own_bytes = self.requests.gathered().front().map_or(0, Group::bytes);
+        let (version, (has_own, parcels, forwarded)) = match self.must_upgrade_format() {
+            true => (self.allowed_version, (false, 0, Load::default())),
+            false => (FIRST_VERSION, self.forwarding.inbox.plan(own_bytes, self.options.entry_bytes)),
         };
-        let mut entries = if !self.needs_trial(&group) {
+        let mut group = if has_own { self.requests.next_group() } else { Group::default() };
+        let mut entries = if !self.needs_trial(group.load() + forwarded) {
             Requests::refuse_too_new_writes(&mut group, self.log_time.version());
+            (group.logged_bytes, group.growth) = (group.writes.len(), group.growth + forwarded.growth);
+            self.forwarding.inbox.pack(parcels, &mut group.writes);
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             VecDeque::from([self.log_time.stamp(now, version, checkpoint, &group.writes)])
         } else if self.can_try() {
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             let first = self.log_time.stamp(now, version, checkpoint, &[]);
-            let entries = self.try_group(&mut group, &first);
+            let entries = self.try_group(&mut group, parcels, &first);
             self.consensus.set_clock(clock());
             self.requests.note_progress(self.consensus.now());
             entries
@@ -125,6 +130,11 @@ impl Member {
         self.must_renew() || self.must_log_time() || self.store.keyspace.has_parts()
     }
 
+    /// Whether requests wait for this leader to propose them.
+    pub(super) fn has_queued_requests(&self) -> bool {
+        !self.requests.gathered().is_empty() || !self.forwarding.inbox.is_empty()
+    }
+
     pub(super) fn has_applied_all(&self) -> bool {
         self.store.applied == self.consensus.log().last_index()
     }
@@ -135,8 +145,8 @@ impl Member {
             Leadership::Doubting(_) => self.must_inform_successor(),
             Leadership::Following(_) | Leadership::Leaderless => false,
         };
-        let next = self.requests.gathered().front();
-        let max_in_flight = match next.is_some_and(|it| it.bytes() >= self.options.entry_bytes) {
+        let next_bytes = self.requests.gathered().front().map_or(0, Group::bytes) + self.forwarding.inbox.bytes();
+        let max_in_flight = match next_bytes >= self.options.entry_bytes {
             true => self.options.max_full_in_flight,
             false => self.options.max_in_flight,
         };
@@ -208,7 +218,7 @@ impl Member {
     pub(super) fn next_expiry_wakeup(&self) -> Option<Time> {
         let is_leading = matches!(self.leadership, Leadership::Leading(_));
         // Queued requests may wait for their trial. No entry can pass them, and theirs will have the time.
-        let is_idle = self.requests.proposed().len() == 0 && self.requests.gathered().is_empty();
+        let is_idle = self.requests.proposed().len() == 0 && !self.has_queued_requests();
         let at_ms = self.next_timestamp_ms().filter(|_| is_leading && !self.awaits_format_upgrade() && is_idle)?;
         let left = Duration::from_millis(at_ms.saturating_sub(self.log_ms()));
         Some(self.consensus.now() + left)

@@ -397,6 +397,16 @@ impl Requests {
         });
     }
 
+    /// Closes a connection whose requests the caller has kept.
+    pub(super) fn close_one(&mut self, connection: ConnectionId) {
+        self.blocked.cancel(connection);
+        let only = BTreeSet::from([connection]);
+        match self.has_any_of(connection) {
+            true => self.close(&only),
+            false => self.replies.close(connection),
+        }
+    }
+
     /// Closes the connections, and drops those of their requests that have not been proposed yet.
     fn close(&mut self, connections: &BTreeSet<ConnectionId>) {
         for connection in connections {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ::log::info;
 use smallvec::SmallVec;
 
-use super::batch::{Batch, Record};
+use super::batch::{Batch, Record, unpack_all};
 use super::group::Group;
 use super::requests::Requests;
 use crate::redis::database::split_prefix;
@@ -42,7 +42,7 @@ impl Store {
         Store { keyspace, applied, compactor: Compactor::default() }
     }
 
-    /// Applies `batch`, the writes of one log entry, and adds the clients' replies to `all`.
+    /// Applies the writes of `group`, which are the first ones in `batch`, and adds the clients' replies to `all`.
     ///
     /// `group` lists the requests in execution order: the batch's writes, and any reads between them. `now_ms` is the
     /// current time, from which reads compute remaining TTLs.
@@ -108,10 +108,20 @@ impl Store {
 /// The parts of an outcome are collected, and run with the last one. A leader appends nothing between its parts. So any
 /// other batch is a later leader's, and discards the parts so far.
 pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
+    run_batch(keyspace, batch, &mut |_, _, _| false);
+}
+
+/// Is shown each write before it is run, and returns whether it has dealt with it.
+pub(super) trait Interceptor: FnMut(&mut Keyspace, &Spec, &[&[u8]]) -> bool {}
+
+impl<F: FnMut(&mut Keyspace, &Spec, &[&[u8]]) -> bool> Interceptor for F {}
+
+/// Like [`run_without_replies`], but leaves some writes to `intercept`.
+pub(super) fn run_batch(keyspace: &mut Keyspace, batch: &Batch, intercept: &mut impl Interceptor) {
     set_clock(keyspace, batch);
     let mut parts = std::mem::take(keyspace.parts_mut());
     match batch.part() {
-        None => run_writes(keyspace, batch.requests()),
+        None => run_writes(keyspace, unpack_all(batch.writes()), intercept),
         Some((Record::Part(0), first)) => keyspace.parts_mut().push(first),
         Some((Record::Part(earlier), part)) if earlier == parts.len() as u64 => {
             parts.push(part);
@@ -119,14 +129,14 @@ pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
         }
         Some((Record::LastPart(earlier), last)) if earlier == parts.len() as u64 => {
             parts.push(last);
-            run_parts(keyspace, parts);
+            run_parts(keyspace, parts, intercept);
         }
         // An operator has dropped an earlier part.
         Some(_) => {}
     }
 }
 
-fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>) {
+fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>, intercept: &mut impl Interceptor) {
     // The bytes that are not run yet: a command can span any number of parts.
     let mut pending = Vec::new();
     for part in parts {
@@ -137,18 +147,24 @@ fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>) {
             rest = after;
             Some(args)
         });
-        run_writes(keyspace, whole);
+        run_writes(keyspace, whole, intercept);
         let used = pending.len() - rest.len();
         pending.drain(..used);
     }
 }
 
-fn run_writes<'r>(keyspace: &mut Keyspace, writes: impl Iterator<Item = Args<'r>>) {
+pub(super) fn run_writes<'r>(
+    keyspace: &mut Keyspace,
+    writes: impl Iterator<Item = Args<'r>>,
+    intercept: &mut impl Interceptor,
+) {
     let requests = writes.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args, ())));
     let mut discarded = Vec::new();
     run_each(keyspace, requests, |keyspace, spec, args, ()| {
-        discarded.clear();
-        keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
+        if !intercept(keyspace, spec, args) {
+            discarded.clear();
+            keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
+        }
     });
 }
 

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 
 use super::Member;
 use super::batch::Batch;
-use super::group::{Group, TriedReplies};
+use super::group::{Group, Load, TriedReplies};
 use super::options::WORK_PER_TURN;
+use crate::redis::keyspace::trial::Trial;
 use crate::redis::{DiskRoom, Reply};
 
 impl Member {
@@ -20,22 +21,23 @@ impl Member {
         room.without(2 * self.store.keyspace.bytes().saturating_sub(bytes))
     }
 
-    /// Whether `group` may enter the log only after a trial: it has a costly request, or its writes may find no space.
-    pub(super) fn needs_trial(&self, group: &Group) -> bool {
-        let may_fill = |max| self.store.keyspace.key_bytes() + self.requests.proposed_growth() + group.growth > max;
+    /// Whether requests may enter the log only after a trial: one is costly, or the writes may find no space.
+    pub(super) fn needs_trial(&self, load: Load) -> bool {
+        let may_fill = |max| self.store.keyspace.key_bytes() + self.requests.proposed_growth() + load.growth > max;
         let may_fill_disk = || {
-            let growth = self.requests.proposed_growth() + group.growth;
+            let growth = self.requests.proposed_growth() + load.growth;
             self.lacks_disk || !self.disk_room().is_ample_for(growth)
         };
-        let may_lack_space = || group.growth > 0 && (may_fill_disk() || self.max_memory.is_some_and(may_fill));
-        self.has_trials() && (group.is_costly || may_lack_space())
+        let may_lack_space = || load.growth > 0 && (may_fill_disk() || self.max_memory.is_some_and(may_fill));
+        self.has_trials() && (load.is_costly || may_lack_space())
     }
 
     /// Tries the requests of `group` until one entry has had enough work. The others go back to the front of the queue.
+    /// Then does the same with the first `parcels` in the inbox.
     /// Returns the entries with the outcome. `first` is an entry without requests, which has their time.
     ///
     /// All earlier entries must be applied.
-    pub(super) fn try_group(&mut self, group: &mut Group, first: &Batch) -> VecDeque<Batch> {
+    pub(super) fn try_group(&mut self, group: &mut Group, parcels: usize, first: &Batch) -> VecDeque<Batch> {
         let disk_room = self.disk_room();
         let keyspace = &mut self.store.keyspace;
         let (mut clock, key_bytes) = (keyspace.clock(), keyspace.key_bytes());
@@ -65,6 +67,12 @@ impl Member {
                     break;
                 }
             }
+            let started = stopwatch.read();
+            let is_enough = |trial: &Trial<'_>| {
+                trial.outcome_bytes() >= options.entry_bytes
+                    || stopwatch.read().saturating_sub(started) >= WORK_PER_TURN
+            };
+            self.forwarding.inbox.try_parcels(parcels, trial, is_enough);
             growth = trial.keyspace().key_bytes().saturating_sub(key_bytes);
         });
         self.requests.put_back(group.split_off(count));

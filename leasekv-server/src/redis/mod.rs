@@ -10,6 +10,7 @@
 //! | [`database`] | the databases, and the encoding of a request's database |
 //! | [`transaction`] | the encoding of a transaction |
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
+//! | [`marks`] | the encoding of the places and replies of forwarded requests in the log |
 //! | [`about`] | the replies to COMMAND |
 //! | [`reply`], [`errors`] | the encoding of replies, and the errors |
 //! | [`request_limits`] | the limits for the time and the memory of one request |
@@ -29,6 +30,7 @@ pub mod errors;
 pub mod glob;
 mod inline;
 pub mod keyspace;
+pub mod marks;
 mod number;
 pub mod packed;
 pub mod parse;

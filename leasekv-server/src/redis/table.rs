@@ -6,7 +6,7 @@ use super::keyspace::clock::TYPES_VERSION;
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
-use super::specs::{EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, SPECS, WATCH_WRITE};
+use super::specs::{EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, SPECS, WATCH_WRITE};
 use super::transaction::commands;
 
 /// The commands and subcommands that need special handling. All others are `Plain`.
@@ -220,7 +220,7 @@ pub fn all() -> &'static [Spec] {
 /// the internal writes.
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
     let Some(spec) = find(name) else {
-        let internal = [&KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS];
+        let internal = [&MARK_PLACE, &MARK_REPLY, &KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS];
         return internal.into_iter().find(|it| it.name.as_bytes() == name);
     };
     match (spec.kind, spec.command) {

@@ -15,6 +15,7 @@ use super::scripts::{Host, run_script};
 use super::{Keyspace, run_or_reply_error, tokens, transactions};
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::errors::Error;
+use crate::redis::marks::{Mark, Ticket};
 use crate::redis::reply::{Protocol, Reply, Shape};
 use crate::redis::request_limits::{DiskRoom, Guard, Limit};
 use crate::redis::script;
@@ -108,6 +109,8 @@ pub struct Trial<'k> {
     pub disk_room: DiskRoom,
     /// The keyspace's size before the first request.
     bytes_at_start: usize,
+    /// Whether the present request's reply will be added to the outcome.
+    logs_reply: bool,
 }
 
 impl Trial<'_> {
@@ -118,6 +121,7 @@ impl Trial<'_> {
             outcome: OutcomeWriter::new(part_bytes),
             usage: Usage::default(),
             lacks_disk: false,
+            logs_reply: false,
             disk_room: DiskRoom::UNLIMITED,
         }
     }
@@ -130,6 +134,30 @@ impl Trial<'_> {
     /// The length of the outcome so far, in bytes.
     pub fn outcome_bytes(&self) -> usize {
         self.outcome.len()
+    }
+
+    /// Adds a mark to the outcome.
+    pub fn mark(&mut self, mark: Mark<'_>) {
+        mark.encode(|words| self.outcome.push(words));
+    }
+
+    /// Runs a [request](Self::request) that its origin answers when it applies the outcome. If the outcome has anything
+    /// but the request itself, the origin cannot compute the reply, so the outcome gets that too.
+    pub fn forwarded(&mut self, ticket: Ticket, spec: &Spec, args: &[&[u8]], protocol: Protocol) {
+        let is_rewritten = spec.is_costly(args) || matches!(spec.command, Command::Exec | Command::Once);
+        let start = self.outcome.len();
+        self.mark(Mark::Place(ticket, u64::from(!is_rewritten)));
+        let (marked, mut reply) = (self.outcome.len(), Vec::new());
+        self.logs_reply = is_rewritten;
+        self.request(spec, args, &mut Reply::new(protocol, &mut reply));
+        self.logs_reply = false;
+        let has_no_effect = self.outcome.len() == marked;
+        if has_no_effect {
+            self.outcome.truncate(start);
+        }
+        if is_rewritten || has_no_effect {
+            self.mark(Mark::Reply(ticket, &reply));
+        }
     }
 
     /// Runs a client's request. If it reaches a limit, it changes nothing, and its reply is an error.
@@ -159,7 +187,8 @@ impl Trial<'_> {
         reply.guard = Some(Guard::new(&self.keyspace.limits));
         self.run(spec, args, reply);
         let guard = reply.guard.take().expect("the guard was set above");
-        let Some(limit) = guard.reached().or_else(|| self.lacking_space()) else {
+        let reply_bytes = if self.logs_reply { reply.position() - start } else { 0 };
+        let Some(limit) = guard.reached().or_else(|| self.lacking_space(reply_bytes)) else {
             return self.keyspace.databases.keep_journal();
         };
         self.keyspace.restore(savepoint);
@@ -183,10 +212,11 @@ impl Trial<'_> {
     }
 
     /// Decides whether there is space to keep the changes of the request that has just run. If not, returns the limit.
-    fn lacking_space(&self) -> Option<Limit> {
+    /// `reply_bytes` are logged as well.
+    fn lacking_space(&self, reply_bytes: usize) -> Option<Limit> {
         let (usage, key_bytes) = (self.usage, self.keyspace.key_bytes());
         let added = key_bytes.saturating_sub(usage.key_bytes_before);
-        let logged = self.outcome.len() - usage.outcome_before;
+        let logged = self.outcome.len() - usage.outcome_before + reply_bytes;
         if self.lacks_disk && usage.has_added && (added > 0 || logged > PART_BYTES) {
             return Some(Limit::Disk);
         }

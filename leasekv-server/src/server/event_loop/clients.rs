@@ -42,7 +42,7 @@ impl Server {
                 continue;
             };
             let is_misled = node.has_led() && client.needs_leader && !client.is_readonly;
-            if is_misled || client.subscriptions.count() > 0 {
+            if is_misled || client.subscriptions.count() > 0 && !client.is_standalone {
                 if client.waiting_since().is_some_and(is_hopeless) {
                     client.drop_pending();
                 }

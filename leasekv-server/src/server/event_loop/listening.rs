@@ -8,7 +8,8 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Poll, Token};
 use rustix::net::{AddressFamily, SocketType};
 
-use super::{FIRST_CONNECTION, HTTP, LISTENER, Server};
+use super::standalone::Port;
+use super::{FIRST_CONNECTION, HTTP, STANDALONE, Server};
 use crate::server::process::machine;
 use crate::server::process::stream::Stream;
 use crate::server::session::connections::{Connections, Remote};
@@ -45,6 +46,7 @@ impl Server {
         loop {
             let accepted = match (listener, &self.http) {
                 (HTTP, Some(http)) => http.accept(),
+                (STANDALONE, _) => self.standalone.as_ref().map_or(Err(ErrorKind::WouldBlock.into()), Port::accept),
                 _ => self.listener.accept(),
             };
             match accepted {
@@ -75,10 +77,11 @@ impl Server {
         let set_up = socket.set_nodelay(true);
         set_up.and_then(|()| machine::keep_alive(&socket)).map_err(|error| error.to_string())?;
         let mut stream = match &self.tls {
-            Some(tls) if listener == LISTENER => tls.accept(socket).map_err(|error| error.to_string())?,
+            Some(tls) if listener != HTTP => tls.accept(socket).map_err(|error| error.to_string())?,
             _ => Stream::Plain(socket),
         };
-        let token = Token(FIRST_CONNECTION + connections.next_index());
+        let index = connections.next_index();
+        let token = Token(FIRST_CONNECTION + index);
         let both = Interest::READABLE | Interest::WRITABLE;
         let registered = self.poll.registry().register(stream.socket(), token, both);
         registered.map_err(|error| error.to_string())?;
@@ -88,6 +91,7 @@ impl Server {
             _ => Remote::Unknown { is_over_limit },
         };
         connections.add(from, stream, remote, node.now());
+        connections.get_mut(index).expect("it was just added").is_standalone = listener == STANDALONE;
         Ok(())
     }
 }

@@ -13,6 +13,7 @@
 //! | --- | --- |
 //! | this one | the start, the turns, and the shutdown |
 //! | `listening` | accepts connections |
+//! | `standalone` | opens and closes the port for applications |
 //! | `input` | reads from connections |
 //! | `members` | serves the connections of other members |
 //! | `output` | sends replies, and closes connections |
@@ -23,6 +24,7 @@ mod input;
 mod listening;
 mod members;
 mod output;
+mod standalone;
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
@@ -56,7 +58,8 @@ const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
 const SIGNALS: Token = Token(2);
 const HTTP: Token = Token(3);
-const FIRST_LINK: usize = 4;
+const STANDALONE: Token = Token(4);
+const FIRST_LINK: usize = 5;
 const FIRST_CONNECTION: usize = 1_024;
 
 /// The maximum number of bytes to read from one connection per iteration of the event loop.
@@ -97,6 +100,7 @@ struct Server {
     poll: Poll,
     listener: TcpListener,
     http: Option<TcpListener>,
+    standalone: Option<standalone::Port>,
     signals: Signals,
     tls: Option<Tls>,
     links: Arc<Mutex<Links>>,
@@ -141,6 +145,7 @@ impl Server {
         if settings.listen.port() == 0 {
             settings.listen = listener.local_addr().map_err(system)?;
         }
+        let standalone = settings.listen_standalone.as_mut().map(standalone::Port::bind).transpose()?;
         let has_joined = identity::exists(&settings);
         if !settings.join.is_empty() && !has_joined {
             if let Some(tls) = &tls {
@@ -177,6 +182,7 @@ impl Server {
             poll,
             listener,
             http,
+            standalone,
             signals,
             tls,
             links,
@@ -199,6 +205,7 @@ impl Server {
     fn run(&mut self) -> Result<(), Failure> {
         let mut events = Events::with_capacity(1_024);
         let mut was_long = false;
+        self.update_standalone();
         loop {
             self.keep_alive.end_turn();
             self.wait(&mut events, was_long);
@@ -233,6 +240,7 @@ impl Server {
             if is_replaced {
                 self.disconnect_leader_clients();
             }
+            self.update_standalone();
             if let Some(before) = before
                 && before != self.shared.node.leader()
             {
@@ -299,7 +307,7 @@ impl Server {
 
     fn handle_event(&mut self, event: &Event) {
         match event.token() {
-            LISTENER | HTTP => self.accept(event.token()),
+            LISTENER | HTTP | STANDALONE => self.accept(event.token()),
             WAKER => {}
             SIGNALS => self.handle_signals(),
             Token(token) if token < FIRST_CONNECTION => {
@@ -334,6 +342,7 @@ impl Server {
         self.shared.is_shutdown_requested |= requested.shutdown;
         if requested.reload {
             self.reload();
+            self.reload_passwords();
         }
     }
 
@@ -372,6 +381,7 @@ impl Server {
             self.cut_off(Connections::index_of(number));
         }
         self.accept(LISTENER);
+        self.accept(STANDALONE);
         if self.http.is_some() {
             self.accept(HTTP);
         }

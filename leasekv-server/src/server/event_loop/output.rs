@@ -33,6 +33,7 @@ impl Server {
             let fits = |reply: &[u8]| unread == 0 || unread + reply.len() <= settings.max_unread_bytes();
             let reply = match outgoing {
                 Outgoing::Reply(bytes) => Some(bytes),
+                Outgoing::Redirect(_) if client.is_standalone => None,
                 Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => Some(bytes.into()),
                 Outgoing::Redirect(_) | Outgoing::Close => None,
             };
@@ -116,7 +117,7 @@ impl Server {
                 client.subscriptions.unsubscribe_all(connection.id, &node.member);
                 node.member.note_client_disconnected(ConnectionId(connection.id));
                 let now = node.now();
-                transactions::unwatch(&client.watches, &mut node.member, now);
+                transactions::unwatch_for(client, &client.watches, &mut node.member, now);
             }
             Remote::Member(id) => {
                 info!("the connection from member {id} is closed: {reason}");

@@ -7,6 +7,8 @@
 //! 2. The peer replies with one frame: a zero byte and an [`HandshakeResponse`], or a plain-text reason for refusing.
 //! 3. Each further frame holds a consensus message or, if the highest bit of the length is set, a [`StatusUpdate`].
 //!
+//! From log version 5 on, the second highest bit marks a frame about [forwarded requests](forwarding).
+//!
 //! A response that ends with `PING_OFFER` allows two empty frames, [`Frame::Ping`] and [`Frame::Busy`]. After the first
 //! ping, the peer sends single bytes back as acknowledgements (see [`liveness`](super::liveness)).
 //!
@@ -15,8 +17,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::member::Batch;
 use crate::member::peers::handshake::{Handshake, HandshakeResponse, StatusUpdate};
+use crate::member::{Batch, forwarding};
 use crate::server::config::settings::read_address;
 use leasekv::consensus::{Body, Message};
 use leasekv::id::Id;
@@ -47,6 +49,8 @@ pub struct Hello<'a> {
 
 /// A flag in a frame's length field. If it is set, the frame holds a `StatusUpdate` instead of a consensus message.
 const STATUS_FLAG: u32 = 1 << 31;
+/// The same for a message about forwarded requests.
+const FORWARDED_FLAG: u32 = 1 << 30;
 
 /// The end of a handshake response from a member that knows pings. Older releases ignore it.
 const PING_OFFER: &[u8] = b"\0pings";
@@ -68,6 +72,7 @@ pub enum Frame {
     Ping,
     /// The sender is alive, but too busy to read.
     Busy,
+    Forwarded(forwarding::Message),
 }
 
 impl Frame {
@@ -148,6 +153,13 @@ pub fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
     to[start + 3] |= (STATUS_FLAG >> 24) as u8;
 }
 
+/// Writes a frame with a message about forwarded requests.
+pub fn write_forwarded(message: &forwarding::Message, to: &mut Vec<u8>) {
+    let start = to.len();
+    write(to, |to| encode(message, to));
+    to[start + 3] |= (FORWARDED_FLAG >> 24) as u8;
+}
+
 /// Writes a frame that refuses a peer's handshake, with `reason` as plain text.
 ///
 /// An empty `reason` is a special case: it tells a peer running the previous release that the handshake succeeded.
@@ -198,11 +210,12 @@ pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> 
 ///
 /// If the frame is longer than [`MAX_BYTES`] or invalid.
 pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
-    let is_status = bytes.get(*at + 3).is_some_and(|byte| byte & 0x80 != 0);
+    let flags = bytes.get(*at + 3).map_or(0, |byte| u32::from(*byte) << 24);
     let Some(frame) = next(bytes, at, MAX_BYTES)? else {
         return Ok(None);
     };
-    Ok(Some(match is_status {
+    Ok(Some(match flags & STATUS_FLAG != 0 {
+        _ if flags & FORWARDED_FLAG != 0 => Frame::Forwarded(take(frame)?.0),
         true if frame.is_empty() => Frame::Ping,
         false if frame.is_empty() => Frame::Busy,
         true => {
@@ -258,7 +271,7 @@ pub fn next<'a>(bytes: &'a [u8], at: &mut usize, max: usize) -> Result<Option<&'
     let Some((length, rest)) = bytes[*at..].split_first_chunk() else {
         return Ok(None);
     };
-    let length = (u32::from_le_bytes(*length) & !STATUS_FLAG) as usize;
+    let length = (u32::from_le_bytes(*length) & !(STATUS_FLAG | FORWARDED_FLAG)) as usize;
     if length > max {
         return Err(format!("a frame of {length} bytes, but at most {max} are allowed"));
     }
@@ -339,6 +352,8 @@ mod tests {
         write_opening(&HELLO, &introduction(), &mut bytes);
         write_message(&message(), &mut bytes);
         write_status(&notice, &mut bytes);
+        let question = forwarding::Message::Question { serial: u64::MAX };
+        write_forwarded(&question, &mut bytes);
         assert_eq!(version(&bytes), Ok(Some(VERSION)));
         let mut at = OPENING_BYTES;
         let hello = next(&bytes, &mut at, MAX_HELLO_BYTES).expect("short");
@@ -348,6 +363,7 @@ mod tests {
         assert_eq!(frame, Ok(Some(Frame::Message(message()))));
         let frame = next_frame(&bytes, &mut at);
         assert_eq!(frame, Ok(Some(Frame::StatusUpdate(notice))));
+        assert_eq!(next_frame(&bytes, &mut at), Ok(Some(Frame::Forwarded(question))));
         assert_eq!(at, bytes.len());
     }
 
@@ -416,6 +432,7 @@ mod tests {
             // These bytes may be valid by chance, but decoding them must not panic.
             let garbage: Vec<u8> = (0..64).map(|at| seed.wrapping_mul(at).rotate_left(3)).collect();
             let _ = take::<Message<Batch>>(&garbage);
+            let _ = take::<forwarding::Message>(&garbage);
             let _ = read_hello(&garbage);
             let _ = read_response(&garbage);
         }

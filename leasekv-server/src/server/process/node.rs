@@ -277,7 +277,13 @@ impl Node {
     pub fn receive(&mut self, now: Time, from: Id, frame: Frame) {
         match frame {
             Frame::StatusUpdate(notice) => self.peers.receive_status(now, from, notice),
-            Frame::Ping | Frame::Busy => {}
+            Frame::Ping => {}
+            Frame::Busy => self.member.note_peer_busy(),
+            Frame::Forwarded(message) => {
+                if self.peers.takes_part(now) {
+                    self.member.receive_forwarded(now, from, message);
+                }
+            }
             Frame::Message(message) => {
                 if let Some(has_log) = has_log(&message) {
                     self.peers.note_message(from, has_log);
@@ -303,13 +309,18 @@ impl Node {
             (*lock(links)).borrow_mut().broadcast_status(&notice);
         }
         let takes_part = self.peers.takes_part(now);
-        for envelope in self.member.take_messages() {
-            let to = envelope.to;
+        let mut send = |to: Id, write: &dyn Fn(&mut Vec<u8>)| {
             if takes_part && self.peers.is_reachable(to) && (*lock(links)).borrow().has_room(to) {
                 // Encode without the lock, so that a long message does not hold up the keep-alives.
-                frames::write_message(&envelope.message, &mut self.frame);
+                write(&mut self.frame);
                 (*lock(links)).borrow_mut().send_frame(to, &mut self.frame);
             }
+        };
+        for envelope in self.member.take_messages() {
+            send(envelope.to, &|frame| frames::write_message(&envelope.message, frame));
+        }
+        for (to, message) in self.member.take_forwarded() {
+            send(to, &|frame| frames::write_forwarded(&message, frame));
         }
     }
 

@@ -25,6 +25,12 @@ pub struct Client {
     pub protocol: Protocol,
     /// Whether the client has sent the password, or needs none.
     pub is_authenticated: bool,
+    /// Whether the client has connected to the standalone port.
+    pub is_standalone: bool,
+    /// Whether its later requests must wait until all earlier ones are answered.
+    pub must_drain: bool,
+    /// Whether its last request is a read that the server has added, and whose reply is dropped.
+    pub is_catching_up: bool,
     /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
@@ -129,6 +135,9 @@ impl Client {
             parser: Parser::new(),
             protocol: Protocol::Resp2,
             is_authenticated,
+            is_standalone: false,
+            must_drain: false,
+            is_catching_up: false,
             is_readonly: false,
             needs_leader: false,
             redirected_since: None,
@@ -244,6 +253,7 @@ impl Client {
     /// Like [`answer`](Self::answer), but may take over the reply's buffer.
     pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
         let (request, following) = self.pending.pop_front()?;
+        self.must_drain &= !self.pending.is_empty();
         if self.pending.is_empty()
             && let Some(database) = self.next_database.take()
             && Shape::of(&reply) == Shape::Array
@@ -252,7 +262,9 @@ impl Client {
         }
         self.expected_bytes -= request.reply_bytes;
         self.longest_write.remove_first(self.pending.len());
-        output.append(reply);
+        if !(self.is_catching_up && self.pending.is_empty()) {
+            output.append(reply);
+        }
         let end = self.held_offset + following;
         output.append(self.held_replies[self.held_offset..end].into());
         self.held_offset = end;

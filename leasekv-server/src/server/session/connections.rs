@@ -48,6 +48,8 @@ pub struct Connection {
     pub stuck_since: Option<Time>,
     /// The memory that the connection used when it was last measured.
     pub measured_usage: BufferUsage,
+    /// Whether the connection was accepted at the standalone port.
+    pub is_standalone: bool,
     /// The signs of life on a member's connection.
     pub liveness: Incoming,
 }
@@ -172,6 +174,7 @@ impl Connections {
             is_paused: false,
             stuck_since: None,
             measured_usage: BufferUsage::default(),
+            is_standalone: false,
             liveness: Incoming::default(),
         });
         match index < self.slots.len() {

@@ -6,6 +6,7 @@ use log::{info, warn};
 use super::Shared;
 use super::client::Client;
 use super::connections::{Connection, Remote};
+use crate::member::ConnectionId;
 use crate::member::peers::{self, handshake::Refusal};
 use crate::server::process::frames::{self, Hello};
 use leasekv::consensus::Time;
@@ -33,8 +34,12 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
             connection.is_closing = true;
             return Ok(bytes.len());
         }
-        let needs_password = shared.settings.password.is_some();
-        connection.remote = Remote::Client(Box::new(Client::new(!needs_password, now)));
+        let mut client = Client::new(shared.settings.client_passwords(connection.is_standalone).is_empty(), now);
+        client.is_standalone = connection.is_standalone;
+        if client.is_standalone {
+            shared.node.member.open_standalone(ConnectionId(connection.id));
+        }
+        connection.remote = Remote::Client(Box::new(client));
         shared.connections.clients += 1;
         return Ok(0);
     }
@@ -43,6 +48,9 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
     };
     let mut at = frames::OPENING_BYTES;
     let checked = match version {
+        _ if connection.is_standalone => {
+            Err("this is the port of --listen-standalone, but members need that of --listen".to_owned())
+        }
         frames::VERSION => {
             let Some(frame) = frames::next(bytes, &mut at, frames::MAX_HELLO_BYTES)? else {
                 return Ok(0);

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::Shared;
 use super::client::{Client, PendingRequest};
-use super::commands::{self, channels, databases, scripts, transactions};
+use super::commands::{self, channels, databases, scripts, standalone, transactions};
 use super::connections::{Connection, Remote};
+use crate::member::forwarding::Availability;
 use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
 use crate::redis::transaction::{SCRIPT_READ, WATCH_WRITE};
@@ -66,6 +67,8 @@ fn admit(
     }
     if client.blocking_bytes().is_some()
         || client.next_database.is_some()
+        || client.must_drain
+        || client.is_standalone && shared.node.member.availability() != Availability::Open
         || client.is_readonly && shared.node.is_catching_up(now)
     {
         return Admission::Wait;
@@ -114,7 +117,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     // Move the parser out of `client`, so that `client` can be modified while parsed arguments borrow the parser.
     let mut parser = std::mem::take(&mut client.parser);
     let mut at = 0;
-    let mut is_closing = false;
+    let (mut is_closing, mut has_caught_up) = (false, false);
     while at < bytes.len() && !is_closing {
         let own_bytes = output.held_bytes() + client.held_bytes();
         let admission = admit(client, own_bytes, others_bytes, *stuck_since, shared, now);
@@ -122,6 +125,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
             connection.is_paused = true;
             break;
         }
+        has_caught_up |= client.waiting() == 0 && std::mem::take(&mut client.is_catching_up);
         let limits = Limits {
             request_bytes: shared.settings.max_request_bytes,
             is_authenticated: client.is_authenticated,
@@ -147,13 +151,18 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                     (at, client.awaits_databases_until) = (start, Some(now + DATABASES_TIMEOUT));
                     continue;
                 }
-                let caller = commands::Caller {
+                let must_catch_up = !has_caught_up && standalone::must_catch_up(client, &args);
+                let mut caller = commands::Caller {
                     connection_id: connection.id,
                     from: connection.from,
                     since: connection.since,
                     client,
                     output,
                 };
+                if must_catch_up && catch_up(&mut caller, shared, now) {
+                    at = start;
+                    continue;
+                }
                 is_closing = request(caller, &args, shared, now);
             }
             Ok(None) => break,
@@ -201,7 +210,7 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
     }
     shared.metrics.commands += 1;
     let (client, output) = (&mut *caller.client, &mut *caller.output);
-    let spec = match redis::look_up(args) {
+    let spec = match redis::look_up(args).and_then(|spec| standalone::check(client, spec, args)) {
         Ok(spec) if client.transaction.is_none() || transactions::is_never_queued(spec.command) => spec,
         Ok(spec) => {
             client.last_command = (spec.name, now);
@@ -242,6 +251,14 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
     false
 }
 
+/// Holds a client back until this member has applied all that was committed before now. Returns whether it does.
+fn catch_up(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> bool {
+    let read: [&[u8]; 2] = [b"exists", b""];
+    let is_waiting = redis::look_up(&read).and_then(|spec| submit(caller, spec, &read, shared, now)).is_ok();
+    (caller.client.must_drain, caller.client.is_catching_up) = (is_waiting, is_waiting);
+    is_waiting
+}
+
 /// Runs `EXEC`: submits the transaction's queued commands to the Raft layer as a single request.
 fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
     let mut transaction = transactions::end(caller.client)?;
@@ -260,7 +277,7 @@ fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Re
             let selected = Some(transaction.database());
             caller.client.next_database = selected.filter(|it| *it != caller.client.database);
         }
-        Err(_) => transactions::unwatch(&watches, &mut shared.node.member, now),
+        Err(_) => transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now),
     }
     submitted
 }
@@ -275,7 +292,7 @@ fn watch(
     now: Time,
 ) -> Result<(), Error> {
     let has_new_keys = transactions::check_watch(caller.client, args, shared)?;
-    if let Some(moved) = shared.node.member.redirect(spec, args) {
+    if let Some(moved) = shared.node.member.redirect(spec, args).filter(|_| !caller.client.is_standalone) {
         return Err(moved);
     }
     if !has_new_keys {
@@ -292,9 +309,10 @@ fn watch(
 
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
 pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
-    let needs_leader = spec.kind == Kind::Write || !client.is_readonly;
+    let member = &shared.node.member;
+    let needs_leader = !client.is_standalone && (spec.kind == Kind::Write || !client.is_readonly);
     client.needs_leader |= needs_leader;
-    client.redirected_since = match needs_leader && shared.node.member.is_following() {
+    client.redirected_since = match needs_leader && member.is_following() {
         true => client.redirected_since.or(Some(now)),
         false => None,
     };
@@ -302,7 +320,10 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
         return Some(Error::CLUSTER_DOWN);
     }
     let refusal = databases::flush_refusal(client, spec, args);
-    let refusal = refusal.or_else(|| shared.node.member.refusal(spec, args));
+    let refusal = refusal.or_else(|| match client.is_standalone {
+        true => member.standalone_refusal(spec, args),
+        false => member.refusal(spec, args),
+    });
     refusal.map(|error| match spec.command {
         Command::Exec => transactions::discarded(&error),
         _ => error,
@@ -352,6 +373,7 @@ fn submit(
     let pending =
         PendingRequest { blocking_bytes: spec.may_block().then_some(request_bytes), at: now, is_write, reply_bytes };
     client.add_pending(pending, value_bytes.max(request_bytes));
+    client.must_drain = client.is_standalone && !is_write && spec.command != Command::Script && spec.is_costly(args);
     let request = member::Request {
         connection: member::ConnectionId(caller.connection_id),
         protocol: client.protocol,

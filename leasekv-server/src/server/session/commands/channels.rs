@@ -188,6 +188,9 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             let Remote::Client(client) = &mut connection.remote else {
                 continue;
             };
+            if client.is_standalone && sentinel::CHANNELS.iter().any(|name| name.as_bytes() == channel) {
+                continue;
+            }
             let bytes = pattern.map_or(0, <[u8]>::len) + channel.len() + text.len();
             let unread = connection.output.len() + client.held_bytes() + bytes;
             if unread > MAX_UNREAD_BYTES || used > room && unread > share {

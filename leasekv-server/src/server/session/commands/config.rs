@@ -1,6 +1,6 @@
 //! `CONFIG GET` and `CONFIG SET`: settings under their Redis names.
 
-use super::databases;
+use super::{databases, standalone};
 use crate::redis::{self, Error, Reply};
 use crate::server::session::Shared;
 
@@ -25,11 +25,11 @@ const ENCODINGS: [(&str, &str); 14] = [
 
 /// Validates a `CONFIG SET` request. The command cannot change anything on this server, so each new value must equal
 /// the current one. Settings that the server ignores ([`ENCODINGS`]) may have any value.
-pub(super) fn check_set(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+pub(super) fn check_set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);
     };
-    let all = parameters(shared);
+    let all = parameters(is_standalone, shared);
     for [name, value] in pairs {
         let is_named = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
         let problem = match all.iter().find(|(other, _)| is_named(other)) {
@@ -44,8 +44,8 @@ pub(super) fn check_set(words: &[&[u8]], shared: &Shared) -> Result<(), Error> {
 }
 
 /// Replies with the settings whose names match one of the patterns.
-pub(super) fn get(patterns: &[&[u8]], shared: &Shared, reply: &mut Reply<'_>) {
-    let mut all = parameters(shared);
+pub(super) fn get(patterns: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
+    let mut all = parameters(is_standalone, shared);
     all.extend(ENCODINGS.map(|(name, value)| (name, value.to_owned())));
     all.retain(|(name, _)| {
         let mut patterns = patterns.iter().map(|pattern| pattern.to_ascii_lowercase());
@@ -60,20 +60,20 @@ pub(super) fn get(patterns: &[&[u8]], shared: &Shared, reply: &mut Reply<'_>) {
 
 /// Returns the server's settings under their Redis names. Some values are fixed: for example, the server always
 /// persists writes and never evicts keys.
-fn parameters(shared: &Shared) -> Vec<(&'static str, String)> {
+fn parameters(is_standalone: bool, shared: &Shared) -> Vec<(&'static str, String)> {
     let settings = &shared.settings;
-    let text = str::to_owned;
+    let (text, address) = (str::to_owned, standalone::address(is_standalone, shared));
     vec![
         ("appendfsync", text("always")),
         ("appendonly", text("yes")),
-        ("bind", settings.listen.ip().to_string()),
-        ("cluster-enabled", text("yes")),
+        ("bind", address.ip().to_string()),
+        ("cluster-enabled", text(if is_standalone { "no" } else { "yes" })),
         ("databases", databases::count(shared).to_string()),
         ("dir", settings.data.display().to_string()),
         ("maxclients", settings.max_clients.to_string()),
         ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
         ("maxmemory-policy", text("noeviction")),
-        ("port", settings.listen.port().to_string()),
+        ("port", address.port().to_string()),
         ("proto-max-bulk-len", settings.max_request_bytes.to_string()),
         ("save", String::new()),
         ("timeout", text("0")),

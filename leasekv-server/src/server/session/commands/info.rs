@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::REDIS_VERSION;
+use super::{REDIS_VERSION, standalone};
 use crate::redis;
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::machine;
@@ -18,12 +18,12 @@ const DATABASES: [&str; redis::database::DATABASES] = [
 ];
 
 /// Builds the reply to `INFO [section ...]`. Without arguments, all sections are included.
-pub(super) fn text(args: &[&[u8]], mode: &str, shared: &Shared) -> String {
+pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, shared: &Shared) -> String {
     const ALL: [&str; 3] = ["all", "default", "everything"];
     let wanted: Vec<String> = args[1..].iter().map(|arg| super::text(arg).to_lowercase()).collect();
     let wants_all = wanted.is_empty() || wanted.iter().any(|section| ALL.contains(&section.as_str()));
     let mut text = String::new();
-    for (name, lines) in sections(mode, shared) {
+    for (name, lines) in sections(mode, is_standalone, shared) {
         if !wants_all && !wanted.iter().any(|section| *section == name.to_lowercase()) {
             continue;
         }
@@ -40,7 +40,7 @@ pub(super) fn text(args: &[&[u8]], mode: &str, shared: &Shared) -> String {
 
 type Lines = Vec<(&'static str, String)>;
 
-fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
+fn sections(mode: &str, is_standalone: bool, shared: &Shared) -> [(&'static str, Lines); 8] {
     let (settings, node) = (&shared.settings, &shared.node);
     let (member, connections) = (&node.member, &shared.connections);
     let text = str::to_owned;
@@ -51,7 +51,7 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
         ("os", text(std::env::consts::OS)),
         ("arch_bits", usize::BITS.to_string()),
         ("process_id", std::process::id().to_string()),
-        ("tcp_port", settings.listen.port().to_string()),
+        ("tcp_port", standalone::address(is_standalone, shared).port().to_string()),
         ("uptime_in_seconds", node.now().since_epoch().as_secs().to_string()),
     ];
     let numbers = member.stats();
@@ -99,16 +99,16 @@ fn sections(mode: &str, shared: &Shared) -> [(&'static str, Lines); 8] {
         ("Memory", memory),
         ("Persistence", persistence),
         ("Stats", stats),
-        ("Replication", replication(shared)),
-        ("Cluster", vec![("cluster_enabled", "1".to_owned())]),
+        ("Replication", replication(is_standalone, shared)),
+        ("Cluster", vec![("cluster_enabled", u8::from(!is_standalone).to_string())]),
         ("Keyspace", keys.collect()),
     ]
 }
 
-fn replication(shared: &Shared) -> Lines {
+fn replication(is_standalone: bool, shared: &Shared) -> Lines {
     let node = &shared.node;
     let consensus = node.member.consensus();
-    let leads = node.leads();
+    let leads = node.leads() || is_standalone;
     let raft_role = match consensus.role() {
         RoleName::Follower if !consensus.members().is_voter(node.identity.id) => "learner",
         RoleName::Follower => "follower",
@@ -122,7 +122,7 @@ fn replication(shared: &Shared) -> Lines {
     let mut lines = vec![("role", (if leads { "master" } else { "slave" }).to_owned())];
     if leads {
         let peers = consensus.members().peers();
-        let reached = peers.iter().filter(|&&peer| node.is_reachable(peer));
+        let reached = peers.iter().filter(|&&peer| node.is_reachable(peer) && !is_standalone);
         lines.push(("connected_slaves", reached.count().to_string()));
     } else {
         let master = node.address(node.leader());

@@ -12,6 +12,7 @@ pub(crate) mod members;
 mod own;
 pub mod scripts;
 mod sentinel;
+pub(crate) mod standalone;
 pub mod transactions;
 
 use std::net::SocketAddr;
@@ -62,7 +63,7 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
             shared.is_shutdown_requested |= spec.command == Command::Shutdown;
             if matches!(spec.command, Command::Discard | Command::Reset | Command::Unwatch) {
                 let watches = std::mem::take(&mut caller.client.watches);
-                transactions::unwatch(&watches, &mut shared.node.member, now);
+                transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now);
             }
             matches!(spec.command, Command::Quit | Command::Shutdown) || caller.client.export.is_some()
         }
@@ -116,13 +117,14 @@ fn answer(
             return Ok(());
         }
         Command::ConfigResetstat => shared.metrics.reset_statistics(&shared.connections),
-        Command::ConfigSet => config::check_set(&args[2..], shared)?,
+        Command::ConfigSet => config::check_set(&args[2..], caller.client.is_standalone, shared)?,
         Command::Shutdown => check_shutdown(&args[1..], shared)?,
         Command::SentinelMaster | Command::SentinelReplicas | Command::SentinelSlaves
         | Command::SentinelSentinels => sentinel::check_name(args[2])?,
         _ => {}
     }
     let mode = sentinel::mode(caller.client, shared);
+    let is_standalone = caller.client.is_standalone;
     let is_subscribed = caller.client.subscriptions.count() > 0;
     caller.reply(|reply| match spec.command {
         // In RESP2, subscribed clients expect only arrays.
@@ -143,8 +145,8 @@ fn answer(
         | Command::ConfigSet | Command::FunctionFlush => reply.ok(),
         // As in Redis, the connection is closed without a reply.
         Command::Shutdown => {}
-        Command::Info => reply.verbatim(&info::text(args, mode, shared)),
-        Command::ConfigGet => config::get(&args[2..], shared, reply),
+        Command::Info => reply.verbatim(&info::text(args, mode, is_standalone, shared)),
+        Command::ConfigGet => config::get(&args[2..], is_standalone, shared, reply),
         Command::ClusterSlots => cluster::slots(shared, reply),
         Command::ClusterShards => cluster::shards(shared, reply),
         Command::ClusterNodes => reply.verbatim(&cluster::nodes(shared)),
@@ -152,6 +154,7 @@ fn answer(
         Command::ClusterMyid => reply.bulk(cluster::own_id(shared).as_bytes()),
         Command::ClusterKeyslot => reply.integer(redis::slot(args[2]).into()),
         Command::PubsubChannels | Command::PubsubNumpat | Command::PubsubNumsub => channels::describe(spec, args, shared, reply),
+        Command::Role if is_standalone => standalone::role(shared, reply),
         Command::Role => sentinel::role(shared, reply),
         Command::SentinelGetmasteraddrbyname => sentinel::address(args[2], shared, reply),
         Command::SentinelMaster => sentinel::master(shared, reply),

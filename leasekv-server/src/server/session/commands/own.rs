@@ -16,7 +16,7 @@ const USER: &[u8] = b"default";
 
 pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let (user, password) = match args {
-        [_, _] if shared.settings.password.is_none() => {
+        [_, _] if shared.settings.client_passwords(caller.client.is_standalone).is_empty() => {
             return Err(Error::constant(
                 "ERR AUTH <password> called without any password configured for the default user. \
                  Are you sure your configuration is correct?",
@@ -32,8 +32,8 @@ pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> 
 }
 
 fn authenticate(client: &mut Client, user: &[u8], password: &[u8], shared: &Shared) -> Result<(), Error> {
-    let expected = shared.settings.password.as_ref();
-    let is_right = expected.is_none_or(|expected| expected.matches(password));
+    let expected = shared.settings.client_passwords(client.is_standalone);
+    let is_right = expected.is_empty() || expected.iter().any(|expected| expected.matches(password));
     if !is_right || user != USER {
         return Err(Error::new("WRONGPASS invalid username-password pair or user is disabled."));
     }
@@ -85,7 +85,8 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
         caller.client.name = name;
     }
     let leads = shared.node.leader() == shared.node.identity.id && !shared.node.is_cut_off(shared.node.now());
-    let mode = databases::mode(shared);
+    let (mode, leads) =
+        if caller.client.is_standalone { ("standalone", true) } else { (databases::mode(shared), leads) };
     let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
     caller.reply(|reply| {
         reply.map(7);
@@ -114,7 +115,7 @@ pub(super) fn reset(client: &mut Client, shared: &Shared) {
     client.subscriptions = Subscriptions::default();
     client.database = 0;
     client.is_in_wrong_database = false;
-    client.is_authenticated = shared.settings.password.is_none();
+    client.is_authenticated = shared.settings.client_passwords(client.is_standalone).is_empty();
     client.name.clear();
 }
 

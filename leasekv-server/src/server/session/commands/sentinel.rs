@@ -31,6 +31,7 @@ pub(super) fn note_command(client: &mut Client, spec: &Spec) {
 /// reports another mode.
 pub(super) fn mode(client: &Client, shared: &Shared) -> &'static str {
     match client.is_for_sentinel == Some(true) && !client.needs_leader {
+        _ if client.is_standalone => "standalone",
         true => "sentinel",
         false => super::databases::mode(shared),
     }
@@ -127,6 +128,9 @@ pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
     }
 }
 
+/// The channels on which a failover is announced.
+pub(super) const CHANNELS: [&str; 2] = ["+switch-master", "+slave"];
+
 /// Returns the two Pub/Sub messages that announce a failover, as (channel, payload). `before` is the old master. Both
 /// messages are needed, because some clients subscribe to only one of the channels.
 pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 2] {
@@ -134,8 +138,8 @@ pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 
     let (old_host, old_port) = (&old.host, old.port);
     let new = format!("{} {}", new.host, new.port);
     [
-        ("+switch-master", format!("{NAME} {old_host} {old_port} {new}")),
-        ("+slave", format!("slave {old_host}:{old_port} {old_host} {old_port} @ {NAME} {new}")),
+        (CHANNELS[0], format!("{NAME} {old_host} {old_port} {new}")),
+        (CHANNELS[1], format!("slave {old_host}:{old_port} {old_host} {old_port} @ {NAME} {new}")),
     ]
 }
 

@@ -232,12 +232,24 @@ fn watches_all(client: &Client, keys: &[&[u8]]) -> bool {
 /// Removes a client's watches from the replicated state. There is no separate request for that. Instead, this submits a
 /// transaction with these watches and no commands, because applying a transaction removes its watches.
 pub fn unwatch(watches: &[u8], member: &mut Member, now: Time) {
+    // No client waits for the reply, so address it to connection 0, which does not exist.
+    submit_unwatch(member::ConnectionId(0), watches, member, now);
+}
+
+/// Like [`unwatch`], but takes the same way to the leader as the requests of `client`.
+pub(crate) fn unwatch_for(client: &Client, watches: &[u8], member: &mut Member, now: Time) {
+    match client.is_standalone {
+        true => submit_unwatch(member::forwarding::NOBODY, watches, member, now),
+        false => unwatch(watches, member, now),
+    }
+}
+
+fn submit_unwatch(connection: member::ConnectionId, watches: &[u8], member: &mut Member, now: Time) {
     if watches.is_empty() {
         return;
     }
     let request = member::Request {
-        // No client waits for the reply, so address it to connection 0, which does not exist.
-        connection: member::ConnectionId(0),
+        connection,
         protocol: Protocol::Resp2,
         is_readonly: false,
         spec: &EXEC_WRITES,
@@ -291,7 +303,7 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
             _ => Err(NOT_ALLOWED),
         };
     }
-    let needs_leader = spec.kind == Kind::Write || !client.is_readonly;
+    let needs_leader = !client.is_standalone && (spec.kind == Kind::Write || !client.is_readonly);
     let redirect = || shared.node.member.redirect(spec, args);
     let refusal = serving::refusal(client, spec, args, shared, now);
     match refusal.or_else(|| needs_leader.then(redirect)?) {
@@ -307,7 +319,8 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
 pub fn abort(client: &mut Client, name: &[u8], error: Error, member: &mut Member, now: Time) -> Error {
     if name.eq_ignore_ascii_case(b"exec") {
         client.transaction = None;
-        unwatch(&take(&mut client.watches), member, now);
+        let watches = take(&mut client.watches);
+        unwatch_for(client, &watches, member, now);
         return discarded(&error);
     }
     if let Some(transaction) = &mut client.transaction {

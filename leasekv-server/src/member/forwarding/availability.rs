@@ -1,0 +1,117 @@
+//! Decides whether a member takes clients at its standalone port, and when it gives up on them.
+
+use std::time::Duration;
+
+use leasekv::consensus::Time;
+
+/// How long a member keeps its clients without a leader. An election takes far less.
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a follower waits for the switch to log version 5 if it does not know that all members support it.
+const OLD_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+/// A longer time between two turns means that the process was frozen or busy, which says nothing about the leader.
+const LONGEST_STEP: Duration = Duration::from_secs(1);
+
+/// What a member does with connections to its standalone port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    Open,
+    /// It accepts connections, but their requests must stay unread for now.
+    Starting,
+    /// It refuses connections, so that clients or their balancer choose another member.
+    Closed,
+}
+
+/// What a member knows in one turn.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Situation {
+    /// It leads and reaches a majority, or is linked to its leader.
+    pub has_leader: bool,
+    /// Its keys are recent.
+    pub is_fresh: bool,
+    /// It can serve clients, given a leader.
+    pub is_able: bool,
+    /// It follows in a cluster that is not about to switch to log version 5.
+    pub is_held_back: bool,
+    /// It has unanswered requests, and has seen no progress since the last turn.
+    pub is_stuck: bool,
+}
+
+/// The connections that must be closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Closing {
+    All,
+    Unanswered,
+}
+
+#[derive(Debug)]
+pub(in crate::member) struct Patience {
+    pub(super) availability: Availability,
+    last_turn: Time,
+    unable_for: Duration,
+    stuck_for: Duration,
+}
+
+impl Patience {
+    pub(in crate::member) fn new(now: Time) -> Patience {
+        let (unable_for, stuck_for) = (Duration::ZERO, Duration::ZERO);
+        Patience { availability: Availability::Starting, last_turn: now, unable_for, stuck_for }
+    }
+
+    /// Takes note of a turn. `commit_timeout` is how long requests may be stuck.
+    pub(super) fn update(&mut self, now: Time, seen: Situation, commit_timeout: Duration) -> Option<Closing> {
+        let step = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
+        if self.availability == Availability::Closed && !(seen.has_leader && seen.is_fresh && !seen.is_held_back) {
+            return None;
+        }
+        self.unable_for = if seen.has_leader && seen.is_able { Duration::ZERO } else { self.unable_for + step };
+        self.stuck_for = if seen.is_stuck { self.stuck_for + step } else { Duration::ZERO };
+        self.availability = if seen.is_able { Availability::Open } else { Availability::Starting };
+        if self.unable_for >= if seen.is_held_back { OLD_VERSION_TIMEOUT } else { LEADERLESS_TIMEOUT } {
+            *self = Patience { availability: Availability::Closed, ..Patience::new(now) };
+            return Some(Closing::All);
+        }
+        let is_overdue = self.stuck_for >= commit_timeout;
+        is_overdue.then(|| {
+            self.stuck_for = Duration::ZERO;
+            Closing::Unanswered
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WORKING: Situation =
+        Situation { has_leader: true, is_fresh: true, is_able: true, is_held_back: false, is_stuck: false };
+    const LEADERLESS: Situation = Situation { has_leader: false, is_stuck: true, ..WORKING };
+
+    /// Plays turns at these seconds. Returns the closings with their seconds, and the last availability.
+    fn play(turns: impl IntoIterator<Item = (u64, Situation)>) -> (Vec<(u64, Closing)>, Availability) {
+        let mut patience = Patience::new(Time::ZERO);
+        let mut turn = |(second, seen)| {
+            let now = Time::ZERO + Duration::from_secs(second);
+            Some((second, patience.update(now, seen, Duration::from_secs(10))?))
+        };
+        (turns.into_iter().filter_map(&mut turn).collect(), patience.availability)
+    }
+
+    #[test]
+    fn a_member_without_a_leader_closes_once_and_opens_when_it_is_up_to_date() {
+        let outage = || (1..=20).map(|second| (second, LEADERLESS));
+        let behind = (21, Situation { is_fresh: false, ..WORKING });
+        assert_eq!(play(outage().chain([behind])), (vec![(5, Closing::All)], Availability::Closed));
+        assert_eq!(play(outage().chain([behind, (22, WORKING)])).1, Availability::Open);
+    }
+
+    #[test]
+    fn time_in_which_the_member_was_frozen_does_not_count() {
+        assert_eq!(play([(1, WORKING), (60, LEADERLESS), (61, WORKING)]), (vec![], Availability::Open));
+    }
+
+    #[test]
+    fn requests_that_are_stuck_behind_a_leader_are_given_up() {
+        let stuck = (1..=15).map(|second| (second, Situation { is_stuck: true, ..WORKING }));
+        assert_eq!(play(stuck), (vec![(10, Closing::Unanswered)], Availability::Open));
+    }
+}

@@ -1,0 +1,69 @@
+//! The messages between a member that serves clients and the leader. They are sent only from log version 5 on.
+
+use serde::{Deserialize, Serialize};
+
+use super::claims::Claim;
+use crate::redis::Protocol;
+use leasekv::consensus::{LogId, Term, bytes};
+
+/// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Message {
+    /// To the leader: requests for the log.
+    Parcel(Parcel),
+    /// To the leader: the sender has clients, and has sent so many requests in this run.
+    Probe { run: u64, sent: u64 },
+    /// From the leader, after a probe: the requests of this run from number `from` on have not arrived.
+    Resend { run: u64, from: u64 },
+    /// To the leader: what must the sender apply before it runs the reads that have a lower serial number?
+    Question { serial: u64 },
+    /// From the leader, under its lease: its commit index, and the time by which keys expire.
+    Answer { serial: u64, commit: LogId, at_ms: u64 },
+    /// From the leader: this entry is committed.
+    Committed(LogId),
+    /// To all members: a client of the sender is blocked.
+    Claim { position: u64, claim: Claim },
+    /// To all members: that client waits no longer.
+    Release { position: u64 },
+}
+
+/// Consecutive requests of one run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parcel {
+    /// The only term in which these requests may enter the log.
+    pub(super) term: Term,
+    pub(super) run: u64,
+    /// The number of the first request.
+    pub(super) first: u64,
+    pub(super) items: Vec<Item>,
+    /// The encoded arguments of the writes.
+    #[serde(with = "bytes")]
+    pub(super) writes: Vec<u8>,
+}
+
+/// A request in a parcel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Item {
+    /// It only needs a place in the log.
+    Place,
+    Resp2Write,
+    Resp3Write,
+}
+
+impl Item {
+    pub(super) fn write(protocol: Protocol) -> Item {
+        match protocol {
+            Protocol::Resp2 => Item::Resp2Write,
+            Protocol::Resp3 => Item::Resp3Write,
+        }
+    }
+
+    /// The protocol of a write's reply; `None` for a place.
+    pub(super) fn protocol(self) -> Option<Protocol> {
+        match self {
+            Item::Place => None,
+            Item::Resp2Write => Some(Protocol::Resp2),
+            Item::Resp3Write => Some(Protocol::Resp3),
+        }
+    }
+}

@@ -1,0 +1,452 @@
+//! The side of the member that has the client: its queue of requests for the log, and its reads.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, Hash, Hasher};
+
+use ::log::error;
+use siphasher::sip::SipHasher13;
+
+use super::NOBODY;
+use super::message::{Item, Message, Parcel};
+use crate::member::replies::ConnectionId;
+use crate::member::requests::{Request, Requests};
+use crate::redis::keyspace::padding_bytes;
+use crate::redis::keyspace::waiting::KeyId;
+use crate::redis::marks::{Mark, Ticket};
+use crate::redis::{Args, Command, Keyspace, Spec, pack, unpack};
+use leasekv::consensus::{Index, Term};
+use leasekv::id::Id;
+
+/// What happens at a request's place in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Write,
+    Read,
+    /// A blocking request whose client had gone before the request could be sent. It times out, and pops nothing.
+    Abandoned,
+    /// Nothing. It only lets earlier reads run, at an entry with a new timestamp.
+    Barrier,
+}
+
+#[derive(Debug)]
+struct Pending {
+    request: Request,
+    args: Vec<u8>,
+    role: Role,
+    /// Counts this process's requests in the order of their arrival.
+    serial: u64,
+    /// For a read outside the log: the index to apply before it, and the time at which it runs.
+    point: Option<(Index, u64)>,
+}
+
+impl Pending {
+    fn args(&self) -> Args<'_> {
+        unpack(&self.args).expect("this process packed the request").0
+    }
+}
+
+/// A sequence of requests that are numbered from 0, and sent in one term.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    id: u64,
+    term: Term,
+    /// The number of the first request in the queue.
+    first: u64,
+    /// How many requests in the queue need not be sent now. It falls if the leader reports a loss.
+    sent: usize,
+    /// How many requests in the queue have ever been sent, and so may be in the log.
+    exposed: usize,
+}
+
+/// The numbers of a connection's unanswered requests.
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    all: u32,
+    queued: u32,
+}
+
+#[derive(Debug)]
+pub(in crate::member) struct Origin {
+    connections: HashMap<ConnectionId, Counts, BuildHasherDefault<rustc_hash::FxHasher>>,
+    /// The requests that need a place in the log, in that order: writes, and reads behind them on their connection.
+    queue: VecDeque<Pending>,
+    /// `None` while nothing in the queue can be in the log.
+    run: Option<Run>,
+    /// The other reads, oldest first. Each runs at its point, or at the place of a later request if that comes first.
+    reads: VecDeque<Pending>,
+    /// The costly reads that may run now. They are kept out of the entries, whose work must be bounded.
+    costly: VecDeque<Pending>,
+    /// The keys from which woken requests in the queue will pop, each with the last such request's serial number.
+    popping: BTreeMap<KeyId, u64>,
+    bytes: usize,
+    /// Serial numbers begin at random, so that an answer for an earlier process fits no question of this one.
+    first_serial: u64,
+    next_serial: u64,
+    /// The serial number in the last question.
+    asked: u64,
+    /// The requests with a lower serial number have been queued for more than one turn.
+    old_below: u64,
+    random: SipHasher13,
+    /// The number of requests at the front of the queue whose place is being applied.
+    placed: u64,
+}
+
+impl Origin {
+    pub(in crate::member) fn new(id: Id, seed: u64) -> Origin {
+        let mut random = SipHasher13::new_with_keys(seed, 0);
+        id.hash(&mut random);
+        let first_serial = random.finish() >> 1;
+        Origin {
+            connections: HashMap::default(),
+            queue: VecDeque::new(),
+            run: None,
+            reads: VecDeque::new(),
+            costly: VecDeque::new(),
+            popping: BTreeMap::new(),
+            bytes: 0,
+            first_serial,
+            next_serial: first_serial,
+            asked: first_serial,
+            old_below: first_serial,
+            random,
+            placed: 0,
+        }
+    }
+
+    pub(super) fn open(&mut self, connection: ConnectionId) {
+        self.connections.entry(connection).or_default();
+    }
+
+    /// Records that a client has disconnected. Its writes may still take effect.
+    pub(in crate::member) fn note_disconnected(&mut self, connection: ConnectionId) {
+        self.connections.remove(&connection);
+    }
+
+    pub(in crate::member) fn serves(&self, connection: ConnectionId) -> bool {
+        connection == NOBODY || !self.connections.is_empty() && self.connections.contains_key(&connection)
+    }
+
+    /// Whether there are connections, or requests of closed ones.
+    pub(super) fn is_in_use(&self) -> bool {
+        !self.connections.is_empty() || self.len() > 0
+    }
+
+    /// The number of unanswered requests, without blocked ones.
+    pub(in crate::member) fn len(&self) -> usize {
+        self.queue.len() + self.reads.len() + self.costly.len()
+    }
+
+    pub(in crate::member) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a read need not wait for any request at this member.
+    pub(super) fn may_read_at_once(&self, read: &Request, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+        self.counts(read.connection).all == 0 && !self.awaits_pop(read, args, keyspace)
+    }
+
+    fn counts(&self, connection: ConnectionId) -> Counts {
+        self.connections.get(&connection).copied().unwrap_or_default()
+    }
+
+    fn awaits_pop(&self, read: &Request, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+        !self.popping.is_empty() && keyspace.key_ids(read.spec, args).any(|key| self.popping.contains_key(&key))
+    }
+
+    /// Makes reads of these keys wait for the request that is added next.
+    pub(in crate::member) fn note_popping(&mut self, keys: impl Iterator<Item = KeyId>) {
+        self.popping.extend(keys.map(|key| (key, self.next_serial)));
+    }
+
+    pub(super) fn add(&mut self, request: Request, args: &[&[u8]], keyspace: &Keyspace) {
+        let role = if needs_leader(&request) { Role::Write } else { Role::Read };
+        let is_queued = role == Role::Write
+            || self.counts(request.connection).queued > 0
+            || self.awaits_pop(&request, args, keyspace);
+        if let Some(counts) = self.connections.get_mut(&request.connection) {
+            counts.all += 1;
+            counts.queued += u32::from(is_queued);
+        }
+        let mut packed = Vec::with_capacity(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
+        pack(args, &mut packed);
+        let pending = self.pending(request, packed, role);
+        match is_queued {
+            true => self.queue.push_back(pending),
+            false => self.reads.push_back(pending),
+        }
+    }
+
+    fn pending(&mut self, request: Request, args: Vec<u8>, role: Role) -> Pending {
+        self.bytes += args.len();
+        self.next_serial += 1;
+        Pending { request, args, role, serial: self.next_serial - 1, point: None }
+    }
+
+    /// Begins a new run if `term` is a later one, and no request of the last run can still commit. That is so once an
+    /// entry of a later term has been applied, because terms never decrease along the log.
+    pub(super) fn follow_term(&mut self, term: Term, applied_term: Term) {
+        self.run.take_if(|run| run.term < term && (run.exposed == 0 || run.term < applied_term));
+        if self.run.is_none() {
+            self.random.write_u8(1);
+            self.run = Some(Run { id: self.random.finish(), term, first: 0, sent: 0, exposed: 0 });
+        }
+    }
+
+    /// Returns the next parcel for the leader of `term`, of about `max_bytes`. `is_waiting` tells whether the client of
+    /// a blocking request is still there.
+    pub(super) fn next_parcel(
+        &mut self,
+        term: Term,
+        max_bytes: usize,
+        is_waiting: impl Fn(ConnectionId) -> bool,
+    ) -> Option<Parcel> {
+        let run = self.run.as_mut().filter(|run| run.term == term && run.sent < self.queue.len())?;
+        let first = run.first + run.sent as u64;
+        let (mut items, mut writes, mut padding) = (Vec::new(), Vec::new(), 0);
+        for pending in self.queue.range_mut(run.sent..) {
+            let request = pending.request;
+            // A client may close its sending side right after the request, so the first attempt counts all the same.
+            let is_late = pending.serial < self.old_below && run.sent >= run.exposed;
+            if pending.role == Role::Write && is_late && request.spec.may_block() && !is_waiting(request.connection) {
+                pending.role = Role::Abandoned;
+            }
+            if pending.role == Role::Write {
+                items.push(Item::write(request.protocol));
+                writes.extend_from_slice(&pending.args);
+                padding += padding_bytes(request.spec, &pending.args());
+            } else {
+                items.push(Item::Place);
+            }
+            run.sent += 1;
+            if writes.len() + padding >= max_bytes {
+                break;
+            }
+        }
+        run.exposed = run.exposed.max(run.sent);
+        Some(Parcel { term, run: run.id, first, items, writes })
+    }
+
+    /// Ends a turn of the event loop.
+    pub(super) fn end_turn(&mut self) {
+        self.old_below = self.next_serial;
+        let oldest = self.queue.front().map_or(self.next_serial, |first| first.serial);
+        self.popping.retain(|_, serial| *serial >= oldest);
+    }
+
+    /// The message that lets the leader of `term` notice a lost parcel.
+    pub(super) fn probe(&self, term: Term) -> Message {
+        match self.run.filter(|run| run.term == term) {
+            Some(run) => Message::Probe { run: run.id, sent: run.first + run.sent as u64 },
+            None => Message::Probe { run: 0, sent: 0 },
+        }
+    }
+
+    /// Makes the requests from number `from` on be sent again.
+    pub(super) fn resend(&mut self, id: u64, from: u64) {
+        if let Some(run) = self.run.as_mut().filter(|run| run.id == id) {
+            run.sent = run.sent.min(usize::try_from(from.saturating_sub(run.first)).unwrap_or(usize::MAX));
+        }
+    }
+
+    /// Returns a question if reads have arrived since the last one. With `repeats`, also if that one is unanswered.
+    pub(super) fn question(&mut self, repeats: bool) -> Option<Message> {
+        self.reads.back().filter(|last| last.point.is_none() && (repeats || last.serial >= self.asked))?;
+        self.asked = self.next_serial;
+        Some(Message::Question { serial: self.asked })
+    }
+
+    /// Gives a point to the reads that had arrived when the question `serial` was asked.
+    pub(super) fn note_answer(&mut self, serial: u64, index: Index, at_ms: u64) {
+        if (self.first_serial..=self.asked).contains(&serial) {
+            let answered = self.reads.partition_point(|read| read.point.is_some());
+            for read in self.reads.range_mut(answered..).take_while(|read| read.serial < serial) {
+                read.point = Some((index, at_ms));
+            }
+        }
+    }
+
+    /// Runs the reads whose point has been applied. One that would miss the expiry of a key waits for a new entry.
+    pub(super) fn run_reads(&mut self, applied: Index, keyspace: &Keyspace, out: &mut Out<'_>) {
+        while let Some(read) = self.reads.front()
+            && let Some((index, at_ms)) = read.point
+            && index <= applied
+        {
+            if keyspace.read_needs_entry(read.request.spec, &read.args(), at_ms) {
+                if self.queue.back().is_none_or(|last| last.serial < read.serial) {
+                    let request = Request { connection: NOBODY, ..read.request };
+                    let barrier = self.pending(request, Vec::new(), Role::Barrier);
+                    self.queue.push_back(barrier);
+                }
+                return;
+            }
+            let read = self.reads.pop_front().expect("it was just looked at");
+            self.read_or_defer(read, keyspace, out);
+        }
+    }
+
+    pub(super) fn has_costly_read(&self) -> bool {
+        !self.costly.is_empty()
+    }
+
+    /// Runs the next costly read, if there is one.
+    pub(super) fn run_costly_read(&mut self, keyspace: &Keyspace, out: &mut Out<'_>) {
+        if let Some(read) = self.costly.pop_front() {
+            self.read(&read, keyspace, out);
+        }
+    }
+
+    fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, out: &mut Out<'_>) {
+        let is_costly = read.request.spec.is_costly(&read.args());
+        match is_costly {
+            true => self.costly.push_back(read),
+            false => self.read(&read, keyspace, out),
+        }
+    }
+
+    fn read(&mut self, read: &Pending, keyspace: &Keyspace, out: &mut Out<'_>) {
+        if self.finish(read) {
+            let (request, args) = (&read.request, read.args());
+            let now_ms = read.point.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
+            out.requests.run(request, out.max_bytes, |reply| keyspace.read(request.spec, &args, now_ms, reply));
+            out.requests.block_if_empty(request, &args, keyspace);
+        }
+    }
+
+    /// Stops counting a request. Returns whether its client is still connected.
+    fn finish(&mut self, pending: &Pending) -> bool {
+        self.bytes -= pending.args.len();
+        let counts = self.connections.get_mut(&pending.request.connection);
+        counts.map(|counts| counts.all -= 1).is_some()
+    }
+
+    /// Looks at a write in the entry that is being applied. Returns `true` if it was a mark, or a request of this
+    /// member, which is then run and answered. Otherwise the caller must run it.
+    pub(in crate::member) fn intercept(
+        &mut self,
+        keyspace: &mut Keyspace,
+        spec: &Spec,
+        args: &[&[u8]],
+        out: &mut Out<'_>,
+    ) -> bool {
+        match Mark::decode(spec, args) {
+            Some(Mark::Place(ticket, count)) if self.is_next(ticket, count, out) => {
+                self.run_earlier_reads(keyspace, out);
+                self.placed = count;
+            }
+            Some(Mark::Reply(ticket, bytes)) if self.is_next(ticket, 1, out) => {
+                let write = self.take_first(keyspace, out);
+                if self.finish(&write) {
+                    out.requests.run(&write.request, out.max_bytes, |reply| reply.encoded(bytes));
+                    out.block_if_empty(&write, keyspace);
+                }
+            }
+            Some(_) => {}
+            None if self.placed == 0 => return false,
+            None => {
+                self.placed -= 1;
+                let write = self.take_first(keyspace, out);
+                self.finish(&write);
+                out.requests.run(&write.request, out.max_bytes, |reply| keyspace.write(spec, args, reply));
+                out.block_if_empty(&write, keyspace);
+            }
+        }
+        while self.placed > 0 && self.queue.front().is_some_and(|next| next.role != Role::Write) {
+            self.placed -= 1;
+            let next = self.take_first(keyspace, out);
+            match next.role {
+                Role::Read => self.read_or_defer(next, keyspace, out),
+                _ if self.finish(&next) => out.requests.time_out(next.request),
+                _ => {}
+            }
+        }
+        true
+    }
+
+    /// Whether `ticket` is that of the first request in the queue. Any other of this run shows a fault of the leader.
+    fn is_next(&mut self, ticket: Ticket, count: u64, out: &mut Out<'_>) -> bool {
+        let Some(run) = self.run.filter(|run| run.id == ticket.run) else {
+            return false;
+        };
+        let is_next = ticket.number == run.first && count.max(1) <= run.exposed as u64;
+        if !is_next {
+            error!("the log has this member's request {} where {} is due", ticket.number, run.first);
+            self.close_writers(out.requests);
+        }
+        is_next
+    }
+
+    /// Runs the reads that arrived before the first request in the queue. That request got its place after they had
+    /// arrived, so they see all earlier writes there. And they must not see the request itself.
+    fn run_earlier_reads(&mut self, keyspace: &Keyspace, out: &mut Out<'_>) {
+        let serial = self.queue.front().map_or(0, |first| first.serial);
+        while let Some(read) = self.reads.pop_front_if(|read| read.serial < serial) {
+            self.read_or_defer(Pending { point: None, ..read }, keyspace, out);
+        }
+    }
+
+    fn take_first(&mut self, keyspace: &Keyspace, out: &mut Out<'_>) -> Pending {
+        self.run_earlier_reads(keyspace, out);
+        let run = self.run.as_mut().expect("a mark has named the run");
+        (run.first, run.sent, run.exposed) = (run.first + 1, run.sent.saturating_sub(1), run.exposed - 1);
+        let first = self.queue.pop_front().expect("the exposed requests are in the queue");
+        if let Some(counts) = self.connections.get_mut(&first.request.connection) {
+            counts.queued -= 1;
+        }
+        first
+    }
+
+    /// Closes the connections that have a write which may be in the log, because its reply can no longer be found. The
+    /// other requests go on in a new run.
+    pub(super) fn close_writers(&mut self, requests: &mut Requests) {
+        let exposed = self.queue.iter().take(self.run.map_or(0, |run| run.exposed));
+        let writers = exposed.filter(|pending| pending.role == Role::Write).map(|write| write.request.connection);
+        self.close(&writers.collect(), requests);
+    }
+
+    /// Closes the connections that have unanswered requests. With `with_idle`, also closes all others.
+    pub(super) fn close_all(&mut self, with_idle: bool, requests: &mut Requests) {
+        let busy = self.queue.iter().chain(&self.reads).chain(&self.costly).map(|it| it.request.connection);
+        let idle = self.connections.keys().copied().filter(|_| with_idle);
+        self.close(&busy.chain(idle).collect(), requests);
+    }
+
+    fn close(&mut self, connections: &BTreeSet<ConnectionId>, requests: &mut Requests) {
+        for connection in connections {
+            if self.connections.remove(connection).is_some() {
+                requests.close_one(*connection);
+            }
+        }
+        self.bytes = 0;
+        for queue in [&mut self.queue, &mut self.reads, &mut self.costly] {
+            queue.retain(|pending| !connections.contains(&pending.request.connection));
+            self.bytes += queue.iter().map(|pending| pending.args.len()).sum::<usize>();
+        }
+        self.forget_run();
+    }
+
+    /// Makes all queued requests be sent as new ones.
+    pub(super) fn forget_run(&mut self) {
+        (self.run, self.placed) = (None, 0);
+    }
+}
+
+/// Whether only the leader can run a request. It has to log what `SCRIPT` changes, and its scripts decide `EVALSHA`.
+pub(super) fn needs_leader(request: &Request) -> bool {
+    request.is_write() || request.spec.command == Command::Script
+}
+
+/// Where replies go.
+#[derive(Debug)]
+pub(in crate::member) struct Out<'a> {
+    pub requests: &'a mut Requests,
+    /// See [`Options::max_reply_bytes`](crate::member::Options::max_reply_bytes).
+    pub max_bytes: usize,
+}
+
+impl Out<'_> {
+    fn block_if_empty(&mut self, pending: &Pending, keyspace: &Keyspace) {
+        if pending.request.spec.may_block() {
+            self.requests.block_if_empty(&pending.request, &pending.args(), keyspace);
+        }
+    }
+}

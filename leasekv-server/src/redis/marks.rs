@@ -1,0 +1,73 @@
+//! Marks in the log that tell a member where the requests are that it has passed to the leader. They change no data.
+//!
+//! They are encoded like internal writes, so any reader of the log can skip them.
+
+use super::specs::{MARK_PLACE, MARK_REPLY};
+use super::table::Spec;
+
+/// Identifies a forwarded request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    /// A random number that the origin draws whenever it begins to count from 0.
+    pub run: u64,
+    pub number: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mark<'a> {
+    /// This is the place of a request. It is the first of so many whose replies the origin computes itself: the writes
+    /// among them follow, and the reads are left out.
+    Place(Ticket, u64),
+    /// The encoded reply to a request whose outcome ends here.
+    Reply(Ticket, &'a [u8]),
+}
+
+impl<'a> Mark<'a> {
+    /// Passes the mark's words to `take`.
+    pub fn encode(self, take: impl FnOnce(&[&[u8]])) {
+        let (Mark::Place(ticket, _) | Mark::Reply(ticket, _)) = self;
+        let ticket = [ticket.run, ticket.number].map(u64::to_le_bytes);
+        match self {
+            Mark::Place(_, count) => take(&[MARK_PLACE.name.as_bytes(), ticket.as_flattened(), &count.to_le_bytes()]),
+            Mark::Reply(_, reply) => take(&[MARK_REPLY.name.as_bytes(), ticket.as_flattened(), reply]),
+        }
+    }
+
+    /// Returns the mark that a write from the log encodes; `None` for any other write.
+    pub fn decode(spec: &Spec, args: &[&'a [u8]]) -> Option<Mark<'a>> {
+        let is_place = std::ptr::eq(spec, &MARK_PLACE);
+        let ([_, ticket, last], true) = (args, is_place || std::ptr::eq(spec, &MARK_REPLY)) else {
+            return None;
+        };
+        let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
+        let (run, position) = ticket.split_at_checked(8)?;
+        let ticket = Ticket { run: number(run)?, number: number(position)? };
+        Some(if is_place { Mark::Place(ticket, number(last)?) } else { Mark::Reply(ticket, last) })
+    }
+
+    /// Whether a write from the log has the name of a mark.
+    pub fn is_one(args: &[&[u8]]) -> bool {
+        [&MARK_PLACE, &MARK_REPLY].iter().any(|spec| spec.name.as_bytes() == args[0])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::{find_write, look_up};
+
+    #[test]
+    fn a_mark_is_read_as_it_was_written_and_only_from_the_log() {
+        let ticket = Ticket { run: u64::MAX - 1, number: 7 };
+        for mark in [Mark::Place(ticket, 3), Mark::Reply(ticket, b"+OK\r\n")] {
+            mark.encode(|args| {
+                let spec = find_write(args[0]).expect("the log may have it");
+                assert_eq!(Mark::decode(spec, args), Some(mark));
+                assert!(look_up(args).is_err(), "no client can send it");
+                for length in 0..16 {
+                    assert_eq!(Mark::decode(spec, &[args[0], &args[1][..length], args[2]]), None);
+                }
+            });
+        }
+    }
+}
