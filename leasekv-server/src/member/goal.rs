@@ -27,6 +27,11 @@ pub enum Goal {
         /// The learner to promote.
         new: Id,
     },
+    /// Promote a learner to a voter, in place of any lost member that has its address.
+    Claim {
+        id: Id,
+        address: String,
+    },
 }
 
 /// A member's condition from the leader's point of view.
@@ -101,7 +106,7 @@ impl Goal {
                 let mut members = present.seats.iter();
                 members.find_map(|(id, member)| (member.ticket == Some(ticket)).then_some(*id))
             }
-            Goal::Add(id) => is_voter(present, id).then_some(id),
+            Goal::Add(id) | Goal::Claim { id, .. } => is_voter(present, id).then_some(id),
             Goal::Remove(id) => is_removed(id).then_some(id),
             Goal::Replace { old, new } => {
                 let has_joined = present.seats.get(&new).is_some_and(|it| it.ticket.is_some());
@@ -140,6 +145,18 @@ impl Goal {
                 Ok(Change::Join { id, address: address.clone(), ticket })
             }
             Goal::Add(id) => promote(id),
+            Goal::Claim { id, ref address } => {
+                let promotion = promote(id)?;
+                if present.seats[&id].address != *address {
+                    return Err(GoalError::Waiting(format!("member {id} has another address")));
+                }
+                let mut others = present.seats.iter().filter(|(other, _)| **other != id);
+                match others.find(|(_, member)| member.address == *address) {
+                    None => Ok(promotion),
+                    Some((&old, _)) if health(old) == Health::Lost => Ok(Change::Remove(old)),
+                    Some((old, _)) => Err(GoalError::Waiting(format!("member {old} still responds at {address}"))),
+                }
+            }
             Goal::Remove(id) => Ok(Change::Remove(id)),
             Goal::Replace { old, new } if old == new => {
                 Err(GoalError::Refused(format!("member {old} cannot replace itself")))
@@ -259,6 +276,20 @@ mod tests {
         assert_eq!(reach(&mut present, &Goal::Remove(Id(1)), &[]), Ok(vec![2]));
         grow(&mut present, 5, false);
         assert_eq!(reach(&mut present, &replace(3, 5), &[]), Ok(vec![3, 2]));
+    }
+
+    #[test]
+    fn a_claim_removes_only_a_lost_member_with_the_same_address() {
+        let claim = |address: &str| Goal::Claim { id: Id(4), address: address.to_owned() };
+        assert_eq!(reach(&mut three_and_a_learner(), &claim("new:1"), &[2]), Ok(vec![4]));
+        assert!(matches!(reach(&mut three_and_a_learner(), &claim("old:2"), &[2]), Err(GoalError::Waiting(_))));
+        let mut present =
+            three_and_a_learner().with_change(&Change::Move(Id(4), "old:2".to_owned())).expect("a member");
+        for lost in [&[][..], &[2, 4], &[2, 3]] {
+            assert!(matches!(reach(&mut present, &claim("old:2"), lost), Err(GoalError::Waiting(_))), "{lost:?}");
+        }
+        assert_eq!(reach(&mut present, &claim("old:2"), &[2]), Ok(vec![2, 3]));
+        assert!(present.voters().eq([1, 3, 4].map(Id)));
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod certificates;
 mod client;
 mod cluster;
 mod operator;
+mod pods;
 mod proxy;
 
 mod backup;
@@ -19,6 +20,7 @@ mod forgetting;
 mod harmful;
 mod identities;
 mod invalid;
+mod kubernetes;
 mod large_items;
 mod limits;
 mod links;

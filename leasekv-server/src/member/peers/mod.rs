@@ -100,6 +100,8 @@ pub struct Peers {
     /// Whether any peer was ever seen with a non-empty log, which proves that the cluster has been bootstrapped.
     /// Survives restarts.
     is_bootstrapped: bool,
+    /// Whether bootstrapping must wait for all peers, even if there is no sign of data.
+    awaits_all: bool,
     /// The time when this member began to wait for its peers to answer its handshakes. `None` until this startup is
     /// recorded on disk, because no peer may be contacted before that.
     started_at: Option<Time>,
@@ -251,6 +253,7 @@ impl Peers {
             is_configured: false,
             peers,
             is_bootstrapped,
+            awaits_all: false,
             started_at: None,
             save_schedule: SaveSchedule::new(now),
             last_sent_status: None,
@@ -270,6 +273,11 @@ impl Peers {
         self.history.record_start(mark);
         self.save_schedule.has_new_history = true;
         self.save_schedule.has_written = true;
+    }
+
+    /// Forbids bootstrapping a cluster until every peer has reported an empty log.
+    pub fn await_all(&mut self) {
+        self.awaits_all = true;
     }
 
     /// Returns the handshake message that this member sends on a new connection.
@@ -695,7 +703,7 @@ impl Peers {
     /// Whether members with empty logs may bootstrap a new cluster. That is safe only if no peer has data.
     ///
     /// So every reachable peer must have reported an empty log. Unreachable peers are assumed to be empty, unless this
-    /// member has ever seen a peer with data.
+    /// member has ever seen a peer with data, or [awaits all](Self::await_all).
     pub fn may_bootstrap(&self, now: Time) -> bool {
         self.peer_with_possible_data(now).is_none()
     }
@@ -703,12 +711,13 @@ impl Peers {
     /// Returns a peer that may have data. While there is one, this member must not bootstrap a new cluster.
     fn peer_with_possible_data(&self, now: Time) -> Option<(Id, &Peer)> {
         let is_in_startup_wait = self.is_in_startup_wait(now);
+        let awaits_all = self.awaits_all || self.is_bootstrapped;
         let peers = self.peers.iter().map(|(id, peer)| (*id, peer));
         let mut awaited = peers.filter(|(_, peer)| match peer.link {
             LinkState::Open => peer.state.is_none_or(|state| state.has_log),
             LinkState::Unaccepted => true,
-            LinkState::Connecting => self.is_bootstrapped || is_in_startup_wait,
-            LinkState::Unreachable => self.is_bootstrapped,
+            LinkState::Connecting => awaits_all || is_in_startup_wait,
+            LinkState::Unreachable => awaits_all,
         });
         awaited.next()
     }

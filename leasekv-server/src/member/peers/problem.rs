@@ -6,7 +6,7 @@ use super::handshake::Refusal;
 use leasekv::id::Id;
 
 /// How to make a server a new member, without putting the only good data at risk.
-pub const REJOIN: &str = "first check with `leasekv-server member list` that the other members work, and that they have your data. Only then move this directory aside, start with --join and without --id, and run `leasekv-server member replace` or `member add`";
+pub const REJOIN: &str = "first check with `leasekv-server member list` that the other members work, and that they have your data. Only then move this directory aside, start with --join and without --id, and run `leasekv-server member replace` or `member add`. With --members, a start without the directory is enough";
 
 /// A reason why a member is not allowed to take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -64,7 +64,7 @@ Exit status:
 /// The headings in the server's `--help`, with their options.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Server", &["data", "config", "listen-standalone", "listen", "http", "end-with-parent"]),
-    ("Cluster", &["id", "peers", "join", "learner", "advertise", "cluster", "hold-version"]),
+    ("Cluster", &["id", "peers", "join", "members", "learner", "advertise", "cluster", "hold-version"]),
     ("Security", &["password-file", "standalone-password-file", "insecure", "tls-cert", "tls-key", "tls-ca"]),
     ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome"]),
     ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve"]),

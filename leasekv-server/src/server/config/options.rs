@@ -34,6 +34,7 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("listen-standalone", "IP:PORT", "The address for applications, at which every member looks like one ordinary Redis server and hides failovers"),
     option("peers", "ID=HOST:PORT,...", "The other members of a new cluster. If this member is listed too, clients are sent the address given here"),
     option("join", "HOST:PORT,...", "If --data is empty, join the cluster of these members, at first without a vote"),
+    option("members", "HOST:PORT,...", "All voters, the same list everywhere, instead of --id, --peers and --join. If --data is empty, found a cluster once all of them are empty, or else join theirs and replace the member that had this address"),
     option("learner", "", "This member is meant to stay without a vote, so /ready does not wait for one"),
     option("advertise", "HOST:PORT", "The address at which clients and other members reach this member [default: --listen]"),
     option("data", "DIR", "The directory for all data; a server requires it"),

@@ -42,6 +42,8 @@ pub struct Settings {
     pub peers: BTreeMap<Id, String>,
     /// The addresses of an existing cluster to join. Used only if the data directory is empty.
     pub join: Vec<String>,
+    /// The addresses in `--members`, sorted. If there are any, `advertise` is one of them.
+    pub members: Vec<String>,
     /// Whether this member is meant to stay without a vote.
     pub is_learner: bool,
     /// The address at which clients and other members reach this member, if the options contain one.
@@ -172,7 +174,8 @@ impl Settings {
         let peers = "ID=HOST:PORT,..., such as 2=127.0.0.1:7002,3=127.0.0.1:7003, each ID once";
         let peers = given.take("peers", peers, read_peers)?.unwrap_or_default();
         let join = given.take("join", ADDRESSES, read_addresses)?.unwrap_or_default();
-        let advertise = given.take("advertise", "HOST:PORT, such as 10.0.0.1:7001", |value| {
+        let members = given.take("members", ADDRESSES, read_addresses)?;
+        let mut advertise = given.take("advertise", "HOST:PORT, such as 10.0.0.1:7001", |value| {
             read_address(value).filter(|it| !it.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified()))
         })?;
         let data = given.take("data", "the path of a directory", path)?;
@@ -221,6 +224,21 @@ impl Settings {
         let is_learner = given.take("learner", "yes or no", flag)?;
         let holds_version = given.take("hold-version", "yes or no", flag)?;
 
+        let mut members = members.unwrap_or_default();
+        if !members.is_empty() && purpose == Purpose::Serve {
+            let conflicts = [
+                (id.is_some(), "--id: the ID is chosen at the first start, and kept in the directory"),
+                (!peers.is_empty(), "--peers: it names the members of a new cluster itself"),
+                (!join.is_empty(), "--join: it joins an existing cluster itself"),
+                (is_learner == Some(true), "--learner: every listed member gets a vote. Start a learner with --join"),
+            ];
+            if let Some((_, conflict)) = conflicts.iter().find(|(is_given, _)| *is_given) {
+                return Err(format!("--members cannot be used with {conflict}"));
+            }
+            check_members(&members, advertise.get_or_insert_with(|| listen.to_string()))?;
+        }
+        members.sort_unstable();
+        let has_others = !join.is_empty() || members.len() > 1;
         let own = id.unwrap_or(Id(1));
         let others = peers.keys().filter(|peer| **peer != own).count();
         if others >= MAX_MEMBERS {
@@ -241,10 +259,10 @@ impl Settings {
             (Purpose::Client, None, Some(file)) => {
                 Some(TlsFiles { certificates: file.clone(), key: PathBuf::new(), authorities: Some(file) })
             }
-            (_, _, authorities) => tls_files(certificates, key, authorities, others > 0 || !join.is_empty())?,
+            (_, _, authorities) => tls_files(certificates, key, authorities, others > 0 || has_others)?,
         };
         if password.is_none() && !is_insecure && purpose == Purpose::Serve {
-            refuse_exposure(listen, &peers)?;
+            refuse_exposure(listen, &peers, &members)?;
             if let Some(address) = listen_standalone.filter(|it| !it.ip().is_loopback())
                 && standalone_passwords.is_empty()
             {
@@ -275,6 +293,7 @@ impl Settings {
             standalone_password_file,
             peers,
             join,
+            members,
             is_learner: is_learner.unwrap_or(false),
             advertise,
             data,
@@ -396,6 +415,29 @@ fn read_peers(text: &str) -> Option<BTreeMap<Id, String>> {
     Some(peers)
 }
 
+/// Checks the list in `--members`, which must contain this member's address `own`.
+fn check_members(members: &[String], own: &str) -> Result<(), String> {
+    if members.len() > MAX_MEMBERS {
+        return Err(format!("--members lists {} members, but the limit is {MAX_MEMBERS}", members.len()));
+    }
+    let mut seen = BTreeSet::new();
+    for address in members {
+        if !seen.insert(address) {
+            return Err(format!("--members lists {address} twice"));
+        }
+        if address.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified()) {
+            return Err(format!("--members {address}: the other members cannot connect to this address"));
+        }
+    }
+    match members.iter().any(|it| it == own) {
+        true => Ok(()),
+        false => Err(format!(
+            "--members does not list this member's address, {own}: add it, or name one of the listed addresses with \
+             --advertise HOST:PORT"
+        )),
+    }
+}
+
 fn tls_files(
     certificates: Option<PathBuf>,
     key: Option<PathBuf>,
@@ -460,10 +502,11 @@ pub fn read_standalone_passwords(file: Option<&Path>, variable: Option<OsString>
 
 /// Checks that a server without a password uses only local addresses. Otherwise anyone on the network might be able to
 /// read and change all keys.
-fn refuse_exposure(listen: SocketAddr, addresses: &BTreeMap<Id, String>) -> Result<(), String> {
+fn refuse_exposure(listen: SocketAddr, peers: &BTreeMap<Id, String>, members: &[String]) -> Result<(), String> {
     let listen = (!listen.ip().is_loopback()).then(|| format!("--listen {listen}"));
-    let mut others = addresses.values().filter(|address| !is_local(address));
-    let exposed = listen.or_else(|| others.next().map(|address| format!("--peers {address}")));
+    let others = peers.values().map(|it| ("--peers", it)).chain(members.iter().map(|it| ("--members", it)));
+    let mut others = others.filter(|(_, address)| !is_local(address));
+    let exposed = listen.or_else(|| others.next().map(|(option, address)| format!("{option} {address}")));
     match exposed {
         None => Ok(()),
         Some(exposed) => Err(format!(
@@ -522,6 +565,17 @@ mod tests {
             ("--data d --tls-cert c", "--tls-cert and --tls-key must be given together"),
             ("--data d --listen 0.0.0.0:1 --peers 2=b:1", "address to --peers"),
             ("--data d --password-file /none/such", "/none/such: "),
+            ("--data d --members 1=a:1", "--members 1=a:1: expected HOST:PORT,..."),
+            ("--data d --members a:1 --id 1", "--members cannot be used with --id"),
+            ("--data d --members a:1 --peers 2=b:1", "--members cannot be used with --peers"),
+            ("--data d --members a:1 --join b:1", "--members cannot be used with --join"),
+            ("--data d --members a:1 --learner", "--members cannot be used with --learner"),
+            ("--data d --members a:1,b:1,a:1", "--members lists a:1 twice"),
+            ("--data d --members 0.0.0.0:1 --listen 0.0.0.0:1", "--members 0.0.0.0:1: the other members cannot"),
+            ("--data d --members a:1,b:1", "--members does not list this member's address, 127.0.0.1:6379"),
+            ("--data d --members a:1,b:1 --advertise c:1", "--members does not list this member's address, c:1"),
+            ("--data d --members a:1,b:1 --advertise a:1", "--members a:1: this address is not local"),
+            ("--data d --members a:1,b:1 --advertise a:1 --tls-cert c --tls-key k", "--tls-ca FILE is needed"),
         ];
         for (line, expected) in cases {
             let problem = read(line, None).expect_err(line);

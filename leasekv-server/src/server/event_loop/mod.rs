@@ -12,6 +12,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | this one | the start, the turns, and the shutdown |
+//! | `waiting` | the time before a server with `--members` has an identity |
 //! | `listening` | accepts connections |
 //! | `standalone` | opens and closes the port for applications |
 //! | `input` | reads from connections |
@@ -25,6 +26,7 @@ mod listening;
 mod members;
 mod output;
 mod standalone;
+mod waiting;
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
@@ -48,7 +50,7 @@ use crate::server::session::commands::channels;
 use crate::server::session::connections::{Connections, Remote, mark_dirty};
 use crate::server::session::metrics::Metrics;
 use crate::server::storage::identity;
-use crate::server::tools::members::asking;
+use crate::server::tools::members::{asking, enrolling};
 use input::unblock_if_closed;
 use leasekv::consensus::Time;
 use leasekv::disk::Failure;
@@ -89,7 +91,13 @@ pub enum Problem {
 ///
 /// If the server cannot start, or its disk fails.
 pub fn serve(settings: Settings) -> Result<(), Problem> {
+    let stop = waiting::wait_for_identity(&settings).map_err(Problem::Unusable)?;
+    if stop.is_requested() {
+        info!("ending");
+        return Ok(());
+    }
     let mut server = Server::open(settings).map_err(Problem::Unusable)?;
+    server.shared.is_shutdown_requested = stop.is_requested();
     let served = server.run();
     server.shared.node.close();
     served.map_err(|failure| Problem::Failed(failure.to_string()))
@@ -167,6 +175,7 @@ impl Server {
         if has_joined && !settings.join.is_empty() && node.awaits_first_entry() {
             asking::announce(&settings, &node).map_err(system)?;
         }
+        enrolling::claim_vote(&settings, &node).map_err(system)?;
         let registry = poll.registry().try_clone().map_err(system)?;
         let mut links = Links::new(&settings, &node.identity, tls.clone(), registry, FIRST_LINK, waker);
         links.update_members(&node);

@@ -147,6 +147,9 @@ impl Node {
             was_current: false,
             frame: Vec::new(),
         };
+        if !settings.members.is_empty() {
+            node.peers.await_all();
+        }
         node.peers.record_start(rand::random());
         let failed = |failure: Failure| failure.to_string();
         node.store();

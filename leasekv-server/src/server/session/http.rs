@@ -32,7 +32,7 @@ fn page(path: &str, shared: &Shared, links: &Links) -> Option<Response> {
     })
 }
 
-fn respond(bytes: &[u8], page: impl FnOnce(&str) -> Option<Response>, to: &mut Vec<u8>) -> bool {
+pub(crate) fn respond(bytes: &[u8], page: impl FnOnce(&str) -> Option<Response>, to: &mut Vec<u8>) -> bool {
     let is_whole = bytes.windows(4).any(|end| end == b"\r\n\r\n");
     if !is_whole && bytes.len() <= MAX_HEAD_BYTES {
         return false;

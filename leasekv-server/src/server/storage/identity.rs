@@ -10,7 +10,7 @@ use crate::member::peers::{INITIAL_MEMBERS, Metadata};
 use crate::member::{self, Member};
 use crate::redis::Keyspace;
 use crate::server::config::settings::Settings;
-use leasekv::disk::{DirectoryOwner, header};
+use leasekv::disk::{self, Directory, DirectoryOwner, OpenError, header};
 use leasekv::id::Id;
 use leasekv::stored::opening::{self, LOG_BYTES, RecoveryOptions};
 
@@ -21,14 +21,46 @@ pub struct Identity {
     /// The seed for hashing keys, derived from the founding members' IDs.
     pub seed: u64,
     /// The cluster's initial members and their addresses, used until the log has a configuration entry. They are this
-    /// server and those in `--peers`. Empty if those are not the members that founded the cluster, for example because
-    /// this server joined later.
+    /// server and those in `--peers` or `--members`. Empty if those are not the members that founded the cluster, for
+    /// example because this server joined later.
     pub initial_members: BTreeMap<Id, String>,
 }
 
 /// Whether the data directory belongs to a member already.
 pub fn exists(settings: &Settings) -> bool {
     settings.data.join("header").exists()
+}
+
+/// Checks that a directory without a header has no other files of a member, so that it may count as empty.
+///
+/// # Errors
+///
+/// An error message: the directory has a log or a snapshot.
+pub(crate) fn check_empty(settings: &Settings) -> Result<(), String> {
+    // Opening tries to create the header, which this view ignores. So it fails in any case.
+    let (files, owner) = (ReadOnly(&settings.data), of_founder(settings));
+    match Directory::open_in(files, owner, disk::Settings::default(), |_| Ok(())) {
+        Err(error @ OpenError::Damaged(_)) => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}
+
+/// The members in `--members`, with the IDs that they get if they found a cluster.
+fn founders(settings: &Settings) -> BTreeMap<Id, String> {
+    (1..).map(Id).zip(settings.members.iter().cloned()).collect()
+}
+
+/// The identity of this server if it founds a cluster with the others in `--members`.
+pub(crate) fn of_founder(settings: &Settings) -> DirectoryOwner {
+    let founders = founders(settings);
+    let own = founders.iter().find(|(_, address)| Some(*address) == settings.advertise.as_ref());
+    let id = *own.expect("--members lists this member").0;
+    let derived = derived_cluster(id, &founders);
+    DirectoryOwner { cluster: settings.cluster.unwrap_or(derived), replica: id, seed: Some(derived as u64) }
+}
+
+fn derived_cluster(id: Id, initial_members: &BTreeMap<Id, String>) -> u128 {
+    opening::directory_owner(id, member::initial_members(id, initial_members).peers()).cluster
 }
 
 impl Identity {
@@ -43,9 +75,9 @@ impl Identity {
         let stored = exists(settings).then(|| header::read_owner(ReadOnly(&settings.data)));
         let stored = stored.transpose().map_err(|error| error.to_string())?;
         let id = settings.id.or(stored.map(|it| it.replica)).unwrap_or(Id(1));
-        let mut initial_members = settings.peers.clone();
+        let mut initial_members = if settings.members.is_empty() { settings.peers.clone() } else { founders(settings) };
         initial_members.insert(id, settings.own_address(id, None));
-        let derived = opening::directory_owner(id, member::initial_members(id, &initial_members).peers()).cluster;
+        let derived = derived_cluster(id, &initial_members);
         // Use the stored cluster ID and key-hashing seed if both exist. A new directory has neither, and older releases
         // stored no seed. In those cases, derive both from the members' IDs.
         let stored = stored.and_then(|it| Some((it.cluster, it.seed?)));

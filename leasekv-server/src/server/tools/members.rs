@@ -3,11 +3,13 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`asking`] | for operators and new members: retries a request until the leader has carried it out |
+//! | `enrolling` | `--members`: founds or joins a cluster, and gets a vote |
 //! | [`recovery`] | makes a new cluster from the directory of a stopped member |
 //! | `original` | the copy of the directory that is kept when entries are skipped |
 //! | [`verifying`] | `member verify`, which compares the members' keys |
 
 pub mod asking;
+pub(crate) mod enrolling;
 mod original;
 pub mod recovery;
 pub mod verifying;

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | [`remote`] | a blocking connection to a server |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
-//! | [`members`] | `member` and `--join`: lists, changes and compares the members |
+//! | [`members`] | `member`, `--join` and `--members`: lists, changes and compares the members |
 
 pub mod dump;
 pub mod members;

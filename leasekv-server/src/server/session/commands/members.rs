@@ -6,6 +6,8 @@
 //! | `JOIN address ticket id cluster` (the last two may be empty) | member ID, cluster ID and key hash seed, in hex |
 //! | `ADD new`, `REMOVE old`, `REPLACE old new` | a sentence for the operator |
 //! | `MOVE id address cluster`, from a learner that has received nothing | empty |
+//! | `CLAIM id address cluster`, from a learner with `--members` | a sentence for its log, once it has a vote |
+//! | `STATE`, from an empty server with `--members` | `member`, or `empty ADDRESS LIST` with its own options |
 //! | `SUCCESSOR` | the ID of a voter that could take over |
 //! | `TRANSFER id` | a sentence for the operator, once that member leads |
 //! | `CHECKPOINT id` | a line with the ID and the address of each member |
@@ -13,18 +15,21 @@
 //!
 //! In `JOIN`, `ticket` is a random number that lets the leader recognize a retry.
 //!
-//! `DIGEST` is not redirected. Its question is `SUMMARY`, the numbers of buckets with commas between them, or `FORGET`.
+//! `STATE` and `DIGEST` are not redirected. The question in `DIGEST` is `SUMMARY`, the numbers of buckets with commas
+//! between them, or `FORGET`.
 
+use std::fmt;
 use std::net::SocketAddr;
 
 use super::Caller;
 use crate::member::goal::{Goal, GoalError, Health};
 use crate::redis::Error;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
-use crate::server::config::settings::{is_local, read_address, read_id};
+use crate::server::config::settings::{Settings, is_local, read_address, read_addresses, read_id};
 use crate::server::process::checkpoints::Question;
 use crate::server::process::node::Node;
 use crate::server::session::Shared;
+use leasekv::consensus::RoleName;
 use leasekv::id::Id;
 
 /// The command that asks a server to list or change the cluster's members.
@@ -34,11 +39,55 @@ pub(crate) const TRY_AGAIN: &str = "TRYAGAIN ";
 /// The most differing keys that `member verify` names. At most as many buckets are listed to find them.
 pub(crate) const MAX_NAMED: usize = 10;
 
+/// The reply to `STATE`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// The server has no data, and is willing to found a cluster of `members`, with `address` as its own.
+    Empty { address: String, members: Vec<String> },
+    /// The server belongs to a cluster.
+    Member,
+}
+
+impl State {
+    pub(crate) fn empty(settings: &Settings) -> State {
+        State::Empty { address: settings.advertise.clone().unwrap_or_default(), members: settings.members.clone() }
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<State> {
+        match text.split(' ').collect::<Vec<_>>()[..] {
+            ["member"] => Some(State::Member),
+            ["empty", address, members] => {
+                Some(State::Empty { address: read_address(address)?, members: read_addresses(members)? })
+            }
+            _ => None,
+        }
+    }
+
+    fn of(shared: &Shared) -> State {
+        let consensus = shared.node.member.consensus();
+        let is_founder = !shared.settings.members.is_empty() && !shared.node.identity.initial_members.is_empty();
+        // A candidate may count a vote that the asking server has given before it lost its directory.
+        match is_founder && !consensus.has_log() && consensus.role() != RoleName::Candidate {
+            true => State::empty(&shared.settings),
+            false => State::Member,
+        }
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            State::Empty { address, members } => write!(f, "empty {address} {}", members.join(",")),
+            State::Member => f.write_str("member"),
+        }
+    }
+}
+
 /// Runs `LEASEKV.MEMBER`.
 pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> Result<(), Error> {
     let words = args[1..].iter().map(|arg| str::from_utf8(arg).unwrap_or_default());
     let member = &shared.node.member;
-    let is_own = args.get(1).is_some_and(|it| it == b"DIGEST");
+    let is_own = args.get(1).is_some_and(|it| it == b"DIGEST" || it == b"STATE");
     let leader = member.consensus().leader().filter(|id| *id != member.id() && !is_own);
     let answer = match leader.and_then(|id| member.address(id)) {
         Some(address) => Err(Error::moved(0, address)),
@@ -65,7 +114,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     };
     let own = format!("{:032x}", shared.node.identity.cluster);
     let goal = match *words {
-        ["MOVE", _, _, cluster] if cluster != own => {
+        ["MOVE" | "CLAIM", _, _, cluster] if cluster != own => {
             return Err(GoalError::Refused(format!("these members belong to another cluster, {own}")));
         }
         ["MOVE", learner, address, _] => {
@@ -84,6 +133,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
             node.member.transfer_to(to, &node.peers)?;
             return Ok(format!("member {to} leads\n"));
         }
+        ["STATE"] => return Ok(State::of(shared).to_string()),
         ["LIST"] => return Ok(list(&shared.node)),
         ["CHECKPOINT", id] => {
             return checkpoint(id.parse().map_err(|_| invalid())?, &mut shared.node);
@@ -106,6 +156,9 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
                 ticket: ticket.parse().map_err(|_| invalid())?,
             }
         }
+        ["CLAIM", learner, address, _] => {
+            Goal::Claim { id: id(learner)?, address: read_address(address).ok_or_else(invalid)? }
+        }
         ["ADD", learner] => Goal::Add(new(learner, None)?),
         ["REMOVE", old] => Goal::Remove(id(old)?),
         ["REPLACE", old, learner] => Goal::Replace { old: id(old)?, new: new(learner, read_id(old))? },
@@ -115,7 +168,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     let id = node.member.pursue(&goal, &node.peers)?;
     Ok(match goal {
         Goal::Join { .. } => format!("{id} {:x} {:x}", node.identity.cluster, node.identity.seed),
-        Goal::Add(_) => format!("member {id} has a vote\n"),
+        Goal::Add(_) | Goal::Claim { .. } => format!("member {id} has a vote\n"),
         Goal::Remove(_) => format!("member {id} is removed\n"),
         Goal::Replace { old, .. } => format!("member {id} has replaced member {old}\n"),
     })

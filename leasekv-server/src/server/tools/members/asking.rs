@@ -17,7 +17,7 @@ use leasekv::disk::{self, Directory, DirectoryOwner};
 /// The pause before a membership request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
 /// The longest wait for a connection or a reply, after which another member is tried.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new member keeps trying to join the cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a learner without a log keeps trying to announce its address.
@@ -26,6 +26,8 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of member addresses that are remembered for retries.
 const MAX_ADDRESSES: usize = 64;
+/// The beginning of the error for a request that was not done in time. The reason follows.
+pub(super) const TIMED_OUT: &str = "timed out, and it is safe to try again: ";
 
 /// Sends an operator's membership request to the cluster, and returns the reply. `at` lists the addresses to try.
 /// During retries, `report` receives messages that explain the delay.
@@ -66,12 +68,7 @@ pub fn announce(settings: &Settings, node: &Node) -> std::io::Result<()> {
     let id = node.identity.id.to_string();
     let expected = format!("{:032x}", node.identity.cluster);
     let announce = move || {
-        let mut cluster = Cluster {
-            addresses: settings.join.iter().cloned().collect(),
-            settings: &settings,
-            until: Instant::now() + ANNOUNCE_TIMEOUT,
-            retries_unreachable: true,
-        };
+        let mut cluster = Cluster::patient(settings.join.clone(), &settings, Instant::now() + ANNOUNCE_TIMEOUT);
         let request = ["MOVE", &id, &address, &expected];
         let report = |reason: &str| info!("waiting to join: {reason}");
         if let Err(problem) = cluster.submit_with_retries(&request, report) {
@@ -91,28 +88,31 @@ pub fn join(settings: &Settings) -> Result<(), String> {
     // Check that the data directory is usable before joining. Otherwise the cluster could end up with a learner that
     // never starts.
     let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
-    let address = settings.advertise.clone().unwrap_or_else(|| settings.listen.to_string());
-    let others: VecDeque<String> = settings.join.iter().filter(|other| **other != address).cloned().collect();
+    let address = joining_address(settings);
+    let others: Vec<String> = settings.join.iter().filter(|other| **other != address).cloned().collect();
     if others.is_empty() {
         return Err(format!("--join {address}: expected the address of another member"));
     }
-    let mut cluster =
-        Cluster { addresses: others, settings, until: Instant::now() + JOIN_TIMEOUT, retries_unreachable: true };
-    let ticket = rand::random::<u64>().to_string();
-    let wanted = settings.id.map_or(String::new(), |id| id.to_string());
-    let expected = settings.cluster.map_or(String::new(), |id| format!("{id:032x}"));
-    let request = ["JOIN", &address, &ticket, &wanted, &expected];
-    let reply = cluster.submit_with_retries(&request, |reason| info!("waiting to join: {reason}"));
-    let reply = reply.map_err(|problem| format!("--join: {problem}"))?;
-    let owner = read_owner(&reply).ok_or_else(|| format!("--join: unexpected reply {reply:?}"))?;
-    // The header must hold the seed. The format is raised further only if the cluster's log needs that.
-    let seeded = disk::Settings { first_format: SEEDED_FORMAT, ..disk::Settings::default() };
-    Directory::open_in(files, owner, seeded, |_| Ok(())).map_err(|error| error.to_string())?;
+    let mut cluster = Cluster::patient(others, settings, Instant::now() + JOIN_TIMEOUT);
+    let owner = cluster.join(rand::random(), |reason| info!("waiting to join: {reason}"));
+    let owner = owner.map_err(|problem| format!("--join: {problem}"))?;
+    create_directory(files, owner)?;
     let id = owner.replica;
     info!(
         "joined as member {id}, without a vote; `leasekv-server member add {id}` or `member replace OLD {id}` gives it one"
     );
     Ok(())
+}
+
+fn joining_address(settings: &Settings) -> String {
+    settings.advertise.clone().unwrap_or_else(|| settings.listen.to_string())
+}
+
+/// Stores a new member's identity in its empty directory.
+pub(crate) fn create_directory(files: RealFiles, owner: DirectoryOwner) -> Result<(), String> {
+    // The header must hold the seed. The format is raised further only if the cluster's log needs that.
+    let seeded = disk::Settings { first_format: SEEDED_FORMAT, ..disk::Settings::default() };
+    Directory::open_in(files, owner, seeded, |_| Ok(())).map(drop).map_err(|error| error.to_string())
 }
 
 fn read_owner(reply: &str) -> Option<DirectoryOwner> {
@@ -140,6 +140,20 @@ impl<'s> Cluster<'s> {
     /// Creates a client for an operator's command.
     pub(super) fn new(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
         Cluster { addresses: at.into(), settings, until, retries_unreachable: false }
+    }
+
+    /// Creates a client for a new member, which goes on trying while no member is reachable.
+    pub(super) fn patient(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
+        Cluster { retries_unreachable: true, ..Cluster::new(at, settings, until) }
+    }
+
+    /// Makes this server a learner, and returns its identity. A retry must have the same `ticket`.
+    pub(super) fn join(&mut self, ticket: u64, report: impl Fn(&str)) -> Result<DirectoryOwner, String> {
+        let (address, ticket) = (joining_address(self.settings), ticket.to_string());
+        let wanted = self.settings.id.map_or(String::new(), |id| id.to_string());
+        let expected = self.settings.cluster.map_or(String::new(), |id| format!("{id:032x}"));
+        let reply = self.submit_with_retries(&["JOIN", &address, &ticket, &wanted, &expected], report)?;
+        read_owner(&reply).ok_or_else(|| format!("unexpected reply {reply:?}"))
     }
 
     pub(super) fn submit_with_retries(&mut self, request: &[&str], report: impl Fn(&str)) -> Result<String, String> {
@@ -176,7 +190,7 @@ impl<'s> Cluster<'s> {
                 }
             }
             if Instant::now() >= self.until {
-                return Err(format!("timed out, and it is safe to try again: {reason}"));
+                return Err(format!("{TIMED_OUT}{reason}"));
             }
             if reported.0.elapsed() >= REPORT_INTERVAL && reported.1 != reason {
                 report(&reason);

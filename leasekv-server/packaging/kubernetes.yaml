@@ -1,0 +1,161 @@
+# A cluster of three members. See docs/kubernetes.md. This has not been run on Kubernetes.
+# It needs the image of the Dockerfile, and a secret `leasekv` with the keys `members` and `applications`.
+
+# Gives each member a name. Members must find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: leasekv-members
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: leasekv
+  ports:
+    - name: members
+      port: 7001
+    - name: http
+      port: 7080
+---
+# The address for applications: redis://:PASSWORD@leasekv:6379
+apiVersion: v1
+kind: Service
+metadata:
+  name: leasekv
+spec:
+  selector:
+    app.kubernetes.io/name: leasekv
+  ports:
+    - name: redis
+      port: 6379
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: leasekv
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: leasekv
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: leasekv
+spec:
+  serviceName: leasekv-members
+  # Change this together with --members.
+  replicas: 3
+  # No member is ready before the others run.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: leasekv
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: leasekv
+    spec:
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: leasekv
+      containers:
+        - name: leasekv
+          image: leasekv
+          imagePullPolicy: IfNotPresent
+          command:
+            - leasekv-server
+          args:
+            - --members=leasekv-0.$(DOMAIN):7001,leasekv-1.$(DOMAIN):7001,leasekv-2.$(DOMAIN):7001
+            - --advertise=$(POD_NAME).$(DOMAIN):7001
+            - --listen=0.0.0.0:7001
+            - --listen-standalone=0.0.0.0:6379
+            - --http=0.0.0.0:7080
+            - --data=/data
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: DOMAIN
+              value: leasekv-members.$(POD_NAMESPACE).svc
+            - name: LEASEKV_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: leasekv
+                  key: members
+            - name: LEASEKV_STANDALONE_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: leasekv
+                  key: applications
+          ports:
+            - name: redis
+              containerPort: 6379
+            - name: members
+              containerPort: 7001
+            - name: http
+              containerPort: 7080
+          # A member does not answer while it loads its directory.
+          startupProbe:
+            httpGet:
+              path: /live
+              port: http
+            periodSeconds: 2
+            failureThreshold: 900
+          # Nor during a long command, which --max-request-time limits.
+          livenessProbe:
+            httpGet:
+              path: /live
+              port: http
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 12
+          readinessProbe:
+            httpGet:
+              path: /ready
+              port: http
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
+          resources:
+            requests:
+              cpu: 500m
+              memory: 1Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop:
+                - ALL
+          volumeMounts:
+            - name: data
+              mountPath: /data
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes:
+          - ReadWriteOnce
+        resources:
+          requests:
+            storage: 10Gi

@@ -1,0 +1,270 @@
+//! What a server with `--members` does while its directory is empty. It has no identity yet, and so cannot run a member.
+//!
+//! A thread [asks the other servers](enrolling). Meanwhile this loop tells them that this one is empty, and answers HTTP
+//! probes. Clients get an error with the reason for the wait.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Read};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use log::{info, warn};
+use mio::net::TcpListener;
+use mio::{Events, Interest, Poll, Token};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::flag;
+
+use super::listening::{bind, listen};
+use super::{FIRST_CONNECTION, HTTP, LISTENER};
+use crate::redis::{Limits, Parser};
+use crate::server::config::settings::Settings;
+use crate::server::process::stream::{Output, Stream};
+use crate::server::process::tls::Tls;
+use crate::server::process::{frames, machine};
+use crate::server::session::commands::members::{COMMAND, State, TRY_AGAIN};
+use crate::server::session::http;
+use crate::server::storage::identity;
+use crate::server::tools::members::{asking, enrolling};
+use leasekv::disk::real::RealFiles;
+
+/// The time between two looks at the signals and at the asking thread.
+const TICK: Duration = Duration::from_millis(20);
+/// Beyond this number of connections, the oldest one is closed.
+const MAX_CONNECTIONS: usize = 256;
+/// A connection is closed once it has sent more than this.
+const MAX_INPUT_BYTES: usize = 16 << 10;
+
+/// Whether a signal has asked the server to stop. This covers the time until the event loop handles signals.
+#[derive(Debug, Default)]
+pub(super) struct Stop(Arc<AtomicBool>);
+
+impl Stop {
+    pub(super) fn is_requested(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+/// With `--members` and an empty directory, waits until the server has founded or joined a cluster, and creates the
+/// directory. Returns earlier if a stop is requested.
+///
+/// # Errors
+///
+/// An error message: an address, a file or the directory cannot be used.
+pub(super) fn wait_for_identity(settings: &Settings) -> Result<Stop, String> {
+    let (stop, reload) = (Stop::default(), Arc::<AtomicBool>::default());
+    if settings.members.is_empty() {
+        return Ok(stop);
+    }
+    let system = |error: io::Error| error.to_string();
+    // Lock first: no other process may create the directory while this one says that it is empty.
+    let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
+    if identity::exists(settings) {
+        return Ok(stop);
+    }
+    identity::check_empty(settings)?;
+    for (signal, flag) in [(SIGINT, &stop.0), (SIGTERM, &stop.0), (SIGHUP, &reload)] {
+        flag::register(signal, Arc::clone(flag)).map_err(system)?;
+    }
+    if settings.ends_with_parent {
+        machine::end_with_parent()?;
+    }
+    let mut room = WaitingRoom::open(settings)?;
+    let ((sender, reasons), own) = (mpsc::sync_channel(1), settings.clone());
+    // Sending fails only if the process is about to end.
+    let ask = move || enrolling::find_identity(&own, |reason| drop(sender.send(reason)));
+    let asker = std::thread::Builder::new().name("members".to_owned()).spawn(ask).map_err(system)?;
+    while !asker.is_finished() {
+        if stop.is_requested() {
+            return Ok(stop);
+        }
+        if reload.swap(false, Ordering::SeqCst)
+            && let (Some(tls), Some(files)) = (&room.tls, &settings.tls)
+            && let Err(problem) = tls.reload(files)
+        {
+            warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}");
+        }
+        if let Some(reason) = reasons.try_recv().ok().filter(|it| *it != room.reason) {
+            warn!("not ready: {reason}");
+            room.reason = reason;
+        }
+        room.turn();
+    }
+    asking::create_directory(files, asker.join().expect("asking does not panic"))?;
+    Ok(stop)
+}
+
+struct WaitingRoom<'s> {
+    settings: &'s Settings,
+    poll: Poll,
+    listeners: Vec<(Token, TcpListener)>,
+    tls: Option<Tls>,
+    /// The connections, oldest first.
+    visitors: BTreeMap<Token, Visitor>,
+    next_token: usize,
+    /// Why the server waits.
+    reason: String,
+}
+
+struct Visitor {
+    stream: Stream,
+    is_http: bool,
+    is_authenticated: bool,
+    /// Whether the connection ends once its output is sent.
+    is_closing: bool,
+    parser: Parser,
+    input: Vec<u8>,
+    /// The number of bytes of `input` that are answered.
+    answered: usize,
+    output: Output,
+}
+
+impl WaitingRoom<'_> {
+    fn open(settings: &Settings) -> Result<WaitingRoom<'_>, String> {
+        let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
+        if let (Some(tls), Some(address)) = (&tls, &settings.advertise) {
+            tls.check_joiner(address)?;
+        }
+        let poll = Poll::new().map_err(|error| error.to_string())?;
+        let mut listeners = Vec::new();
+        for (option, token, address) in [("listen", LISTENER, Some(settings.listen)), ("http", HTTP, settings.http)] {
+            if let Some(address) = address {
+                let listener = bind(address).and_then(|it| listen(it, &poll, token));
+                listeners.push((token, listener.map_err(|error| format!("--{option} {address}: {error}"))?));
+            }
+        }
+        let reason = "this directory is empty, and this server asks the others in --members for their state".to_owned();
+        info!("{reason}");
+        Ok(WaitingRoom {
+            settings,
+            poll,
+            listeners,
+            tls,
+            visitors: BTreeMap::new(),
+            next_token: FIRST_CONNECTION,
+            reason,
+        })
+    }
+
+    /// Waits up to a [`TICK`] for events, and handles them.
+    fn turn(&mut self) {
+        let mut events = Events::with_capacity(MAX_CONNECTIONS);
+        if let Err(error) = self.poll.poll(&mut events, Some(TICK))
+            && error.kind() != ErrorKind::Interrupted
+        {
+            warn!("cannot wait for events: {error}");
+        }
+        for token in events.iter().map(mio::event::Event::token) {
+            let visitor = self.visitors.get_mut(&token);
+            if visitor.is_some_and(|it| !it.serve(self.settings, &self.reason).unwrap_or(false)) {
+                self.visitors.remove(&token);
+            }
+        }
+        for position in 0..self.listeners.len() {
+            // After an error, the next turn tries again.
+            while self.accept(position).is_ok() {}
+        }
+    }
+
+    fn accept(&mut self, position: usize) -> io::Result<()> {
+        let (kind, listener) = &self.listeners[position];
+        let ((socket, _), is_http) = (listener.accept()?, *kind == HTTP);
+        let mut stream = match &self.tls {
+            Some(tls) if !is_http => tls.accept(socket).map_err(io::Error::other)?,
+            _ => Stream::Plain(socket),
+        };
+        let token = Token(self.next_token);
+        self.next_token += 1;
+        self.poll.registry().register(stream.socket(), token, Interest::READABLE | Interest::WRITABLE)?;
+        if self.visitors.len() >= MAX_CONNECTIONS {
+            self.visitors.pop_first();
+        }
+        let visitor = Visitor {
+            stream,
+            is_http,
+            is_authenticated: self.settings.password.is_none(),
+            is_closing: false,
+            parser: Parser::new(),
+            input: Vec::new(),
+            answered: 0,
+            output: Output::with_idle_capacity(0),
+        };
+        self.visitors.insert(token, visitor);
+        Ok(())
+    }
+}
+
+impl Visitor {
+    /// Reads and answers all that has arrived. Returns whether the connection stays open.
+    fn serve(&mut self, settings: &Settings, reason: &str) -> io::Result<bool> {
+        let mut buffer = [0; 4_096];
+        while !self.is_closing {
+            match self.stream.read(&mut buffer) {
+                Ok(0) => self.is_closing = true,
+                Ok(count) => {
+                    self.input.extend_from_slice(&buffer[..count]);
+                    self.is_closing = !self.answer(settings, reason) || self.input.len() > MAX_INPUT_BYTES;
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let is_sent = self.output.send(&mut self.stream)?;
+        Ok(!(self.is_closing && is_sent))
+    }
+
+    /// Answers the complete requests. Returns whether more may follow.
+    fn answer(&mut self, settings: &Settings, reason: &str) -> bool {
+        if self.is_http {
+            let page = |path: &str| match path {
+                "/live" => Some(("200 OK", "it lives\n".to_owned())),
+                "/ready" | "/metrics" => Some(("503 Service Unavailable", format!("{reason}\n"))),
+                _ => None,
+            };
+            return !http::respond(&self.input, page, self.output.buffer_mut());
+        }
+        // A member's link is meant for a predecessor, or for a founder that this server is about to be.
+        if self.input[0] == frames::MAGIC[0] {
+            return false;
+        }
+        loop {
+            let limits = Limits { is_authenticated: self.is_authenticated, ..Limits::default() };
+            match self.parser.next(&self.input, &mut self.answered, &limits) {
+                Ok(Some(args)) => {
+                    let reply = reply(&args, &mut self.is_authenticated, settings, reason);
+                    self.output.buffer_mut().extend_from_slice(format!("{reply}\r\n").as_bytes());
+                }
+                Ok(None) => return true,
+                Err(_) => return false,
+            }
+        }
+    }
+}
+
+/// The reply to a request, without its last line break.
+fn reply(args: &[&[u8]], is_authenticated: &mut bool, settings: &Settings, reason: &str) -> String {
+    let is = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
+    let reason = reason.replace(char::is_control, " ");
+    match args[1..] {
+        [guess] | [b"default", guess] if is("AUTH") => {
+            if settings.password.as_ref().is_some_and(|it| !it.matches(guess)) {
+                return "-WRONGPASS invalid username-password pair or user is disabled.".to_owned();
+            }
+            *is_authenticated = true;
+            "+OK".to_owned()
+        }
+        _ if !*is_authenticated => "-NOAUTH Authentication required.".to_owned(),
+        [] if is("PING") => "+PONG".to_owned(),
+        [b"STATE"] if is(COMMAND) => {
+            let state = State::empty(settings).to_string();
+            format!("${}\r\n{state}", state.len())
+        }
+        // A command that waits for the cluster goes on to another member, or tries again.
+        _ if is(COMMAND) => {
+            let address = settings.advertise.as_deref().unwrap_or_default();
+            format!("-{TRY_AGAIN}the server at {address} is empty, and no member yet. Its log says why")
+        }
+        _ => format!("-CLUSTERDOWN {reason}"),
+    }
+}

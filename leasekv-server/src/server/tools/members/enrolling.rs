@@ -1,0 +1,146 @@
+//! `--members`: how a server with an empty directory becomes a voter.
+//!
+//! It asks all listed servers for their state, in rounds:
+//!
+//! - If all are empty and have the same list, it becomes a *founder*. Its ID is its position in the sorted list.
+//! - If one belongs to a cluster, it joins that as a learner under a new ID. Then it asks for a vote, in place of the
+//!   voter that had its address.
+//! - Otherwise it waits.
+//!
+//! A founder answers that it is empty until it has a log, and the first election needs all founders. So the founders
+//! need not decide at the same moment, and one that loses its directory before that election can found again.
+
+use std::io;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use log::info;
+
+use super::asking::{Cluster, TIMED_OUT, TIMEOUT, explained};
+use crate::server::config::settings::Settings;
+use crate::server::process::node::Node;
+use crate::server::session::commands::members::{COMMAND, State};
+use crate::server::storage::identity;
+use crate::server::tools::remote::{ErrorReply, RequestError, Server};
+use leasekv::disk::DirectoryOwner;
+
+/// The pause between two rounds.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How long a request to the leader is retried within one round.
+const ROUND: Duration = Duration::from_secs(2);
+
+/// A listed address, and the state of its server or the reason why that is unknown.
+type Answer<'a> = (&'a str, Result<State, String>);
+
+/// Runs rounds until this server has an identity, as a founder or a learner. `report` gets the reason for each delay.
+pub(crate) fn find_identity(settings: &Settings, report: impl Fn(String)) -> DirectoryOwner {
+    let ticket = rand::random();
+    loop {
+        match round(settings, ticket) {
+            Ok(owner) => return owner,
+            Err(reason) => report(format!("this directory is empty, and {reason}")),
+        }
+        thread::sleep(PAUSE);
+    }
+}
+
+fn round(settings: &Settings, ticket: u64) -> Result<DirectoryOwner, String> {
+    let answers = ask_others(settings);
+    let members = answers.iter().filter(|(_, state)| *state == Ok(State::Member));
+    let members: Vec<String> = members.map(|(address, _)| (*address).to_owned()).collect();
+    if members.is_empty() {
+        let obstacles: Vec<String> = answers.iter().filter_map(|answer| obstacle(answer, settings)).collect();
+        if !obstacles.is_empty() {
+            let obstacles = obstacles.join("; ");
+            return Err(format!(
+                "a cluster is founded only when all of --members answer that they are empty: {obstacles}"
+            ));
+        }
+        let owner = identity::of_founder(settings);
+        info!("all members are empty: founding a cluster as member {}", owner.replica);
+        return Ok(owner);
+    }
+    let (at, is_minority) = (members.join(", "), 2 * members.len() <= settings.members.len());
+    let mut cluster = Cluster::patient(members, settings, Instant::now() + ROUND);
+    let owner = cluster.join(ticket, |_| ()).map_err(|problem| {
+        let problem = problem.trim_start_matches(TIMED_OUT);
+        let mut reason = format!("this server waits to join the cluster at {at}: {problem}");
+        if is_minority {
+            reason += ". If this lasts, start the members that do not run, or put lost directories back. If most are lost for \
+                       good, stop all members, run `leasekv-server member recover` on one that has data, and start them again";
+        }
+        reason
+    })?;
+    info!("joined as member {}, which gets its vote when it has caught up", owner.replica);
+    Ok(owner)
+}
+
+/// Asks all other listed servers at the same time.
+fn ask_others(settings: &Settings) -> Vec<Answer<'_>> {
+    let others = settings.members.iter().filter(|it| Some(*it) != settings.advertise.as_ref());
+    thread::scope(|scope| {
+        let asked: Vec<_> = others.map(|address| (address.as_str(), scope.spawn(|| ask(address, settings)))).collect();
+        asked.into_iter().map(|(address, it)| (address, it.join().expect("asking does not panic"))).collect()
+    })
+}
+
+fn ask(address: &str, settings: &Settings) -> Result<State, String> {
+    let server = Server::resolve_and_connect(address, settings, TIMEOUT);
+    match server.and_then(|mut server| server.request(&[COMMAND, "STATE"])) {
+        Ok(text) => State::parse(&text).ok_or_else(|| format!("the server at {address} is not a leasekv-server")),
+        Err(RequestError::Connection(problem)) => Err(format!("{address} cannot be reached: {problem}")),
+        Err(RequestError::Reply(error)) => Err(match ErrorReply::parse(&error) {
+            ErrorReply::Moved(_) => format!("the server at {address} runs an older release"),
+            _ => explained(&error, address),
+        }),
+    }
+}
+
+/// Why an answer does not allow this server to found a cluster.
+fn obstacle((asked, state): &Answer<'_>, settings: &Settings) -> Option<String> {
+    match state {
+        Err(problem) => Some(problem.clone()),
+        Ok(State::Member) => Some(format!("{asked} belongs to a cluster")),
+        Ok(State::Empty { address, .. }) if address != asked => {
+            Some(format!("the server that answers at {asked} has the address {address}"))
+        }
+        Ok(State::Empty { members, .. }) if *members != settings.members => {
+            Some(format!("{asked} has another list, {}", members.join(",")))
+        }
+        Ok(State::Empty { .. }) => None,
+    }
+}
+
+/// Asks the leader for this member's vote until it has one, on a thread of its own. A member that has joined does so at
+/// each start, because a vote in its own log may not be committed.
+///
+/// # Errors
+///
+/// If the thread cannot be started.
+pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
+    let (id, consensus) = (node.identity.id, node.member.consensus());
+    let is_voter = consensus.members().is_voter(id);
+    let seat = consensus.log().configuration().and_then(|it| it.seats.get(&id));
+    if settings.members.is_empty() || is_voter && seat.is_none_or(|it| it.ticket.is_none()) {
+        return Ok(());
+    }
+    let (settings, address) = (settings.clone(), node.peers.own_address().to_owned());
+    let (id, cluster) = (id.to_string(), format!("{:032x}", node.identity.cluster));
+    let claim = move || {
+        let mut reported = String::new();
+        loop {
+            let mut leader = Cluster::patient(settings.members.clone(), &settings, Instant::now() + ROUND);
+            match leader.submit_with_retries(&["CLAIM", &id, &address, &cluster], |_| ()) {
+                Ok(_) if is_voter => return,
+                Ok(text) => return info!("{}", text.trim_end()),
+                Err(reason) if !is_voter && reason != reported => {
+                    info!("waiting for a vote: {}", reason.trim_start_matches(TIMED_OUT));
+                    reported = reason;
+                }
+                Err(_) => {}
+            }
+            thread::sleep(PAUSE);
+        }
+    };
+    thread::Builder::new().name("vote".to_owned()).spawn(claim).map(drop)
+}

@@ -1,0 +1,197 @@
+//! Tests of `--members`, with the command line of the manifest for Kubernetes.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpListener;
+
+use rustix::process::Signal;
+
+use crate::client::Value;
+use crate::cluster::Transport::{self, Plain};
+use crate::cluster::{wait_until, with_and_without_tls};
+use crate::operator::run_with_status;
+use crate::pods::Pods;
+
+with_and_without_tls!(three_pods_found_a_cluster_and_replace_lost_directories);
+
+fn three_pods_found_a_cluster_and_replace_lost_directories(transport: Transport) {
+    let mut pods = Pods::new(transport);
+    assert_eq!(pods.replicas, 3);
+    pods.start(2);
+    pods.start(0);
+    for pod in [0, 2] {
+        pods.await_reason(pod, &format!("they are empty: {} cannot be reached", pods.pods[1].address));
+        assert!(!pods.data(pod).join("header").exists());
+    }
+    pods.start(1);
+    assert_eq!(pods.await_voters(), [1, 2, 3]);
+    assert_eq!(pods.submit_as_application(0, &["SET", "first", "kept"]), Value::ok());
+    // The leader loses its directory, then the same pod again, and then each of the others.
+    let leader = pods.leader();
+    for pod in [leader, leader, (leader + 1) % 3, (leader + 2) % 3] {
+        pods.lose(pod);
+        pods.start(pod);
+        pods.await_voters();
+        assert_eq!(pods.submit_as_application(pod, &["GET", "first"]), Value::bulk("kept"));
+    }
+    for pod in 0..3 {
+        assert!(pods.stop(pod, Signal::TERM).success());
+    }
+    (0..3).for_each(|pod| pods.start(pod));
+    assert_eq!(pods.assert_works(), [5, 6, 7]);
+}
+
+#[test]
+fn a_waiting_pod_checks_the_password_and_ends_at_sigterm() {
+    let mut pods = Pods::new(Plain);
+    pods.start(0);
+    pods.await_reason(0, "cannot be reached");
+    pods.signal(0, Signal::HUP);
+    let mut client = pods.connect(0).expect("it listens");
+    assert!(client.submit(&["LEASEKV.MEMBER", "STATE"]).text().starts_with("NOAUTH"));
+    assert!(client.submit(&["AUTH", "wrong"]).text().starts_with("WRONGPASS"));
+    assert_eq!(client.submit(&["AUTH", pods.password]), Value::ok());
+    assert!(client.submit(&["SET", "a", "1"]).text().starts_with("CLUSTERDOWN this directory is empty"));
+    client.send(b"*1\r\n$x\r\n").expect("it is open");
+    assert!(client.read().is_err());
+    assert!(pods.stop(0, Signal::TERM).success());
+}
+
+#[test]
+fn nothing_is_founded_with_another_password_or_another_list() {
+    let mut pods = Pods::new(Plain);
+    pods.start(0);
+    pods.start(1);
+    let password = std::mem::replace(&mut pods.password, "another");
+    pods.start(2);
+    pods.await_reason(0, &format!("the server at {} needs its password", pods.pods[2].address));
+    pods.stop(2, Signal::KILL);
+    (pods.password, pods.replicas) = (password, 4);
+    pods.start(2);
+    pods.await_reason(0, &format!("{} has another list", pods.pods[2].address));
+    assert!((0..3).all(|pod| !pods.data(pod).join("header").exists()));
+}
+
+#[test]
+fn a_name_that_does_not_resolve_is_a_reason_to_wait() {
+    let mut pods = Pods::new(Plain);
+    // An empty label is invalid, so no name server is asked.
+    pods.other_member = Some("no..name:7001");
+    pods.start(0);
+    pods.await_reason(0, "no..name:7001 cannot be reached");
+}
+
+#[test]
+fn founders_wait_for_one_that_still_asks() {
+    let mut pods = Pods::new(Plain);
+    let mut members: Vec<String> = pods.pods[..3].iter().map(|pod| pod.address.to_string()).collect();
+    members.sort_unstable();
+    let state = format!("empty {} {}", pods.pods[2].address, members.join(","));
+    // This stands in for a pod 2 that tells the others that it is empty, but has not heard from them yet.
+    let listener = TcpListener::bind(pods.pods[2].address).expect("a free address");
+    listener.set_nonblocking(true).expect("a socket");
+    pods.start(0);
+    pods.start(1);
+    let mut sockets = Vec::new();
+    wait_until("two have founded", || {
+        if let Ok((mut socket, _)) = listener.accept() {
+            let _ = write!(socket, "+OK\r\n${}\r\n{state}\r\n", state.len());
+            sockets.push(socket);
+        }
+        (0..2).all(|pod| pods.log(pod).contains("listening on")).then_some(())
+    });
+    drop((listener, sockets));
+    for pod in 0..2 {
+        wait_until("it cannot reach pod 2", || pods.log(pod).contains("refused").then_some(()));
+        pods.await_reason(pod, "has not reported yet whether it has data");
+    }
+    pods.start(2);
+    assert_eq!(pods.await_voters(), [1, 2, 3]);
+}
+
+#[test]
+fn without_a_majority_the_empty_pods_wait_until_the_survivor_is_recovered() {
+    let mut pods = Pods::with_data(Plain, 3);
+    let survivor = pods.leader();
+    let lost = [(survivor + 1) % 3, (survivor + 2) % 3];
+    lost.iter().for_each(|pod| pods.lose(*pod));
+    lost.iter().for_each(|pod| pods.start(*pod));
+    lost.iter().for_each(|pod| pods.await_reason(*pod, "member recover"));
+    // They found nothing while the survivor is down, either.
+    pods.stop(survivor, Signal::KILL);
+    for pod in lost {
+        pods.await_reason(pod, &format!("they are empty: {} cannot be reached", pods.pods[survivor].address));
+    }
+    for pod in lost {
+        pods.stop(pod, Signal::TERM);
+        assert!(!pods.data(pod).join("header").exists());
+    }
+    run_with_status(&mut pods.command(survivor, &["member", "recover"]), 0);
+    (0..3).for_each(|pod| pods.start(pod));
+    pods.assert_works();
+}
+
+#[test]
+fn pods_that_have_all_lost_their_directories_found_a_new_cluster() {
+    let mut pods = Pods::with_data(Plain, 3);
+    (0..3).for_each(|pod| pods.lose(pod));
+    (0..3).for_each(|pod| pods.start(pod));
+    assert_eq!(pods.await_voters(), [1, 2, 3]);
+    assert_eq!(pods.submit(&["GET", "first"]), Value::Null);
+}
+
+#[test]
+fn a_directory_with_a_log_but_no_header_is_not_empty() {
+    let mut pods = Pods::with_data(Plain, 1);
+    pods.submit(&["SET", "long", &"x".repeat(10_000)]);
+    pods.stop(0, Signal::TERM);
+    fs::remove_file(pods.data(0).join("header")).expect("a file");
+    let text = run_with_status(&mut pods.command(0, &[]), 2);
+    assert!(text.contains("the directory has a log") && !text.contains("founding"), "{text}");
+}
+
+#[test]
+fn three_pods_grow_to_five_of_which_two_may_be_lost_at_once() {
+    let mut pods = Pods::with_data(Plain, 3);
+    pods.replicas = 5;
+    pods.start(3);
+    pods.start(4);
+    assert_eq!(pods.assert_works(), [1, 2, 3, 4, 5]);
+    for pod in (0..3).rev() {
+        pods.stop(pod, Signal::TERM);
+        pods.start(pod);
+        assert_eq!(pods.assert_works(), [1, 2, 3, 4, 5]);
+    }
+    let leader = pods.leader();
+    let lost = [leader, (leader + 1) % 5];
+    lost.iter().for_each(|pod| pods.lose(*pod));
+    lost.iter().for_each(|pod| pods.start(*pod));
+    assert_eq!(pods.assert_works()[3..], [6, 7]);
+}
+
+#[test]
+fn a_pod_that_is_killed_after_any_step_goes_on_with_or_without_its_directory() {
+    for keeps_directory in [true, false] {
+        let mut pods = Pods::new(Plain);
+        let interrupt = |pods: &mut Pods, step: &str| {
+            let before = pods.log(0).len();
+            pods.start(0);
+            wait_until(step, || pods.log(0)[before..].contains(step).then_some(()));
+            match keeps_directory {
+                true => drop(pods.stop(0, Signal::KILL)),
+                false => pods.lose(0),
+            }
+            pods.start(0);
+        };
+        pods.start(1);
+        pods.start(2);
+        interrupt(&mut pods, "founding a cluster");
+        pods.await_voters();
+        pods.submit(&["SET", "first", "kept"]);
+        for step in ["joined as member", "listening on", "has a vote"] {
+            pods.lose(0);
+            interrupt(&mut pods, step);
+            pods.assert_works();
+        }
+    }
+}
