@@ -23,6 +23,8 @@ from pathlib import Path
 from history import Violation
 from nemesis import FAULTS, FEWEST_VOTERS, MOST_VOTERS, Round, schedule
 from network import CannotRun, Network, check_machine
+from periods import now
+from plain import BothPorts
 from resp import Request
 from servers import Cluster
 from workloads import Workload
@@ -78,17 +80,17 @@ def check_long_pipeline(cluster: Cluster) -> None:
 
 
 def play(cluster: Cluster, workload: Workload, options: argparse.Namespace) -> None:
-    records = workload.records
+    records, end = workload.records, now() + options.seconds
 
     def say(text: str) -> None:
-        print(f"{records.now():8.2f} s  {text}", flush=True)
+        print(f"{now():8.2f} s  {text}", flush=True)
 
     workload.start()
     try:
         # The clients begin on a healthy cluster, so that even a short run checks every kind of request.
         cluster.wait_for("a success of every kind of client", lambda: records.violations or not workload.idle_steps())
         for fault, rng in schedule(options.seed, options.faults):
-            if records.now() >= options.seconds or records.violations:
+            if now() >= end or records.violations:
                 break
             say(f"-- {fault}")
             Round(cluster, rng, say).play(fault, options.faults)
@@ -97,6 +99,7 @@ def play(cluster: Cluster, workload: Workload, options: argparse.Namespace) -> N
 
 
 def find_violations(cluster: Cluster, options: argparse.Namespace) -> Iterator[str]:
+    cluster.has_standalone_ports = cluster.offers_standalone_port()
     try:
         cluster.found(options.members)
     except Violation as violation:
@@ -104,7 +107,7 @@ def find_violations(cluster: Cluster, options: argparse.Namespace) -> Iterator[s
         return
     if options.mistake and "deliberate mistake" not in cluster.servers[0].log.read_text():
         raise CannotRun("--mistake needs a server that was built with `--features mistakes`")
-    workload = Workload(cluster, options.seed)
+    workload = (BothPorts if cluster.has_standalone_ports else Workload)(cluster, options.seed)
     try:
         play(cluster, workload, options)
         workload.stop()

@@ -53,6 +53,10 @@ class Round:
         self.network.heal()
         self.cluster.revive()
         self.cluster.wait_until_healthy()
+        self.cluster.wait_for_standalone_ports()
+        self.network.faults.end()
+        for server in self.cluster.servers:
+            server.life.unreachable.end()
 
     # Faults that last until the healing, and can be combined.
 
@@ -68,6 +72,7 @@ class Round:
     def unplug(self) -> None:
         victim = self.victim()
         self.say(f"cut {victim.id} from members and clients")
+        victim.life.unreachable.begin()
         self.network.drop(between([victim.host.ip], [CLIENTS, *ips(self.others(victim))]))
 
     def halves(self) -> None:
@@ -100,11 +105,13 @@ class Round:
     def throttle(self) -> None:
         victim, megabits = self.victim(), self.rng.choice([2, 10, 100])
         self.say(f"throttle {victim.id} to {megabits} Mbit/s")
+        victim.life.unreachable.begin()
         self.network.throttle(victim.host, megabits)
 
     def reset(self) -> None:
         victim = self.victim()
         self.say(f"reset the connections of {victim.id}")
+        victim.life.unreachable.begin()
         self.network.reset(victim.host, self.rng.uniform(0.02, 0.3))
 
     def pause(self) -> None:
@@ -183,13 +190,13 @@ class Round:
         if len(self.cluster.servers) <= FEWEST_VOTERS:
             self.add()
         old = self.victim()
-        old.is_leaving = True
+        old.life.leaving.begin()
         self.change("remove", old.id)
         self.cluster.discard(old)
 
     def replace(self) -> None:
         old = self.victim()
-        old.is_leaving = True
+        old.life.leaving.begin()
         if self.rng.random() < 0.5:
             self.say(f"lose {old.id} with its directory")
             self.cluster.discard(old)
@@ -205,7 +212,7 @@ class Round:
         self.cut(minority, self.others(*minority))
         time.sleep(self.rng.uniform(2, 4))
         self.heal()
-        learner.is_leaving = True
+        learner.life.leaving.begin()
         self.change("remove", learner.id)
         self.cluster.discard(learner)
 

@@ -15,10 +15,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from periods import Periods
+
 CLONE_NEWNET = 0x40000000
 SUBNET = "10.35.0"
 CLIENTS = f"{SUBNET}.254"
-PORT = 7001
+PORT, STANDALONE_PORT = 7001, 6379
 PACKAGES = {"ip": "iproute2", "ss": "iproute2", "tc": "iproute2", "nft": "nftables", "openssl": "openssl"}
 PACKAGES |= {"nsenter": "util-linux", "setpriv": "util-linux"}
 
@@ -93,6 +95,8 @@ class Network:
             steps = [f"address add {host.ip}/24 dev eth0", "link set eth0 up", "link set lo up"]
             run(*host.inside("ip", "-batch", "-"), stdin="\n".join(steps))
         self.throttled: set[Host] = set()
+        # Each begins with a fault. Its user ends it when the members have recovered.
+        self.faults = Periods()
         self.drop([])
 
     def drop(self, matches: Iterable[str], *, replace: bool = False) -> None:
@@ -102,8 +106,9 @@ class Network:
         for hook in ("input", "forward", "output"):
             lines += [f"add chain bridge faults {hook} {{ type filter hook {hook} priority 0; }}"]
             lines += [f"flush chain bridge faults {hook}", f"add rule bridge faults {hook} jump drops"]
-        lines += [f"add rule bridge faults drops {match} drop" for match in matches]
-        run("nft", "-f", "-", stdin="\n".join(lines) + "\n")
+        if rules := [f"add rule bridge faults drops {match} drop" for match in matches]:
+            self.faults.begin()
+        run("nft", "-f", "-", stdin="\n".join(lines + rules) + "\n")
 
     def black_hole(self, hosts: Iterable[Host]) -> None:
         """The present links of `hosts` pass no more packets, but new ones work."""
@@ -116,6 +121,7 @@ class Network:
 
     def reset(self, host: Host, seconds: float) -> None:
         """For a while, `host` answers all packets of members and clients with a TCP reset."""
+        self.faults.begin()
         chain = "chain input { type filter hook input priority 0; meta l4proto tcp reject with tcp reset; }"
         run(*host.inside("nft", "-f", "-"), stdin=f"table ip resets {{\n{chain}\n}}\n")
         time.sleep(seconds)
@@ -123,6 +129,7 @@ class Network:
 
     def throttle(self, host: Host, megabits: int) -> None:
         """Limits all that `host` sends."""
+        self.faults.begin()
         bucket = f"tbf rate {megabits}mbit burst 128kb latency 50ms"
         run(*host.inside("tc", "qdisc", "replace", "dev", "eth0", "root", *bucket.split()))
         self.throttled.add(host)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from network import PORT
+from network import PORT, STANDALONE_PORT
 
 PASSWORD = "only-for-this-test"
 Request = Sequence[object]
@@ -33,10 +33,15 @@ def encode(request: Request) -> bytes:
 class Connection:
     """All methods raise `OSError` after a timeout or the loss of the connection."""
 
-    def __init__(self, ip: str, tls: ssl.SSLContext | None, timeout: float) -> None:
-        self.socket = socket.create_connection((ip, PORT), min(timeout, 2))
+    def __init__(self, ip: str, tls: ssl.SSLContext | None, timeout: float, *, standalone: bool = False) -> None:
+        self.socket = socket.create_connection((ip, STANDALONE_PORT if standalone else PORT), min(timeout, 2))
         self.socket.settimeout(timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if standalone:
+            # These clients wait long for a reply, so they must notice when their packets no longer arrive.
+            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option, value in ((socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1), (socket.TCP_USER_TIMEOUT, 4000)):
+                self.socket.setsockopt(socket.IPPROTO_TCP, option, value)
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_hostname=ip)
         self.input = self.socket.makefile("rb")

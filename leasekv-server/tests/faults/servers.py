@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import ssl
@@ -10,13 +11,17 @@ import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from history import Violation
-from network import Host, Network, run
+from network import STANDALONE_PORT, Host, Network, run
+from periods import Periods, now
 from resp import PASSWORD, Connection
+from standalone_checks import Life
 
 T = TypeVar("T")
 # Ends a child even if this process is killed. It works only for children of the main thread.
@@ -32,8 +37,7 @@ class Server:
     # `None` while the test keeps the server down.
     process: subprocess.Popen[bytes] | None = None
     is_paused: bool = False
-    # Whether its removal was requested, so that it may end by itself.
-    is_leaving: bool = False
+    life: Life = field(default_factory=Life)
 
     def __str__(self) -> str:
         return f"member {self.id} (host {self.host.number})"
@@ -42,21 +46,40 @@ class Server:
     def is_running(self) -> bool:
         return self.process is not None and not self.is_paused
 
+    @property
+    def is_leaving(self) -> bool:
+        """Whether its removal was requested, so that it may end by itself."""
+        return self.life.leaving.is_open
+
     def pause(self) -> None:
         if self.process:
             self.process.send_signal(signal.SIGSTOP)
             self.is_paused = True
+            self.life.frozen.begin()
 
     def resume(self) -> None:
+        self.life.frozen.end()
         if self.process:
             self.process.send_signal(signal.SIGCONT)
         self.is_paused = False
 
     def kill(self) -> None:
+        self.life.down.begin()
+        self.life.frozen.end()
         if self.process:
             self.process.kill()
             self.process.wait()
         self.process, self.is_paused = None, False
+
+    def read_snapshots(self) -> Periods:
+        """Returns a few seconds around each snapshot that the log says it has installed, in whole seconds."""
+        stamps = re.findall(
+            r"^\[?(\S+)Z .*a snapshot through .* has replaced the log",
+            self.log.read_text(errors="replace"),
+            re.MULTILINE,
+        )
+        times = [datetime.fromisoformat(f"{stamp}+00:00").timestamp() - time.time() + now() for stamp in stamps]
+        return Periods([(each - 1, each + 4) for each in times])
 
     def check_alive(self) -> None:
         status = self.process.poll() if self.process else None
@@ -90,6 +113,8 @@ class Cluster:
         self.last_id = 0
         self.environment = os.environ | {"LEASEKV_PASSWORD": PASSWORD}
         self.usage = run(self.program, "member", "--help")
+        # Whether the members get a standalone port. It is set before they are created.
+        self.has_standalone_ports = False
         self.tls: ssl.SSLContext | None = None
         self.tls_options: list[str] = []
         directory.mkdir()
@@ -111,6 +136,7 @@ class Cluster:
         for _ in range(members):
             self.create(["--peers", peers] if members > 1 else [])
         self.wait_until_healthy()
+        self.wait_for_standalone_ports()
 
     def join(self) -> Server:
         """Starts a learner."""
@@ -120,6 +146,7 @@ class Cluster:
         self.last_id += 1
         name, host = f"{self.last_id:04x}", self.free_hosts.pop(0)
         options = [*options, "--id", name, "--listen", host.address, "--data", str(self.directory / name)]
+        options += ["--listen-standalone", f"{host.ip}:{STANDALONE_PORT}"] if self.has_standalone_ports else []
         server = Server(name, host, options + self.tls_options, self.directory / f"{name}.log")
         self.servers.append(server)
         self.start(server)
@@ -134,6 +161,7 @@ class Cluster:
 
     def start(self, server: Server) -> None:
         command = server.host.inside(*TIED, self.program, *server.options)
+        server.life.down.end()
         with server.log.open("ab") as log:
             server.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment, start_new_session=True
@@ -145,6 +173,7 @@ class Cluster:
             # A process that has just begun has no signal handler yet.
             expected = [0] if self.info(server) else [0, -signal.SIGTERM]
             server.process = None
+            server.life.down.begin()
             process.terminate()
             try:
                 status = process.wait(self.patience)
@@ -164,8 +193,8 @@ class Cluster:
     def addresses(self) -> str:
         return ",".join(server.host.address for server in self.servers)
 
-    def connect(self, host: Host, timeout: float) -> Connection:
-        return Connection(host.ip, self.tls, timeout)
+    def connect(self, host: Host, timeout: float, *, standalone: bool = False) -> Connection:
+        return Connection(host.ip, self.tls, timeout, standalone=standalone)
 
     def info(self, server: Server, section: str = "replication") -> dict[str, str]:
         """Returns nothing if the server does not answer."""
@@ -177,7 +206,7 @@ class Cluster:
 
     def describe(self, server: Server) -> str:
         info, fields = self.info(server), ["raft_role", "term", "leader", "last_index", "applied_index"]
-        return ", ".join(f"{field} {info.get(field)}" for field in fields) if info else "no reply"
+        return ", ".join(f"{name} {info.get(name)}" for name in fields) if info else "no reply"
 
     def leader(self) -> Server | None:
         """Returns the server that claims to lead the highest term."""
@@ -218,6 +247,22 @@ class Cluster:
 
     def wait_until_applied(self, server: Server, index: int) -> None:
         self.wait_for(f"{server} to catch up", lambda: int(self.info(server).get("applied_index", -1)) >= index)
+
+    def wait_for_standalone_ports(self) -> None:
+        """Waits until each member that stays has acknowledged a write there."""
+
+        def write(server: Server) -> bool:
+            with closing(self.connect(server.host, 3, standalone=True)) as connection:
+                if (reply := connection.call("SET", "probe", 1)) != "OK":
+                    raise Violation(f"the standalone port of {server} has replied {reply}")
+            return True
+
+        for server in self.servers:
+            if self.has_standalone_ports and not server.is_leaving:
+                self.wait_for(f"a write at the standalone port of {server}", partial(write, server))
+
+    def offers_standalone_port(self) -> bool:
+        return "--listen-standalone" in run(self.program, "--help")
 
     def offers(self, command: str) -> bool:
         """Whether the program has `member COMMAND`. Earlier releases lack some."""

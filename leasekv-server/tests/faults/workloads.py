@@ -13,8 +13,10 @@ from typing import Any
 
 from history import Operation, Violation, check_bank, check_counter, check_list
 from network import Host
+from periods import now
 from resp import Connection, Error, Request
 from servers import Cluster
+from standalone_checks import Subscription
 
 # These errors promise that the request was not run.
 REFUSALS = {"MOVED", "CLUSTERDOWN", "LOADING", "EXECABORT"}
@@ -43,13 +45,14 @@ class Records:
     """What all clients have seen. Threads only append to its lists."""
 
     def __init__(self) -> None:
-        self.began = time.monotonic()
         self.operations: dict[str, list[Operation]] = {key: [] for key in COUNTERS + LISTS}
+        self.pushes: list[tuple[str, Operation]] = []
+        # Each with the queues that it may have taken from.
+        self.pops: list[tuple[list[str], Operation]] = []
+        self.published: dict[str, Operation] = {}
+        self.subscriptions: list[Subscription] = []
         self.violations: list[str] = []
         self.is_over = threading.Event()
-
-    def now(self) -> float:
-        return time.monotonic() - self.began
 
 
 class Refused(Exception):
@@ -69,16 +72,19 @@ class Client(threading.Thread):
         self.redirection: Host | None = None
         self.connection: Connection | None = None
         self.numbers = itertools.count()
-        self.successes = 0
+        self.successes = {step.__name__: 0}
 
     def run(self) -> None:
         try:
             while not self.records.is_over.is_set():
-                if self.attempt(self.step):
-                    self.successes += 1
+                if self.attempt(step := self.next_step()):
+                    self.successes[step.__name__] += 1
                     self.records.is_over.wait(self.rng.uniform(0, 2 * self.pause))
         except Exception as error:  # noqa: BLE001
             self.records.violations.append(f"client {self.name} at host {self.host.number}: {error!r}")
+
+    def next_step(self) -> Step:
+        return self.step
 
     def attempt(self, step: Step) -> bool:
         try:
@@ -100,12 +106,12 @@ class Client(threading.Thread):
         return f"{self.name}-{next(self.numbers)}"
 
     def begin(self, key: str, value: str | None = None) -> Operation:
-        operation = Operation(True, self.records.now(), value=value, host=self.host.number)
+        operation = Operation(True, now(), value=value, host=self.host.number)
         self.records.operations[key].append(operation)
         return operation
 
     def end(self, operation: Operation, position: int) -> None:
-        operation.end, operation.position, operation.host = self.records.now(), position, self.host.number
+        operation.end, operation.position, operation.host = now(), position, self.host.number
 
     def is_refusal(self, reply: object) -> bool:
         if not isinstance(reply, Error):
@@ -137,7 +143,7 @@ class Client(threading.Thread):
             raise Refused
 
     def saw(self, key: str, start: float, position: int, value: str | None = None) -> None:
-        seen = Operation(False, start, self.records.now(), position, value, host=self.host.number)
+        seen = Operation(False, start, now(), position, value, host=self.host.number)
         self.records.operations[key].append(seen)
 
 
@@ -217,7 +223,7 @@ def write_large(client: Client) -> None:
 
 
 def read(client: Client) -> None:
-    key, start = client.rng.choice(["counter", "counter", "list", "list", *COUNTERS, *LISTS]), client.records.now()
+    key, start = client.rng.choice(["counter", "counter", "list", "list", *COUNTERS, *LISTS]), now()
     client.saw(key, start, int(client.ask(["GET" if key in COUNTERS else "LLEN", key]) or 0))
 
 
@@ -225,7 +231,7 @@ def audit(client: Client) -> None:
     """Looks for halves of transfers and of large writes."""
     if sum(balances := list(map(int, client.ask(["MGET", *ACCOUNTS])))) != sum(OPENING):
         raise Violation(f"the balances {balances} do not add up to {sum(OPENING)}")
-    start = client.records.now()
+    start = now()
     ends = [["GETRANGE", key, -64, -1] for key in LARGE]
     length, version, *parts = client.ask(*transaction(["LLEN", VERSIONS], ["LINDEX", VERSIONS, -1], *ends))
     client.saw(VERSIONS, start, length, version)
@@ -281,10 +287,10 @@ class Workload:
     def check(self) -> Iterator[str]:
         """Reads the final values, and yields all violations."""
         for key, operations in self.records.operations.items():
-            if key in COUNTERS:
-                start = self.records.now()
+            if key not in LISTS:
+                start = now()
                 count = int(self.ask_leader(["GET", key]) or 0)
-                violations = check_counter([*operations, Operation(False, start, self.records.now(), count)])
+                violations = check_counter([*operations, Operation(False, start, now(), count)])
             else:
                 violations = check_list(operations, self.ask_leader(["LRANGE", key, 0, -1]))
             yield from (f"{key}: {violation}" for violation in violations)
@@ -295,7 +301,8 @@ class Workload:
         """Returns the steps that have never succeeded, so that nothing about them was checked."""
         successes: dict[str, int] = defaultdict(int)
         for client in self.clients:
-            successes[client.step.__name__] += client.successes
+            for name, count in client.successes.items():
+                successes[f"{type(client).__name__}: {name}"] += count
         return [name for name, count in successes.items() if count == 0]
 
     def summary(self) -> str:
