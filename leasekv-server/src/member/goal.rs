@@ -27,11 +27,6 @@ pub enum Goal {
         /// The learner to promote.
         new: Id,
     },
-    /// Promote a learner to a voter, in place of any lost member that has its address.
-    Claim {
-        id: Id,
-        address: String,
-    },
 }
 
 /// A member's condition from the leader's point of view.
@@ -65,6 +60,27 @@ pub(super) enum Step {
 }
 
 impl Goal {
+    /// The goal of the member `id` at `address` that asks for a vote: it replaces a lost member with that address, or
+    /// else is added.
+    pub(crate) fn of_claim(
+        id: Id,
+        address: &str,
+        present: &Configuration,
+        health: impl Fn(Id) -> Health,
+    ) -> Result<Goal, GoalError> {
+        let Some(learner) = present.seats.get(&id).filter(|it| !it.is_voter) else {
+            return Ok(Goal::Add(id));
+        };
+        if learner.address != address {
+            return Err(GoalError::Waiting(format!("member {id} has another address")));
+        }
+        match present.seats.iter().find(|(other, member)| **other != id && member.address == address) {
+            None => Ok(Goal::Add(id)),
+            Some((&old, _)) if health(old) == Health::Lost => Ok(Goal::Replace { old, new: id }),
+            Some((old, _)) => Err(GoalError::Waiting(format!("member {old} still responds at {address}"))),
+        }
+    }
+
     /// Returns the next step from the committed configuration, `present`, towards this goal.
     ///
     /// A new configuration is returned only if a majority of its voters have caught up with the leader. Otherwise,
@@ -106,7 +122,7 @@ impl Goal {
                 let mut members = present.seats.iter();
                 members.find_map(|(id, member)| (member.ticket == Some(ticket)).then_some(*id))
             }
-            Goal::Add(id) | Goal::Claim { id, .. } => is_voter(present, id).then_some(id),
+            Goal::Add(id) => is_voter(present, id).then_some(id),
             Goal::Remove(id) => is_removed(id).then_some(id),
             Goal::Replace { old, new } => {
                 let has_joined = present.seats.get(&new).is_some_and(|it| it.ticket.is_some());
@@ -145,18 +161,6 @@ impl Goal {
                 Ok(Change::Join { id, address: address.clone(), ticket })
             }
             Goal::Add(id) => promote(id),
-            Goal::Claim { id, ref address } => {
-                let promotion = promote(id)?;
-                if present.seats[&id].address != *address {
-                    return Err(GoalError::Waiting(format!("member {id} has another address")));
-                }
-                let mut others = present.seats.iter().filter(|(other, _)| **other != id);
-                match others.find(|(_, member)| member.address == *address) {
-                    None => Ok(promotion),
-                    Some((&old, _)) if health(old) == Health::Lost => Ok(Change::Remove(old)),
-                    Some((old, _)) => Err(GoalError::Waiting(format!("member {old} still responds at {address}"))),
-                }
-            }
             Goal::Remove(id) => Ok(Change::Remove(id)),
             Goal::Replace { old, new } if old == new => {
                 Err(GoalError::Refused(format!("member {old} cannot replace itself")))
@@ -279,17 +283,16 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_removes_only_a_lost_member_with_the_same_address() {
-        let claim = |address: &str| Goal::Claim { id: Id(4), address: address.to_owned() };
-        assert_eq!(reach(&mut three_and_a_learner(), &claim("new:1"), &[2]), Ok(vec![4]));
-        assert!(matches!(reach(&mut three_and_a_learner(), &claim("old:2"), &[2]), Err(GoalError::Waiting(_))));
-        let mut present =
-            three_and_a_learner().with_change(&Change::Move(Id(4), "old:2".to_owned())).expect("a member");
-        for lost in [&[][..], &[2, 4], &[2, 3]] {
-            assert!(matches!(reach(&mut present, &claim("old:2"), lost), Err(GoalError::Waiting(_))), "{lost:?}");
-        }
-        assert_eq!(reach(&mut present, &claim("old:2"), &[2]), Ok(vec![2, 3]));
-        assert!(present.voters().eq([1, 3, 4].map(Id)));
+    fn a_claim_replaces_only_a_lost_member_with_the_same_address() {
+        let claim = |present: &Configuration, address, health| Goal::of_claim(Id(4), address, present, |_| health);
+        let present = three_and_a_learner();
+        assert_eq!(claim(&present, "new:1", Health::Lost), Ok(Goal::Add(Id(4))));
+        assert!(matches!(claim(&present, "old:2", Health::Lost), Err(GoalError::Waiting(_))));
+        let present = present.with_change(&Change::Move(Id(4), "old:2".to_owned())).expect("a member");
+        assert!(matches!(claim(&present, "old:2", Health::Behind), Err(GoalError::Waiting(_))));
+        assert_eq!(claim(&present, "old:2", Health::Lost), Ok(REPLACE));
+        let present = present.with_change(&Change::Promote(Id(4))).expect("a member");
+        assert_eq!(claim(&present, "old:2", Health::Lost), Ok(Goal::Add(Id(4))));
     }
 
     #[test]

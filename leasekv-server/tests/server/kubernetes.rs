@@ -28,11 +28,13 @@ fn three_pods_found_a_cluster_and_replace_lost_directories(transport: Transport)
     assert_eq!(pods.submit_as_application(0, &["SET", "first", "kept"]), Value::ok());
     // The leader loses its directory, then the same pod again, and then each of the others.
     let leader = pods.leader();
-    for pod in [leader, leader, (leader + 1) % 3, (leader + 2) % 3] {
+    for (pod, count) in [leader, leader, (leader + 1) % 3, (leader + 2) % 3].into_iter().zip(1..) {
+        // The pod is lost right after it has acknowledged a write.
+        assert_eq!(pods.submit_as_application(pod, &["SET", "losses", &count.to_string()]), Value::ok());
         pods.lose(pod);
         pods.start(pod);
         pods.await_voters();
-        assert_eq!(pods.submit_as_application(pod, &["GET", "first"]), Value::bulk("kept"));
+        assert_eq!(pods.submit_as_application(pod, &["GET", "losses"]), Value::bulk(&count.to_string()));
     }
     for pod in 0..3 {
         assert!(pods.stop(pod, Signal::TERM).success());
@@ -177,9 +179,10 @@ fn a_pod_that_is_killed_after_any_step_goes_on_with_or_without_its_directory() {
             let before = pods.log(0).len();
             pods.start(0);
             wait_until(step, || pods.log(0)[before..].contains(step).then_some(()));
-            match keeps_directory {
-                true => drop(pods.stop(0, Signal::KILL)),
-                false => pods.lose(0),
+            if keeps_directory {
+                pods.stop(0, Signal::KILL);
+            } else {
+                pods.lose(0);
             }
             pods.start(0);
         };

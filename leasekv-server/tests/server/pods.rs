@@ -167,7 +167,7 @@ impl Pods {
             let response = self.probe(pod, "readinessProbe:");
             (response.starts_with("HTTP/1.1 503") && response.contains(reason)).then_some(())
         });
-        assert!(self.log(pod).contains(reason));
+        wait_until("it logs the reason", || self.log(pod).contains(reason).then_some(()));
         for probe in ["startupProbe:", "livenessProbe:"] {
             wait_until("it lives", || self.probe(pod, probe).starts_with("HTTP/1.1 200").then_some(()));
         }

@@ -253,6 +253,19 @@ fn new_members_do_not_wait_for_one_that_is_absent() {
 }
 
 #[test]
+fn founders_that_await_all_wait_for_one_that_is_absent() {
+    let [mut one, mut two, mut three] = [1, 2, 3].map(|id| Member::start(id, &Metadata::new(), 7));
+    one.peers.await_all();
+    assert!(meet(&mut one, &mut two));
+    for link in [LinkState::Connecting, LinkState::Unreachable] {
+        one.peers.note_link(Id(3), link);
+        assert!(!one.peers.may_bootstrap(after(10)));
+    }
+    assert!(meet(&mut one, &mut three));
+    assert!(one.peers.may_bootstrap(after(10)));
+}
+
+#[test]
 fn a_member_of_the_first_version_is_judged_by_what_it_sends() {
     let mut one = Member::start(1, &Metadata::new(), 1);
     one.peers.note_link(Id(3), LinkState::Unreachable);

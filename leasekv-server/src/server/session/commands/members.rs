@@ -157,7 +157,11 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
             }
         }
         ["CLAIM", learner, address, _] => {
-            Goal::Claim { id: id(learner)?, address: read_address(address).ok_or_else(invalid)? }
+            let (learner, Node { member, peers, .. }) = (id(learner)?, &shared.node);
+            match member.consensus().log().configuration() {
+                Some(present) => Goal::of_claim(learner, address, present, |id| member.health(id, peers))?,
+                None => Goal::Add(learner),
+            }
         }
         ["ADD", learner] => Goal::Add(new(learner, None)?),
         ["REMOVE", old] => Goal::Remove(id(old)?),
@@ -168,7 +172,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
     let id = node.member.pursue(&goal, &node.peers)?;
     Ok(match goal {
         Goal::Join { .. } => format!("{id} {:x} {:x}", node.identity.cluster, node.identity.seed),
-        Goal::Add(_) | Goal::Claim { .. } => format!("member {id} has a vote\n"),
+        Goal::Add(_) => format!("member {id} has a vote\n"),
         Goal::Remove(_) => format!("member {id} is removed\n"),
         Goal::Replace { old, .. } => format!("member {id} has replaced member {old}\n"),
     })
@@ -288,4 +292,20 @@ fn list(node: &Node) -> String {
         text += &format!("This is the view of member {}, and may be outdated: {problem}\n", member.id());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_is_read_as_it_was_written_and_no_part_of_it_is_mistaken_for_it() {
+        let members = ["[::1]:7001", "kv-0.example:7001"].map(str::to_owned).to_vec();
+        for state in [State::Member, State::Empty { address: members[1].clone(), members }] {
+            let text = state.to_string();
+            assert_eq!(State::parse(&text).as_ref(), Some(&state));
+            assert!((0..text.len()).all(|end| State::parse(&text[..end]).as_ref() != Some(&state)));
+            assert_eq!(State::parse(&format!("{text} more")), None);
+        }
+    }
 }
