@@ -57,7 +57,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) enum Mistake {
     /// An origin sends its requests again as soon as it hears of a new term.
     NoFence,
-    /// A leader accepts parcels of earlier terms.
+    /// A leader accepts parcels of earlier terms, and keeps those that it had then.
     NoTermCheck,
     /// An origin sends its requests again after a snapshot, which may contain them.
     ResendAfterSnapshot,
@@ -204,7 +204,9 @@ impl Member {
     /// Drops what was received for an earlier term. The origins send it again behind their fence.
     fn update_inbox(&mut self) {
         let term = self.consensus.is_leader().then(|| self.consensus.term());
-        if self.forwarding.inbox.term != term {
+        if makes(Mistake::NoTermCheck) {
+            self.forwarding.inbox.term = term;
+        } else if self.forwarding.inbox.term != term {
             self.forwarding.inbox = Inbox::new(term);
         }
     }

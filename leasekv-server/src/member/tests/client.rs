@@ -13,6 +13,7 @@ use super::locks::{self, Locker};
 use super::once_keys::{KeyRead, OnceKey};
 use super::scripts::{Expected, Scripts};
 use super::short_runs::BUSY_PAUSE;
+use super::standalone::{self, Doings};
 use super::world::Plan;
 use crate::member::ConnectionId;
 use crate::redis::keyspace::clock::FIRST_VERSION;
@@ -76,6 +77,7 @@ pub(super) enum PendingRequest {
     ReleaseLock,
     /// A request of the runs with scripts.
     Script(Expected),
+    Standalone(standalone::Expected),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +113,7 @@ pub(super) struct Client {
     pub(super) operations: Vec<Operation>,
     pub(super) pushed: Vec<Pushed>,
     pub(super) locker: Locker,
+    pub(super) doings: Doings,
 }
 
 impl Client {
@@ -126,6 +129,7 @@ impl Client {
             operations: Vec::new(),
             pushed: Vec::new(),
             locker: Locker::default(),
+            doings: Doings::default(),
         }
     }
 
@@ -170,6 +174,9 @@ impl Client {
             PendingRequest::Register(operation) if self.is_readonly && operation.kind == Kind::Get => {}
             PendingRequest::Register(operation) if outcome != WriteOutcome::NotDone => self.operations.push(operation),
             PendingRequest::AcquireLock | PendingRequest::ReleaseLock => self.locker.is_waiting = false,
+            PendingRequest::Standalone(standalone::Expected::Dequeue) if outcome == WriteOutcome::Unknown => {
+                self.doings.lost_pops += 1;
+            }
             PendingRequest::Push { list, element } => {
                 let connection = self.connection;
                 self.pushed.push(Pushed { list, element, connection, outcome });
@@ -233,12 +240,14 @@ impl Clients {
     }
 
     fn connect(&mut self, cluster: &mut Cluster, client: usize, member: usize) {
-        let connection = ConnectionId(cluster.next_number());
+        let (connection, old) = (ConnectionId(cluster.next_number()), cluster.client_links[client]);
+        cluster.leave_standalone(old.member, old.connection);
         let link = &mut cluster.client_links[client];
         (link.member, link.connection) = (member, connection);
         let client = &mut self.all[client];
         client.connection = connection;
         client.watched = None;
+        client.doings.count = 0;
     }
 
     /// Sends a pipeline of random requests, unless the client is still waiting for replies.
@@ -263,6 +272,7 @@ impl Clients {
         let mut requests: Vec<Request> = (0..length).map(|_| self.make_request(cluster, client)).collect();
         requests.extend(self.script_requests(cluster, client));
         requests.extend(self.watch_requests(cluster, client));
+        requests.extend(standalone::next_requests(&mut self.all[client], cluster, client));
         let (index, connection) = (cluster.client_links[client].member, self.all[client].connection);
         let life = cluster.nodes[index].life;
         if cluster.nodes[index].member.is_none() {
@@ -469,6 +479,9 @@ impl Clients {
                 }
             }
             PendingRequest::ReleaseLock => it.locker.note_release(),
+            PendingRequest::Standalone(expected) => {
+                it.doings.check_reply(expected, &reply).unwrap_or_else(|what| cluster.record_violation(what));
+            }
             PendingRequest::Push { .. }
             | PendingRequest::Watch
             | PendingRequest::PushLength

@@ -1,6 +1,6 @@
 //! The simulated cluster: machines with their members, the connections to them, and the queue of events.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::RngExt;
@@ -12,12 +12,12 @@ use super::event::{Event, Request};
 use super::links::Traffic;
 use super::network::Network;
 use super::node::{KEYSPACE_SEED, Node, start_peers};
-use super::scripts;
 use super::world::Plan;
+use super::{scripts, standalone};
 use crate::member::{self, Answer, Batch, ConnectionId, Member, Options};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, SCRIPT_FIXES_VERSION};
-use crate::redis::{Protocol, find, find_write};
-use leasekv::consensus::{Configuration, Index, Members, RoleName};
+use crate::redis::{Args, Protocol, find, find_write};
+use leasekv::consensus::{Configuration, Index, Members, RoleName, Time};
 use leasekv::id::Id;
 use leasekv::machine::disk::{DiskOp, StartOutcome};
 use leasekv::promises::raft::{CheckResult, RaftChecker, Step};
@@ -66,6 +66,8 @@ pub(super) struct Cluster {
     /// How long the next handshake takes, by sender and receiver.
     pub(super) handshake_delays: BTreeMap<(usize, usize), Duration>,
     pub(super) client_links: [ClientLink; CLIENTS],
+    /// The standalone connections that members have closed.
+    pub(super) closed: BTreeSet<ConnectionId>,
     /// For each member, its side of the network partition. All are `true` if there is no partition.
     pub(super) sides: Vec<bool>,
     /// The ID of the latest network partition. Events that would heal an earlier partition are ignored.
@@ -106,6 +108,7 @@ impl Cluster {
                 .map(|index| Node::new(Members::new(id(index), &peers(index, plan.members)), &mut rng))
                 .collect(),
             client_links: [ClientLink::NONE; CLIENTS],
+            closed: BTreeSet::new(),
             initial_members: plan.members,
             trusted_since: None,
             // Most clusters use the latest version of the log format from the beginning.
@@ -215,7 +218,10 @@ impl Cluster {
             }
             Event::Timer { index, alarm } if self.nodes[index].alarm.1 == alarm => self.step(index),
             Event::Requests { index, life, connection, is_readonly, requests } if self.nodes[index].life == life => {
-                self.submit(index, connection, is_readonly, &requests)
+                match self.is_standalone(connection) {
+                    true => self.receive_standalone(index, connection, requests),
+                    false => self.submit(index, connection, is_readonly, &requests),
+                }
             }
             Event::Start { index, life } if self.nodes[index].life == life => self.start(index),
             Event::Heal { partition_id } if self.partition_id == partition_id => self.sides.fill(true),
@@ -376,17 +382,24 @@ impl Cluster {
     fn submit(&mut self, index: usize, connection: ConnectionId, is_readonly: bool, requests: &[Request]) {
         self.with_member(index, |member, now| {
             for request in requests {
-                let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
-                let request = member::Request {
-                    connection,
-                    protocol: Protocol::Resp2,
-                    is_readonly,
-                    spec: find_write(args[0]).or(find(args[0])).expect("a command"),
-                    arrived_at: now,
-                };
+                let (request, args) = to_member(connection, is_readonly, request, now);
                 member.submit(request, &args);
             }
         });
+    }
+
+    /// Whether a client's present connection is to a standalone port.
+    pub(super) fn is_standalone(&self, connection: ConnectionId) -> bool {
+        self.plan.has_standalone
+            && self.client_links[standalone::FIRST_CLIENT..].iter().any(|it| it.connection == connection)
+    }
+
+    /// Sends a reply to a client, or closes its connection if `reply` is `None`.
+    pub(super) fn reply(&mut self, connection: ConnectionId, reply: Option<Vec<u8>>) {
+        if let Some(client) = self.client_links.iter().position(|it| it.connection == connection) {
+            let arrives = self.reply_delay(client);
+            self.schedule(arrives, Event::Reply { client, connection, reply });
+        }
     }
 
     fn step(&mut self, index: usize) {
@@ -419,8 +432,10 @@ impl Cluster {
             answers.push((connection, reply));
         });
         let mut messages: Vec<_> = member.take_messages().collect();
+        let mut forwarded: Vec<_> = member.take_forwarded().collect();
         if !node.peers.takes_part(now) {
             messages.clear();
+            forwarded.clear();
         }
         let consensus = member.consensus();
         let lease_left = consensus.lease_left();
@@ -459,19 +474,15 @@ impl Cluster {
         if present.0 == RoleName::Leader && present.1 == LATEST_VERSION {
             self.trusted_since.get_or_insert(self.now);
         }
-        for (connection, reply) in answers {
-            let client = self.client_links.iter().position(|it| it.connection == connection);
-            if let Some(client) = client {
-                let arrives = self.reply_delay(client);
-                let answered = Event::Reply { client, connection, reply };
-                self.schedule(arrives, answered);
-            }
-        }
+        self.check_standalone(index, &mut answers);
+        answers.into_iter().for_each(|(connection, reply)| self.reply(connection, reply));
         self.update_links(index);
         self.send(index, notice, messages);
+        self.send_forwarded(index, forwarded);
         self.nodes[index].alarm.0 = Duration::MAX;
         let due = due.min(self.advance_links(index));
         self.wake_by(index, clock.true_time_at(due).max(self.now));
+        self.read_standalone(index);
         if self.nodes[index].peers.is_removed() {
             self.end_removed(index);
         }
@@ -592,6 +603,18 @@ impl Cluster {
             self.start(index);
         }
     }
+}
+
+/// Converts a client's request to what a member takes.
+pub(super) fn to_member(
+    connection: ConnectionId,
+    is_readonly: bool,
+    words: &Request,
+    now: Time,
+) -> (member::Request, Args<'_>) {
+    let args: Args = words.iter().map(Vec::as_slice).collect();
+    let spec = find_write(args[0]).or(find(args[0])).expect("a command");
+    (member::Request { connection, protocol: Protocol::Resp2, is_readonly, spec, arrived_at: now }, args)
 }
 
 pub(super) fn id(index: usize) -> Id {

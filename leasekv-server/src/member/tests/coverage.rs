@@ -32,6 +32,9 @@ pub(super) enum Case {
     /// A handshake has arrived after that of a later connection.
     OvertakenHandshake,
     SlowWrites,
+    // These need standalone clients.
+    WriteAcrossFailover,
+    ClosedBySnapshot,
 }
 
 #[derive(Debug, Default)]

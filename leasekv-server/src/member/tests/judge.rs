@@ -8,6 +8,7 @@ use super::client::{PAIR, Pushed, WATCHED_LIST, WriteOutcome};
 use super::cluster::id;
 use super::locks;
 use super::once_keys::KeyRead;
+use super::standalone;
 use super::world::World;
 use crate::member::{ConnectionId, Member};
 use crate::redis::{Protocol, Reply, find};
@@ -42,6 +43,7 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
         scripts.check_keys(most_advanced(world)?.keyspace())?;
     }
     locks::check_locks_exclusive(world)?;
+    standalone::check_queue(&world.clients.all, most_advanced(world)?.keyspace())?;
     check_lists(world)
 }
 

@@ -9,13 +9,14 @@ use super::coverage::Case;
 use super::network::{Input, Socket};
 use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::{Handshake, StatusUpdate};
-use crate::member::{Batch, Member};
+use crate::member::{Batch, Member, forwarding};
 use crate::server::process::links::{
     CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, MAX_BACKOFF, MIN_BACKOFF, PATIENT_TIMEOUT, REFUSED_BACKOFF, STABLE_AFTER,
     STALE_AFTER,
 };
 use crate::server::process::liveness::{Incoming, Outgoing};
 use leasekv::consensus::{Body, Envelope, Index, Time};
+use leasekv::id::Id;
 
 /// The size of a frame, apart from entries and snapshot data.
 const FRAME_BYTES: usize = 30;
@@ -173,6 +174,17 @@ impl Cluster {
                 _ => {}
             }
             self.transmit(socket.other_end(), Input::Message(message), bytes);
+        }
+    }
+
+    /// Like [`send`](Self::send), for the messages about forwarded requests.
+    pub(super) fn send_forwarded(&mut self, index: usize, messages: Vec<(Id, forwarding::Message)>) {
+        for (to, message) in messages {
+            let node = &self.nodes[index];
+            if let Some(socket) = node.links.open_socket(usize::from(to.0)).filter(|_| node.peers.is_reachable(to)) {
+                let bytes = postcard::to_extend(&message, Vec::new()).expect("it can be encoded").len();
+                self.transmit(socket.other_end(), Input::Forwarded(message), 4 + bytes);
+            }
         }
     }
 
@@ -406,6 +418,9 @@ impl Cluster {
             }
             Input::Message(message) if node.peers.takes_part(now) => {
                 self.with_member(index, |member, now| member.receive(now, from, message));
+            }
+            Input::Forwarded(message) if node.peers.takes_part(now) => {
+                self.with_member(index, |member, now| member.receive_forwarded(now, from, message));
             }
             Input::Part => self.with_member(index, |member, now| member.note_receiving(now, from)),
             _ => {}

@@ -24,6 +24,7 @@ mod scripts;
 mod short_runs;
 mod slow_disks;
 mod snapshots;
+mod standalone;
 mod world;
 
 use std::env;
@@ -169,6 +170,7 @@ fn thousands_of_seeds() {
 /// - `SCRIPTS=1` makes the clients send scripts.
 /// - `CHANGES=1` adds membership changes.
 /// - `DENSE=1` plays a short run with dense faults, scripts and faults of connections.
+/// - `STANDALONE=1` makes most clients use the standalone port.
 #[test]
 #[ignore = "for a person who looks for the reason of a failure"]
 fn one_seed() {
@@ -184,6 +186,7 @@ fn one_seed() {
     if env::var("DENSE").is_ok() {
         plan = Plan { is_verbose: true, ..short_runs::plan(plan.members, plan.has_changes) };
     }
+    plan.has_standalone = env::var("STANDALONE").is_ok();
     if let Ok(ms) = env::var("LEASE_MS") {
         plan.lease = Some(Duration::from_millis(ms.parse().expect("LEASE_MS=N")));
     }

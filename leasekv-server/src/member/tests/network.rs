@@ -8,8 +8,8 @@ use rand::RngExt;
 
 use super::cluster::Cluster;
 use super::event::Event;
-use crate::member::Batch;
 use crate::member::peers::handshake::{Handshake, HandshakeResponse, StatusUpdate};
+use crate::member::{Batch, forwarding};
 use leasekv::consensus::Message;
 
 /// TCP's first timeout for a retransmission. It doubles with each failure.
@@ -39,6 +39,7 @@ pub(super) enum Input {
     Answer(HandshakeResponse),
     Status(StatusUpdate),
     Message(Message<Batch>),
+    Forwarded(forwarding::Message),
     Ping,
     Acknowledgement,
     /// Some bytes of a frame, but not its last ones.
@@ -183,7 +184,7 @@ impl Cluster {
         let first = pipe.queue.front_mut().filter(|_| pipe.next.0 == number)?;
         let input = match first.input {
             _ if pipe.held_until > self.now => None,
-            Input::Message(_) | Input::Status(_) if loses => {
+            Input::Message(_) | Input::Forwarded(_) | Input::Status(_) if loses => {
                 pipe.queue.pop_front();
                 None
             }

@@ -6,6 +6,7 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::links::Links;
+use super::standalone::Port;
 use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Peers};
 use crate::redis::Keyspace;
@@ -27,6 +28,7 @@ pub(super) struct Node {
     pub(super) member: Option<Member>,
     pub(super) peers: Peers,
     pub(super) links: Links,
+    pub(super) port: Port,
     /// Whether the machine is out of use: it has not joined yet, was removed, or is lost.
     pub(super) is_off: bool,
     /// The number of voters, as this member last saw it. During a membership change, this is the smaller of the old and
@@ -70,6 +72,7 @@ impl Node {
         Node {
             member: None,
             links: Links::default(),
+            port: Port::default(),
             is_off: false,
             voter_count: 0,
             was_sole_voter: false,
@@ -187,6 +190,7 @@ impl Node {
     pub(super) fn end_process(&mut self) {
         self.member = None;
         self.links = Links::default();
+        self.port = Port::default();
         self.may_send = false;
         self.knows_time = false;
         self.life += 1;

@@ -10,6 +10,7 @@ use super::cluster::Cluster;
 use super::event::Event;
 use super::faults;
 use super::operators::{OPERATORS, Operators, outlives_removal};
+use crate::member::forwarding;
 use crate::server::process::links::REFUSED_BACKOFF;
 use leasekv::consensus::mistakes::Mistake;
 
@@ -18,6 +19,7 @@ use leasekv::consensus::mistakes::Mistake;
 pub(super) struct Plan {
     pub(super) members: usize,
     pub(super) mistake: Option<Mistake>,
+    pub(super) forwarding_mistake: Option<forwarding::Mistake>,
     /// The duration of the leader's lease. With `None`, it adapts to the commit latency.
     pub(super) lease: Option<Duration>,
     /// Whether there are random faults.
@@ -33,6 +35,8 @@ pub(super) struct Plan {
     pub(super) has_scripts: bool,
     /// Whether connections are also slow, stall, are reset, or have late handshakes, and partitions hold them up.
     pub(super) has_connection_faults: bool,
+    /// Whether most clients use the [standalone](super::standalone) port.
+    pub(super) has_standalone: bool,
     /// Whether this is one of the [`short_runs`](super::short_runs).
     pub(super) is_short: bool,
     /// Whether events are printed.
@@ -44,6 +48,7 @@ impl Default for Plan {
         Plan {
             members: 3,
             mistake: None,
+            forwarding_mistake: None,
             lease: None,
             has_faults: true,
             has_changes: false,
@@ -51,6 +56,7 @@ impl Default for Plan {
             has_locks: false,
             has_scripts: false,
             has_connection_faults: false,
+            has_standalone: false,
             is_short: false,
             is_verbose: false,
         }
@@ -65,6 +71,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(seed: u64, plan: &Plan) -> World {
+        forwarding::MISTAKE.set(plan.forwarding_mistake);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let has_large = rng.random_bool(0.04) && !plan.has_scripts;
         let mut cluster = Cluster::new(plan, has_large, rng);
