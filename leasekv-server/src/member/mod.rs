@@ -345,7 +345,7 @@ impl Member {
     pub fn note_peer_disconnected(&mut self, now: Time, peer: Id) {
         self.consensus.set_clock(now);
         self.log_time.note_disconnect(&self.consensus, peer);
-        self.requests.blocked.claims.remove_all(|member| member == peer);
+        self.forget_clients_of(peer);
         if self.consensus.leader() == Some(peer) {
             self.lost_leader = Some(LostLeader { id: peer, since: now, link: peers::LinkState::Unreachable });
         }
@@ -354,7 +354,7 @@ impl Member {
     /// Records that a new link to `peer` has opened. Messages on the previous one may have been lost.
     pub fn note_link_opened(&mut self, peer: Id) {
         self.consensus.note_link_opened(peer);
-        self.forwarding.note_link_opened();
+        self.forwarding.note_link_opened(peer);
         self.has_new_link = true;
     }
 

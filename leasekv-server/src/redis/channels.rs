@@ -1,10 +1,12 @@
 //! This member's Pub/Sub subscribers, and their undelivered messages.
 //!
 //! PUBLISH is a write in the log, so each member delivers the same messages in the same order. Subscriptions are not
-//! replicated.
+//! replicated, but a member knows how many subscribers the others have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
 
 use super::glob::try_match;
 
@@ -14,6 +16,13 @@ const STEPS_PER_BYTE: usize = 128;
 
 /// Maps each channel name or pattern to the IDs of the subscribed connections.
 pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
+
+/// What a client can subscribe to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Topic {
+    Channel(Vec<u8>),
+    Pattern(Vec<u8>),
+}
 
 /// A member's Pub/Sub state: its subscribers and their undelivered messages.
 #[derive(Debug, Default)]
@@ -27,9 +36,62 @@ pub struct Channels {
     /// The subscribers that have missed a message because their pattern took too long to match. They must be
     /// disconnected.
     pub too_slow: BTreeSet<u64>,
+    /// The topics whose number of subscribers has changed since the other members were told. `None` if they need not know.
+    pub changed: Option<BTreeSet<Topic>>,
+    /// The numbers of subscribers at the other members, by member. None of them is 0.
+    pub elsewhere: BTreeMap<u16, BTreeMap<Topic, usize>>,
 }
 
 impl Channels {
+    /// Records that a client has subscribed to a topic, or has left it.
+    pub fn note_change(&mut self, topic: impl FnOnce() -> Topic) {
+        if let Some(changed) = &mut self.changed {
+            changed.insert(topic());
+        }
+    }
+
+    /// The topics that have subscribers at this member.
+    pub fn topics(&self) -> impl Iterator<Item = Topic> {
+        let channels = self.by_name.keys().map(|name| Topic::Channel(name.to_vec()));
+        channels.chain(self.by_pattern.keys().map(|pattern| Topic::Pattern(pattern.to_vec())))
+    }
+
+    /// The topics that have subscribers at any member.
+    pub fn topics_anywhere(&self) -> BTreeSet<Topic> {
+        self.elsewhere.values().flat_map(BTreeMap::keys).cloned().chain(self.topics()).collect()
+    }
+
+    /// The number of a topic's subscribers at this member.
+    pub fn own_count(&self, topic: &Topic) -> usize {
+        let subscribers = match topic {
+            Topic::Channel(name) => self.by_name.get(&**name),
+            Topic::Pattern(pattern) => self.by_pattern.get(&**pattern),
+        };
+        subscribers.map_or(0, BTreeSet::len)
+    }
+
+    /// The number of a topic's subscribers at the other members.
+    pub fn count_elsewhere(&self, topic: &Topic) -> usize {
+        self.elsewhere.values().filter_map(|counts| counts.get(topic)).sum()
+    }
+
+    /// Records the number of a topic's subscribers at another member.
+    pub fn set_count(&mut self, member: u16, topic: Topic, count: usize) {
+        let counts = self.elsewhere.entry(member).or_default();
+        match count {
+            0 => counts.remove(&topic),
+            _ => counts.insert(topic, count.min(u32::MAX as usize)),
+        };
+    }
+
+    /// The number of clients at all members that get a message on `channel`.
+    pub fn receivers_anywhere(&self, channel: &[u8]) -> usize {
+        let patterns = self.elsewhere.values().flat_map(|counts| counts.range(Topic::Pattern(Vec::new())..));
+        let matches = |topic: &Topic| matches!(topic, Topic::Pattern(it) if matches_quickly(it, channel) == Ok(true));
+        let by_pattern: usize = patterns.filter(|(topic, _)| matches(topic)).map(|(_, count)| count).sum();
+        self.receivers(channel).count() + self.count_elsewhere(&Topic::Channel(channel.to_vec())) + by_pattern
+    }
+
     /// Returns the subscribers of `channel`, as (connection ID, pattern). The pattern is `Some` for a subscription made
     /// with `PSUBSCRIBE`.
     pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {

@@ -20,6 +20,8 @@ use crate::client::{Client, Value};
 /// The timeout of [`wait_until`]. It is generous, because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+pub(crate) const STANDALONE: &str = "--listen-standalone";
+
 /// Whether a test's connections are encrypted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Transport {
@@ -51,6 +53,8 @@ pub(crate) use with_and_without_tls;
 pub(crate) struct Cluster {
     directory: TempDir,
     addresses: Vec<SocketAddr>,
+    /// The addresses to pass in `--listen-standalone`; empty without that option.
+    standalone: Vec<SocketAddr>,
     /// The addresses to pass in `--peers`. A server whose index is `peers.len()` or higher gets neither `--peers` nor
     /// `--id`.
     peers: Vec<SocketAddr>,
@@ -99,14 +103,16 @@ impl Cluster {
         cluster
     }
 
-    /// Starts `count` servers without waiting for their first election.
+    /// Starts `count` servers without waiting for their first election. With [`STANDALONE`] among the options, each server
+    /// gets an address for it, and so do two that are added later.
     pub(crate) fn launch(count: usize, options: &[&str], tls: Option<Arc<ClientConfig>>) -> Cluster {
         let addresses = free_addresses(count);
         let mut cluster = Cluster {
             directory: tempfile::tempdir().expect("a directory"),
             peers: addresses.clone(),
             addresses,
-            options: options.iter().map(|&word| word.to_owned()).collect(),
+            standalone: free_addresses(if options.contains(&STANDALONE) { count + 2 } else { 0 }),
+            options: options.iter().filter(|word| **word != STANDALONE).map(|&word| word.to_owned()).collect(),
             shell_prelude: String::new(),
             tls,
             certificates: None,
@@ -208,6 +214,9 @@ impl Cluster {
             .env_remove("LEASEKV_PASSWORD")
             .stdin(Stdio::null())
             .stdout(Stdio::null());
+        if let Some(address) = self.standalone.get(position) {
+            command.args([STANDALONE, &address.to_string()]);
+        }
         if position < peers.len() {
             command.args(["--id", &format!("{}", position + 1), "--peers", &peers.join(",")]);
         }
@@ -255,6 +264,18 @@ impl Cluster {
 
     pub(crate) fn client(&self, position: usize) -> Client {
         self.try_client(position).expect("it listens")
+    }
+
+    pub(crate) fn standalone_address(&self, position: usize) -> SocketAddr {
+        self.standalone[position]
+    }
+
+    /// Connects to a server's standalone port, and waits until that answers.
+    pub(crate) fn standalone_client(&self, position: usize) -> Client {
+        wait_until("the standalone port answers", || {
+            let mut client = Client::connect_with(self.standalone[position], self.tls.as_ref()).ok()?;
+            client.try_submit(&["PING"]).ok().map(|_| client)
+        })
     }
 
     /// Waits until there is a leader, and returns its index.

@@ -37,6 +37,7 @@ mod sentinel;
 mod serving;
 mod skipping;
 mod slow_disks;
+mod standalone;
 mod starting;
 mod tls;
 mod together;

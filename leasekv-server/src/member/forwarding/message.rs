@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::claims::Claim;
 use crate::redis::Protocol;
+use crate::redis::channels::Topic;
 use leasekv::consensus::{LogId, Term, bytes};
 
 /// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
@@ -25,6 +26,10 @@ pub enum Message {
     Claim { position: u64, claim: Claim },
     /// To all members: that client waits no longer.
     Release { position: u64 },
+    /// To all members: the new numbers of subscribers at the sender.
+    Subscribers(Vec<(Topic, usize)>),
+    /// To all members: forget the sender's earlier numbers.
+    NoSubscribers,
 }
 
 /// Consecutive requests of one run.

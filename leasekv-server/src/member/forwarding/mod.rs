@@ -20,6 +20,7 @@
 //! | `origin` | the requests of this member's clients |
 //! | `inbox` | the requests that the leader has received |
 //! | `claims` | lets blocked clients at different members take turns |
+//! | `subscribers` | tells the other members how many clients are subscribed here |
 //! | `availability` | decides when a member takes clients, and when it gives up on them |
 
 mod availability;
@@ -27,6 +28,7 @@ mod claims;
 mod inbox;
 mod message;
 mod origin;
+mod subscribers;
 
 use std::time::Duration;
 
@@ -86,6 +88,7 @@ pub(super) struct Forwarding {
     pub origin: Origin,
     pub inbox: Inbox,
     patience: Patience,
+    informed: subscribers::Informed,
     outbox: Vec<(Id, Message)>,
     /// The last entry that a leader has reported as committed.
     reported: LogId,
@@ -108,6 +111,7 @@ impl Forwarding {
             origin: Origin::new(id, seed),
             inbox: Inbox::default(),
             patience: Patience::new(now),
+            informed: subscribers::Informed::default(),
             outbox: Vec::new(),
             reported: LogId::default(),
             probed: Term(0),
@@ -119,8 +123,9 @@ impl Forwarding {
         }
     }
 
-    /// Makes the next turn send a probe, because messages may have been lost.
-    pub(super) fn note_link_opened(&mut self) {
+    /// Makes the next turn repair what may have been lost on the previous link to `peer`.
+    pub(super) fn note_link_opened(&mut self, peer: Id) {
+        self.informed.note_link_opened(peer);
         self.probe_at = Time::ZERO;
     }
 }
@@ -134,6 +139,7 @@ impl Member {
     /// answered.
     pub fn open_standalone(&mut self, connection: ConnectionId) {
         self.forwarding.origin.open(connection);
+        self.store.keyspace.channels().changed.get_or_insert_default();
     }
 
     pub fn availability(&self) -> Availability {
@@ -183,6 +189,11 @@ impl Member {
             Message::Committed(commit) => *reported = commit.max(*reported),
             Message::Claim { position, claim } => self.requests.blocked.claims.add((from, position), claim),
             Message::Release { position } => self.requests.blocked.claims.remove((from, position)),
+            Message::Subscribers(counts) => {
+                let mut channels = self.store.keyspace.channels();
+                counts.into_iter().for_each(|(topic, count)| channels.set_count(from.0, topic, count));
+            }
+            Message::NoSubscribers => _ = self.store.keyspace.channels().elsewhere.remove(&from.0),
         }
         if has_missed_commits {
             self.send(from, Message::Committed(self.last_committed()));
@@ -231,7 +242,14 @@ impl Member {
         }
     }
 
+    /// Forgets the blocked clients and the subscribers of a member whose connection has broken.
+    pub(super) fn forget_clients_of(&mut self, peer: Id) {
+        self.requests.blocked.claims.remove_all(|member| member == peer);
+        self.store.keyspace.channels().elsewhere.remove(&peer.0);
+    }
+
     pub(super) fn update_links(&mut self, peers: &Peers) {
+        self.store.keyspace.channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
         self.forwarding.is_linked = match self.consensus.leader() {
             None => false,
             Some(leader) if leader == self.id() => peers.reaches_majority(),
@@ -327,7 +345,10 @@ impl Member {
     /// The last part of a turn.
     pub(super) fn finish_forwarding(&mut self) {
         let (now, own, commit) = (self.consensus.now(), self.id(), self.last_committed());
-        let Forwarding { inbox, outbox, .. } = &mut self.forwarding;
+        let has_switched = self.version() >= OUTCOME_VERSION;
+        let Forwarding { inbox, outbox, informed, .. } = &mut self.forwarding;
+        let peers = if has_switched { self.consensus.members().peers() } else { &[] };
+        informed.inform(peers, &mut self.store.keyspace.channels(), outbox);
         let listeners = inbox.announce(commit.index, now).filter(|member| *member != own);
         outbox.extend(listeners.map(|member| (member, Message::Committed(commit))));
         for news in self.requests.blocked.claims.news.drain(..) {

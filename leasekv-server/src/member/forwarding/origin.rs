@@ -10,10 +10,11 @@ use super::NOBODY;
 use super::message::{Item, Message, Parcel};
 use crate::member::replies::ConnectionId;
 use crate::member::requests::{Request, Requests};
+use crate::redis::database::split_prefix;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::KeyId;
 use crate::redis::marks::{Mark, Ticket};
-use crate::redis::{Args, Command, Keyspace, Spec, pack, unpack};
+use crate::redis::{Args, Command, Keyspace, Protocol, Reply, Spec, pack, unpack};
 use leasekv::consensus::{Index, Term};
 use leasekv::id::Id;
 
@@ -346,7 +347,7 @@ impl Origin {
                 self.placed -= 1;
                 let write = self.take_first(keyspace, out);
                 self.finish(&write);
-                out.requests.run(&write.request, out.max_bytes, |reply| keyspace.write(spec, args, reply));
+                out.requests.run(&write.request, out.max_bytes, |reply| run_write(keyspace, spec, args, reply));
                 out.block_if_empty(&write, keyspace);
             }
         }
@@ -427,6 +428,19 @@ impl Origin {
     /// Makes all queued requests be sent as new ones.
     pub(super) fn forget_run(&mut self) {
         (self.run, self.placed) = (None, 0);
+    }
+}
+
+/// Runs a write of this member. The reply to `PUBLISH` counts the subscribers at all members.
+fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
+    let (Command::Publish, [_, channel, _]) = (spec.command, split_prefix(args).1) else {
+        return keyspace.write(spec, args, reply);
+    };
+    let mut own = Vec::new();
+    keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut own));
+    match own.first() {
+        Some(b':') => reply.count(keyspace.channels().receivers_anywhere(channel)),
+        _ => reply.encoded(&own),
     }
 }
 

@@ -419,7 +419,7 @@ impl Cluster {
             Input::Message(message) if node.peers.takes_part(now) => {
                 self.with_member(index, |member, now| member.receive(now, from, message));
             }
-            Input::Forwarded(message) if node.peers.takes_part(now) => {
+            Input::Forwarded(message) => {
                 self.with_member(index, |member, now| member.receive_forwarded(now, from, message));
             }
             Input::Part => self.with_member(index, |member, now| member.note_receiving(now, from)),

@@ -109,7 +109,7 @@ pub struct Trial<'k> {
     pub disk_room: DiskRoom,
     /// The keyspace's size before the first request.
     bytes_at_start: usize,
-    /// Whether the present request's reply will be added to the outcome.
+    /// Whether the present request is a forwarded one whose reply will be added to the outcome.
     logs_reply: bool,
 }
 
@@ -285,7 +285,11 @@ impl Trial<'_> {
             (Command::Publish, [_, channel, _]) => {
                 self.usage.published_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
                 self.keyspace.begin_write(split_prefix(args).0);
-                reply.count(self.keyspace.channels().receivers(channel).count());
+                let channels = self.keyspace.channels();
+                reply.count(match self.logs_reply {
+                    true => channels.receivers_anywhere(channel),
+                    false => channels.receivers(channel).count(),
+                });
             }
             _ => self.keyspace.write_as_logged(spec, args, reply),
         }

@@ -282,11 +282,7 @@ impl Node {
             Frame::StatusUpdate(notice) => self.peers.receive_status(now, from, notice),
             Frame::Ping => {}
             Frame::Busy => self.member.note_peer_busy(),
-            Frame::Forwarded(message) => {
-                if self.peers.takes_part(now) {
-                    self.member.receive_forwarded(now, from, message);
-                }
-            }
+            Frame::Forwarded(message) => self.member.receive_forwarded(now, from, message),
             Frame::Message(message) => {
                 if let Some(has_log) = has_log(&message) {
                     self.peers.note_message(from, has_log);

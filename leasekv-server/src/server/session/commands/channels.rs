@@ -10,7 +10,7 @@ use log::warn;
 
 use super::{Caller, sentinel};
 use crate::member::Member;
-use crate::redis::channels::Subscribers;
+use crate::redis::channels::{Subscribers, Topic};
 use crate::redis::glob::matches;
 use crate::redis::{Command, Error, Protocol, Reply, Spec};
 use crate::server::session::Shared;
@@ -48,6 +48,8 @@ impl Subscriptions {
         let mut all = member.keyspace().channels();
         self.channels.iter().for_each(|name| leave(&mut all.by_name, name, connection_id));
         self.patterns.iter().for_each(|name| leave(&mut all.by_pattern, name, connection_id));
+        self.channels.iter().for_each(|name| all.note_change(|| Topic::Channel(name.to_vec())));
+        self.patterns.iter().for_each(|name| all.note_change(|| Topic::Pattern(name.to_vec())));
     }
 }
 
@@ -127,6 +129,11 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
             replies.push((None, other.len()));
         }
     }
+    let topic = match spec.command {
+        Command::Subscribe | Command::Unsubscribe => Topic::Channel,
+        _ => Topic::Pattern,
+    };
+    replies.iter().flat_map(|(name, _)| name).for_each(|name| all.note_change(|| topic(name.to_vec())));
     caller.reply(|reply| {
         for (name, count) in replies {
             reply.push(3);
@@ -138,23 +145,29 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
     Ok(())
 }
 
-/// Runs the subcommands of `PUBSUB`.
-pub(super) fn describe(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut Reply<'_>) {
+/// Runs the subcommands of `PUBSUB`. At the standalone port, they count the subscribers at all members.
+pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
     let all = shared.node.member.keyspace().channels();
+    let topics = || if is_standalone { all.topics_anywhere() } else { all.topics().collect() };
     match (spec.command, &args[2..]) {
-        (Command::PubsubNumpat, _) => reply.count(all.by_pattern.len()),
+        (Command::PubsubNumpat, _) => reply.count(topics().range(Topic::Pattern(Vec::new())..).count()),
         (Command::PubsubNumsub, names) => {
             reply.array(2 * names.len());
             for name in names {
+                let topic = Topic::Channel(name.to_vec());
                 reply.bulk(name);
-                reply.count(all.by_name.get(*name).map_or(0, BTreeSet::len));
+                reply.count(all.own_count(&topic) + if is_standalone { all.count_elsewhere(&topic) } else { 0 });
             }
         }
         (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
         (_, pattern) => {
-            let names = all.by_name.keys().filter(|name| pattern.iter().all(|it| matches(it, name)));
-            reply.array(names.clone().count());
-            names.for_each(|name| reply.bulk(name));
+            let names = topics().into_iter().filter_map(|topic| match topic {
+                Topic::Channel(name) if pattern.iter().all(|it| matches(it, &name)) => Some(name),
+                _ => None,
+            });
+            let names: Vec<Vec<u8>> = names.collect();
+            reply.array(names.len());
+            names.iter().for_each(|name| reply.bulk(name));
         }
     }
 }

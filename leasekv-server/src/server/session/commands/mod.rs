@@ -153,7 +153,7 @@ fn answer(
         Command::ClusterInfo => reply.verbatim(&cluster::info(shared, now)),
         Command::ClusterMyid => reply.bulk(cluster::own_id(shared).as_bytes()),
         Command::ClusterKeyslot => reply.integer(redis::slot(args[2]).into()),
-        Command::PubsubChannels | Command::PubsubNumpat | Command::PubsubNumsub => channels::describe(spec, args, shared, reply),
+        Command::PubsubChannels | Command::PubsubNumpat | Command::PubsubNumsub => channels::describe(spec, args, is_standalone, shared, reply),
         Command::Role if is_standalone => standalone::role(shared, reply),
         Command::Role => sentinel::role(shared, reply),
         Command::SentinelGetmasteraddrbyname => sentinel::address(args[2], shared, reply),

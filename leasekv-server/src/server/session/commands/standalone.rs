@@ -35,7 +35,8 @@ pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]]) -> bool {
     let is_separator = |spec: &Spec| match spec.command {
         Subscribe | Psubscribe => true,
         Unsubscribe | Punsubscribe | Ping => client.subscriptions.count() > 0,
-        _ => false,
+        // The wait also lets the other members' news of their subscribers arrive.
+        _ => spec.name == "pubsub",
     };
     client.is_standalone
         && matches!(args[0].first(), Some(b's' | b'S' | b'p' | b'P' | b'u' | b'U'))
