@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_withou
 with_and_without_tls!(a_pipeline_at_a_follower_runs_in_order);
 
 fn start() -> Cluster {
-    Cluster::start(3, &[STANDALONE])
+    Cluster::with_data(3, &[STANDALONE])
 }
 
 fn list(words: &[&str]) -> Value {
