@@ -1,6 +1,7 @@
 //! The options of `./run cluster`.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::ops::Range;
 use std::path::PathBuf;
 
 use crate::server::config::command_line;
@@ -11,6 +12,8 @@ use crate::server::config::options::shown;
 pub struct Plan {
     /// The address on which each server listens. The first server has ID 1.
     pub addresses: Vec<SocketAddr>,
+    /// The address at which each server looks like an ordinary Redis server.
+    pub standalone_addresses: Vec<SocketAddr>,
     /// The directory that holds each server's data directory and a file with its output.
     pub directory: PathBuf,
     /// Whether `directory` is kept when the servers have stopped.
@@ -40,38 +43,63 @@ impl Plan {
                 .ok_or_else(|| format!("--{name} {}: expected a number from {first} to {last}", shown(value)))
         };
         let count = number("replicas", 1..=9)?.unwrap_or(3);
-        let addresses = match number("port", 1..=65_000)? {
-            Some(port) => {
-                let addresses = addresses(port, count);
-                let taken = addresses.iter().find(|address| !is_free(**address));
-                if let Some(taken) = taken {
-                    return Err(format!("--port {port}: {taken} is in use"));
-                }
-                addresses
-            }
-            None => {
-                let mut groups = (7_001..60_000).step_by(10).map(|port| addresses(port, count));
-                let free = groups.find(|group| group.iter().all(|address| is_free(*address)));
-                free.ok_or("no ports are free between 7001 and 60000; choose some with --port")?
-            }
-        };
+        let (port, standalone_port) = (number("port", 1..=65_000)?, number("standalone-port", 1..=65_000)?);
+        let mut ports = Ports { count, reserved: Vec::new() };
+        let addresses = port.map(|port| ports.named("port", port)).transpose()?;
+        let standalone_addresses = standalone_port.map(|port| ports.named("standalone-port", port)).transpose()?;
+        let addresses = addresses.or_else(|| ports.first_free(7_001..60_000));
+        let addresses = addresses.ok_or("no ports are free between 7001 and 60000; choose some with --port")?;
+        // Clusters with different `--port`s may start at the same moment, so they must not compete for the usual ports.
+        let standalone_addresses = standalone_addresses
+            .or_else(|| if port.is_none() { ports.first_free(6_381..6_990) } else { None })
+            .or_else(|| ports.any())
+            .ok_or("no ports are free; choose some with --standalone-port")?;
         let kept = given.get("keep").map(PathBuf::from);
         let temporary = format!("leasekv-cluster-{}", std::process::id());
         Ok(Plan {
             addresses,
+            standalone_addresses,
             is_kept: kept.is_some(),
             directory: kept.unwrap_or_else(|| std::env::temp_dir().join(temporary)),
         })
     }
 }
 
-fn addresses(port: u16, count: u16) -> Vec<SocketAddr> {
-    let ports = port..port + count;
-    ports.map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect()
+/// Chooses groups of local addresses, each with one address for every server.
+struct Ports {
+    count: u16,
+    /// Keeps the chosen ports in use, so that none is chosen twice.
+    reserved: Vec<TcpListener>,
 }
 
-fn is_free(address: SocketAddr) -> bool {
-    TcpListener::bind(address).is_ok()
+impl Ports {
+    /// The ports from `first` on, which the user has named with `option`.
+    fn named(&mut self, option: &str, first: u16) -> Result<Vec<SocketAddr>, String> {
+        self.reserve(first..first + self.count).map_err(|taken| format!("--{option} {first}: {taken} is in use"))
+    }
+
+    /// Consecutive ports that begin at every tenth port of `firsts`.
+    fn first_free(&mut self, firsts: Range<u16>) -> Option<Vec<SocketAddr>> {
+        firsts.step_by(10).find_map(|first| self.reserve(first..first + self.count).ok())
+    }
+
+    /// Ports that the system chooses.
+    fn any(&mut self) -> Option<Vec<SocketAddr>> {
+        self.reserve((0..self.count).map(|_| 0)).ok()
+    }
+
+    /// Reserves all of `ports`, or none. The error is the first address that is in use.
+    fn reserve(&mut self, ports: impl Iterator<Item = u16>) -> Result<Vec<SocketAddr>, SocketAddr> {
+        let (mut addresses, mut listeners) = (Vec::new(), Vec::new());
+        for port in ports {
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+            let listener = TcpListener::bind(address).map_err(|_| address)?;
+            addresses.push(listener.local_addr().map_err(|_| address)?);
+            listeners.push(listener);
+        }
+        self.reserved.append(&mut listeners);
+        Ok(addresses)
+    }
 }
 
 #[cfg(test)]
@@ -85,7 +113,17 @@ mod tests {
     #[test]
     fn without_words_there_are_three_and_nothing_stays() {
         let plan = plan("").expect("there are free ports");
-        assert_eq!((plan.addresses.len(), plan.is_kept), (3, false));
+        assert_eq!((plan.addresses.len(), plan.standalone_addresses.len(), plan.is_kept), (3, 3, false));
+    }
+
+    #[test]
+    fn a_standalone_port_in_use_is_avoided_unless_it_is_named() {
+        let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        let port = taken.local_addr().expect("it has one").port();
+        let problem = plan(&format!("--replicas 1 --standalone-port {port}")).expect_err("in use");
+        assert_eq!(problem, format!("--standalone-port {port}: 127.0.0.1:{port} is in use"));
+        let free = Ports { count: 1, reserved: Vec::new() }.first_free(port..port + 500).expect("a later port");
+        assert!(free[0].port() > port);
     }
 
     #[test]

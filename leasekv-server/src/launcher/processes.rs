@@ -32,6 +32,17 @@ impl Server {
     ///
     /// If a directory or a file cannot be created, or the program cannot be started.
     pub fn start(program: &Path, number: usize, addresses: &[SocketAddr], directory: &Path) -> io::Result<Server> {
+        Server::start_with(program, number, addresses, directory, &[])
+    }
+
+    /// Like [`start`](Self::start), with further options for the server.
+    pub(super) fn start_with(
+        program: &Path,
+        number: usize,
+        addresses: &[SocketAddr],
+        directory: &Path,
+        options: &[&str],
+    ) -> io::Result<Server> {
         let address = addresses[number - 1];
         let peers = addresses.iter().zip(1..);
         let peers: Vec<String> = peers.map(|(address, id)| format!("{id}={address}")).collect();
@@ -45,6 +56,7 @@ impl Server {
             .args(["--peers", &peers.join(",")])
             .arg("--data")
             .arg(&data)
+            .args(options)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&log)?)

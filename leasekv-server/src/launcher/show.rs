@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::io::{self, IsTerminal, Write};
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,8 +46,9 @@ fn run(plan: &Plan) -> Result<(), String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let directory = printable(&plan.directory.to_string_lossy());
     let mut servers = Vec::new();
-    for number in 1..=plan.addresses.len() {
-        match Server::start(&program, number, &plan.addresses, &plan.directory) {
+    for (standalone, number) in plan.standalone_addresses.iter().zip(1..) {
+        let options = ["--listen-standalone", &standalone.to_string()];
+        match Server::start_with(&program, number, &plan.addresses, &plan.directory, &options) {
             Ok(server) => servers.push(server),
             Err(error) => {
                 processes::stop_all(&mut servers);
@@ -54,13 +56,8 @@ fn run(plan: &Plan) -> Result<(), String> {
             }
         }
     }
-    let port = plan.addresses[0].port();
-    let (started, them) = match servers.len() {
-        1 => ("1 server, with its directory".to_owned(), "it"),
-        count => (format!("{count} servers, with their directories"), "them"),
-    };
-    print(&format!("{started} in {directory}.\nConnect: redis-cli -c -p {port}\nCtrl-C stops {them}.\n\n"));
-    await_leader(&servers, &stop);
+    print(&introduction(plan, &directory, io::stdout().is_terminal()));
+    await_service(plan, &stop);
     watch(&mut servers, &stop);
     processes::stop_all(&mut servers);
     if plan.is_kept {
@@ -73,12 +70,37 @@ fn run(plan: &Plan) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits up to five seconds until all servers know the leader. Before that, their status is not worth showing.
-fn await_leader(servers: &[Server], stop: &AtomicBool) {
+/// The four lines above the status of the servers, and on a terminal an empty one.
+fn introduction(plan: &Plan, directory: &str, is_terminal: bool) -> String {
+    let mut url = format!("URL: redis://{}", plan.standalone_addresses[0]);
+    let others: Vec<String> = plan.standalone_addresses[1..].iter().map(|it| it.port().to_string()).collect();
+    if !others.is_empty() {
+        url += &format!(" (or port {})", others.join(", "));
+    }
+    let (started, them) = match plan.addresses.len() {
+        1 => ("1 server, with its directory".to_owned(), "it"),
+        count => (format!("{count} servers, with their directories"), "them"),
+    };
+    let (started, port) = (format!("{started} in {directory}."), plan.addresses[0].port());
+    match is_terminal {
+        true => format!("{url}\nIn cluster mode: redis-cli -c -p {port}\n{started}\nCtrl-C stops {them}.\n\n"),
+        // Programs rely on the first two lines, and on the status beginning in the fifth.
+        false => format!("{started}\nConnect: redis-cli -c -p {port}\n{url}\nCtrl-C stops {them}.\n"),
+    }
+}
+
+/// Waits up to five seconds until all servers know the leader and answer at both ports. Before that, their status is
+/// not worth showing.
+fn await_service(plan: &Plan, stop: &AtomicBool) {
     let until = Instant::now() + Duration::from_secs(5);
-    let knows =
-        |server: &Server| ServerInfo::fetch(server.address).is_ok_and(|seen| !seen.text("leader").starts_with('-'));
-    while !servers.iter().all(knows) && Instant::now() < until && !stop.load(Ordering::Relaxed) {
+    let serves = |(address, standalone): (&SocketAddr, &SocketAddr)| {
+        ServerInfo::fetch(*address).is_ok_and(|seen| !seen.text("leader").starts_with('-'))
+            && ServerInfo::fetch(*standalone).is_ok()
+    };
+    while !plan.addresses.iter().zip(&plan.standalone_addresses).all(serves)
+        && Instant::now() < until
+        && !stop.load(Ordering::Relaxed)
+    {
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -145,4 +167,23 @@ fn print(text: &str) {
     let mut stdout = io::stdout().lock();
     let _ = stdout.write_all(text.as_bytes());
     let _ = stdout.flush();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_terminal_shows_the_url_first() {
+        let addresses = |ports: [u16; 3]| ports.map(|port| ([127, 0, 0, 1], port).into()).to_vec();
+        let plan = Plan {
+            addresses: addresses([7001, 7002, 7003]),
+            standalone_addresses: addresses([6381, 6382, 6383]),
+            directory: "d".into(),
+            is_kept: false,
+        };
+        let text = introduction(&plan, "d", true);
+        let begin = "URL: redis://127.0.0.1:6381 (or port 6382, 6383)\nIn cluster mode: redis-cli -c -p 7001\n";
+        assert!(text.starts_with(begin), "{text}");
+    }
 }

@@ -7,6 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value};
+use crate::cluster::wait_until;
 
 #[test]
 fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
@@ -31,12 +32,24 @@ fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
     assert!(std::path::Path::new(&directory).join("3").exists());
     let connect = lines.next().expect("a line");
     assert_eq!(connect, format!("Connect: redis-cli -c -p {port}"));
-    let servers: Vec<String> = lines.by_ref().skip(2).take(3).collect();
+    let url = lines.next().expect("a line");
+    let servers: Vec<String> = lines.by_ref().skip(1).take(3).collect();
     let leader = servers.iter().position(|line| line.contains(" leader "));
     let leader = leader.unwrap_or_else(|| panic!("nobody leads: {servers:?}")) as u16;
     let address = ([127, 0, 0, 1], port + leader).into();
     let mut client = Client::connect(address).expect("it listens");
     assert_eq!(client.submit(&["SET", "a", "1"]), Value::ok());
+
+    let ports =
+        url.strip_prefix("URL: redis://127.0.0.1:").expect("a plain URL").split(|it: char| !it.is_ascii_digit());
+    let counts = ports.filter_map(|port| port.parse::<u16>().ok()).map(|port| {
+        let mut client = wait_until("the port is open", || {
+            let mut client = Client::connect(([127, 0, 0, 1], port).into()).ok()?;
+            (client.try_submit(&["PING"]).ok()?.text() == "PONG").then_some(client)
+        });
+        client.submit(&["INCR", "a"])
+    });
+    assert_eq!(counts.collect::<Vec<_>>(), [2, 3, 4].map(Value::Integer));
 
     kill_process(Pid::from_child(&program), Signal::INT).expect("it lives");
     let last = lines.last().expect("a line");

@@ -113,6 +113,7 @@ const SHARED_WITH_MEMBER: [&str; 3] = ["data", "password-file", "tls-ca"];
 const CLUSTER_OPTIONS: &[OptionSpec] = &[
     option("replicas", "N", "The number of servers, 1 to 9 [default: 3]"),
     option("port", "PORT", "The port of the first server; the others get the next ports [default: the first free ports from 7001]"),
+    option("standalone-port", "PORT", "The first server's port for a plain URL; the others get the next ports [default: the first free ports from 6381; with --port, any free ones]"),
     option("keep", "DIR", "Store the servers' data in this directory, and keep it [default: a temporary directory]"),
 ];
 
