@@ -11,5 +11,8 @@ COPY --from=build /source/target/release/leasekv-server /usr/bin/
 RUN mkdir /etc/leasekv && printf 'data = /data\nlisten = 0.0.0.0:6379\n' >/etc/leasekv/server.conf
 USER 999
 VOLUME /data
-EXPOSE 6379
+# 6380 is for applications with a plain URL, 6379 for members and for cluster and Sentinel clients.
+EXPOSE 6380 6379
 ENTRYPOINT ["leasekv-server", "--config", "/etc/leasekv/server.conf"]
+# Options after the image's name replace this one, so containers that choose their own ports get no other.
+CMD ["--listen-standalone", "0.0.0.0:6380"]
