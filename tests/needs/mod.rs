@@ -35,6 +35,10 @@ impl Need {
         Need::probe(name, Command::new(name).arg("--version"))
     }
 
+    pub(crate) fn and(&self, other: &Need) -> Need {
+        Need { missing: self.missing.clone().or_else(|| other.missing.clone()) }
+    }
+
     pub(crate) fn trial(&self, name: &str, test: impl FnOnce() + Send + 'static) -> Trial {
         let Some(missing) = self.missing.clone() else {
             return Trial::test(name, || {

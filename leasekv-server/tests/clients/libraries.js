@@ -1,7 +1,7 @@
 // Uses libraries for Redis as their manuals show, before and after the leader is killed.
 //
-// Usage: libraries.js PORT... Each file `libraries/*.js` is an example for one library. See `libraries.py` for the
-// procedure.
+// `members.js` describes the arguments. Each file `libraries/*.js` is an example for one library. See `libraries.py`
+// for the procedure.
 
 const fs = require("node:fs");
 const path = require("node:path");

@@ -1,6 +1,6 @@
 """Uses libraries for Redis as their manuals show, before and after the leader is killed.
 
-Usage: libraries.py PORT... Each file `libraries/*.py` is an example for one library. When all of them have
+`members.py` describes the arguments. Each file `libraries/*.py` is an example for one library. When all of them have
 worked once, "ready" is printed. Then the leader must be killed, and stdin closed.
 After that, libraries may report errors for a while, but must work again without a restart.
 """

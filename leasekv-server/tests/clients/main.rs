@@ -10,7 +10,8 @@
 //! Each key has only one writer. Clients retry after a broken connection, so a write may take effect twice. With
 //! several writers, the duplicate could overwrite a newer value and break linearizability.
 //!
-//! Further tests cover a dead follower, a frozen leader, and higher-level libraries such as job queues.
+//! Further tests cover a dead follower, a frozen leader, and higher-level libraries such as job queues. The libraries
+//! run both with Sentinel and with a plain URL.
 //!
 //! A test is ignored if its client is not installed. `.ci/install` installs all of them in `target/clients`. Name
 //! that directory in `PYTHONPATH`, and its `node_modules` in `NODE_PATH`.
@@ -28,11 +29,13 @@ mod client;
 mod cluster;
 
 mod embedded;
+mod haproxy;
 mod log;
 #[path = "../../../tests/needs/mod.rs"]
 mod needs;
 mod queues;
 mod script;
+mod standalone;
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -46,8 +49,10 @@ use libtest_mimic::{Arguments, Trial};
 use rustix::process::Signal;
 
 use cluster::Cluster;
+use haproxy::Haproxy;
 use log::Log;
 use needs::Need;
+use standalone::Members;
 
 /// The number of concurrent clients (workers) in a test. No two of them write the same key.
 const WORKERS: usize = 4;
@@ -131,9 +136,11 @@ fn main() {
         }),
         stopped_leader_trial("python3", "libraries.py", python_libraries, Cluster::kill),
         stopped_leader_trial("node", "libraries.js", node_libraries, Cluster::kill),
+        balanced_trial("python3", "libraries.py", python_libraries),
+        balanced_trial("node", "libraries.js", node_libraries),
     ]);
     // The tests of job queue libraries are slow, so start them first.
-    let trials = queues::trials().into_iter().chain(trials);
+    let trials = queues::trials().chain(haproxy::trials()).chain(trials);
     libtest_mimic::run(&arguments, trials.collect()).exit();
 }
 
@@ -202,23 +209,42 @@ fn stopped_leader_trial(
         let mut command = Command::new(program);
         command.arg(path_of(script));
         command.args(positions.map(|position| cluster.address(position).port().to_string()));
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().expect("it is installed");
-        let mut stdout = BufReader::new(child.stdout.take().expect("a pipe"));
-        let mut line = String::new();
-        stdout.read_line(&mut line).expect("a line");
-        assert_eq!(line, "ready\n");
-        assert_eq!(cluster.leader(), leader);
-        stop(&mut cluster, leader);
-        drop(child.stdin.take());
-        let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            cluster::wait_until("the script ends", || child.try_wait().expect("a child"))
-        }));
-        // If the script hangs, it must not outlive the test.
-        let _ = child.kill();
-        assert!(ended.expect("it ends by itself").success());
+        interrupt(command.env_remove("REDIS_URL"), || {
+            assert_eq!(cluster.leader(), leader);
+            stop(&mut cluster, leader);
+        });
     };
     need.trial(script, test)
+}
+
+/// Like [`stopped_leader_trial`], but the script has only the URL of HAProxy, and the leader is killed.
+fn balanced_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
+    let test = move || {
+        let mut members = Members::start();
+        let haproxy = Haproxy::start(&members);
+        let mut command = Command::new(program);
+        command.arg(path_of(script)).env("REDIS_URL", standalone::url(haproxy.address));
+        interrupt(&mut command, || members.cluster.kill(members.cluster.leader()));
+    };
+    need.and(&haproxy::need()).trial(&format!("haproxy/{script}"), test)
+}
+
+/// Runs a script until it prints "ready", calls `fault`, and closes the script's stdin. The script must then succeed.
+fn interrupt(command: &mut Command, fault: impl FnOnce()) {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.spawn().expect("it is installed");
+    let mut stdout = BufReader::new(child.stdout.take().expect("a pipe"));
+    let mut line = String::new();
+    stdout.read_line(&mut line).expect("a line");
+    assert_eq!(line, "ready\n");
+    fault();
+    drop(child.stdin.take());
+    let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        cluster::wait_until("the script ends", || child.try_wait().expect("a child"))
+    }));
+    // If the script hangs, it must not outlive the test.
+    let _ = child.kill();
+    assert!(ended.expect("it ends by itself").success());
 }
 
 fn run(mut command: Command) {

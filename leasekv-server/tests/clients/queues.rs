@@ -1,6 +1,6 @@
 //! Tests third-party job queue libraries against a cluster whose leader is killed repeatedly.
 //!
-//! The directory `queues` holds a program for each library. Each program gets the cluster's ports and a role:
+//! The directory `queues` holds a program for each library. Each program gets a URL or the members' ports, and a role:
 //! - `ROLE=producer`: reads numbers from stdin, enqueues a job for each, and prints `added N` or `failed N`.
 //! - `ROLE=worker`: runs the jobs one at a time, and prints `ran N` for each.
 
@@ -9,6 +9,7 @@ use std::env;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Write;
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
@@ -17,7 +18,9 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, wait_until};
-use crate::needs::Need;
+use crate::haproxy::{self, Haproxy};
+use crate::needs::{Need, slow};
+use crate::standalone::{Members, url};
 use crate::{node_packages, path_of, python_modules};
 
 /// The number of jobs that the test enqueues as one batch.
@@ -64,42 +67,88 @@ const fn exactly_once(package: &'static str, example: &'static str, pending_key:
     Library { package, example, pending_key, max_lost: 0, max_repeated: 0, restart: Restart::Never }
 }
 
-pub(crate) fn trials() -> [Trial; LIBRARIES.len()] {
-    LIBRARIES.map(|library| {
-        library.need().trial(&format!("queues/{}", library.example), move || jobs_outlive_leaders(library))
+pub(crate) fn trials() -> impl Iterator<Item = Trial> {
+    let haproxy = haproxy::need();
+    LIBRARIES.into_iter().flat_map(move |library| {
+        let (need, example) = (library.need(), library.example);
+        let stays = |kills| {
+            need.trial(&format!("queues/{kills}_kills/{example}"), move || {
+                a_member_that_stays_hides_kills(library, kills)
+            })
+        };
+        let mut trials = vec![
+            need.trial(&format!("queues/{example}"), move || jobs_outlive_leaders(library, Route::Sentinel)),
+            slow(need.and(&haproxy).trial(&format!("queues/haproxy/{example}"), move || {
+                jobs_outlive_leaders(library, Route::Haproxy);
+            })),
+            slow(stays(20)),
+        ];
+        if library.max_lost + library.max_repeated > 0 {
+            trials.push(stays(2));
+        }
+        trials
     })
 }
 
-fn jobs_outlive_leaders(library: Library) {
-    let mut cluster = Cluster::start(3, &[]);
-    cluster.leader();
-    let mut queue = Queue::new(library, &cluster);
+/// With a plain URL at a member that stays alive, no library has an error, loses a job, repeats one, or needs a restart.
+fn a_member_that_stays_hides_kills(library: Library, kills: usize) {
+    let mut members = Members::start();
+    let own = (members.cluster.leader() + 1) % 3;
+    let library = Library { restart: Restart::Never, ..library };
+    let mut queue = Queue::new(library, &members.cluster, Some(members.standalone[own]));
+    queue.start_worker();
+    for _ in 0..kills {
+        let before = queue.requested;
+        queue.request(2 * JOBS);
+        queue.wait("jobs flow", |jobs| jobs.runs.len() > before);
+        // The producer must be busy, too.
+        queue.request(JOBS);
+        members.crash_leader_but_not(own);
+    }
+    let all = queue.add(1);
+    queue.wait("all jobs have run", |jobs| jobs.runs.len() == all && is_drained(library, &members.cluster));
+    let jobs = Jobs::parse(&queue.read("stdout"));
+    assert_eq!((jobs.added.len(), jobs.repeats()), (all, 0));
+}
+
+fn is_drained(library: Library, cluster: &Cluster) -> bool {
+    cluster.leader_client().submit(&["TYPE", library.pending_key]).text() == "none"
+}
+
+/// How a library reaches the cluster. Either way, it loses its connections to a leader that is killed.
+#[derive(Clone, Copy, PartialEq)]
+enum Route {
+    Sentinel,
+    Haproxy,
+}
+
+fn jobs_outlive_leaders(library: Library, route: Route) {
+    let mut members = Members::start();
+    let haproxy = (route == Route::Haproxy).then(|| Haproxy::start(&members));
+    let mut queue = Queue::new(library, &members.cluster, haproxy.as_ref().map(|it| it.address));
 
     // Kill the leader while jobs are queued and no worker has started yet. Each job must still run exactly once.
     queue.add(JOBS);
-    let leader = cluster.leader();
-    cluster.kill(leader);
-    cluster.restart(leader);
+    let leader = members.cluster.leader();
+    members.cluster.kill(leader);
+    members.restart(leader);
     queue.add(JOBS);
     queue.start_worker();
     let before = queue.wait("the waiting jobs have run", |jobs| jobs.missing().is_empty());
     assert_eq!(before.repeats(), 0);
 
     // Kill the leader while the producer and the worker are both busy.
-    let leader = cluster.leader();
+    let leader = members.cluster.leader();
     queue.request(6 * JOBS);
     queue.wait("jobs flow", |jobs| jobs.runs.len() >= before.runs.len() + JOBS / 2);
-    cluster.kill(leader);
+    members.cluster.kill(leader);
     let last = queue.add(JOBS);
     queue.wait("the last job has run", |jobs| jobs.runs.contains_key(&last));
     if library.restart == Restart::ToFreeJobs {
         queue.stop_worker();
         queue.start_worker();
     }
-    queue.wait("no interrupted job is left", |_| {
-        let mut client = cluster.client(cluster.leader());
-        client.submit(&["TYPE", library.pending_key]).text() == "none"
-    });
+    queue.wait("no interrupted job is left", |_| is_drained(library, &members.cluster));
 
     // Add a final batch, which queues up behind any retried jobs. Once its last job has run, the queue is drained.
     let last = queue.add(JOBS);
@@ -203,8 +252,8 @@ struct Queue {
 }
 
 impl Queue {
-    /// Starts the producer.
-    fn new(library: Library, cluster: &Cluster) -> Queue {
+    /// Starts the producer. The library uses a plain URL with the address `standalone`, or else Sentinel.
+    fn new(library: Library, cluster: &Cluster, standalone: Option<SocketAddr>) -> Queue {
         let output = TempDir::new().expect("a directory");
         let [stdout, stderr] = ["stdout", "stderr"].map(|name| {
             let path = output.path().join(name);
@@ -212,7 +261,10 @@ impl Queue {
         });
         let mut command = library.interpreter();
         command.arg(path_of("queues").join(library.example));
-        command.args((0..3).map(|position| cluster.address(position).port().to_string()));
+        match standalone {
+            Some(address) => command.env("REDIS_URL", url(address)),
+            None => command.env_remove("REDIS_URL").args((0..3).map(|it| cluster.address(it).port().to_string())),
+        };
         command.stdin(Stdio::piped()).stdout(stdout).stderr(stderr);
         let producer = command.process_group(0).env("ROLE", "producer").spawn();
         let producer = Process(producer.expect("it is installed"));

@@ -1,15 +1,18 @@
 """aiocache: a cache for asyncio."""
 
 from aiocache import Cache
-from members import MEMBERS
+from members import MEMBERS, URL
 from redis.asyncio.sentinel import Sentinel, SentinelConnectionPool
 
-cache = Cache(
-    Cache.REDIS,
-    namespace="main",
-    connection_pool_class=SentinelConnectionPool,
-    connection_pool_kwargs={"service_name": "mymaster", "sentinel_manager": Sentinel(MEMBERS)},
-)
+if URL:
+    cache = Cache.from_url(f"{URL}?namespace=main")
+else:
+    cache = Cache(
+        Cache.REDIS,
+        namespace="main",
+        connection_pool_class=SentinelConnectionPool,
+        connection_pool_kwargs={"service_name": "mymaster", "sentinel_manager": Sentinel(MEMBERS)},
+    )
 
 
 async def use() -> None:

@@ -1,9 +1,9 @@
 """cachelib: the cache of Werkzeug and Flask."""
 
 from cachelib import RedisCache
-from members import sentinel
+from members import connect
 
-cache = RedisCache(sentinel.master_for("mymaster"), key_prefix="cachelib:")
+cache = RedisCache(connect(), key_prefix="cachelib:")
 
 
 def use() -> None:

@@ -5,11 +5,10 @@ const { once } = require("node:events");
 const { RedisStore } = require("connect-redis");
 const express = require("express");
 const session = require("express-session");
-const { createSentinel } = require("redis");
-const { sentinel } = require("../members");
+const { createNodeRedis } = require("../members");
 
 async function start() {
-  const client = await createSentinel(sentinel).on("error", () => {}).connect();
+  const client = await createNodeRedis().on("error", () => {}).connect();
   const app = express();
   app.use(session({ store: new RedisStore({ client }), resave: false, saveUninitialized: false, secret: "keyboard cat" }));
   app.get("/", (request, response) => {

@@ -3,27 +3,35 @@
 import django
 from django.conf import settings
 from django.core.cache import caches
-from members import MEMBERS, sentinel
+from members import MEMBERS, URL, sentinel
 
-settings.configure(
-    CACHES={
-        "default": {
-            "BACKEND": "django.core.cache.backends.redis.RedisCache",
-            "LOCATION": "redis://mymaster",
-            "OPTIONS": {
-                "pool_class": "redis.sentinel.SentinelConnectionPool",
-                "service_name": "mymaster",
-                "sentinel_manager": sentinel,
+if URL:
+    settings.configure(
+        CACHES={
+            "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": URL},
+            "django-redis": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": f"{URL}/1"},
+        }
+    )
+else:
+    settings.configure(
+        CACHES={
+            "default": {
+                "BACKEND": "django.core.cache.backends.redis.RedisCache",
+                "LOCATION": "redis://mymaster",
+                "OPTIONS": {
+                    "pool_class": "redis.sentinel.SentinelConnectionPool",
+                    "service_name": "mymaster",
+                    "sentinel_manager": sentinel,
+                },
+            },
+            "django-redis": {
+                "BACKEND": "django_redis.cache.RedisCache",
+                "LOCATION": "redis://mymaster/0",
+                "OPTIONS": {"CLIENT_CLASS": "django_redis.client.SentinelClient", "SENTINELS": MEMBERS},
             },
         },
-        "django-redis": {
-            "BACKEND": "django_redis.cache.RedisCache",
-            "LOCATION": "redis://mymaster/0",
-            "OPTIONS": {"CLIENT_CLASS": "django_redis.client.SentinelClient", "SENTINELS": MEMBERS},
-        },
-    },
-    DJANGO_REDIS_CONNECTION_FACTORY="django_redis.pool.SentinelConnectionFactory",
-)
+        DJANGO_REDIS_CONNECTION_FACTORY="django_redis.pool.SentinelConnectionFactory",
+    )
 django.setup()
 
 

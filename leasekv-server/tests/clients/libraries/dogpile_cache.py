@@ -3,12 +3,13 @@
 import time
 
 from dogpile.cache import make_region
-from members import MEMBERS
+from members import MEMBERS, URL
 
+connection = {"url": URL} if URL else {"sentinels": MEMBERS, "service_name": "mymaster"}
 region = make_region().configure(
-    "dogpile.cache.redis_sentinel",
+    "dogpile.cache.redis" if URL else "dogpile.cache.redis_sentinel",
     expiration_time=3600,
-    arguments={"sentinels": MEMBERS, "service_name": "mymaster", "distributed_lock": True, "lock_timeout": 5},
+    arguments={**connection, "distributed_lock": True, "lock_timeout": 5},
 )
 
 

@@ -5,9 +5,9 @@ const { randomUUID } = require("node:crypto");
 const fastify = require("fastify");
 const rateLimit = require("@fastify/rate-limit");
 const { Redis } = require("ioredis");
-const { viaSentinel } = require("../members");
+const { connection } = require("../members");
 
-const redis = new Redis({ ...viaSentinel, connectTimeout: 500, maxRetriesPerRequest: 1 });
+const redis = new Redis(connection, { connectTimeout: 500, maxRetriesPerRequest: 1 });
 redis.on("error", () => {});
 
 async function start() {

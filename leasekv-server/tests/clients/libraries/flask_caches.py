@@ -4,15 +4,16 @@ import time
 
 from flask import Flask
 from flask_caching import Cache
-from members import MEMBERS
+from members import MEMBERS, URL
 
 app = Flask(__name__)
-app.config.update(
-    TESTING=True,
-    CACHE_TYPE="RedisSentinelCache",
-    CACHE_REDIS_SENTINELS=MEMBERS,
-    CACHE_REDIS_SENTINEL_MASTER="mymaster",
-)
+app.config.update(TESTING=True)
+if URL:
+    app.config.update(CACHE_TYPE="RedisCache", CACHE_REDIS_URL=URL)
+else:
+    app.config.update(
+        CACHE_TYPE="RedisSentinelCache", CACHE_REDIS_SENTINELS=MEMBERS, CACHE_REDIS_SENTINEL_MASTER="mymaster"
+    )
 cache = Cache(app)
 
 

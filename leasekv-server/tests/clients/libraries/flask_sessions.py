@@ -2,10 +2,10 @@
 
 from flask import Flask, session
 from flask_session import Session
-from members import sentinel
+from members import connect
 
 app = Flask(__name__)
-app.config.update(TESTING=True, SESSION_TYPE="redis", SESSION_REDIS=sentinel.master_for("mymaster"))
+app.config.update(TESTING=True, SESSION_TYPE="redis", SESSION_REDIS=connect())
 Session(app)
 
 

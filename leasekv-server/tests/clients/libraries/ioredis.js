@@ -2,9 +2,10 @@
 
 const assert = require("node:assert");
 const { Cluster, Redis } = require("ioredis");
-const { members, viaSentinel } = require("../members");
+const { connection, members, url } = require("../members");
 
-const clients = [new Redis(viaSentinel), new Cluster(members)];
+const clients = [new Redis(connection)];
+if (!url) clients.push(new Cluster(members));
 for (const client of clients) {
   client.on("error", () => {});
   client.defineCommand("myecho", { numberOfKeys: 2, lua: "return {KEYS[1],KEYS[2],ARGV[1],ARGV[2]}" });

@@ -3,10 +3,9 @@
 const assert = require("node:assert");
 const { default: KeyvRedis } = require("@keyv/redis");
 const { default: Keyv } = require("keyv");
-const { createSentinel } = require("redis");
-const { sentinel } = require("../members");
+const { createNodeRedis, url } = require("../members");
 
-const keyv = new Keyv(new KeyvRedis(createSentinel(sentinel)), { namespace: "users" });
+const keyv = new Keyv(new KeyvRedis(url ?? createNodeRedis()), { namespace: "users" });
 keyv.on("error", () => {});
 
 exports.use = async () => {

@@ -4,16 +4,16 @@ import re
 from pathlib import Path
 from typing import Any
 
-from members import MEMBERS
+from members import connect
 
 page = (Path(__file__).resolve().parents[4] / "docs/locks.md").read_text()
 (code,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-for number, (host, port) in enumerate(MEMBERS, 1):
-    code = code.replace(f'("10.0.0.{number}", 7001)', f'("{host}", {port})')
+before, after = code.split('redis.Redis.from_url("redis://10.0.0.1:6379")')
+code = f"{before}connect(){after}"
 
 
 def use() -> None:
-    names: dict[str, Any] = {}
+    names: dict[str, Any] = {"connect": connect}
     exec(code, names)  # noqa: S102
     client, number = names["client"], names["number"]
     assert names["is_written"] == 1 and client.get("orders:total") == b"42"

@@ -1,8 +1,8 @@
 // node-redis: transactions, WATCH, and a script.
 
 const assert = require("node:assert");
-const { createSentinel, createCluster, defineScript } = require("redis");
-const { cluster, sentinel } = require("../members");
+const { createCluster, defineScript } = require("redis");
+const { cluster, createNodeRedis, url } = require("../members");
 
 const scripts = {
   add: defineScript({
@@ -15,7 +15,8 @@ const scripts = {
     transformReply: (reply) => reply,
   }),
 };
-const clients = [createSentinel({ ...sentinel, scripts }), createCluster({ ...cluster, scripts })];
+const clients = [createNodeRedis({ scripts })];
+if (!url) clients.push(createCluster({ ...cluster, scripts }));
 const connected = clients.map((client) => client.on("error", () => {}).connect());
 
 exports.use = async () => {

@@ -1,9 +1,9 @@
 """pottery: its Redlock and its NextId."""
 
-from members import sentinel
+from members import connect
 from pottery import NextID, Redlock
 
-client = sentinel.master_for("mymaster")
+client = connect()
 
 
 def use() -> None:

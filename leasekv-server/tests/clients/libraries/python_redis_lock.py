@@ -3,10 +3,10 @@
 from threading import Timer
 from uuid import uuid4
 
-from members import sentinel
+from members import connect
 from redis_lock import Lock
 
-client = sentinel.master_for("mymaster")
+client = connect()
 
 
 def use() -> None:

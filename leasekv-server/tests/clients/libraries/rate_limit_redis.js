@@ -7,10 +7,10 @@ const express = require("express");
 const { rateLimit } = require("express-rate-limit");
 const { Redis } = require("ioredis");
 const { RedisStore } = require("rate-limit-redis");
-const { viaSentinel } = require("../members");
+const { connection } = require("../members");
 
 async function start() {
-  const client = new Redis(viaSentinel);
+  const client = new Redis(connection);
   client.on("error", () => {});
   const store = new RedisStore({ sendCommand: (command, ...args) => client.call(command, ...args) });
   const app = express();

@@ -5,9 +5,9 @@ const assert = require("node:assert");
 const { randomUUID } = require("node:crypto");
 const { Redis } = require("ioredis");
 const { RateLimiterRedis } = require("rate-limiter-flexible");
-const { viaSentinel } = require("../members");
+const { connection } = require("../members");
 
-const storeClient = new Redis(viaSentinel);
+const storeClient = new Redis(connection);
 storeClient.on("error", () => {});
 const limiter = new RateLimiterRedis({ storeClient, points: 6, duration: 60, blockDuration: 60 });
 

@@ -3,13 +3,11 @@
 from uuid import uuid4
 
 from limits import parse, storage, strategies
-from members import MEMBERS
+from members import MEMBERS, URL
 
 addresses = ",".join(f"{host}:{port}" for host, port in MEMBERS)
-stores = [
-    storage.storage_from_string(f"redis+sentinel://{addresses}/mymaster"),
-    storage.storage_from_string(f"redis+cluster://{addresses}"),
-]
+urls = [URL] if URL else [f"redis+sentinel://{addresses}/mymaster", f"redis+cluster://{addresses}"]
+stores = [storage.storage_from_string(url) for url in urls]
 
 
 def use() -> None:

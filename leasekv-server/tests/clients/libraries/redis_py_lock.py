@@ -1,9 +1,9 @@
 """redis-py: its lock, its default pipeline, and `transaction()`."""
 
-from members import sentinel
+from members import connect
 from redis.client import Pipeline
 
-client = sentinel.master_for("mymaster", decode_responses=True)
+client = connect(decode_responses=True)
 
 
 def increment(pipe: Pipeline) -> None:

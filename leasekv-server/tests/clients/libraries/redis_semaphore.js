@@ -4,9 +4,9 @@ const assert = require("node:assert");
 const { randomUUID } = require("node:crypto");
 const { Redis } = require("ioredis");
 const { MultiSemaphore, Mutex, Semaphore } = require("redis-semaphore");
-const { viaSentinel } = require("../members");
+const { connection } = require("../members");
 
-const client = new Redis(viaSentinel);
+const client = new Redis(connection);
 client.on("error", () => {});
 
 exports.use = async () => {

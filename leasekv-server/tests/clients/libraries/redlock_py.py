@@ -1,9 +1,9 @@
 """redlock-py: a lock by the Redlock algorithm, with the cluster as its only server."""
 
-from members import sentinel
+from members import connect
 from redlock import Redlock
 
-manager = Redlock([sentinel.master_for("mymaster")])
+manager = Redlock([connect()])
 
 
 def use() -> None:

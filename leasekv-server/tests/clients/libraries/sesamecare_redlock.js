@@ -3,9 +3,9 @@
 const assert = require("node:assert");
 const { Redis } = require("ioredis");
 const { Redlock } = require("@sesamecare-oss/redlock");
-const { viaSentinel } = require("../members");
+const { connection } = require("../members");
 
-const client = new Redis(viaSentinel);
+const client = new Redis(connection);
 client.on("error", () => {});
 const redlock = new Redlock([client], { retryCount: 0 });
 

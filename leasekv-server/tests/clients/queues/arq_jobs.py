@@ -5,9 +5,12 @@ import asyncio
 import jobs
 from arq import Worker, create_pool
 from arq.connections import RedisSettings
-from members import MEMBERS
+from members import MEMBERS, URL
 
-settings = RedisSettings(host=MEMBERS, sentinel=True, sentinel_master="mymaster")
+if URL:
+    settings = RedisSettings.from_dsn(URL)
+else:
+    settings = RedisSettings(host=MEMBERS, sentinel=True, sentinel_master="mymaster")
 loop = asyncio.new_event_loop()
 asyncio.set_event_loop(loop)
 pool = loop.run_until_complete(create_pool(settings))

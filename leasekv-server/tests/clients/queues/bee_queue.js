@@ -4,11 +4,11 @@ const Queue = require("bee-queue");
 const { buildCache } = require("bee-queue/lib/lua");
 const ioredis = require("ioredis");
 const jobs = require("../jobs");
-const { viaSentinel } = require("../members");
+const { connection } = require("../members");
 
 // Bee-Queue recognises an ioredis client only if its class is named `Redis`.
 class Redis extends ioredis.Redis {}
-const redis = new Redis(viaSentinel);
+const redis = new Redis(connection);
 // Bee-Queue loads its scripts only at its start, and a new leader may lack some.
 redis.on("ready", () => buildCache(redis).catch(console.error));
 

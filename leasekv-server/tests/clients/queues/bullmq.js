@@ -2,8 +2,9 @@
 
 const { Queue, Worker } = require("bullmq");
 const jobs = require("../jobs");
-const { viaSentinel: connection } = require("../members");
+const members = require("../members");
 
+const connection = members.url ? { url: members.url } : members.connection;
 const queue = new Queue("example", { connection }).on("error", console.error);
 // If a worker takes a job but the reply is lost, the job stays locked until `lockDuration` has passed. A check that
 // runs every `stalledInterval` then requeues it. Shorten both from their default of 30 seconds.

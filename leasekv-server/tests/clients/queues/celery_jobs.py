@@ -2,13 +2,14 @@
 
 import jobs
 from celery import Celery
-from members import MEMBERS
+from members import MEMBERS, URL
 
-url = ";".join(f"sentinel://{host}:{port}" for host, port in MEMBERS)
+url = URL or ";".join(f"sentinel://{host}:{port}" for host, port in MEMBERS)
 app = Celery("example", broker=url, backend=url)
+if not URL:
+    app.conf.broker_transport_options = {"master_name": "mymaster"}
+    app.conf.result_backend_transport_options = {"master_name": "mymaster"}
 app.conf.update(
-    broker_transport_options={"master_name": "mymaster"},
-    result_backend_transport_options={"master_name": "mymaster"},
     # Do not resend a job after a lost connection: the first attempt may have queued it already.
     task_publish_retry=False,
     worker_prefetch_multiplier=1,

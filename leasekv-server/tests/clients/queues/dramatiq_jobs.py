@@ -5,12 +5,12 @@ import signal
 import dramatiq
 import jobs
 from dramatiq.brokers.redis import RedisBroker
-from members import sentinel
+from members import connect
 
 # Requeue the jobs of an exited worker sooner. A worker counts as dead after 100 ms without a heartbeat (default: a
 # minute), and every fetch checks for dead workers (`maintenance_chance` is out of a million; default: 1,000).
 recovery = {"heartbeat_timeout": 100, "maintenance_chance": 1_000_000} if jobs.IS_WORKER else {}
-broker = RedisBroker(client=sentinel.master_for("mymaster"), **recovery)
+broker = RedisBroker(client=connect(), **recovery)
 dramatiq.set_broker(broker)
 
 

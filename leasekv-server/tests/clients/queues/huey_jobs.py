@@ -2,10 +2,9 @@
 
 import jobs
 from huey import RedisHuey
-from members import sentinel
+from members import URL, connect
 
-client = sentinel.master_for("mymaster")
-huey = RedisHuey("example", connection_pool=client.connection_pool)
+huey = RedisHuey("example", url=URL) if URL else RedisHuey("example", connection_pool=connect().connection_pool)
 
 
 @huey.task()

@@ -1,10 +1,10 @@
 """RQ. Its worker ends when it loses the connection during a job."""
 
 import jobs
-from members import sentinel
+from members import connect
 from rq import Queue, Worker
 
-client = sentinel.master_for("mymaster")
+client = connect()
 queue = Queue(connection=client)
 
 jobs.main(

@@ -1,0 +1,152 @@
+//! Runs HAProxy with the configuration in `docs/haproxy.md`, and tests what that page promises.
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use libtest_mimic::Trial;
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::addresses::free_addresses;
+use crate::client::{Client, Value, request};
+use crate::cluster::{Cluster, wait_until};
+use crate::needs::{Need, slow};
+use crate::standalone::Members;
+
+const PAGE: &str = include_str!("../../../docs/haproxy.md");
+
+pub(crate) fn need() -> Need {
+    Need::probe("haproxy", program().arg("-v"))
+}
+
+pub(crate) fn trials() -> [Trial; 2] {
+    let need = need();
+    [
+        need.trial("haproxy/killed_leader", || only_the_leaders_clients_are_closed(false)),
+        slow(need.trial("haproxy/frozen_leader", || only_the_leaders_clients_are_closed(true))),
+    ]
+}
+
+fn program() -> Command {
+    // Only root has this directory in its PATH.
+    let debian = "/usr/sbin/haproxy";
+    Command::new(if Path::new(debian).exists() { debian } else { "haproxy" })
+}
+
+/// A running HAProxy. Dropping this value ends it.
+pub(crate) struct Haproxy {
+    pub(crate) address: SocketAddr,
+    process: Child,
+    directory: TempDir,
+}
+
+impl Haproxy {
+    /// Starts HAProxy in front of the members. Only the addresses differ from the page's configuration.
+    pub(crate) fn start(members: &Members) -> Haproxy {
+        let block = PAGE.split("```haproxy\n").nth(1).and_then(|rest| rest.split("```").next());
+        let address = free_addresses(1)[0];
+        let mut config = block.expect("a configuration").replace("127.0.0.1:6379", &address.to_string());
+        for (member, number) in members.standalone.iter().zip(1..) {
+            config = config.replace(&format!("10.0.0.{number}:6379"), &member.to_string());
+        }
+        let hosts: Vec<&str> = config.split_whitespace().filter_map(|word| Some(word.split_once(':')?.0)).collect();
+        assert_eq!(hosts, ["127.0.0.1"; 4], "the page has other addresses");
+
+        let directory = TempDir::new().expect("a directory");
+        let file = directory.path().join("haproxy.cfg");
+        fs::write(&file, config).expect("a file");
+        let log = File::create(directory.path().join("log")).expect("a file");
+        // Without -n, HAProxy sizes its tables by the limit for open files, which can be huge. -dW refuses warnings.
+        let mut command = program();
+        command.args(["-db", "-dW", "-n", "400", "-f"]).arg(file).stdin(Stdio::null()).stderr(log);
+        let mut haproxy = Haproxy { address, process: command.spawn().expect("it is installed"), directory };
+        wait_until("HAProxy answers", || {
+            assert!(haproxy.process.try_wait().expect("a child").is_none(), "HAProxy has ended");
+            Client::connect(address).ok()?.try_submit(&["PING"]).ok()
+        });
+        haproxy
+    }
+
+    /// Connects again and again, until HAProxy chooses the member at `position`.
+    fn connect_to(&self, cluster: &Cluster, position: usize) -> Client {
+        let wanted = process_id(&mut cluster.client(position)).expect("it answers");
+        wait_until("it is this member's turn", || {
+            let mut client = Client::connect(self.address).ok()?;
+            (process_id(&mut client)? == wanted).then_some(client)
+        })
+    }
+
+    /// How often HAProxy has marked the member at `position` as down.
+    fn times_down(&self, position: usize) -> usize {
+        self.log().matches(&format!("leasekv/kv{} is DOWN", position + 1)).count()
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
+    }
+}
+
+impl Drop for Haproxy {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("--- HAProxy\n{}", self.log());
+        }
+        // The process may have ended already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn process_id(client: &mut Client) -> Option<String> {
+    let info = client.try_submit(&["INFO", "server"]).ok()?.text();
+    info.lines().find_map(|line| line.strip_prefix("process_id:")).map(str::to_owned)
+}
+
+fn only_the_leaders_clients_are_closed(is_frozen: bool) {
+    let mut members = Members::start();
+    let haproxy = Haproxy::start(&members);
+    let leader = members.cluster.leader();
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let mut doomed = haproxy.connect_to(&members.cluster, leader);
+    let mut survivors = followers.map(|position| {
+        let [writer, mut blocked, mut subscriber] = [(); 3].map(|()| haproxy.connect_to(&members.cluster, position));
+        blocked.send(&request(&["BLPOP", "jobs", "0"])).expect("it is open");
+        subscriber.submit(&["SUBSCRIBE", "news"]);
+        (writer, blocked, subscriber)
+    });
+    let mut count = 0;
+    let mut increment = |client: &mut Client| {
+        count += 1;
+        assert_eq!(client.submit(&["INCR", "count"]), Value::Integer(count));
+    };
+    increment(&mut doomed);
+
+    if is_frozen {
+        members.cluster.signal(leader, Signal::STOP);
+    } else {
+        members.cluster.kill(leader);
+        // New connections work even before the health checks have noticed.
+        (0..3).for_each(|_| increment(&mut Client::connect(haproxy.address).expect("it listens")));
+    }
+    survivors.iter_mut().for_each(|(writer, ..)| increment(writer));
+    wait_until("HAProxy notices", || (haproxy.times_down(leader) > 0).then_some(()));
+    assert!(doomed.is_closed());
+    (0..3).for_each(|_| increment(&mut Client::connect(haproxy.address).expect("it listens")));
+
+    if is_frozen {
+        members.cluster.kill(leader);
+    }
+    members.restart(leader);
+    let mut client = haproxy.connect_to(&members.cluster, leader);
+    client.submit(&["RPUSH", "jobs", "job", "job"]);
+    client.submit(&["PUBLISH", "news", "hello"]);
+    let list = |words: &[&str]| Value::List(words.iter().map(|word| Value::bulk(word)).collect());
+    for (writer, blocked, subscriber) in &mut survivors {
+        increment(writer);
+        assert_eq!(blocked.read().expect("an element"), list(&["jobs", "job"]));
+        assert_eq!(subscriber.read().expect("a message"), list(&["message", "news", "hello"]));
+    }
+    assert_eq!(followers.map(|position| haproxy.times_down(position)), [0, 0]);
+}
