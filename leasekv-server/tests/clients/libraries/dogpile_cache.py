@@ -9,7 +9,7 @@ connection = {"url": URL} if URL else {"sentinels": MEMBERS, "service_name": "my
 region = make_region().configure(
     "dogpile.cache.redis" if URL else "dogpile.cache.redis_sentinel",
     expiration_time=3600,
-    arguments={**connection, "distributed_lock": True, "lock_timeout": 5},
+    arguments={**connection, "distributed_lock": True, "lock_timeout": 5, "thread_local_lock": False},
 )
 
 
