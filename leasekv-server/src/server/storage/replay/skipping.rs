@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::member::Batch;
 use crate::member::batch::Record;
 use crate::redis::database::split_prefix;
+use crate::redis::marks::Mark;
 use crate::redis::{Command, find_write, transaction, unpack};
 use crate::server::storage::identity::Identity;
 use crate::server::storage::read_only::ReadOnly;
@@ -151,7 +152,9 @@ fn describe_outcome(index: Index, mut start: &[u8]) -> String {
         let Ok((args, rest)) = unpack(start) else {
             break;
         };
-        text += &format!("  {}\n", shown(&args));
+        if !Mark::is_one(&args) {
+            text += &format!("  {}\n", shown(&args));
+        }
         start = rest;
     }
     text + "  …\n"
