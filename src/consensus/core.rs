@@ -448,6 +448,12 @@ impl<C: Command> Core<C> {
         known == incarnation
     }
 
+    /// Makes the next [`check_incarnation`](Self::check_incarnation) for `peer` count as the first one.
+    pub(super) fn forget_incarnation(&mut self, peer: Id) {
+        let known = self.peers.get_mut(&peer).and_then(|it| it.incarnation.take());
+        self.known_incarnations += usize::from(known.is_some());
+    }
+
     /// Records that a message from the peer has arrived.
     pub(super) fn note_heard(&mut self, peer: Id) {
         if let Some(peer) = self.peers.get_mut(&peer) {

@@ -154,6 +154,12 @@ impl<C: Command> Consensus<C> {
         }
     }
 
+    /// Accepts `peer` although it has restarted without its state. That is safe only if the caller has learned of the
+    /// restart while neither replica had a log.
+    pub fn accept_emptied(&mut self, peer: Id) {
+        self.core.forget_incarnation(peer);
+    }
+
     /// Tells a follower that its leader seems to have failed. The suspicion lasts until the leader is heard from again.
     pub fn suspect_leader(&mut self) {
         if let Role::Follower(follower) = &mut self.role {

@@ -362,6 +362,7 @@ impl Member {
     /// this before each [`advance`](Self::advance).
     pub fn sync_with_peers(&mut self, now: Time, peers: &mut Peers) {
         self.consensus.set_clock(now);
+        peers.emptied.drain(..).for_each(|peer| self.consensus.accept_emptied(peer));
         peers.update_from(&self.consensus);
         if let Some(lost) = &mut self.lost_leader {
             lost.link = peers.link(lost.id);

@@ -102,6 +102,8 @@ pub struct Peers {
     is_bootstrapped: bool,
     /// Whether bootstrapping must wait for all peers, even if there is no sign of data.
     awaits_all: bool,
+    /// The peers that were accepted with a new directory before there was a log, until Raft has been told.
+    pub(super) emptied: Vec<Id>,
     /// The time when this member began to wait for its peers to answer its handshakes. `None` until this startup is
     /// recorded on disk, because no peer may be contacted before that.
     started_at: Option<Time>,
@@ -254,6 +256,7 @@ impl Peers {
             peers,
             is_bootstrapped,
             awaits_all: false,
+            emptied: Vec::new(),
             started_at: None,
             save_schedule: SaveSchedule::new(now),
             last_sent_status: None,
@@ -450,6 +453,8 @@ impl Peers {
             // An accepted peer has another directory only if it was emptied before there was a log.
             if peer.origin.is_some() {
                 peer.stamp = None;
+                let is_new_cluster = !self.state.has_log && peer.state.is_some_and(|it| !it.has_log);
+                self.emptied.extend(is_new_cluster.then_some(from));
             }
             peer.origin = origin;
             self.save_schedule.schedule_stamps(Time::ZERO);

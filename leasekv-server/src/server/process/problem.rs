@@ -39,7 +39,7 @@ impl fmt::Display for Problem {
                 RefusedPeer(*missed)
             ),
             Problem::Behind => f.write_str("this member has not caught up with its leader"),
-            Problem::Learner => f.write_str("this member is a learner, and counts for no majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it is to stay one"),
+            Problem::Learner => f.write_str("this member is a learner, and counts for no majority. Give it a vote with `leasekv-server member add` or `member replace`, or start it with --learner if it is to stay one. With --members, do neither: it asks for its vote by itself, and its log says why it waits"),
             Problem::Unlinked(id) => write!(f, "this member and member {id} are not connected in both directions"),
         }
     }

@@ -127,9 +127,11 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
     let (settings, address) = (settings.clone(), node.peers.own_address().to_owned());
     let (id, cluster) = (id.to_string(), format!("{:032x}", node.identity.cluster));
     let claim = move || {
-        let mut reported = String::new();
+        let (mut reported, mut members) = (String::new(), settings.members.clone());
         loop {
-            let mut leader = Cluster::patient(settings.members.clone(), &settings, Instant::now() + ROUND);
+            // A member that hangs takes up a whole round, so each round begins with another one.
+            members.rotate_left(1);
+            let mut leader = Cluster::patient(members.clone(), &settings, Instant::now() + ROUND);
             match leader.submit_with_retries(&["CLAIM", &id, &address, &cluster], |_| ()) {
                 Ok(_) if is_voter => return,
                 Ok(text) => return info!("{}", text.trim_end()),
