@@ -48,6 +48,8 @@ pub(super) struct Blocked {
     /// Reads of these keys wait for the pop. In Redis, no read can run between a push and the pop that it triggers.
     pub popping: BTreeMap<KeyId, Index>,
     pub claims: Claims,
+    /// The requests that have begun to wait in this turn, and may have to be announced as claims.
+    newcomers: Vec<Position>,
 }
 
 impl Blocked {
@@ -100,6 +102,7 @@ impl Blocked {
         let until = if wait.timeout.is_zero() { Time::NEVER } else { arrived_at + wait.timeout };
         self.by_key.extend(wait.keys.iter().map(|key| (*key, position)));
         self.by_timeout.insert((until, position));
+        self.newcomers.extend(request.is_write().then_some(position));
         self.waiters.insert(position, Waiter { request, wait, until, since });
         true
     }
@@ -146,6 +149,11 @@ impl Blocked {
         now: Time,
         may_claim: impl Fn(ConnectionId) -> bool,
     ) -> Vec<Packed> {
+        for position in self.newcomers.drain(..) {
+            if let Some(waiter) = self.waiters.get(&position).filter(|it| may_claim(it.request.connection)) {
+                self.claims.claim(position, waiter.since, &waiter.wait, now);
+            }
+        }
         self.claims.drop_overdue(now);
         self.changed.extend(self.claims.freed.drain(..));
         let (mut ready, mut failed) = (BTreeMap::new(), BTreeMap::new());
@@ -175,6 +183,7 @@ impl Blocked {
                     }
                     Ok(_) => {
                         unserved = Some(&wait.request);
+                        // The first claim may have been lost or dropped.
                         if request.is_write() && may_claim(request.connection) {
                             self.claims.claim(*position, *since, wait, now);
                         }

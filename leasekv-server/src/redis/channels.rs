@@ -14,6 +14,9 @@ use super::glob::try_match;
 /// bytes than this behind a `*` can need more.
 const STEPS_PER_BYTE: usize = 128;
 
+/// The most topics in [`Channels::changed`]. If it has that many, others may have changed too.
+pub const MAX_CHANGED: usize = 1_024;
+
 /// Maps each channel name or pattern to the IDs of the subscribed connections.
 pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
 
@@ -36,6 +39,8 @@ pub struct Channels {
     /// The subscribers that have missed a message because their pattern took too long to match. They must be
     /// disconnected.
     pub too_slow: BTreeSet<u64>,
+    /// How many of the last `messages` announce a new leader to Sentinel clients.
+    pub announcements: usize,
     /// The topics whose number of subscribers has changed since the other members were told. `None` if they need not know.
     pub changed: Option<BTreeSet<Topic>>,
     /// The numbers of subscribers at the other members, by member. None of them is 0.
@@ -45,7 +50,7 @@ pub struct Channels {
 impl Channels {
     /// Records that a client has subscribed to a topic, or has left it.
     pub fn note_change(&mut self, topic: impl FnOnce() -> Topic) {
-        if let Some(changed) = &mut self.changed {
+        if let Some(changed) = self.changed.as_mut().filter(|changed| changed.len() < MAX_CHANGED) {
             changed.insert(topic());
         }
     }
@@ -56,9 +61,18 @@ impl Channels {
         channels.chain(self.by_pattern.keys().map(|pattern| Topic::Pattern(pattern.to_vec())))
     }
 
-    /// The topics that have subscribers at any member.
-    pub fn topics_anywhere(&self) -> BTreeSet<Topic> {
-        self.elsewhere.values().flat_map(BTreeMap::keys).cloned().chain(self.topics()).collect()
+    /// The channels that have subscribers at the other members, some of them repeatedly.
+    pub fn channels_elsewhere(&self) -> impl Iterator<Item = &[u8]> {
+        self.elsewhere.values().flat_map(BTreeMap::keys).filter_map(|topic| match topic {
+            Topic::Channel(name) => Some(&name[..]),
+            Topic::Pattern(_) => None,
+        })
+    }
+
+    /// The patterns that have subscribers at each other member, with their numbers.
+    pub fn patterns_elsewhere(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        let patterns = self.elsewhere.values().flat_map(|counts| counts.range(Topic::Pattern(Vec::new())..));
+        patterns.map(|(Topic::Channel(name) | Topic::Pattern(name), count)| (&name[..], *count))
     }
 
     /// The number of a topic's subscribers at this member.
@@ -86,9 +100,8 @@ impl Channels {
 
     /// The number of clients at all members that get a message on `channel`.
     pub fn receivers_anywhere(&self, channel: &[u8]) -> usize {
-        let patterns = self.elsewhere.values().flat_map(|counts| counts.range(Topic::Pattern(Vec::new())..));
-        let matches = |topic: &Topic| matches!(topic, Topic::Pattern(it) if matches_quickly(it, channel) == Ok(true));
-        let by_pattern: usize = patterns.filter(|(topic, _)| matches(topic)).map(|(_, count)| count).sum();
+        let matching = self.patterns_elsewhere().filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
+        let by_pattern: usize = matching.map(|(_, count)| count).sum();
         self.receivers(channel).count() + self.count_elsewhere(&Topic::Channel(channel.to_vec())) + by_pattern
     }
 

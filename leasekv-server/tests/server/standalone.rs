@@ -133,6 +133,26 @@ fn a_read_sees_every_acknowledged_write_and_expiry_at_any_member() {
 }
 
 #[test]
+fn a_follower_serves_a_long_pipeline_of_large_values_that_it_has_not_seen_yet() {
+    let cluster = Cluster::with_data(3, &[STANDALONE, "--max-buffers", "16mb"]);
+    let (leader, value) = (cluster.leader(), "x".repeat(1 << 20));
+    let mut reader = cluster.standalone_client((leader + 1) % 3);
+    cluster.signal((leader + 1) % 3, Signal::STOP);
+    cluster.submit_with_retries(&["SET", "large", &value]);
+    reader.send(&request(&["GET", "large"]).repeat(200)).expect("it is open");
+    cluster.signal((leader + 1) % 3, Signal::CONT);
+    assert!((0..200).all(|_| reader.read().expect("it stays open") == Value::bulk(&value)));
+}
+
+#[test]
+fn a_script_that_has_only_read_at_a_follower_is_known_there() {
+    let cluster = start();
+    let mut client = cluster.standalone_client((cluster.leader() + 1) % 3);
+    assert_eq!(client.submit(&["EVAL_RO", "return 1", "0"]), Value::Integer(1));
+    assert_eq!(client.submit(&["EVALSHA", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "0"]), Value::Integer(1));
+}
+
+#[test]
 fn subscribers_at_all_members_are_counted_and_get_only_later_messages() {
     let cluster = start();
     let mut publisher = cluster.standalone_client(0);
@@ -192,7 +212,10 @@ fn check_failover(offsets: &[usize], fail: impl FnOnce(&mut Cluster, usize, &dyn
     let idle = positions.iter().map(|&position| {
         let mut blocked = cluster.standalone_client(position);
         block(&cluster, position, &mut blocked, 1);
-        (blocked, subscriber(&cluster, position))
+        // Sentinel's announcements of the failover must not appear.
+        let mut subscriber = subscriber(&cluster, position);
+        subscriber.submit(&["SUBSCRIBE", "+switch-master"]);
+        (blocked, subscriber)
     });
     let idle: Vec<(Client, Client)> = idle.collect();
     let (is_over, rounds) = (AtomicBool::new(false), AtomicUsize::new(0));

@@ -6,8 +6,8 @@ use leasekv::consensus::Time;
 
 /// How long a member keeps its clients without a leader. An election takes far less.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a follower waits for the switch to log version 5 if it does not know that all members support it.
-const OLD_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a follower's clients wait for the switch to log version 5, which a new cluster makes at once.
+const OLD_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// A longer time between two turns means that the process was frozen or busy, which says nothing about the leader.
 const LONGEST_STEP: Duration = Duration::from_secs(1);
 
@@ -30,7 +30,7 @@ pub(super) struct Situation {
     pub is_fresh: bool,
     /// It can serve clients, given a leader.
     pub is_able: bool,
-    /// It follows in a cluster that is not about to switch to log version 5.
+    /// It follows, and has not switched to log version 5.
     pub is_held_back: bool,
     /// It has unanswered requests, and has seen no progress since the last turn.
     pub is_stuck: bool,
@@ -48,26 +48,30 @@ pub(in crate::member) struct Patience {
     pub(super) availability: Availability,
     last_turn: Time,
     unable_for: Duration,
+    held_back_for: Duration,
     stuck_for: Duration,
 }
 
 impl Patience {
     pub(in crate::member) fn new(now: Time) -> Patience {
-        let (unable_for, stuck_for) = (Duration::ZERO, Duration::ZERO);
-        Patience { availability: Availability::Starting, last_turn: now, unable_for, stuck_for }
+        let [unable_for, held_back_for, stuck_for] = [Duration::ZERO; 3];
+        Patience { availability: Availability::Starting, last_turn: now, unable_for, held_back_for, stuck_for }
     }
 
     /// Takes note of a turn. `commit_timeout` is how long requests may be stuck.
     pub(super) fn update(&mut self, now: Time, seen: Situation, commit_timeout: Duration) -> Option<Closing> {
         let step = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
-        if self.availability == Availability::Closed && !(seen.has_leader && seen.is_fresh && !seen.is_held_back) {
+        self.held_back_for = if seen.is_held_back { self.held_back_for + step } else { Duration::ZERO };
+        let has_waited_in_vain = self.held_back_for >= OLD_VERSION_TIMEOUT;
+        if self.availability == Availability::Closed && (has_waited_in_vain || !seen.has_leader || !seen.is_fresh) {
             return None;
         }
         self.unable_for = if seen.has_leader && seen.is_able { Duration::ZERO } else { self.unable_for + step };
         self.stuck_for = if seen.is_stuck { self.stuck_for + step } else { Duration::ZERO };
         self.availability = if seen.is_able { Availability::Open } else { Availability::Starting };
-        if self.unable_for >= if seen.is_held_back { OLD_VERSION_TIMEOUT } else { LEADERLESS_TIMEOUT } {
-            *self = Patience { availability: Availability::Closed, ..Patience::new(now) };
+        if self.unable_for >= LEADERLESS_TIMEOUT || has_waited_in_vain {
+            (self.availability, self.unable_for, self.stuck_for) =
+                (Availability::Closed, Duration::ZERO, Duration::ZERO);
             return Some(Closing::All);
         }
         let is_overdue = self.stuck_for >= commit_timeout;
@@ -102,6 +106,12 @@ mod tests {
         let behind = (21, Situation { is_fresh: false, ..WORKING });
         assert_eq!(play(outage().chain([behind])), (vec![(5, Closing::All)], Availability::Closed));
         assert_eq!(play(outage().chain([behind, (22, WORKING)])).1, Availability::Open);
+    }
+
+    #[test]
+    fn a_follower_with_an_old_log_version_waits_briefly_and_then_stays_closed() {
+        let old = (1..=20).map(|second| (second, Situation { is_able: false, is_held_back: true, ..WORKING }));
+        assert_eq!(play(old), (vec![(2, Closing::All)], Availability::Closed));
     }
 
     #[test]

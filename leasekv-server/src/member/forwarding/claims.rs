@@ -1,7 +1,7 @@
 //! Lets clients that are blocked at different members take turns.
 //!
 //! Each member wakes its own blocked clients, so those at the leader would get every element. To prevent that, a member
-//! announces its oldest client on a key. The others then leave an element for it, if their own clients came later.
+//! announces its blocked clients. The others then leave an element for it, if their own clients came later.
 //!
 //! Claims only affect who is woken first. If one is lost or outdated, the price is a race or a short delay.
 

@@ -26,10 +26,8 @@ pub enum Message {
     Claim { position: u64, claim: Claim },
     /// To all members: that client waits no longer.
     Release { position: u64 },
-    /// To all members: the new numbers of subscribers at the sender.
-    Subscribers(Vec<(Topic, usize)>),
-    /// To all members: forget the sender's earlier numbers.
-    NoSubscribers,
+    /// To all members: numbers of subscribers at the sender. A whole list replaces all earlier numbers.
+    Subscribers { is_whole: bool, counts: Vec<(usize, Topic)> },
 }
 
 /// Consecutive requests of one run.

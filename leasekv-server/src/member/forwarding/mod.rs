@@ -189,11 +189,11 @@ impl Member {
             Message::Committed(commit) => *reported = commit.max(*reported),
             Message::Claim { position, claim } => self.requests.blocked.claims.add((from, position), claim),
             Message::Release { position } => self.requests.blocked.claims.remove((from, position)),
-            Message::Subscribers(counts) => {
+            Message::Subscribers { is_whole, counts } => {
                 let mut channels = self.store.keyspace.channels();
-                counts.into_iter().for_each(|(topic, count)| channels.set_count(from.0, topic, count));
+                channels.elsewhere.retain(|member, _| !is_whole || *member != from.0);
+                counts.into_iter().for_each(|(count, topic)| channels.set_count(from.0, topic, count));
             }
-            Message::NoSubscribers => _ = self.store.keyspace.channels().elsewhere.remove(&from.0),
         }
         if has_missed_commits {
             self.send(from, Message::Committed(self.last_committed()));
@@ -348,7 +348,7 @@ impl Member {
         let has_switched = self.version() >= OUTCOME_VERSION;
         let Forwarding { inbox, outbox, informed, .. } = &mut self.forwarding;
         let peers = if has_switched { self.consensus.members().peers() } else { &[] };
-        informed.inform(peers, &mut self.store.keyspace.channels(), outbox);
+        informed.inform(now, peers, &mut self.store.keyspace.channels(), outbox);
         let listeners = inbox.announce(commit.index, now).filter(|member| *member != own);
         outbox.extend(listeners.map(|member| (member, Message::Committed(commit))));
         for news in self.requests.blocked.claims.news.drain(..) {
@@ -369,7 +369,7 @@ impl Member {
                 true => self.staleness(now).is_some(),
                 false => self.consensus.is_leader() && !may_switch,
             },
-            is_held_back: !has_switched && !may_switch && self.is_following(),
+            is_held_back: !has_switched && self.is_following(),
             is_stuck: self.forwarding.origin.len() > 0 && !has_moved && !has_excuse,
         };
         let Forwarding { origin, patience, .. } = &mut self.forwarding;

@@ -127,6 +127,11 @@ impl Keyspace {
         }
     }
 
+    /// Like [`script_text`](Self::script_text), for a script that the other members may not know.
+    pub fn own_script_text(&self, sha1: &str) -> Option<Arc<[u8]>> {
+        self.scripts.get(sha1).is_none().then(|| self.script_cache().get(sha1))?
+    }
+
     /// Returns the SHA-1 and the text of the script that EVAL, EVALSHA or a relative names by the argument `arg`.
     pub(super) fn script_named(&self, spec: &Spec, arg: &[u8]) -> Result<(String, Arc<[u8]>), Error> {
         let sha1 = match spec.command {

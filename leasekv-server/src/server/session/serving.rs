@@ -151,7 +151,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                     (at, client.awaits_databases_until) = (start, Some(now + DATABASES_TIMEOUT));
                     continue;
                 }
-                let must_catch_up = !has_caught_up && standalone::must_catch_up(client, &args);
+                let must_catch_up = !has_caught_up && standalone::must_catch_up(client, &args, shared);
                 let mut caller = commands::Caller {
                     connection_id: connection.id,
                     from: connection.from,

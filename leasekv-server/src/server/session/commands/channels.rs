@@ -148,9 +148,12 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
 /// Runs the subcommands of `PUBSUB`. At the standalone port, they count the subscribers at all members.
 pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
     let all = shared.node.member.keyspace().channels();
-    let topics = || if is_standalone { all.topics_anywhere() } else { all.topics().collect() };
     match (spec.command, &args[2..]) {
-        (Command::PubsubNumpat, _) => reply.count(topics().range(Topic::Pattern(Vec::new())..).count()),
+        (Command::PubsubNumpat, _) => {
+            let others = all.patterns_elsewhere().take_while(|_| is_standalone).map(|(pattern, _)| pattern);
+            let others: BTreeSet<&[u8]> = others.filter(|pattern| !all.by_pattern.contains_key(*pattern)).collect();
+            reply.count(all.by_pattern.len() + others.len());
+        }
         (Command::PubsubNumsub, names) => {
             reply.array(2 * names.len());
             for name in names {
@@ -161,11 +164,9 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared:
         }
         (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
         (_, pattern) => {
-            let names = topics().into_iter().filter_map(|topic| match topic {
-                Topic::Channel(name) if pattern.iter().all(|it| matches(it, &name)) => Some(name),
-                _ => None,
-            });
-            let names: Vec<Vec<u8>> = names.collect();
+            let names =
+                all.by_name.keys().map(|name| &**name).chain(all.channels_elsewhere().take_while(|_| is_standalone));
+            let names: BTreeSet<&[u8]> = names.filter(|name| pattern.iter().all(|it| matches(it, name))).collect();
             reply.array(names.len());
             names.iter().for_each(|name| reply.bulk(name));
         }
@@ -175,7 +176,8 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared:
 /// Informs the subscribed clients that a new leader has replaced `before`.
 pub fn announce(before: Id, shared: &Shared) {
     for (channel, text) in sentinel::messages(before, shared) {
-        shared.node.member.keyspace().channels().publish(channel.as_bytes(), text.as_bytes());
+        let mut all = shared.node.member.keyspace().channels();
+        all.announcements += usize::from(all.publish(channel.as_bytes(), text.as_bytes()) > 0);
     }
 }
 
@@ -193,7 +195,8 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             slow.insert(Connections::index_of(number));
         }
     }
-    for (channel, text) in std::mem::take(&mut all.messages) {
+    let published = all.messages.len().saturating_sub(std::mem::take(&mut all.announcements));
+    for (position, (channel, text)) in std::mem::take(&mut all.messages).into_iter().enumerate() {
         for (number, pattern) in all.receivers(&channel) {
             let Some(connection) = connections.by_id(number) else {
                 continue;
@@ -201,7 +204,7 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             let Remote::Client(client) = &mut connection.remote else {
                 continue;
             };
-            if client.is_standalone && sentinel::CHANNELS.iter().any(|name| name.as_bytes() == channel) {
+            if client.is_standalone && position >= published {
                 continue;
             }
             let bytes = pattern.map_or(0, <[u8]>::len) + channel.len() + text.len();

@@ -32,11 +32,15 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
     let [name, script, ..] = args.get(name_position(args)..)? else {
         return None;
     };
-    if !caller.client.is_authenticated || shared.node.member.has_trials() {
+    let has_trials = shared.node.member.has_trials();
+    if !caller.client.is_authenticated || has_trials && !caller.client.is_standalone {
         return None;
     }
     let keyspace = shared.node.member.keyspace();
     match find(name)?.command {
+        // The leader does not know a script that `EVAL_RO` has run here.
+        Command::Evalsha if has_trials => keyspace.own_script_text(&sha1(script)),
+        _ if has_trials => None,
         Command::Evalsha | Command::EvalshaRo => keyspace.script_cache().get(&sha1(script)),
         Command::Eval | Command::EvalRo => {
             keyspace.script_cache().add(script);

@@ -128,9 +128,6 @@ pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
     }
 }
 
-/// The channels on which a failover is announced.
-pub(super) const CHANNELS: [&str; 2] = ["+switch-master", "+slave"];
-
 /// Returns the two Pub/Sub messages that announce a failover, as (channel, payload). `before` is the old master. Both
 /// messages are needed, because some clients subscribe to only one of the channels.
 pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 2] {
@@ -138,8 +135,8 @@ pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 
     let (old_host, old_port) = (&old.host, old.port);
     let new = format!("{} {}", new.host, new.port);
     [
-        (CHANNELS[0], format!("{NAME} {old_host} {old_port} {new}")),
-        (CHANNELS[1], format!("slave {old_host}:{old_port} {old_host} {old_port} @ {NAME} {new}")),
+        ("+switch-master", format!("{NAME} {old_host} {old_port} {new}")),
+        ("+slave", format!("slave {old_host}:{old_port} {old_host} {old_port} @ {NAME} {new}")),
     ]
 }
 

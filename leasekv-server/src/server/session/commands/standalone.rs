@@ -2,9 +2,12 @@
 
 use std::net::SocketAddr;
 
-use crate::redis::{Command, Error, Reply, Spec, find};
+use crate::redis::{Command, Error, Kind, Reply, Spec, find};
 use crate::server::session::Shared;
 use crate::server::session::client::Client;
+
+/// How many requests of a pipeline a follower admits before it has caught up.
+const UNCHECKED_READS: usize = 16;
 
 const NO_CLUSTER: Error = Error::constant("ERR This instance has cluster support disabled");
 const FOR_OPERATORS: Error =
@@ -28,21 +31,25 @@ pub(crate) fn check(client: &Client, spec: &'static Spec, args: &[&[u8]]) -> Res
     }
 }
 
-/// Whether a request must wait until this member is up to date, because it separates earlier messages from later ones.
-/// Otherwise a follower could deliver a message from before a subscription, or withhold one from before its end.
-pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]]) -> bool {
+/// Whether a request must wait until this member is up to date. There are two reasons:
+///
+/// - It separates earlier messages from later ones. A follower could otherwise deliver a message from before a
+///   subscription, or withhold one from before its end.
+/// - It is a read deep in a pipeline. Such reads are admitted by the size of their keys, which must not be outdated.
+pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], shared: &Shared) -> bool {
     use Command::{Ping, Psubscribe, Punsubscribe, Subscribe, Unsubscribe};
-    let is_separator = |spec: &Spec| match spec.command {
+    if !client.is_standalone || !client.is_authenticated || client.transaction.is_some() {
+        return false;
+    }
+    find(args[0]).is_some_and(|spec| match spec.command {
         Subscribe | Psubscribe => true,
         Unsubscribe | Punsubscribe | Ping => client.subscriptions.count() > 0,
+        _ if spec.kind == Kind::Read => {
+            client.waiting() >= UNCHECKED_READS && !shared.node.member.consensus().is_leader()
+        }
         // The wait also lets the other members' news of their subscribers arrive.
         _ => spec.name == "pubsub",
-    };
-    client.is_standalone
-        && matches!(args[0].first(), Some(b's' | b'S' | b'p' | b'P' | b'u' | b'U'))
-        && client.is_authenticated
-        && client.transaction.is_none()
-        && find(args[0]).is_some_and(is_separator)
+    })
 }
 
 /// The address at which a client has connected.
