@@ -194,8 +194,10 @@ def percentiles(seconds: list[float]) -> str:
 
 
 def failures(options: argparse.Namespace) -> None:
-    with multiprocessing.get_context("fork").Pool(options.clusters, maxtasksperchild=1) as pool:
+    with multiprocessing.get_context("fork").Pool(options.clusters) as pool:
         outcomes = pool.map(partial(fail_repeatedly, options), range(options.clusters), chunksize=1)
+        pool.close()
+        pool.join()
     columns = [[outcome.tallies[kind] for outcome in outcomes] for kind in KINDS]
     pauses = [[seconds for tally in column for seconds in tally.pauses] for column in columns]
     returns = [[seconds for tally in column for seconds in tally.returns] for column in columns]
