@@ -132,6 +132,13 @@ pub(super) fn check_reset(world: &mut World, from: usize, to: usize) -> Result<(
 /// Writes what takes the links more than a second. Checks that this causes no election, and that hardly any entry is
 /// sent twice.
 pub(super) fn check_slow_links(world: &mut World, bytes_a_second: usize) -> Result<(), String> {
+    // A member that has just joined may have dropped entries, which must be sent again.
+    world.wait_for("equal logs", 3 * SECOND, |it| {
+        let members =
+            it.cluster.sound_members().into_iter().filter_map(|index| it.cluster.nodes[index].member.as_ref());
+        let ends: Vec<_> = members.map(|member| member.consensus().log().last()).collect();
+        ends.iter().min() == ends.iter().max()
+    })?;
     without_election(world, "writes on slow links", |world| {
         let cluster = &mut world.cluster;
         cluster.log(|| format!("all links carry {bytes_a_second} bytes a second"));

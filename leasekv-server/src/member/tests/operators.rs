@@ -45,7 +45,7 @@ impl Operators {
                 if reason != self.all[operator].reason {
                     cluster.log(|| format!("{goal:?} waits: {reason}"));
                 }
-                self.all[operator] = Operator { goal: Some(goal), reason };
+                self.all[operator] = Operator { goal: Some(reconsider(cluster, goal, &reason)), reason };
                 RETRY_PAUSE
             }
             outcome => {
@@ -173,6 +173,18 @@ fn choose_goal(cluster: &mut Cluster) -> Goal {
         None => add_machine(cluster),
         Some(&new) if voters.len() < cluster.rng.random_range(1..6) => Goal::Add(new),
         Some(&new) => Goal::Replace { old, new },
+    }
+}
+
+/// Replacing a healthy voter rightly waits for ever if the others would have no majority without one that has lost its
+/// data. An operator who is told so replaces that one instead.
+fn reconsider(cluster: &Cluster, goal: Goal, reason: &str) -> Goal {
+    let lost = cluster.members().voters().iter().copied().find(|id| cluster.node(*id).has_lost_data);
+    match (goal, lost) {
+        (Goal::Replace { new, .. }, Some(old)) if cluster.is_calm && reason.contains("no working majority") => {
+            Goal::Replace { old, new }
+        }
+        (goal, _) => goal,
     }
 }
 
