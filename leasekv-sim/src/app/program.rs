@@ -16,6 +16,9 @@ const COURSE_PROGRAM_NAMES: [&str; 2] = ["3700kvstore", "4730kvstore"];
 const SKIPPED_VARIABLE: &str = "LEASEKV_SKIPPED_PROGRAMS";
 /// The number of bytes that are read from a program to check its `#!` line. That line must be shorter than this.
 const HEAD_BYTES: u64 = 256;
+/// The number of bytes of a shell script that are searched for a call of Python.
+const SCRIPT_BYTES: u64 = 1 << 16;
+const SHELLS: [&str; 5] = ["sh", "bash", "dash", "ksh", "zsh"];
 
 /// Returns the program to test, or `None` for the built-in replica. In order of preference:
 ///
@@ -87,35 +90,44 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
     if metadata.len() == 0 {
         return Err(wrong("an empty file".to_owned()));
     }
-    check_shebang(&read_head(program)).map_err(wrong)?;
+    check_shebang(&read_head(program, HEAD_BYTES)).map_err(wrong)?;
     // Make the path absolute. A bare file name would be looked up in $PATH instead of the current directory.
     std::path::absolute(program).map_err(|error| wrong(error.to_string()))
 }
 
-/// Checks that a program is a Python script. The simulator cannot run other programs in virtual time.
+/// Checks that a program is a Python script, or a shell script that starts one. The simulator cannot run other programs
+/// in virtual time.
 ///
 /// # Errors
 ///
-/// If the program is not a Python script.
+/// If the program is neither.
 pub fn check_python(program: &Path) -> Result<(), String> {
-    let head = read_head(program);
-    let line = head.split(|&byte| byte == b'\n').next();
-    let line = String::from_utf8_lossy(line.unwrap_or_default());
-    match line.starts_with("#!") && line.contains("python") {
+    match starts_python(&String::from_utf8_lossy(&read_head(program, SCRIPT_BYTES))) {
         true => Ok(()),
         false => Err(format!(
             "replica {}: only programs in Python can run in virtual time, and its first line does not name \
-             python3; without --virtual it runs in real time",
+             python3, nor is it a shell script that starts Python; without --virtual it runs in real time",
             program.display()
         )),
     }
 }
 
-/// The first bytes of a program; empty if the file is not readable.
-fn read_head(program: &Path) -> Vec<u8> {
+fn starts_python(script: &str) -> bool {
+    let mut lines = script.lines();
+    let Some(interpreter) = lines.next().and_then(|line| line.strip_prefix("#!")) else {
+        return false;
+    };
+    let is_shell = interpreter.split([' ', '\t', '/']).any(|word| SHELLS.contains(&word));
+    let mut commands = lines.filter(|line| !line.trim_start().starts_with('#'));
+    interpreter.contains("python")
+        || is_shell && commands.any(|line| line.to_lowercase().contains("python") || line.contains(".py"))
+}
+
+/// The first `bytes` bytes of a program; empty if the file is not readable.
+fn read_head(program: &Path, bytes: u64) -> Vec<u8> {
     let mut head = Vec::new();
     let opened = File::open(program);
-    let _ = opened.and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+    let _ = opened.and_then(|file| file.take(bytes).read_to_end(&mut head));
     head
 }
 
@@ -180,6 +192,16 @@ fn is_installed(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shell_script_counts_as_python_if_a_command_names_it() {
+        for script in ["#!/usr/bin/python3", "#!/bin/sh\npython3 raft \"$@\"", "#!/usr/bin/env bash\n./raft.py $@"] {
+            assert!(starts_python(script), "{script}");
+        }
+        for script in ["", "python3 raft.py", "#!/bin/sh\n# was Python\njava Raft", "#!/usr/bin/env node\n'python'"] {
+            assert!(!starts_python(script), "{script}");
+        }
+    }
 
     #[test]
     fn the_beginning_of_a_program_tells_whether_it_can_be_started() {

@@ -20,6 +20,8 @@ pub const MAX_HOPS: usize = 6;
 pub struct Observed {
     /// The observations about each replica, by the replica's index.
     pub replicas: Vec<ObservedReplica>,
+    /// The replica whose hang ended the run.
+    pub hang: Option<Hang>,
     /// Why the clients' history is not linearizable, in one sentence. Set when the run is evaluated.
     pub history_violation: Option<String>,
     /// The redirects, keyed by `(redirecting replica, target)`.
@@ -163,6 +165,15 @@ pub struct Death {
     pub sent_unreadable: bool,
     /// The last lines of the replica's stderr.
     pub stderr_tail: Vec<String>,
+}
+
+/// A replica that stopped waiting for messages and timeouts. Only virtual time can tell.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Hang {
+    pub replica: Id,
+    pub time: Duration,
+    /// A sentence such as "0000 hangs at line 14 of 3700kvstore: …".
+    pub text: String,
 }
 
 /// An amount of replica output, in lines and bytes. Also used as a limit.

@@ -24,14 +24,33 @@ use crate::protocol::message::{Answer, AnswerKind, Body, Envelope, Op};
 use crate::protocol::roster::Roster;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, Journal, MessageNumber};
+use crate::record::observed::Hang;
 use crate::record::run_data::{Evidence, RunData};
 use crate::record::stats::Counters;
 use crate::record::status::Status;
 use leasekv::id::Id;
+use leasekv::text::printable;
 
 /// A run ends early after this many client retries. Otherwise a redirect loop among the replicas could use up all
 /// memory.
 const MAX_RETRIES: usize = if cfg!(test) { 10_000 } else { 1_000_000 };
+/// A storm is hopeless after this many retries in a run that has already failed.
+const RETRIES_AFTER_FAILURE: usize = 5_000;
+/// A storm is also hopeless after this many retries and [`STALL`] without a completed request or a fault, if the
+/// requests that wait are enough to fail the run.
+const RETRIES_IN_STALL: usize = 50_000;
+const STALL: Duration = Duration::from_secs(10);
+
+/// What is needed to tell that a storm of retries is hopeless.
+#[derive(Clone, Copy, Debug, Default)]
+struct StormWatch {
+    /// The number of retries when the run was first certain to fail.
+    retries_at_failure: Option<usize>,
+    /// The numbers of completed requests and of faults.
+    progress: (u64, usize),
+    /// When `progress` last changed, and the number of retries from which those of the stall are counted.
+    stalled_since: (Duration, usize),
+}
 
 /// The state of a simulated run.
 ///
@@ -54,6 +73,9 @@ pub struct Simulation<P> {
     /// The reasons why the run ended early.
     warnings: Vec<String>,
     finished: bool,
+    /// `None` if only [`MAX_RETRIES`] ends a storm of retries.
+    storm_watch: Option<StormWatch>,
+    hang: Option<Hang>,
     output: Output<P>,
 }
 
@@ -80,6 +102,8 @@ impl<P: Clone> Simulation<P> {
             leader: Id::UNKNOWN,
             warnings: Vec::new(),
             finished: false,
+            storm_watch: None,
+            hang: None,
             output: Output::new(roster, counters),
             config,
         }
@@ -88,6 +112,21 @@ impl<P: Clone> Simulation<P> {
     /// Records all messages from now on, for [`Simulation::take_journal`].
     pub fn enable_journal(&mut self) {
         self.output.journal = Some(Journal::default());
+    }
+
+    /// Makes the run end early if clients retry without end and the run can no longer be expected to pass. In virtual
+    /// time, each retry of an external replica costs real time.
+    pub fn end_hopeless_storms(&mut self) {
+        self.storm_watch = Some(StormWatch::default());
+    }
+
+    /// Fails and ends the run, because a replica has been stuck from `since` on. `how` continues the words "0000
+    /// hangs".
+    pub fn end_for_hang(&mut self, now: Duration, replica: usize, since: Duration, how: &str) {
+        self.output.now = self.output.now.max(now);
+        let id = self.roster.replica(replica);
+        self.hang = Some(Hang { replica: id, time: since, text: format!("{id} hangs{}", printable(how)) });
+        self.end_early(format!("replica {id} hangs, the run ends early and is incomplete"));
     }
 
     /// Gives access to the recorded messages, so that the caller can add details such as arrival times. `None` if
@@ -125,6 +164,35 @@ impl<P: Clone> Simulation<P> {
         if self.clients.attempt_count() >= self.config.requests as usize + MAX_RETRIES {
             self.end_early(format!("request storm: {MAX_RETRIES} retries, the run ends early"));
         }
+        if let Some(why) = self.hopeless_storm() {
+            self.end_early(format!("request storm: {why}, the run ends early and is incomplete"));
+        }
+    }
+
+    /// Describes the storm of retries, if there is one that is not worth playing to its end.
+    fn hopeless_storm(&mut self) -> Option<String> {
+        let watch = self.storm_watch.as_mut()?;
+        let Output { now, counters, timeline, .. } = &self.output;
+        let retries = self.clients.attempt_count().saturating_sub(self.clients.request_count() as usize);
+        let has_failed = counters.incorrect > 0 || (0..self.config.replicas).any(|it| self.states.has_died(it));
+        if has_failed && retries >= *watch.retries_at_failure.get_or_insert(retries) + RETRIES_AFTER_FAILURE {
+            return Some(format!("{RETRIES_AFTER_FAILURE} retries after the run had failed"));
+        }
+        let progress = (counters.completed, timeline.faults.len());
+        if progress != watch.progress || self.network.is_split() {
+            (watch.progress, watch.stalled_since) = (progress, (*now, retries));
+        }
+        let (since, retries_before) = watch.stalled_since;
+        if *now < since + STALL || retries < retries_before + RETRIES_IN_STALL {
+            return None;
+        }
+        // Counting the waiting requests is slow, so look again only after as many further retries.
+        watch.stalled_since.1 = retries;
+        let waiting = self.clients.unanswered();
+        let would_fail = !self.clients.any_put_acknowledged()
+            || waiting.gets as f64 > counters.generated_get as f64 * self.config.maximum_get_fail_fraction
+            || waiting.puts as f64 > counters.generated_put as f64 * self.config.maximum_put_fail_fraction;
+        would_fail.then(|| format!("only retries and no completed request for {} s", (*now - since).as_secs()))
     }
 
     /// Executes the next item on the run's schedule, such as a client request or a fault. Returns `false` if nothing is
@@ -225,6 +293,10 @@ impl<P: Clone> Simulation<P> {
         counters.outages.extend(lasted);
         let unanswered = self.clients.unanswered();
         timeline.requests = self.clients.request_times();
+        let mut deaths = self.states.into_deaths(self.roster);
+        deaths.extend(self.hang.iter().map(|hang| format!("replica {}", hang.text)));
+        let mut observed = observer.into_observed(outages);
+        observed.hang = self.hang;
         let evidence = Evidence {
             unanswered_get: unanswered.gets,
             unanswered_put: unanswered.puts,
@@ -235,7 +307,7 @@ impl<P: Clone> Simulation<P> {
             },
             any_put_acknowledged: self.clients.any_put_acknowledged(),
             has_leader: !self.leader.is_unknown(),
-            deaths: self.states.into_deaths(self.roster),
+            deaths,
             incorrect,
         };
         RunData {
@@ -246,7 +318,7 @@ impl<P: Clone> Simulation<P> {
             leader: self.leader,
             counters,
             evidence,
-            observed: observer.into_observed(outages),
+            observed,
             warnings: self.warnings,
             history: self.clients.into_history(),
             host_delays: HostDelays::default(),

@@ -18,20 +18,28 @@ use needs::{Need, trials};
 
 fn main() {
     let python = Need::program("python3");
-    let all = Vec::from(trials!(
+    let mut all = Vec::from(trials!(
         python,
         [
             a_seed_repeats_the_run_of_each_style_of_replica,
             failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them,
             a_failure_that_the_seed_does_not_repeat_is_marked,
             replicas_are_slower_on_an_overloaded_machine,
-            an_endless_computation_is_refused_with_its_line,
+            an_endless_loop_fails_the_run_with_its_line,
+            a_hang_costs_only_its_run,
+            a_storm_after_a_crash_ends_early,
+            the_standard_library_behaves_as_in_real_time,
+            only_one_replica_can_bind_a_port,
+            a_shell_script_can_start_python,
+            a_run_is_refused_if_virtual_time_cannot_be_set_up,
             a_replica_can_stop_in_the_debugger,
             ctrl_c_is_no_crash_of_a_replica,
             what_a_replica_prints_and_why_it_fails_is_shown,
             what_cannot_be_played_is_refused_with_the_command_for_real_time,
         ]
     ));
+    let oldest = Need::probe("Python 3.8 from .ci/install", Command::new(oldest_python().join("python3")).arg("-V"));
+    all.extend(trials!(oldest, [the_oldest_python_repeats_runs_and_behaves_as_in_real_time]));
     libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
 }
 
@@ -63,8 +71,18 @@ fn replica(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python_virtual").join(name)
 }
 
+/// The folder whose `python3` is the oldest version that the manual promises.
+fn oldest_python() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/oldest-python/bin")
+}
+
 /// Runs the simulator on the Python replica `name`, in a new temporary folder. Returns the output and the folder.
 fn play(name: &str, arguments: &[&str]) -> (Output, TempDir) {
+    play_with(&[], name, arguments)
+}
+
+/// Like [`play`], with these environment variables.
+fn play_with(variables: &[(&str, &str)], name: &str, arguments: &[&str]) -> (Output, TempDir) {
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
@@ -73,6 +91,7 @@ fn play(name: &str, arguments: &[&str]) -> (Output, TempDir) {
         .args(arguments)
         .current_dir(&folder)
         .env("LEASEKV_COMMAND", "./run")
+        .envs(variables.iter().copied())
         .output()
         .unwrap();
     (output, folder)
@@ -126,10 +145,82 @@ fn replicas_are_slower_on_an_overloaded_machine() {
     assert!(latency(&["--slow"]) > 5.0 * latency(&[]));
 }
 
-fn an_endless_computation_is_refused_with_its_line() {
+/// Plays the replica `name` with `arguments`, and returns the results of the runs, of which at least one must fail.
+fn failed_results(name: &str, arguments: &[&str]) -> Vec<Value> {
+    let (output, folder) = play(name, &[arguments, &["--json", "r.jsonl"]].concat());
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let results = fs::read_to_string(folder.path().join("r.jsonl")).unwrap();
+    results.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn an_endless_loop_fails_the_run_with_its_line() {
     let (output, _) = play("computing.py", &["--seed", "1"]);
-    let said = text(&output.stderr);
-    assert!(said.contains("computing.py:13"), "{said}");
+    let said = text(&output.stdout);
+    // Before Python 3.10, the head of such a loop is not executed again.
+    assert!([13, 14].iter().any(|line| said.contains(&format!(" hangs at line {line} of computing.py"))), "{said}");
+    assert!(said.contains("ends early and is incomplete"), "{said}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
+fn a_hang_costs_only_its_run() {
+    let results = failed_results("deadlock.py", &["--seeds", "2"]);
+    assert_eq!(results.len(), 2);
+    for result in results {
+        assert_eq!(result["passed"], false);
+        let [cause] = result["causes"].as_array().unwrap().as_slice() else { panic!("{result:#}") };
+        assert_eq!(cause["kind"], "hang");
+        assert!(cause["text"].as_str().unwrap().contains(" hangs at line 12 of deadlock.py"), "{cause}");
+    }
+}
+
+fn a_storm_after_a_crash_ends_early() {
+    let result = &failed_results("crashing_leader.py", &["--seed", "1"])[0];
+    assert_eq!(result["causes"][0]["kind"], "crash");
+    assert!(result["warnings"][0].as_str().unwrap().contains("5000 retries after the run had failed"), "{result:#}");
+}
+
+fn check_standard_library(variables: &[(&str, &str)]) {
+    let (output, _) = play_with(variables, "library.py", &["--seed", "1"]);
+    let said = text(&output.stdout);
+    assert_eq!(output.status.code(), Some(0), "{said}{}", text(&output.stderr));
+    for part in ["]: 2026-01-01 00:00:00,2", " logged\n", "]: written\n", "]: written to a descriptor\n"] {
+        assert!(said.contains(part), "{part:?} is not in {said}");
+    }
+}
+
+fn the_standard_library_behaves_as_in_real_time() {
+    check_standard_library(&[]);
+}
+
+fn the_oldest_python_repeats_runs_and_behaves_as_in_real_time() {
+    let path = format!("{}:{}", oldest_python().display(), std::env::var("PATH").unwrap());
+    let variables = [("PATH", path.as_str())];
+    check_standard_library(&variables);
+    let [first, again] = [(); 2].map(|()| {
+        let (output, folder) = play_with(&variables, "selecting.py", &["--seed", "7", "--trace", "t.jsonl"]);
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+        fs::read_to_string(folder.path().join("t.jsonl")).unwrap()
+    });
+    assert!(first == again, "the same seed gave another trace");
+}
+
+fn only_one_replica_can_bind_a_port() {
+    let cause = &failed_results("fixed_port.py", &["--seed", "1"])[0]["causes"][0];
+    assert_eq!(cause["kind"], "crash_at_start");
+    assert!(cause["text"].as_str().unwrap().contains("Address already in use"), "{cause}");
+}
+
+fn a_shell_script_can_start_python() {
+    let (output, _) = play("wrapped.sh", &["--seed", "1"]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    assert!(text(&output.stdout).contains("]: prepared\n"), "{output:?}");
+}
+
+fn a_run_is_refused_if_virtual_time_cannot_be_set_up() {
+    let modules = TempDir::new().unwrap();
+    fs::write(modules.path().join("uuid.py"), "raise ImportError('broken')").unwrap();
+    let (output, _) = play_with(&[("PYTHONPATH", modules.path().to_str().unwrap())], "plain.py", &["--seed", "1"]);
+    assert!(text(&output.stderr).contains("ImportError('broken')"), "{output:?}");
     assert_eq!(output.status.code(), Some(2));
 }
 
@@ -203,7 +294,10 @@ fn what_cannot_be_played_is_refused_with_the_command_for_real_time() {
     for arguments in [["--seed", "4"], ["--seeds", "2"]] {
         let (output, _) = play("threads.py", &arguments);
         let said = text(&output.stderr);
-        assert!(said.contains("virtual time: it uses threads. In real time: ./run -r "), "{said}");
+        assert!(
+            said.contains("virtual time: it uses threads, at line 10 of threads.py. In real time: ./run -r "),
+            "{said}"
+        );
         assert_eq!(output.status.code(), Some(2));
     }
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))

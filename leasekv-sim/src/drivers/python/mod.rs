@@ -7,11 +7,14 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `sitecustomize.py` | runs inside the replica's process |
+//! | `sitecustomize.py` | loads the next file into the replica's process, or says why it cannot |
+//! | `leasekv_virtual_time.py` | the simulated clocks, random numbers and sockets |
+//! | `raw_output` | what a process writes past Python's `sys.stdout` and `sys.stderr` |
 //! | [`timings`] | simulated execution times |
 //! | `process` | one replica's process, and the connection to it |
 //! | [`run`] | makes one run: the main loop in virtual time |
 
 mod process;
+mod raw_output;
 pub mod run;
 pub mod timings;

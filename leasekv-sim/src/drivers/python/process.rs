@@ -1,17 +1,17 @@
 //! A Python replica's process, and the simulator's connection to it.
 //!
 //! The process and the simulator take turns. The process runs until it blocks. It then reports its datagrams, its
-//! printed lines and its wake-up time. `sitecustomize.py` implements the Python side of the connection.
+//! printed lines and its wake-up time. `leasekv_virtual_time.py` implements the Python side of the connection.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::fs;
+use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
-
+use super::raw_output::RawOutput;
 use crate::drivers::real::replica_process::ExitEvent;
 use crate::drivers::real::strays::{self, ProcessTag};
 use crate::record::time::nanoseconds;
@@ -19,16 +19,22 @@ use leasekv::course::arguments::DIRECTORY_VARIABLE;
 use leasekv::course::state;
 use leasekv::id::Id;
 
-/// The source of `sitecustomize.py`, which Python loads into each replica's process to put it on virtual time.
-pub(super) const MODULE: &str = include_str!("sitecustomize.py");
+/// The names and sources of the modules that Python loads into each replica's process to put it on virtual time.
+pub(super) const MODULES: [(&str, &str); 2] = [
+    ("sitecustomize.py", include_str!("sitecustomize.py")),
+    ("leasekv_virtual_time.py", include_str!("leasekv_virtual_time.py")),
+];
+/// The file, next to the modules, in which `sitecustomize.py` says why it could not set up virtual time.
+const REFUSAL_FILE: &str = "refusal";
 /// The environment variable that passes the virtual-time settings to a replica's process.
 const VARIABLE: &str = "LEASEKV_VIRTUAL_TIME";
-/// A replica counts as hung if it neither blocks nor reads the clock for this much real time.
-const HANG_TIMEOUT: Duration = Duration::from_secs(10);
+/// A replica counts as hung if it does not block for this much real time. Normally its process reports the hang
+/// earlier, with the line. It cannot do so while it is stuck in native code.
+const HANG_TIMEOUT: Duration = Duration::from_secs(20);
+/// How much real time a process gets to exit after its last report.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much real time a new process gets to start up. On an overloaded machine, Python can take many seconds.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How much real time a hung replica gets to report where in its source code it is stuck.
-const TRACEBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// A dummy port number for the replica's command line. The network is simulated, so no socket is bound to it.
 const PORT: u16 = 33_000;
 /// The most datagrams that a replica may send without blocking. The same limit applies to printed lines. A replica that
@@ -56,12 +62,14 @@ pub(super) struct Turn {
 }
 
 /// What a replica's process does after it hands control back to the simulator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// The replica waits for a datagram, with this deadline.
     Waits(Duration),
-    /// The process ends.
-    Ends,
+    /// The process has ended in this way.
+    Ends(ExitEvent),
+    /// The replica will never wait again. The text continues the words "0000 hangs".
+    Hangs(String),
 }
 
 /// The settings for starting a Python replica.
@@ -90,7 +98,12 @@ pub(super) struct Settings<'s> {
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
-    stream: UnixStream,
+    stream: BufReader<UnixStream>,
+    /// The read timeout that is set on `stream`.
+    timeout: Option<Duration>,
+    /// Standard output and standard error.
+    raw_outputs: [RawOutput; 2],
+    refusal_file: PathBuf,
     /// Whether the process has finished starting up and has reported to the simulator.
     has_begun: bool,
     /// Whether the process has exceeded [`MAX_OUTPUTS_PER_TURN`].
@@ -118,6 +131,8 @@ impl Process {
         if settings.reports_state {
             command.env(state::VARIABLE, "1");
         }
+        let (stdout, their_stdout) = RawOutput::create(settings.module_directory)?;
+        let (stderr, their_stderr) = RawOutput::create(settings.module_directory)?;
         let child = command
             .arg(PORT.to_string())
             .arg(settings.id.to_string())
@@ -128,10 +143,18 @@ impl Process {
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .env(VARIABLE, format!("{PORT} {index} {seed} {start_ns} {drift_ppb}"))
             .stdin(Stdio::from(OwnedFd::from(theirs)))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
+            .stdout(their_stdout)
+            .stderr(their_stderr)
             .spawn()?;
-        Ok(Process { child, stream, has_begun: false, has_flooded: false })
+        Ok(Process {
+            child,
+            stream: BufReader::new(stream),
+            timeout: Some(STARTUP_TIMEOUT),
+            raw_outputs: [stdout, stderr],
+            refusal_file: settings.module_directory.join(REFUSAL_FILE),
+            has_begun: false,
+            has_flooded: false,
+        })
     }
 
     /// Resumes the process at virtual time `now`, and gives it `datagrams`. Returns what it did until it blocked again
@@ -143,11 +166,9 @@ impl Process {
             frame.extend((datagram.len() as u32).to_le_bytes());
             frame.extend(datagram);
         }
-        match self.stream.write_all(&frame) {
-            Ok(()) => self.wait_for_turn(now),
-            // The process has exited without notifying the simulator.
-            Err(_) => Ok(ended(now)),
-        }
+        // If the process has exited without notifying the simulator, the next read finds that out.
+        let _ = self.stream.get_ref().write_all(&frame);
+        self.wait_for_turn(now)
     }
 
     /// Waits until the process blocks or exits, and returns what it did. `now` is the virtual time at which it was
@@ -157,37 +178,48 @@ impl Process {
     ///
     /// A one-line message if the program cannot run in virtual time.
     pub(super) fn wait_for_turn(&mut self, now: Duration) -> Result<Turn, String> {
-        match self.read_turn() {
-            Ok(turn) => {
-                self.has_begun = true;
-                turn
+        let without_report = |next| Turn { now, sent: Vec::new(), printed: Vec::new(), next };
+        let mut turn = match self.read_turn(now) {
+            Ok(turn) => turn?,
+            Err(error) => {
+                if let Ok(why) = fs::read_to_string(&self.refusal_file) {
+                    return Err(why);
+                }
+                match matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) {
+                    false => without_report(Next::Ends(self.wait_for_exit())),
+                    true if self.has_begun => without_report(Next::Hangs(format!(
+                        ": it has not waited for a message or a timeout in {} s of real time",
+                        HANG_TIMEOUT.as_secs()
+                    ))),
+                    true => {
+                        return Err(format!(
+                            "it has not waited for anything in {} s: it starts no Python, or one that ignores \
+                             PYTHONPATH; leave out the options -I, -E and -S",
+                            STARTUP_TIMEOUT.as_secs()
+                        ));
+                    }
+                }
             }
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                Err(self.diagnose_hang())
+        };
+        let has_ended = !matches!(turn.next, Next::Waits(_));
+        // What a shell script prints before it starts Python comes first.
+        let (time, mut position) = if self.has_begun || has_ended { (turn.now, turn.printed.len()) } else { (now, 0) };
+        for (output, stream) in self.raw_outputs.iter_mut().zip(["stdout", "stderr"]) {
+            let lines = output.take_lines(has_ended);
+            let count = lines.len();
+            if count > 0 {
+                turn.printed.splice(position..position, lines.into_iter().map(|text| Printed { time, stream, text }));
+                position += count;
             }
-            Err(_) => Ok(ended(now)),
         }
+        self.has_begun = true;
+        Ok(turn)
     }
 
-    /// Sends SIGUSR1 to a hung process, which makes it report where in its source code it is stuck. Returns the error
-    /// message for the user.
-    fn diagnose_hang(&mut self) -> String {
-        let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
-        let asked = pid.is_some_and(|pid| kill_process(pid, Signal::USR1).is_ok());
-        let _ = self.stream.set_read_timeout(Some(TRACEBACK_TIMEOUT));
-        match self.read_turn() {
-            Ok(Err(why)) if asked => why,
-            _ if !self.has_begun => format!(
-                "it has not waited for anything in {} s, or its Python ignores PYTHONPATH: leave out the options -I and -E",
-                STARTUP_TIMEOUT.as_secs()
-            ),
-            _ => format!("it has neither waited nor read the clock for {} s", HANG_TIMEOUT.as_secs()),
-        }
-    }
-
-    fn read_turn(&mut self) -> io::Result<Result<Turn, String>> {
+    /// Reads the report of the turn that began at `start`.
+    fn read_turn(&mut self, start: Duration) -> io::Result<Result<Turn, String>> {
         let kind = self.read_kind()?;
-        let now = self.read_time()?;
+        let mut now = self.read_time()?;
         let until = self.read_time()?;
         let (sent, printed) = (self.read_count()?, self.read_count()?);
         let sent = (0..sent).map(|_| Ok((self.read_time()?, self.read_bytes()?)));
@@ -207,7 +239,12 @@ impl Process {
         let mut printed = printed?;
         let next = match kind {
             0 => Next::Waits(until),
-            1 => Next::Ends,
+            1 => Next::Ends(self.wait_for_exit()),
+            4 => {
+                // How far the replica's clock has got depends on the speed of this machine.
+                now = start;
+                Next::Hangs(printed.pop().map(|last| last.text).unwrap_or_default())
+            }
             _ => {
                 let why = printed.pop().map(|last| last.text);
                 return Ok(Err(why.unwrap_or_default()));
@@ -224,14 +261,27 @@ impl Process {
                 // The program has entered a debugger. Skip the rest of this message: two times and two counts.
                 [3] => {
                     self.read_array::<24>()?;
-                    self.stream.set_read_timeout(None)?;
+                    self.set_timeout(None)?;
+                }
+                // The program wants to bind a port, and waits until it is the only replica that runs.
+                [5] => {
+                    self.read_array::<24>()?;
+                    self.stream.get_ref().write_all(&[0])?;
                 }
                 [kind] => {
-                    self.stream.set_read_timeout(Some(HANG_TIMEOUT))?;
+                    self.set_timeout(Some(HANG_TIMEOUT))?;
                     return Ok(kind);
                 }
             }
         }
+    }
+
+    fn set_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+        if self.timeout != timeout {
+            self.stream.get_ref().set_read_timeout(timeout)?;
+            self.timeout = timeout;
+        }
+        Ok(())
     }
 
     fn read_array<const SIZE: usize>(&mut self) -> io::Result<[u8; SIZE]> {
@@ -266,14 +316,14 @@ impl Process {
 
     /// Waits for the process to exit, and returns how it ended. A process that has sent too much or does not
     /// exit is killed, and the event then gives that reason.
-    pub(super) fn wait_for_exit(mut self) -> ExitEvent {
+    fn wait_for_exit(&mut self) -> ExitEvent {
         if self.has_flooded {
             return ExitEvent::Died(format!(
                 "killed for more than {MAX_OUTPUTS_PER_TURN} datagrams or lines without waiting"
             ));
         }
-        // Give up after half a second, so that a stuck process cannot hold up the run.
-        for _ in 0..100 {
+        let began = Instant::now();
+        while began.elapsed() < EXIT_TIMEOUT {
             if let Ok(Some(status)) = self.child.try_wait() {
                 return ExitEvent::of(status);
             }
@@ -291,11 +341,6 @@ impl Drop for Process {
     }
 }
 
-/// Returns an empty last `Turn`, for a process that has exited without sending one itself.
-fn ended(now: Duration) -> Turn {
-    Turn { now, sent: Vec::new(), printed: Vec::new(), next: Next::Ends }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -303,14 +348,22 @@ mod tests {
     #[test]
     fn a_replica_that_sends_too_much_ends_with_the_reason() {
         let (stream, mut theirs) = UnixStream::pair().unwrap();
-        let mut process =
-            Process { child: Command::new("true").spawn().unwrap(), stream, has_begun: true, has_flooded: false };
+        let directory = tempfile::tempdir().unwrap();
+        let mut process = Process {
+            child: Command::new("true").spawn().unwrap(),
+            stream: BufReader::new(stream),
+            timeout: None,
+            raw_outputs: [(); 2].map(|()| RawOutput::create(directory.path()).unwrap().0),
+            refusal_file: directory.path().join(REFUSAL_FILE),
+            has_begun: true,
+            has_flooded: false,
+        };
         // Send the start of a report that announces one datagram too many. The 17 bytes before that number are the
         // report's type (1 byte) and two times (8 bytes each).
         theirs.write_all(&[0; 17]).unwrap();
         theirs.write_all(&(MAX_OUTPUTS_PER_TURN + 1).to_le_bytes()).unwrap();
-        assert_eq!(process.wait_for_turn(Duration::ZERO).unwrap().next, Next::Ends);
-        let ExitEvent::Died(how) = process.wait_for_exit() else { panic!("the process exited with a status") };
+        let next = process.wait_for_turn(Duration::ZERO).unwrap().next;
+        let Next::Ends(ExitEvent::Died(how)) = next else { panic!("{next:?}") };
         assert!(how.contains("more than 1000000 datagrams"), "{how}");
     }
 }

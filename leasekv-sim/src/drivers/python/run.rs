@@ -20,7 +20,7 @@ use crate::drivers::real::printed::Outputs;
 use crate::drivers::real::processes::{RunContext, to_owned_envelope};
 use crate::drivers::real::replica_process::ExitEvent;
 use crate::drivers::real::state_lines::{StateLines, StateSender};
-use crate::drivers::real::strays::ProcessTag;
+use crate::drivers::real::strays::{self, ProcessTag};
 use crate::drivers::virtual_time::inboxes::Inboxes;
 use crate::drivers::virtual_time::oversleep::Oversleep;
 use crate::drivers::virtual_time::queue::Queue;
@@ -46,6 +46,8 @@ const TAIL_LINES: usize = 60;
 /// The limit on the total number of replica wake-ups in a run. Beyond it, the replicas are assumed to be busy-polling,
 /// and the run is aborted.
 const MAX_TURNS: u64 = 5_000_000;
+/// The run goes on for this long after a replica has begun to hang, so that its last datagrams arrive.
+const AFTER_HANG: Duration = Duration::from_millis(1);
 /// The interval, in real time, at which signals are checked and the progress bar is updated.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -73,13 +75,18 @@ pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, 
     let tag = context.watchdog.next_run_tag();
     let directories = Directories::temporary(context.watchdog.tag(), &tag);
     let directories = directories.map_err(|error| error.to_string())?;
-    let module = directories.path().join("sitecustomize.py");
-    fs::write(&module, process::MODULE).map_err(|error| format!("{}: {error}", module.display()))?;
-    let mut driver = Driver::new(spec, tag, directories, context)?;
-    let result = driver.play(context);
+    for (name, source) in process::MODULES {
+        let module = directories.path().join(name);
+        fs::write(&module, source).map_err(|error| format!("{}: {error}", module.display()))?;
+    }
+    let result = Driver::new(spec, tag.clone(), directories, context).and_then(|mut driver| {
+        driver.play(context)?;
+        Ok(driver.finish())
+    });
     context.terminal.end_progress();
-    result?;
-    let (mut report, recording) = driver.finish();
+    // Killing a shell script does not end the processes that it has started.
+    strays::kill(&tag);
+    let (mut report, recording) = result?;
     // If the user pressed Ctrl-C, mark the run as interrupted. The signal may have killed a replica during its startup,
     // and that must not count as a failed run.
     report.complete &= !context.signals.stop_requested();
@@ -114,6 +121,8 @@ enum Event {
     Datagram(Rc<[u8]>, MessageNumber),
     /// The process has ended by itself, with this exit status.
     Died(ExitEvent),
+    /// The replica hangs: since when, and where.
+    Hung(Duration, String),
 }
 
 struct Driver<'o> {
@@ -134,6 +143,8 @@ struct Driver<'o> {
     /// `None` if the config sets `punctual`.
     oversleep: Option<Oversleep>,
     now: Duration,
+    /// Whether a replica hangs. No replica runs after that, because each further hang would cost real time.
+    has_hang: bool,
 }
 
 impl<'o> Driver<'o> {
@@ -141,10 +152,11 @@ impl<'o> Driver<'o> {
         spec: &'o RunSpec<'o>,
         tag: ProcessTag,
         directories: Directories,
-        context: &RunContext<'_>,
+        context: &mut RunContext<'_>,
     ) -> Result<Driver<'o>, String> {
         let roster = spec.config.roster();
         let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, true);
+        simulation.end_hopeless_storms();
         if spec.keep_recording {
             simulation.enable_journal();
         }
@@ -166,6 +178,7 @@ impl<'o> Driver<'o> {
             timings: Timings::new(spec.machine, spec.seed),
             oversleep: (!spec.config.punctual).then(|| Oversleep::new(spec.seed)),
             now: Duration::ZERO,
+            has_hang: false,
         };
         for index in 0..roster.replicas() {
             driver.replicas.push(Replica {
@@ -182,6 +195,7 @@ impl<'o> Driver<'o> {
             });
             driver.start(index, true)?;
         }
+        context.terminal.progress(driver.simulation.status());
         // Wait for the processes in a separate loop, so that they all start up in parallel.
         for index in 0..roster.replicas() {
             driver.run_first_turn(index)?;
@@ -213,6 +227,7 @@ impl<'o> Driver<'o> {
             self.now = self.now.max(next);
             if event_at == next {
                 self.handle_next_event();
+                self.carry_out(context)?;
             } else if inbox_at == next {
                 for replica in 0..self.roster.replicas() {
                     if let Some(bytes) = self.inboxes.take(replica, self.now) {
@@ -239,7 +254,7 @@ impl<'o> Driver<'o> {
     /// Finds the replica that runs next. Returns its wake-up time and its index.
     fn next_replica(&self) -> (Duration, usize) {
         let replicas = self.replicas.iter().enumerate();
-        let able = replicas.filter(|(_, it)| it.process.is_some() && !it.is_paused);
+        let able = replicas.filter(|(_, it)| it.process.is_some() && !it.is_paused && !self.has_hang);
         let turns = able.map(|(index, it)| {
             let at = match it.waiting.is_empty() {
                 true => it.waits_until,
@@ -281,6 +296,7 @@ impl<'o> Driver<'o> {
                 let words = Input::StderrTail(index, words.into());
                 self.simulation.step(self.now, words);
             }
+            Event::Hung(since, how) => self.simulation.end_for_hang(self.now, index, since, &how),
         }
     }
 
@@ -314,7 +330,7 @@ impl<'o> Driver<'o> {
     /// Lets a newly started replica run until it first waits, and handles what it has sent and printed.
     fn run_first_turn(&mut self, index: usize) -> Result<(), String> {
         let replica = &mut self.replicas[index];
-        let Some(process) = &mut replica.process else {
+        let Some(process) = replica.process.as_mut().filter(|_| !self.has_hang) else {
             return Ok(());
         };
         let turn = process.wait_for_turn(replica.busy_until);
@@ -355,12 +371,15 @@ impl<'o> Driver<'o> {
                 replica.waits_until = until.saturating_add(self.timings.wake_up_delay());
             }
             Next::Waits(until) => replica.waits_until = until,
-            Next::Ends => {
-                let how = replica.process.take().map(Process::wait_for_exit);
+            Next::Hangs(how) => {
+                self.has_hang = true;
+                self.queue.push(turn.now + AFTER_HANG, (index, Event::Hung(turn.now, how)));
+            }
+            Next::Ends(how) => {
+                replica.process = None;
                 // Report the exit with a delay, so that the replica's last datagrams arrive first.
                 let known_at = turn.now + 2 * HOP[1];
-                let died = Event::Died(how.unwrap_or_else(|| ExitEvent::Died(String::new())));
-                self.queue.push(known_at, (index, died));
+                self.queue.push(known_at, (index, Event::Died(how)));
             }
         }
         Ok(())

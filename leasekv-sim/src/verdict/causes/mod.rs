@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `cause` | causes, and the data that rules evaluate; no rules |
 //! | `starting` | rules about crashes, hellos and restarts |
+//! | `hanging` | the rule about a replica that hangs |
 //! | `answers` | rules about wrong and early answers, and repeated redirects |
 //! | `silence` | rules about requests that are never answered |
 //! | `traffic` | rules about message storms, silent leaders, two leaders, and printed output |
@@ -15,6 +16,7 @@
 
 mod answers;
 mod cause;
+mod hanging;
 mod silence;
 mod starting;
 mod traffic;
@@ -55,6 +57,8 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         starting::ignores_sigterm,
     ];
     let mut found: Vec<Cause> = RULES.iter().filter_map(|rule| rule(input)).collect();
+    found.splice(0..0, hanging::hang(input));
+    found.retain(|cause| !hanging::explains(input, cause));
     // A replica that did not start properly explains all other problems. So drop the causes that are only guesses.
     const STARTUP_FAILURES: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
     if found.iter().any(|cause| STARTUP_FAILURES.contains(&cause.kind)) {
