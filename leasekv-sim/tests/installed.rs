@@ -24,7 +24,10 @@ fn main() {
         [
             all_configs_can_be_run_in_an_empty_folder,
             the_users_configs_win_over_the_built_in_ones,
-            the_program_calls_itself_as_the_user_does
+            the_program_calls_itself_as_the_user_does,
+            the_verdict_says_that_the_built_in_replica_stood_in,
+            help_names_the_tests,
+            points_may_name_only_tests
         ]
     ));
     all.extend(trials!(python, [the_courses_program_in_the_folder_plays]).map(needs::slow));
@@ -128,6 +131,45 @@ fn the_program_calls_itself_as_the_user_does() {
     assert!(installed.expect_refusal("leasekv-sim --bogus").contains(usage));
     let script = "LEASEKV_COMMAND=../project/run leasekv-sim --help";
     assert!(installed.expect_success(script).contains("Usage: ../project/run [OPTIONS] TEST\n"));
+}
+
+fn the_verdict_says_that_the_built_in_replica_stood_in() {
+    const CAVEAT: &str = "This verdict is about the built-in replica leasekv.";
+    let installed = Installed::new();
+    for (arguments, around) in [
+        ("put --seed 1", format!("PASSED put (seed 1)\n{CAVEAT}")),
+        ("all --seed 1", format!("out of 17 tests\n{CAVEAT}")),
+        ("put --seeds 1 --gradescope grades", "3700kvstore.\n1 run in ".to_owned()),
+    ] {
+        let said = installed.expect_success(&format!("leasekv-sim --virtual {arguments}"));
+        assert!(said.contains(&around), "{said}");
+    }
+    assert!(installed.expect_success("cat grades").contains("grades of the built-in replica"));
+    let said = installed.expect_success("leasekv-sim -r leasekv put --virtual --seed 1");
+    assert!(!said.contains(CAVEAT), "{said}");
+}
+
+fn help_names_the_tests() {
+    let help = Installed::new().expect_success("leasekv-sim --help");
+    for part in ["simple-1 simple-2 unreliable-1", "advanced-4", "election", "chaos", "-r ./3700kvstore all --virtual"]
+    {
+        assert!(help.contains(part), "{part}: {help}");
+    }
+}
+
+fn points_may_name_only_tests() {
+    let installed = Installed::new();
+    for name in ["mine.json", "other.json"] {
+        installed.write(name, include_str!("../../configs/start/put.json"), 0o644);
+    }
+    let grade = "--gradescope grades --points points";
+    installed.write("points", r#"{"mine": 1, "other": 2, "simple-1": 5}"#, 0o644);
+    installed.expect_success(&format!("leasekv-sim mine.json --virtual --seed 1 --json results {grade}"));
+    installed.write("points", r#"{"simple-1.json": 5, "default": 1}"#, 0o644);
+    for arguments in ["all --virtual", "--merge results"] {
+        let said = installed.expect_refusal(&format!("leasekv-sim {arguments} {grade}"));
+        assert!(said.ends_with("there is no such test; did you mean \"simple-1\"?\n"), "{said}");
+    }
 }
 
 fn the_suggested_commands_work() {

@@ -32,8 +32,7 @@ use needs::{Need, trials};
 
 fn main() {
     let python = Need::program("python3");
-    let mut all = Vec::from(trials!(python, [the_autograder_grades_a_submission]));
-    all.extend(trials!(
+    let mut all = Vec::from(trials!(
         Need::NOTHING,
         [
             samples_in_virtual_time_are_what_is_printed,
@@ -161,45 +160,6 @@ fn options_in_the_page_of_the_replica_are_in_the_page_of_options() {
 fn readme_is_short() {
     let lines = read(&Path::new(ROOT).join("README.md")).lines().count();
     assert!(lines <= 120, "README.md has {lines} lines, expected 120 at most");
-}
-
-/// Runs the autograder script from `docs/instructors.md` on a single test. A temporary directory stands in for
-/// `/autograder`.
-fn the_autograder_grades_a_submission() {
-    use std::os::unix::fs::symlink;
-    let page = read(&Path::new(ROOT).join("docs/instructors.md"));
-    let script = page.split("`run_autograder`:\n\n```sh\n").nth(1);
-    let script = script.and_then(|rest| rest.split("```").next());
-    let temp_dir = tempfile::tempdir().expect("a directory");
-    let path = |name: &str| temp_dir.path().join(name);
-    for name in ["source", "submission", "results"] {
-        fs::create_dir(path(name)).expect("a directory");
-    }
-    let program = env!("CARGO_BIN_EXE_leasekv-sim");
-    symlink(program, path("source/leasekv-sim")).expect("a link");
-    fs::write(path("source/points.json"), r#"{"put": 8}"#).expect("a file");
-    let script = script
-        .expect("the page has the script")
-        .replace("/autograder", temp_dir.path().to_str().expect("UTF-8"))
-        .replace(" all ", " put ");
-    let grades = || {
-        let status = Command::new("bash").args(["-c", &script]).status();
-        assert!(status.expect("bash runs").success());
-        read(&path("results/results.json"))
-    };
-    let missing = grades();
-    assert!(missing.contains("3700kvstore: No such file"), "{missing}");
-    let echo = Path::new(ROOT).join("examples/echo.py");
-    fs::copy(echo, path("submission/3700kvstore")).expect("a copy");
-    let graded = grades();
-    for part in [
-        "\"max_score\": 8.0",
-        "0 of 5 runs passed.",
-        "acknowledged before a quorum",
-        "Repeat it: leasekv-sim -r ./3700kvstore put --virtual --seed 0",
-    ] {
-        assert!(graded.contains(part), "{part}: {graded}");
-    }
 }
 
 /// Checks that the documentation's example commands print the documented output. Runs a command only if `wanted`

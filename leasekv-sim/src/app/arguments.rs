@@ -10,6 +10,8 @@ use leasekv::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
 
 use super::replay;
 use super::seeds::Seeds;
+use crate::config::built_in;
+use crate::config::suite::TESTS;
 use crate::trace::record;
 
 /// The largest number of runs of each test.
@@ -28,9 +30,10 @@ const USAGES: [&str; 5] = [
 ];
 
 /// The examples in `--help`: arguments, and what they do.
-const EXAMPLES: [(&str, &str); 10] = [
+const EXAMPLES: [(&str, &str); 11] = [
     ("simple-1", "one test of the course"),
     ("-r ./3700kvstore -s advanced-4", "another replica, with its output hidden"),
+    ("-r ./3700kvstore all --virtual", "your replica in Python, fast and repeatable"),
     ("all --json results.jsonl", "the seventeen tests of the course"),
     ("all --jobs 9", "the same, nine at a time, in a minute and a half"),
     ("crash-3 --runs 20 --jobs 8", "how often a test fails, and why"),
@@ -64,13 +67,27 @@ fn usage() -> String {
     USAGES.map(|arguments| format!("{program} {arguments}")).join("\n       ")
 }
 
+/// Lists the built-in tests by group.
+fn test_names() -> String {
+    const NAMES_PER_LINE: usize = 5;
+    let mut text = "Tests:\n".to_owned();
+    for (group, title) in [("start", "first steps"), ("", "the course (all)"), ("extra", "beyond it")] {
+        let configs = built_in::ALL.iter().map(built_in::BuiltIn::group_and_name);
+        let mut names: Vec<&str> = configs.filter(|(it, _)| *it == group).map(|(_, name)| name).collect();
+        names.sort_by_key(|name| TESTS.iter().position(|test| test.name == *name));
+        let lines: Vec<String> = names.chunks(NAMES_PER_LINE).map(|line| line.join(" ")).collect();
+        text += &format!("  {title:<18}{}\n", lines.join(&format!("\n{:20}", "")));
+    }
+    text
+}
+
 fn examples() -> String {
     let program = replay::program();
     let widths = EXAMPLES.iter().map(|(arguments, _)| arguments.len());
     let width = widths.max().unwrap_or(0);
     let line = |(arguments, what)| format!("  {program} {arguments:<width$}  {what}\n");
     let lines: String = EXAMPLES.into_iter().map(line).collect();
-    format!("Examples:\n{lines}\n{STATUSES}")
+    format!("{}\nExamples:\n{lines}\n{STATUSES}", test_names())
 }
 
 /// Puts a replicated key-value store through the tests of the course: real processes behind UDP
@@ -164,7 +181,7 @@ pub struct Options {
     pub(super) gradescope: Option<PathBuf>,
 
     /// With --gradescope: the points of each test, such as {"crash-3": 10, "default": 2} [default:
-    /// 1 each]
+    /// 1 each]. The keys `tiers` and `early_acknowledgements` make those count
     #[arg(long, value_name = "FILE", requires = "gradescope", help_heading = "Results")]
     pub(super) points: Option<PathBuf>,
 

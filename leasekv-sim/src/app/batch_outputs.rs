@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use super::output_files::{OutputFile, Written};
 use super::plan::Grades;
+use super::replay;
 use crate::grading::{gradescope, junit};
 use crate::page;
+use crate::verdict::causes::plural;
 use crate::verdict::samples::Sweep;
 
 /// The results of a batch of simulator runs.
@@ -35,14 +37,15 @@ impl Summary<'_> {
     /// The last line of output: the number of runs, of failures and of violations.
     pub fn last_line(&self) -> String {
         let interrupted = match self.was_interrupted {
+            true if self.planned == 1 => "Interrupted before the run was done: ".to_owned(),
             true => format!("Interrupted before all {} runs were done: ", self.planned),
             false => String::new(),
         };
-        let runs = self.runs();
+        let runs = plural(self.runs() as u64, "run");
         let failed: usize = self.sweeps.iter().map(Sweep::failed).sum();
         let seconds = self.took.as_secs_f64();
         let violations = self.violations();
-        format!("{interrupted}{runs} runs in {seconds:.1} s, {failed} failed, {violations} with a violation.\n")
+        format!("{interrupted}{runs} in {seconds:.1} s, {failed} failed, {violations} with a violation.\n")
     }
 
     /// Writes the HTML page, unless there were no runs.
@@ -64,11 +67,15 @@ impl Summary<'_> {
             return;
         }
         if let Some((target, points)) = grades.gradescope {
-            let note = match self.was_interrupted {
-                true => format!("Interrupted after {} of {} runs.", self.runs(), self.planned),
-                false => String::new(),
-            };
-            let file = gradescope::results(self.sweeps, &points, self.took, &note);
+            let mut notes = Vec::new();
+            if self.was_interrupted {
+                notes.push(format!("Interrupted after {} of {}.", self.runs(), plural(self.planned, "run")));
+            }
+            // Old results have the config's name in place of a command.
+            if self.sweeps.iter().any(|it| it.command != it.config && !replay::names_other_replica(&it.command)) {
+                notes.push("These are grades of the built-in replica leasekv, not of a submission.".to_owned());
+            }
+            let file = gradescope::results(self.sweeps, &points, self.took, &notes.join(" "));
             let file = file.and_then(|file| target.write(|to| to.write_all(file.as_bytes())));
             written.note("grades", file);
         }

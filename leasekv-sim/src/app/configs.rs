@@ -124,6 +124,11 @@ fn names(directory: &Path, with_built_in: bool) -> Names {
     names
 }
 
+/// The names of the built-in configs, and of those in `directory` (default: `configs`) and its subdirectories.
+pub(super) fn all_names(directory: Option<&Path>) -> BTreeSet<String> {
+    names(directory.unwrap_or(Path::new(DEFAULT_DIRECTORY)), true).into_values().flatten().collect()
+}
+
 /// The error message for a config that does not exist.
 fn unknown(test: &Path, names: &Names) -> String {
     let name = test.file_stem().unwrap_or_default().to_string_lossy();

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use super::baseline;
 use super::batch_outputs::Summary;
+use super::configs;
 use super::output_files::Written;
 use super::perform::report_summary;
 use super::plan::BatchOutputs;
@@ -29,6 +30,11 @@ pub fn merge(files: &[PathBuf], outputs: BatchOutputs) -> Result<Outcome, String
             let (config, seed) = (&sweep.config, twice.seed);
             return Err(format!("{config}: seed {seed} occurs twice"));
         }
+    }
+    if let Some((_, points)) = &outputs.grades.gradescope {
+        let mut tests = configs::all_names(None);
+        tests.extend(sweeps.iter().map(|sweep| sweep.config.clone()));
+        points.check_names(&tests)?;
     }
     let planned = sweeps.iter().map(|sweep| sweep.samples.len() as u64).sum();
     let batch = Summary { sweeps: &sweeps, planned, took: started.elapsed(), was_interrupted: false };

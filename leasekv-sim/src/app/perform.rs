@@ -73,7 +73,7 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
 /// the page cannot be written, the rest is still reported.
 pub fn report_summary(batch: &Summary<'_>, outputs: BatchOutputs, signal: Option<u8>, mut written: Written) -> Outcome {
     let failures: String = batch.sweeps.iter().map(summary::failures).collect();
-    let mut text = format!("{}\n{failures}{}", summary::tables(batch.sweeps), batch.last_line());
+    let mut text = format!("{}\n{failures}{}{}", summary::tables(batch.sweeps), outputs.caveat, batch.last_line());
     let mut is_worse = false;
     if let Some(baseline) = outputs.baseline {
         let diff = baseline.diff(batch.sweeps);

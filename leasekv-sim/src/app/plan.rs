@@ -162,6 +162,8 @@ pub struct BatchOutputs {
     pub grades: Grades,
     /// The earlier results with which the new ones are compared.
     pub baseline: Option<Baseline>,
+    /// A line to print with the verdict. It may be empty.
+    pub caveat: &'static str,
 }
 
 /// The optional result files for the grading service Gradescope and for CI systems.

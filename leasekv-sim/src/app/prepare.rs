@@ -23,6 +23,9 @@ use leasekv::course::arguments::{OPTIONS_VARIABLE, option_warnings, parse_option
 /// The size limit in bytes for the file that assigns points to tests.
 const MAX_POINTS_BYTES: u64 = 1 << 20;
 
+/// The line that accompanies the verdict if the built-in replica plays because no other program was found.
+const STAND_IN: &str = "This verdict is about the built-in replica leasekv. To test your own: -r PATH, or run in the folder of 3700kvstore.\n";
+
 /// Checks the options, and makes a plan from them.
 ///
 /// # Errors
@@ -64,11 +67,23 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         let once = once.iter().filter_map(|&(name, path)| Some((name, path?.clone())));
         refuse_same_file(&once.chain(wanted).collect::<Vec<_>>())?;
     }
-    let outputs = BatchOutputs { report: check_writable(once[1].1)?, ..batch_outputs_with(options, false)? };
+    let is_stand_in = options.replica.is_none() && program::chosen(None).is_none();
+    let outputs = BatchOutputs {
+        report: check_writable(once[1].1)?,
+        caveat: if is_stand_in { STAND_IN } else { "" },
+        ..batch_outputs_with(options, false)?
+    };
     if let Some((_, points)) = &outputs.grades.gradescope {
         for task in &tasks {
             points.of(&task.config.name)?;
         }
+        // One file of points may serve several commands, so it may name tests that are not played now.
+        let mut tests = configs::all_names(options.config_directory.as_deref());
+        tests.extend(tasks.iter().map(|task| task.config.name.clone()));
+        if test.is_file() {
+            tests.extend(configs::all_names(Path::new(".").join(test).parent()));
+        }
+        points.check_names(&tests)?;
     }
     for task in &mut tasks {
         let [history, trace, report] =
@@ -129,6 +144,7 @@ fn batch_outputs_with(options: &Options, with_report: bool) -> Result<BatchOutpu
             junit: check_writable(options.junit.as_ref())?,
         },
         baseline,
+        caveat: "",
     })
 }
 

@@ -84,6 +84,7 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
         is_suite: plan.is_suite,
         is_repeated: plan.is_repeated,
         shows_output: plan.show_output,
+        caveat: plan.outputs.caveat,
         headings: headings(&plan),
         way: RunMode {
             is_virtual: !matches!(plan.replicas, ReplicaMode::Processes(_)),
@@ -124,7 +125,7 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
     let signal = context.signals.stop_signal();
     if plan.is_suite && !plan.is_repeated {
         let table = table::table(&reports, total, paint, context.terminal.columns());
-        context.terminal.text(format!("\n{table}"));
+        context.terminal.text(format!("\n{table}{}", plan.outputs.caveat));
         if complete < total {
             let note =
                 format!("Interrupted: {complete} {} run.\n", if complete == 1 { "test was" } else { "tests were" });
@@ -139,7 +140,7 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
         if is_python {
             context.terminal.text(again::rerun_commands(&sweeps));
         }
-        context.terminal.text(batch.last_line());
+        context.terminal.text(format!("{}{}", plan.outputs.caveat, batch.last_line()));
         failed.retain(|run| worst_runs.is_worst(&run.task.config.name, run.task.seed));
     }
     if is_python && complete == total {
@@ -201,6 +202,8 @@ struct ResultCollector<'p> {
     is_repeated: bool,
     /// Whether the terminal shows the replicas' output.
     shows_output: bool,
+    /// A line to print below the verdict of a single run.
+    caveat: &'static str,
     /// The heading to print above each run. `None` if the run has no heading, or if it is already printed.
     headings: Vec<Option<Heading>>,
     way: RunMode,
@@ -304,6 +307,7 @@ impl ResultCollector<'_> {
             _ => output::report(report, self.shows_output, paint),
         });
         if finished.task.test.is_none() && !self.is_repeated {
+            terminal.text(self.caveat.to_owned());
             let look = strip::ChartStyle { columns: terminal.columns(), unicode: strip::supports_unicode(), paint };
             terminal.text(strip::chart(report, look));
         }

@@ -1,14 +1,16 @@
 //! The file `results.json`, from which Gradescope reads the results of an autograder.
 //!
-//! A test's score is its points times the share of its runs that have passed.
+//! A test's score is its points times the share of its runs that have passed. The points file can make tiers and early
+//! acknowledgements count as well.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::points::Points;
-use super::{description, good_runs};
-use crate::verdict::samples::Sweep;
+use super::{description, good_runs, is_good};
+use crate::verdict::causes::plural;
+use crate::verdict::samples::{Sample, Sweep};
 
 /// Returns the contents of `results.json` for these results. `note` is shown above the tests; it may be empty.
 ///
@@ -21,15 +23,17 @@ pub fn results(sweeps: &[Sweep], points: &Points, took: Duration, note: &str) ->
     for sweep in sweeps {
         let max_score = points.of(&sweep.config)?;
         let (good, all) = (good_runs(sweep), sweep.samples.len());
-        let score = rounded(max_score * good as f64 / all.max(1) as f64);
+        let earned = sweep.samples.iter().fold(0.0, |sum, run| sum + points.share(run));
+        let score = rounded(max_score * earned / all.max(1) as f64);
+        let is_early = sweep.samples.iter().any(|run| points.early_factor(run).is_some());
         total += score;
         tests.push(json!({
             "name": sweep.config,
             "name_format": "text",
             "score": score,
             "max_score": max_score,
-            "status": if good == all && all > 0 { "passed" } else { "failed" },
-            "output": description(sweep),
+            "status": if good == all && all > 0 && !is_early { "passed" } else { "failed" },
+            "output": description(sweep) + &factors(sweep, points),
             "output_format": "text",
         }));
     }
@@ -40,6 +44,28 @@ pub fn results(sweeps: &[Sweep], points: &Points, took: Duration, note: &str) ->
         "output_format": "text",
         "tests": tests,
     })))
+}
+
+/// Explains what tiers and early acknowledgements do to the points of the runs that have passed.
+fn factors(sweep: &Sweep, points: &Points) -> String {
+    let good: Vec<&Sample> = sweep.samples.iter().filter(|run| is_good(run)).collect();
+    let percent = |factor: f64| rounded(factor * 100.0);
+    let mut text = String::new();
+    let tiers: Vec<f64> = good.iter().filter_map(|run| points.tier_factor(run)).collect();
+    if !tiers.is_empty() {
+        let mean = percent(tiers.iter().sum::<f64>() / tiers.len() as f64);
+        text += &format!("\nTiers count: on average, those of a run that passed are worth {mean} % of its points.\n");
+    }
+    let mut early =
+        good.iter().filter_map(|run| Some((run.seed, run.early_answer.as_ref()?, points.early_factor(run)?)));
+    if let Some((seed, why, factor)) = early.next() {
+        let (lost, runs, command) = (percent(1.0 - factor), plural(1 + early.count() as u64, "run"), &sweep.command);
+        text += &format!(
+            "\nEarly acknowledgements cost {lost} % of the points of {runs} that passed.\n\
+             Seed {seed}: {why}\nRepeat it: {command} --seed {seed}\n"
+        );
+    }
+    text
 }
 
 /// Returns the contents of `results.json` for a submission that cannot be tested at all: a score of 0, and the reason.
@@ -60,6 +86,34 @@ fn rounded(score: f64) -> f64 {
 mod tests {
     use super::*;
     use crate::grading::tests::examples;
+    use crate::verdict::scoring::Tier;
+
+    /// Grades two runs that have passed: one with each tier once, and one with full credit and an early answer.
+    fn graded(rules: &str) -> Value {
+        let mut sweeps = examples();
+        let [mixed, early] = &mut sweeps[0].samples[..] else { panic!("two runs") };
+        (mixed.tiers, mixed.early_answer) = ([Tier::Bonus, Tier::Full, Tier::Partial, Tier::None], None);
+        (early.tiers, early.early_answer) = ([Tier::Full; 4], Some("too soon".to_owned()));
+        let points = Points::read(format!(r#"{{"default": 10 {rules}}}"#).as_bytes()).unwrap();
+        let text = results(&sweeps[..1], &points, Duration::ZERO, "").unwrap();
+        serde_json::from_str::<Value>(&text).unwrap()["tests"][0].take()
+    }
+
+    #[test]
+    fn tiers_and_early_acknowledgements_count_only_on_request() {
+        let tiers = r#", "tiers": {"bonus": 1.1, "full": 1, "partial": 0.5, "none": 0"#;
+        for (rules, score, status, said) in [
+            (String::new(), 10.0, "passed", "2 of 2 runs passed."),
+            (format!("{tiers}}}"), 8.25, "passed", "are worth 82.5 % of its points"),
+            (format!(r#"{tiers}, "metrics": ["total_msgs"]}}"#), 10.5, "passed", "are worth 105 %"),
+            (r#", "early_acknowledgements": 0"#.to_owned(), 5.0, "failed", "cost 100 % of the points of 1 run that"),
+            (format!(r#"{tiers}}}, "early_acknowledgements": 0.5"#), 5.75, "failed", "\nSeed 6: too soon\nRepeat it: "),
+        ] {
+            let test = graded(&rules);
+            assert_eq!((&test["score"], &test["status"]), (&json!(score), &json!(status)), "{rules}");
+            assert!(test["output"].as_str().unwrap().contains(said), "{test}");
+        }
+    }
 
     #[test]
     fn a_score_is_the_share_of_runs_that_passed() {

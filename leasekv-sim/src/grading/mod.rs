@@ -4,7 +4,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | [`points`] | the points of each test |
+//! | [`points`] | the points of each test, and what a run earns of them |
 //! | [`gradescope`] | the results file of Gradescope's autograder |
 //! | [`junit`] | JUnit XML |
 //!

@@ -57,7 +57,7 @@ pub fn of_run(trace: &Trace, term_key: &str) -> String {
 /// of runs that the user asked for, including any that were skipped after an interrupt.
 pub fn of_sweeps(sweeps: &[Sweep], planned: u64) -> String {
     let title = match sweeps {
-        [one] => format!("{}, {} runs", one.config, one.samples.len()),
+        [one] => format!("{}, {}", one.config, crate::verdict::causes::plural(one.samples.len() as u64, "run")),
         _ => format!("{} configs", sweeps.len()),
     };
     assemble(&title, &sweep::to_json(sweeps, planned), &SWEEP_SCRIPTS)

@@ -110,11 +110,16 @@ pub const ESTIMATED: &str = "Times are estimates, because the seed decides how l
 
 fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
     for (index, metric) in Metric::ALL.into_iter().enumerate() {
-        let [bonus, full, partial] = report.config.benchmarks[index].map(|threshold| value(metric, Some(threshold)));
+        let limits = ["bonus", "full", "partial"].into_iter().zip(report.config.benchmarks[index]);
+        let limits = limits.map(|(tier, threshold)| match threshold > 0.0 {
+            true => format!("{tier} < {}", value(metric, Some(threshold))),
+            false => format!("{tier} not offered"),
+        });
+        let limits = limits.collect::<Vec<_>>().join(", ");
         let tier = report.verdict.tiers[index];
         writeln!(
             text,
-            "{:<16} {:>12}  {} (bonus < {bonus}, full < {full}, partial < {partial})",
+            "{:<16} {:>12}  {} ({limits})",
             title_of(metric),
             value(metric, report.verdict.values[index]),
             paint.tier(tier, &format!("{:<14}", tier.title())),

@@ -56,6 +56,8 @@ struct Line {
 
 #[derive(Debug, Deserialize)]
 struct Cause {
+    #[serde(default)]
+    kind: String,
     text: String,
 }
 
@@ -183,6 +185,7 @@ fn sample(line: Line) -> Result<Sample, String> {
         tiers,
         reachable,
         passed: line.passed,
+        early_answer: line.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
         main_cause: (line.causes.into_iter().next()).map_or_else(|| line.errors.join("; "), |cause| cause.text),
         violation: violation.or_else(|| not_linearizable.then(|| "not linearizable".to_owned())),
         doomed: line.doomed,

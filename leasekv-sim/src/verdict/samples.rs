@@ -27,6 +27,8 @@ pub struct Sample {
     pub main_cause: String,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
+    /// The description of the puts that were acknowledged before a quorum can have had them, if there were any.
+    pub early_answer: Option<String>,
     /// The number of client messages that got no answer because the receiver was killed before it had time to respond.
     pub doomed: u64,
     /// The median, the 99th percentile and the maximum of the time from a request's first attempt to its `ok`.
@@ -73,6 +75,7 @@ impl Sample {
             passed: report.passed() && broken.is_none(),
             main_cause: report.causes.first().map_or_else(String::new, |cause| cause.text.clone()),
             violation: violation(report, broken),
+            early_answer: report.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
             doomed: report.evidence.doomed,
             request_latency: latency(0.5)
                 .zip(latency(0.99))
@@ -94,6 +97,7 @@ impl Sample {
             passed: false,
             main_cause: String::new(),
             violation: Some(format!("a core stopped: {}", message.replace('\n', " "))),
+            early_answer: None,
             doomed: 0,
             request_latency: None,
             outages: Vec::new(),

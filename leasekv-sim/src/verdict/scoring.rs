@@ -156,10 +156,12 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
             evidence.unsent, config.requests
         ));
     }
-    let mut at_most = |what: &str, number: u64, of: u64, fraction: f64, made: &str| {
+    // `excess` explains how `number` can be larger than `of`.
+    let mut at_most = |what: &str, number: u64, of: u64, fraction: f64, made: &str, excess: &str| {
         if number as f64 > of as f64 * fraction {
             let most = percent(fraction);
-            errors.push(format!("{number} {what}: the limit is {most} of the {of} {made}"));
+            let excess = if number > of { excess } else { "" };
+            errors.push(format!("{number} {what}: the limit is {most} of the {of} {made}{excess}"));
         }
     };
     at_most(
@@ -168,6 +170,7 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         counters.generated_get,
         config.maximum_get_fail_fraction,
         "gets planned",
+        " (every attempt counts)",
     );
     at_most(
         "puts unanswered",
@@ -175,6 +178,7 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         counters.generated_put,
         config.maximum_put_fail_fraction,
         "puts planned",
+        " (every attempt counts, also for gets that had to become puts)",
     );
     // A client that has not stored any key yet sends a put instead of a planned get. Too many such replacements fail
     // the run, because they suggest that puts go unanswered. But some happen even with correct replicas. So they count
@@ -191,6 +195,7 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         counters.generated_get,
         config.maximum_get_generation_fail_fraction,
         "gets planned",
+        "",
     );
     let min_messages = min_messages(config);
     if evidence.any_put_acknowledged && (counters.total_msgs as f64) < min_messages {
@@ -286,6 +291,10 @@ mod tests {
         assert!(error_of(|_, evidence| evidence.unanswered_get = 2).contains("the limit is 20% of"));
         assert_eq!(error_of(|_, evidence| evidence.unanswered_put = 2), "");
         assert!(error_of(|_, evidence| evidence.unanswered_put = 3).contains("3 puts unanswered"));
+        assert_eq!(
+            error_of(|_, evidence| evidence.unanswered_put = 6),
+            "6 puts unanswered: the limit is 40% of the 5 puts planned (every attempt counts, also for gets that had to become puts)"
+        );
         // One get was replaced by a put, because its client had no key to read yet. That exceeds the limit, but the
         // limit applies only if a put went unanswered, so the run passes.
         assert_eq!(error_of(|counters, _| counters.failed_to_generate_get = 1), "");

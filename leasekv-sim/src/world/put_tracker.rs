@@ -3,7 +3,7 @@
 //! Such knowledge spreads only through messages, so this module tracks who sent a message to whom. To avoid false
 //! alarms, it assumes that every message arrives at once and carries everything that its sender knows.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 
 /// The largest number of puts that are tracked. If there are more, the oldest ones are forgotten.
 const MAX_TRACKED: usize = 64;
@@ -15,6 +15,8 @@ pub type ReplicaSet = u32;
 #[derive(Debug, Default)]
 pub struct PutTracker {
     open: VecDeque<Put>,
+    /// Every put that was ever tracked. None is tracked twice, because what the replicas know about it would be missing.
+    seen: HashSet<u32>,
 }
 
 #[derive(Debug)]
@@ -29,6 +31,9 @@ impl PutTracker {
     /// Records that the replica `to` has received a put from a client.
     pub fn note_request(&mut self, request: u32, to: usize, replicas: usize) {
         let position = self.open.iter().position(|put| put.request == request);
+        if position.is_none() && !self.seen.insert(request) {
+            return;
+        }
         let position = position.unwrap_or_else(|| {
             if self.open.len() == MAX_TRACKED {
                 self.open.pop_front();
@@ -84,7 +89,8 @@ mod tests {
     fn the_oldest_puts_are_forgotten() {
         let mut puts = PutTracker::default();
         (0..=MAX_TRACKED as u32).for_each(|request| puts.note_request(request, 0, 3));
-        assert_eq!(puts.acknowledge(0, 0), None);
+        puts.note_request(0, 0, 3);
+        assert_eq!(puts.acknowledge(0, 0), None, "a retry proves nothing: a quorum may have the put already");
         assert_eq!(puts.acknowledge(1, 0), Some(1));
     }
 }

@@ -246,7 +246,7 @@ fn merged_parts_are_the_whole() {
     };
     let merged = merge(&["b.jsonl", "a.jsonl", "--report", "merged.html"]);
     assert_eq!(merged.status.code(), Some(0), "{}", stderr(&merged));
-    let whole = sweep(&bench, "", &["--seeds", "10", "--report", "whole.html"]);
+    let whole = sweep(&bench, "", &["-r", "leasekv", "--seeds", "10", "--report", "whole.html"]);
     assert_eq!(tables(&merged), tables(&whole));
     let page = |name: &str| {
         let page = fs::read_to_string(bench.path(name)).unwrap();

@@ -152,7 +152,7 @@ fn a_sweep_whose_files_cannot_be_written_still_shows_its_tables() {
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{option}");
         let text = stdout(&output);
-        assert!(text.contains("1 runs in ") && text.contains("total_msgs"), "{text}");
+        assert!(text.contains("\n1 run in ") && text.contains("total_msgs"), "{text}");
         let said = "error: /dev/full: No space left on device (os error 28)\n";
         assert_eq!(stderr(&output), said, "{option}");
     }
