@@ -6,6 +6,7 @@
 //! | [`timeline`] | leaders, faults and waiting requests over time |
 //! | [`history`] | the clients' requests and answers, for external checkers |
 //! | [`journal`] | all messages, if they are kept |
+//! | [`exchange`] | the texts of the messages between replicas, to explain a failure |
 //! | [`observed`] | observations that help to explain the result |
 //! | [`host_delays`] | delays of the machine, in real time |
 //! | [`status`] | the present state of a run |
@@ -15,6 +16,7 @@
 //! This module must not depend on the code that fills in, judges or prints these records. It must never influence a
 //! run.
 
+pub mod exchange;
 pub mod history;
 pub mod host_delays;
 pub mod journal;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::exchange::Exchange;
 use super::journal::Fate;
 use crate::protocol::message::{Mid, Op};
 use leasekv::id::Id;
@@ -50,6 +51,9 @@ pub struct Observed {
     pub last_put: Option<Duration>,
     /// Outages that never ended: a leader was killed, and no put succeeded afterwards. Each is `(kill time, leader)`.
     pub unended_outages: Vec<(Duration, Id)>,
+    /// The messages and requests, if the replicas speak JSON and sent no more than can be kept. Dropped when the run
+    /// is evaluated.
+    pub exchange: Option<Exchange>,
 }
 
 /// The counts for one type of message between replicas. A broadcast counts once for each receiver.
@@ -132,6 +136,15 @@ pub struct ObservedReplica {
 }
 
 impl ObservedReplica {
+    /// When the replica was killed or died. `None` if it runs at the end.
+    pub fn down_since(&self) -> Option<Duration> {
+        self.killed.or(self.death.as_ref().map(|death| death.time))
+    }
+
+    pub fn is_alive(&self) -> bool {
+        self.down_since().is_none()
+    }
+
     pub fn new(id: Id) -> ObservedReplica {
         ObservedReplica {
             id,

@@ -17,7 +17,7 @@ const MAX_EVIDENCE: usize = 3;
 /// At most this many causes are shown for a failed run.
 const MAX_CAUSES: usize = 4;
 /// Longer texts are truncated to this many characters for display.
-const MAX_CHARACTERS: usize = 600;
+const MAX_CHARACTERS: usize = 800;
 
 /// Writes the causes of a failure with their evidence, the root cause first. If `quote` is set, also quotes the last
 /// lines that a dead replica printed. Pass `false` if the user has already seen them.
@@ -79,12 +79,15 @@ fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::R
     if cause.evidence.len() < 2 {
         return Ok(());
     }
-    for evidence in cause.evidence.iter().take(MAX_EVIDENCE) {
+    // The evidence for a wrong value is its story, which is short and is shown in full.
+    let is_story = cause.kind == "incorrect" && cause.time_ns().is_some();
+    let shown = if is_story { cause.evidence.len() } else { MAX_EVIDENCE };
+    for evidence in cause.evidence.iter().take(shown) {
         let Evidence { time_ns, text: said, .. } = evidence;
         let at = time_ns.map_or(String::new(), |time| format!("at {:.3} s: ", time as f64 / 1e9));
         writeln!(text, "{indent}  {at}{}", sanitize(said))?;
     }
-    let left = cause.evidence.len().saturating_sub(MAX_EVIDENCE) as u64 + cause.left_out;
+    let left = cause.evidence.len().saturating_sub(shown) as u64 + cause.left_out;
     if left > 0 {
         writeln!(text, "{indent}  and {left} more like these")?;
     }

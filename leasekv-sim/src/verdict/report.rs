@@ -70,6 +70,7 @@ impl Report {
             verdict: &verdict,
             linearizability: &linearizability,
         });
+        run.observed.exchange = None;
         Report {
             verdict,
             causes,

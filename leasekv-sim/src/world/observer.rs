@@ -9,8 +9,9 @@ use rustc_hash::FxHashMap;
 
 use super::client::WrongGet;
 use super::put_tracker::PutTracker;
-use crate::protocol::message::{AnswerKind, Mid, Op};
+use crate::protocol::message::{AnswerKind, ClientRequest, Mid, Op};
 use crate::protocol::roster::Roster;
+use crate::record::exchange::{Exchange, Request};
 use crate::record::journal::Fate;
 use crate::record::observed::{
     BUSY_PERIOD, DEATH_GRACE_PERIOD, Death, Deposed, Duplicate, EarlyAnswer, MAX_HOPS, MessageTypeCounts, Misdirected,
@@ -84,6 +85,30 @@ impl Observer {
             last_fault: Duration::ZERO,
             paused: vec![false; replicas],
             last_client_activity: None,
+        }
+    }
+
+    /// Keeps the contents of messages and requests from now on.
+    pub fn keep_exchange(&mut self) {
+        self.observed.exchange = Some(Exchange::default());
+    }
+
+    /// Records the text of a message between replicas.
+    pub fn note_datagram(&mut self, (from, to): (usize, usize), fate: Fate, bytes: &[u8], now: Duration) {
+        let ends = (self.roster.replica(from), self.roster.replica(to));
+        self.observed.exchange.take_if(|exchange| !exchange.add_datagram(now, ends, fate, bytes));
+    }
+
+    /// Records the key and the value of a request. Call this before [`Observer::note_request`].
+    pub fn note_contents(&mut self, number: u32, request: &ClientRequest, now: Duration) {
+        if let Some(exchange) = &mut self.observed.exchange {
+            exchange.add_request(now, number, request);
+        }
+    }
+
+    fn update_request(&mut self, number: u32, update: impl FnOnce(&mut Request)) {
+        if let Some(request) = self.observed.exchange.as_mut().and_then(|it| it.requests.get_mut(number as usize)) {
+            update(request);
         }
     }
 
@@ -252,6 +277,8 @@ impl Observer {
         self.last_client_activity = Some(now);
         if let Some(to) = to.filter(|_| fate == Fate::UnderWay) {
             self.observed.replicas[to].requests += 1;
+            let id = self.roster.replica(to);
+            self.update_request(request, |it| it.received = Some((now, id)));
             if op == Op::Put {
                 self.puts.note_request(request, to, self.roster.replicas());
             }
@@ -268,11 +295,12 @@ impl Observer {
             return;
         };
         attempt.answered = Some((now, id));
-        if attempt.op != Op::Put {
+        let (request, op) = (attempt.request, attempt.op);
+        self.update_request(request, |it| it.ok = Some((now, id)));
+        if op != Op::Put {
             return;
         }
         self.observed.last_put = Some(now);
-        let request = attempt.request;
         let Some(had) = self.puts.acknowledge(request, by) else {
             return;
         };
@@ -337,17 +365,20 @@ impl Observer {
     pub fn note_refusal(&mut self, by: usize, mid: &str, to: Option<Id>, now: Duration) {
         self.note_answer(by, now);
         let attempt = Mid::parse(mid).and_then(|mid| self.attempts.remove(&mid));
-        let (Some(attempt), Some(to)) = (attempt, to) else {
+        let Some(attempt) = attempt else {
             return;
         };
         let by = self.roster.replica(by);
+        let Some(to) = to else {
+            return self.update_request(attempt.request, |it| {
+                it.fails += 1;
+                it.first_fail.get_or_insert((now, by));
+            });
+        };
         let target = self.roster.replica_index(to);
         // If the redirect does not point to a replica, record its target as unknown.
         let to = target.map_or(Id::UNKNOWN, |at| self.roster.replica(at));
-        let dead = target.and_then(|at| {
-            let seen = &self.observed.replicas[at];
-            seen.killed.or(seen.death.as_ref().map(|death| death.time))
-        });
+        let dead = target.and_then(|at| self.observed.replicas[at].down_since());
         let redirects = self.observed.redirects.entry((by, to)).or_default();
         redirects.count += 1;
         if dead.is_some_and(|since| now >= since + DEATH_GRACE_PERIOD) {

@@ -77,6 +77,8 @@ pub struct Simulation<P> {
     storm_watch: Option<StormWatch>,
     hang: Option<Hang>,
     output: Output<P>,
+    /// Gives the text of a payload, if payloads are JSON.
+    text_of: Option<fn(&P) -> &[u8]>,
 }
 
 impl<P: Clone> Simulation<P> {
@@ -105,8 +107,18 @@ impl<P: Clone> Simulation<P> {
             storm_watch: None,
             hang: None,
             output: Output::new(roster, counters),
+            text_of: None,
             config,
         }
+    }
+
+    /// Keeps the payloads, which are JSON, so that a failure can be explained from them.
+    pub fn keep_payloads(&mut self)
+    where
+        P: AsRef<[u8]>,
+    {
+        self.text_of = Some(P::as_ref);
+        self.output.observer.keep_exchange();
     }
 
     /// Records all messages from now on, for [`Simulation::take_journal`].
@@ -443,6 +455,9 @@ impl<P: Clone> Simulation<P> {
             Fate::UnderWay => self.output.observer.note_forwarded(from, to),
             _ => {}
         }
+        if let Some(text_of) = self.text_of {
+            self.output.observer.note_datagram((from, to), fate, text_of(&payload), self.output.now);
+        }
         let message = ((src, self.roster.replica(to)), kind, fate);
         let number = self.output.record_peer_message(message, &payload, None);
         if fate != Fate::UnderWay {
@@ -531,6 +546,7 @@ impl<P: Clone> Simulation<P> {
         let number = output.record_request(&dispatch, to.unwrap_or(Id::UNKNOWN), fate);
         let request = dispatch.request;
         let what = (request.mid, dispatch.number, request.op);
+        output.observer.note_contents(dispatch.number, &request, output.now);
         output.observer.note_request(what, dispatch.to, fate, output.now);
         match (fate, dispatch.to) {
             (Fate::Lost, _) => output.counters.client_lost += 1,

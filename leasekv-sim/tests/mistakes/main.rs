@@ -66,6 +66,17 @@ fn check(changes: &Value, mistakes: &[Mistake]) {
         for part in *says {
             assert!(text.contains(part), "{mistake}: {part:?} is not in {text:?}");
         }
+        assert_eq!(text.contains("at random"), *mistake == "SameTimeout", "{mistake}: {text}");
+        if *kind == "message_storm" {
+            let mut others = result["causes"].as_array().unwrap().iter().skip(1);
+            assert!(others.all(|it| it["hint"] == true), "requests in flight are no cause: {result:#}");
+        }
+        if text.contains(" received that put at ") {
+            let story = cause["evidence"].to_string();
+            for part in ["from its client", "is confirmed by", "acknowledges put", "begins to lead", "answers get"] {
+                assert!(story.contains(part), "{mistake}: {part:?} is not in {story}");
+            }
+        }
     }
 }
 
@@ -106,7 +117,11 @@ fn mistakes_in_replication() {
         &json!({}),
         &[
             ("AnswersBeforeQuorum", "early_answer", &["3 of 5 replicas must have a put"]),
-            ("StopsAnswering", "unanswered", &["has answered no client since ", "though it still sends"]),
+            ("StopsAnswering", "unanswered", &["no put was acknowledged since ", "never acknowledged the put"]),
+            ("FailsUpdates", "repeated_fails", &["all of them are puts that update an existing key"]),
+            ("SendsNothing", "no_answers", &["nobody sent anything"]),
+            ("IgnoresCandidates", "no_answers", &["nobody answered `elect`"]),
+            ("CountsNoVotes", "no_answers", &["got answers from a majority", "and did not lead"]),
             ("OneValue", "incorrect", &["what the last put to the same key has stored"]),
             ("RepeatsPuts", "incorrect", &["the old value of put #", "applied an old put again"]),
             ("ManyHeartbeats", "message_storm", &["which ended the run; 50 % `append` mostly by "]),
@@ -117,6 +132,8 @@ fn mistakes_in_replication() {
     let killed = json!({"events": [{"type": "kill_non_leader", "time": 1}]});
     let waits: Mistake = ("WaitsForAll", "no_recovery", &["without waiting for dead replicas"]);
     check(&killed, &[waits]);
+    let late = json!({"events": [{"type": "kill_non_leader", "time": 3.5}]});
+    check(&late, &[("StopsAnswering", "unanswered", &["no put was acknowledged since "])]);
     let again: Mistake = ("SendsOnce", "unanswered", &["must be sent again"]);
     check(&json!({"drops": 0.2}), &[again]);
     let slow = json!({"latency": {"type": "exponential", "mean_ms": 5, "max_ms": 200}});
@@ -130,6 +147,8 @@ fn mistakes_in_elections() {
         &[
             ("NoElections", "no_recovery", &["must start an election"]),
             ("ForgetsLog", "incorrect", &["an empty value", "a new leader must keep its log"]),
+            ("OtherNames", "incorrect", &[" received that put at ", "began to lead in term 2"]),
+            ("VotesOnceEver", "no_recovery", &["nobody answered `elect`", "a new vote in each new term"]),
             ("IgnoresClients", "unanswered", &["a non-leader must answer, too, with `redirect`"]),
             ("ErrorInSecondElection", "crash", &["KeyError: 'lastTerm'"]),
         ],

@@ -257,5 +257,58 @@ class SendsOnce(Raft):
             super().on_stored(message, current)
 
 
+class FailsUpdates(Raft):
+    """Answers `fail` to a put whose key exists."""
+
+    def request(self, request):
+        if self.leader == self.id and request["type"] == "put" and request["key"] in self.store:
+            # The pause keeps the number of retries small.
+            time.sleep(0.01)
+            self.answer(request, "fail")
+        else:
+            super().request(request)
+
+
+class SendsNothing(Raft):
+    def tick(self, now):
+        self.patience = now + 1
+
+
+class IgnoresCandidates(Raft):
+    def on_elect(self, message, current):
+        pass
+
+
+class CountsNoVotes(Raft):
+    def on_vote(self, message, current):
+        pass
+
+
+class VotesOnceEver(Raft):
+    """Keeps its vote when a new term begins."""
+
+    def on_elect(self, message, current):
+        if message["term"] == 1:
+            super().on_elect(message, current)
+
+
+class AppliesNothingInherited(Raft):
+    """Applies puts only while it leads."""
+
+    def apply(self, index, term, request):
+        if self.leader == self.id:
+            super().apply(index, term, request)
+
+
+class OtherNames(AppliesNothingInherited):
+    """Calls the term `t` in its messages."""
+
+    def raw(self, text):
+        super().raw(text.replace('"term":', '"t":'))
+
+    def receive(self, message):
+        super().receive({**message, "term": message.get("t")})
+
+
 if __name__ == "__main__":
     globals()[os.environ.get("MISTAKE", "Raft")]().run()

@@ -157,6 +157,7 @@ impl<'o> Driver<'o> {
         let roster = spec.config.roster();
         let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, true);
         simulation.end_hopeless_storms();
+        simulation.keep_payloads();
         if spec.keep_recording {
             simulation.enable_journal();
         }

@@ -151,6 +151,7 @@ pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, 
         processes.push((roster.replica(index), process.map_err(RunError::Program)?));
     }
     let mut simulation = Simulation::new(Arc::clone(&spec.config), spec.seed, true);
+    simulation.keep_payloads();
     if spec.keep_recording {
         simulation.enable_journal();
     }

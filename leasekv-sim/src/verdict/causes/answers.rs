@@ -1,8 +1,8 @@
-//! Rules that diagnose a failed run from the answers that clients got. They find wrong values, premature
+//! Rules that diagnose a failed run from the answers that clients got. They find invalid messages, premature
 //! acknowledgements and repeated redirects.
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, join_with_and, plural, seconds};
-use crate::record::observed::{DEATH_GRACE_PERIOD, Origin, WrongValue};
+use crate::record::observed::DEATH_GRACE_PERIOD;
 use leasekv::id::Id;
 
 /// The report of a failed run mentions redirects to dead replicas if there were at least this many.
@@ -24,7 +24,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
     let (count, replicas) = (early.count, input.config.replicas);
     let had: Vec<String> = first.holders.iter().map(Id::to_string).collect();
     let text = format!(
-        "{} acknowledged before a quorum can have had {}: replica {} answered #{} when {}; {} of {replicas} \
+        "{} acknowledged before a quorum can have had {}: replica {} answered #{} when {}, at {}; {} of {replicas} \
          replicas must have a put before it is acknowledged",
         format_args!("{} {}", plural(count, "put"), if count == 1 { "was" } else { "were" }),
         if count == 1 { "it" } else { "them" },
@@ -34,6 +34,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
             0 | 1 => "no other replica can have confirmed it".to_owned(),
             _ => format!("only {} can have had it", join_with_and(&had)),
         },
+        seconds(first.time),
         replicas / 2 + 1,
     );
     let evidence = early.examples.iter().map(|it| {
@@ -51,77 +52,6 @@ pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
         None => input.linearizability.is_linearizable() == Some(false) || input.has_too_few_messages(),
     };
     Some(Cause { hint: !explains, ..cause })
-}
-
-/// Reports a get that returned a wrong value: where the value comes from, and which replica made which mistake.
-pub(super) fn wrong_value(input: &RuleInput<'_>) -> Option<Cause> {
-    let wrong = input.observed.wrong_value.as_ref()?;
-    if !wrong.is_first {
-        return None;
-    }
-    let (by, current) = (wrong.by, wrong.expected_put);
-    let value = match wrong.origin {
-        Origin::Empty => "an empty value".to_owned(),
-        Origin::Overwritten(put) => format!("the old value of put #{put}"),
-        Origin::Refused(put) => {
-            format!("the value of put #{put}, which had been answered with redirect or fail")
-        }
-        Origin::Pending(put) => format!("the value of put #{put}, which was not acknowledged yet"),
-        Origin::OtherKey(put) => format!("the value of another key, of put #{put}"),
-        Origin::Unknown => "a value that this client has never put".to_owned(),
-    };
-    let acknowledged = match wrong.acknowledged {
-        Some((time, id)) => format!("{id} had acknowledged put #{current} at {}", seconds(time)),
-        None => format!("put #{current} had been acknowledged"),
-    };
-    let text = format!(
-        "replica {by} answered get #{} with {value}, though {acknowledged}: {}",
-        wrong.request,
-        advice(input, wrong),
-    );
-    let put = wrong.acknowledged.map(|(time, id)| {
-        let text = format!("{id} acknowledges put #{current}");
-        Evidence::at(time, Some(id), Some(current), text)
-    });
-    let get = Evidence::at(
-        wrong.time,
-        Some(by),
-        Some(wrong.request),
-        format!("{by} answers get #{} with {value}", wrong.request),
-    );
-    let count = input.counters.incorrect + 1;
-    Some(Cause::new("incorrect", text).with_evidence(put.into_iter().chain([get]), count))
-}
-
-/// Guesses which bug made a get return a wrong value, and returns advice for the replica's author.
-fn advice(input: &RuleInput<'_>, wrong: &WrongValue) -> String {
-    let by = wrong.by;
-    let (since, acknowledged_by) = wrong.acknowledged.unzip();
-    let all = input.observed.replicas.iter();
-    let restarted = all.filter(|it| !it.started.is_zero() && Some(it.started) > since);
-    let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
-    match (wrong.origin, wrong.leader) {
-        (Origin::Pending(_), _) => "answers must be sent in the order in which the requests take effect".to_owned(),
-        (Origin::Refused(_), _) => "a request that is answered with redirect or fail must have no effect".to_owned(),
-        (Origin::OtherKey(_) | Origin::Unknown, _) => {
-            "a get returns what the last put to the same key has stored".to_owned()
-        }
-        _ if !restarted.is_empty() => format!(
-            "{} had restarted, and acknowledged puts must survive a restart, in the replica's directory",
-            format_replicas(&restarted)
-        ),
-        _ if wrong.named_leader != by => format!(
-            "it is not the leader, since it named {} as the leader, and only the leader may answer",
-            wrong.named_leader
-        ),
-        (_, Some(leader)) if leader != by => {
-            format!("{leader} was the leader by then, and a leader must hear from a majority before it answers a get")
-        }
-        _ if acknowledged_by == Some(by) => "it had both, so it applied an old put again or lost a new one".to_owned(),
-        _ => "it became the leader without that put; a new leader must keep its log, a majority must have a put \
-              before it is acknowledged, and replicas must vote only for candidates whose log is up to date"
-            .to_owned(),
-    }
 }
 
 /// Reports a history that is not linearizable.
@@ -194,7 +124,7 @@ pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
     let count = dead.len() as u64;
     let mut cause = cause.with_evidence(evidence, count);
     cause.evidence.sort_by_key(|it| it.time_ns);
-    cause.hint = !input.failed();
+    cause.hint = !redirects_did_harm(input);
     Some(cause)
 }
 
@@ -232,9 +162,10 @@ pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Cause> {
         format!("in the end {}", way.join(" → "))
     };
     let text = format!(
-        "clients are redirected in a loop: request #{} was redirected {} times in {}, {how}",
+        "clients are redirected in a loop: request #{} was redirected {} times from {} on, for {}, {how}",
         most.request,
         most.count,
+        seconds(most.first),
         seconds(most.last.saturating_sub(most.first)),
     );
     let evidence = [(most.first, "is redirected first"), (most.last, "is redirected last")].map(|(time, what)| {
@@ -242,6 +173,12 @@ pub(super) fn redirect_loop(input: &RuleInput<'_>) -> Option<Cause> {
         Evidence::at(time, None, Some(most.request), text)
     });
     let cause = Cause::new("redirects_in_a_circle", text).with_evidence(evidence.into_iter(), 0);
-    // If the run passed, the redirects did no serious harm, so report them only as a hint.
-    Some(Cause { hint: !input.failed(), ..cause })
+    Some(Cause { hint: !redirects_did_harm(input), ..cause })
+}
+
+/// Whether redirects can explain a failure. They do not if even the most redirected request got its `ok`.
+fn redirects_did_harm(input: &RuleInput<'_>) -> bool {
+    let most = input.observed.most_redirected.as_ref().zip(input.observed.exchange.as_ref());
+    let request = most.and_then(|(most, exchange)| exchange.requests.get(most.request as usize));
+    input.failed() && request.is_none_or(|it| it.ok.is_none())
 }

@@ -14,6 +14,8 @@ use crate::verdict::scoring::{Verdict, min_messages};
 use leasekv::id::Id;
 
 const MAX_EVIDENCE: usize = 50;
+/// If a run ends early, requests younger than this had no time to be answered.
+const IN_FLIGHT: Duration = Duration::from_secs(1);
 
 /// A reason why something is wrong with a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -104,6 +106,17 @@ impl RuleInput<'_> {
         !self.verdict.passed() || self.linearizability.is_linearizable() == Some(false)
     }
 
+    /// Whether a request made at `time` was cut short by an early end of the run.
+    pub(super) fn is_in_flight(&self, time: Duration) -> bool {
+        self.duration < self.config.total() && self.duration < time + IN_FLIGHT
+    }
+
+    /// Whether a replica had been killed or had died by `time`, or was ever restarted.
+    pub(super) fn was_down(&self, id: Id, time: Duration) -> bool {
+        let mut replica = self.observed.replicas.iter().filter(|it| it.id == id);
+        replica.any(|it| !it.started.is_zero() || it.down_since().is_some_and(|since| since <= time))
+    }
+
     /// Whether the run failed because of too many unanswered requests.
     pub(super) fn has_too_many_unanswered(&self) -> bool {
         let (config, drawn, found) = (self.config, self.counters, self.evidence);
@@ -146,11 +159,12 @@ pub(crate) fn join_with_and(items: &[String]) -> String {
     }
 }
 
+/// Formats IDs as "0001, 0002 and 0003".
+pub(super) fn list(ids: &[Id]) -> String {
+    join_with_and(&ids.iter().map(Id::to_string).collect::<Vec<_>>())
+}
+
 /// Formats IDs as "replica 0001" or "replicas 0001 and 0002".
 pub(super) fn format_replicas(ids: &[Id]) -> String {
-    let names: Vec<String> = ids.iter().map(Id::to_string).collect();
-    match ids {
-        [_] => format!("replica {}", join_with_and(&names)),
-        _ => format!("replicas {}", join_with_and(&names)),
-    }
+    format!("{} {}", if ids.len() == 1 { "replica" } else { "replicas" }, list(ids))
 }

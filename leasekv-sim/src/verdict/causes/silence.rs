@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, plural, seconds};
+use super::reading::{Reading, in_term};
+use super::{elections, replication};
 use crate::protocol::message::Op;
 use crate::record::journal::Fate;
 use crate::record::observed::{ObservedReplica, Unanswered};
@@ -35,75 +37,19 @@ pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Cause> {
     Some(Cause::new("misdirected_answer", text).with_evidence([evidence].into_iter(), 1))
 }
 
-/// Reports that no other replica became the leader after a leader was killed.
-pub(super) fn no_successor(input: &RuleInput<'_>) -> Option<Cause> {
-    let (since, leader) = *input.observed.unended_outages.first()?;
-    if successor(input, since).is_some() {
-        return None;
-    }
-    let text = "no other replica has claimed the leadership; followers that hear nothing from their leader must \
-                start an election, in which a majority of votes is enough";
-    no_put_since(input, since, format!("the leader {leader}"), leader, text)
-}
-
-/// Reports that the cluster stopped acknowledging puts after a replica was killed.
-pub(super) fn no_recovery(input: &RuleInput<'_>) -> Option<Cause> {
-    let enough = "acknowledge a put when a majority has it, without waiting for dead replicas";
-    if let Some((since, leader)) = input.observed.unended_outages.first() {
-        let successor = successor(input, *since)?;
-        let text = format!("{successor} claimed the leadership; {enough}");
-        return no_put_since(input, *since, format!("the leader {leader}"), *leader, &text);
-    }
-    let last_put = input.observed.last_put?;
-    let killed = input.observed.replicas.iter();
-    let killed = killed.filter_map(|it| Some((it.killed?, it.id)));
-    let (since, id) = killed.min().filter(|(since, _)| last_put <= *since)?;
-    no_put_since(input, since, format!("replica {id}"), id, enough)
-}
-
-/// Returns the last replica that claimed the leadership after `since`.
-fn successor(input: &RuleInput<'_>, since: Duration) -> Option<Id> {
-    let led = input.observed.replicas.iter();
-    let led = led.filter_map(|it| Some((it.last_leader_claim?, it.id)));
-    let last = led.max().filter(|(time, _)| *time > since);
-    last.map(|(_, id)| id)
-}
-
-fn no_put_since(input: &RuleInput<'_>, since: Duration, killed: String, id: Id, why: &str) -> Option<Cause> {
-    // The clients may simply have been idle after the kill. So blame the cluster only if a request went unanswered.
-    let mut missing = input.observed.unanswered.iter();
-    let first = missing.find(|it| it.time >= since)?;
-    let text = format!(
-        "the cluster did not recover: after the kill of {killed} at {} no put was acknowledged any more, \
-         for {} to the end: {why}",
-        seconds(since),
-        seconds(input.duration.saturating_sub(since)),
-    );
-    let evidence = [
-        Evidence::at(since, Some(id), None, format!("the bench kills {killed}")),
-        Evidence::at(
-            first.time,
-            first.to,
-            Some(first.request),
-            format!("#{} is sent, and never answered", first.request),
-        ),
-    ];
-    Some(Cause::new("no_recovery", text).with_evidence(evidence.into_iter(), 0))
-}
-
 /// If too many requests went unanswered, reports the replica with the most unanswered requests. Replicas that are dead
 /// or cut off from the majority are not blamed.
-pub(super) fn unanswered(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
     if !input.has_too_many_unanswered() {
         return None;
     }
     let left = |replica: &ObservedReplica| -> Vec<&Unanswered> {
         let all = input.observed.unanswered.iter();
         let to = all.filter(|it| it.to == Some(replica.id) && it.fate == Fate::UnderWay);
-        to.collect()
+        to.filter(|it| !input.is_in_flight(it.time)).collect()
     };
-    let all = input.observed.replicas.iter();
-    let living = all.filter(|it| it.killed.is_none() && it.death.is_none() && !it.cut_off);
+    let all_replicas = &input.observed.replicas;
+    let living = all_replicas.iter().filter(|it| it.is_alive() && !it.cut_off);
     let living: Vec<_> = living.map(|it| (it, left(it))).collect();
     let (worst, waiting) = living.iter().max_by_key(|(_, left)| left.len())?;
     let first = waiting.first()?;
@@ -116,36 +62,42 @@ pub(super) fn unanswered(input: &RuleInput<'_>) -> Option<Cause> {
         let mute = living.iter().filter(|(it, _)| it.answers == 0);
         let mute: Vec<_> = mute.filter(|(it, _)| it.requests > 0).collect();
         let ids: Vec<Id> = mute.iter().map(|(it, _)| it.id).collect();
+        let advice = match worst.last_leader_claim.is_none() && all_replicas.iter().any(|it| it.answers > 0) {
+            true => ": a non-leader must answer, too, with `redirect` and the leader's ID",
+            false => "",
+        };
         let requests = mute.iter().map(|(it, _)| it.requests).sum();
         format!(
-            "{} answered no client, and got {}: a non-leader must answer, too, with `redirect` and the \
-             leader's ID",
+            "{} answered no client, and got {} from {} on{advice}",
             format_replicas(&ids),
             plural(requests, "request"),
+            seconds(first.time),
         )
     } else if silent >= MIN_UNANSWERED && 2 * silent >= waiting.len() {
         let still = match worst.last_message {
             Some(last) if last > since + STILL_ACTIVE_AFTER => "though it still sends messages to other replicas",
-            _ => "and has sent nothing to other replicas since",
-        };
-        let lost = match input.counters.lost {
-            0 => "",
-            _ => ". The network lost messages: those without a response must be sent again",
+            _ => "and fell silent towards other replicas, too",
         };
         format!(
-            "replica {id} has answered no client since {}, {still}; {} wait for it{lost}",
+            "replica {id} has answered no client since {}, {still}; {} wait for it",
             seconds(since),
             plural(silent as u64, "request"),
         )
-    } else if puts == 0 {
-        format!("replica {id} answers puts, but left {} unanswered", plural(count, "get"))
+    } else if puts == 0 && input.evidence.any_put_acknowledged {
+        format!(
+            "replica {id} answers puts, but left {} unanswered, the first at {}",
+            plural(count, "get"),
+            seconds(first.time)
+        )
     } else {
         format!(
-            "replica {id} left {} unanswered, the first at {}, though it answered later ones",
+            "replica {id} left {} unanswered, the first at {}, though it answered others",
             plural(count, "request"),
             seconds(first.time),
         )
     };
+    let why = reading.filter(|_| worst.answers > 0).and_then(|reading| explain(input, reading, id, waiting));
+    let text = why.map_or_else(|| text.clone(), |why| format!("{text}; {why}"));
     let evidence = waiting.iter().map(|it| {
         let text = format!("{id} gets #{}, and never answers it", it.request);
         Evidence::at(it.time, Some(id), Some(it.request), text)
@@ -153,45 +105,37 @@ pub(super) fn unanswered(input: &RuleInput<'_>) -> Option<Cause> {
     Some(Cause::new("unanswered", text).with_evidence(evidence, count))
 }
 
-/// Reports that the replicas received requests but never answered a put with `ok`.
-pub(super) fn no_answers(input: &RuleInput<'_>) -> Option<Cause> {
-    if input.evidence.any_put_acknowledged || input.verdict.passed() {
-        return None;
+/// Says what the requests that `id` left unanswered have in common, if the messages show it.
+fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Unanswered]) -> Option<String> {
+    let led = |it: &Unanswered| reading.reign_of(id, it.time).filter(|reign| reign.until >= it.time);
+    let (as_leader, as_other): (Vec<&Unanswered>, Vec<&Unanswered>) = waiting.iter().partition(|it| led(it).is_some());
+    if let Some(why) = elections::needless(input, reading) {
+        return Some(why);
     }
-    let all = &input.observed.replicas;
-    let asked: u64 = all.iter().map(|it| it.requests).sum();
-    let answers: u64 = all.iter().map(|it| it.answers).sum();
-    if asked == 0 {
-        return None;
+    if as_other.len() > as_leader.len() {
+        return (!reading.reigns.is_empty()).then(|| {
+            format!(
+                "{} of them came while it sent nothing as a leader: a replica that does not lead must answer with \
+                 `redirect`, or keep the request until a leader is known",
+                as_other.len()
+            )
+        });
     }
-    let fails = input.counters.get_failures + input.counters.put_failures;
-    let text = match answers {
-        0 => format!(
-            "no request was answered: {} were delivered, and no replica sent anything to a client",
-            plural(asked, "request")
-        ),
-        _ => format!(
-            "no put was ever answered with ok: {} got {}, {} of them redirect and {fails} fail",
-            plural(asked, "request"),
-            plural(answers, "answer"),
-            input.counters.redirects,
-        ),
+    let replaced = |it: &&&Unanswered| {
+        led(it).is_some_and(|own| reading.reigns.iter().any(|next| next.since > own.since && next.leader != id))
+            && led(it).is_some_and(|own| own.until + STILL_ACTIVE_AFTER < input.duration)
     };
-    let text = match all.iter().any(|it| it.last_leader_claim.is_some()) {
-        true => text,
-        false => format!(
-            "{text}; no replica has claimed the leadership, so elections may never end: draw each election timeout \
-             at random"
-        ),
-    };
-    let evidence = all.iter().filter(|it| it.requests > 0).map(|it| Evidence {
-        replica: Some(it.id),
-        ..Evidence::without_time(format!(
-            "{} got {} and gave {}",
-            it.id,
-            plural(it.requests, "request"),
-            plural(it.answers, "answer")
-        ))
-    });
-    Some(Cause::new("no_answers", text).with_evidence(evidence, 0))
+    let orphans: Vec<_> = as_leader.iter().filter(replaced).collect();
+    if 2 * orphans.len() > as_leader.len() {
+        let reign = led(orphans[0])?;
+        return Some(format!(
+            "{} of them came while it led, and were still open when it stopped, first{} at {}: a leader that steps down \
+             must still answer or redirect its pending requests",
+            orphans.len(),
+            in_term(reign.term),
+            seconds(reign.until),
+        ));
+    }
+    let put = as_leader.iter().find(|it| it.op == Op::Put)?;
+    replication::why_stuck(input, reading, reading.requests.get(put.request as usize)?)
 }

@@ -1,6 +1,8 @@
 //! Finds problems in the replicas' network traffic and printed output, even if the run passed.
 
 use super::cause::{Cause, Evidence, RuleInput, join_with_and, milliseconds, plural, seconds};
+use super::reading::Reading;
+use super::{elections, replication};
 use crate::record::observed::MessageTypeCounts;
 use leasekv::text::printable;
 
@@ -20,13 +22,22 @@ const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
 const SHOWN_TYPES: usize = 3;
 
 /// Reports a run that ended because the replicas had sent more messages than the config allows.
-pub(super) fn storm(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
     let total = input.counters.total_msgs;
     if total < input.config.max_packets {
         return None;
     }
+    let why = reading.and_then(|reading| match reading.reigns[..] {
+        [] if !reading.elections.is_empty() => {
+            Some(elections::why_no_leader(input, reading, std::time::Duration::ZERO))
+        }
+        _ => elections::needless(input, reading)
+            .or_else(|| elections::broken_rule(input, reading, input.duration))
+            .or_else(|| replication::why_storm(reading)),
+    });
+    let why = why.map_or_else(String::new, |why| format!("; {why}"));
     let text = format!(
-        "message storm: {total} messages by {}, which ended the run; {}",
+        "message storm: {total} messages by {}, which ended the run; {}{why}",
         seconds(input.duration),
         describe_types(input),
     );
@@ -37,7 +48,7 @@ pub(super) fn storm(input: &RuleInput<'_>) -> Option<Cause> {
 /// Reports a traffic spike: one second with far more messages than the client load justifies. Skips runs that hit the
 /// message limit, because `storm` reports those.
 pub(super) fn traffic_spike(input: &RuleInput<'_>) -> Option<Cause> {
-    if storm(input).is_some() {
+    if storm(input, None).is_some() {
         return None;
     }
     let (second, count) = busiest_second(input)?;

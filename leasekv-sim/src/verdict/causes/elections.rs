@@ -1,0 +1,269 @@
+//! What the messages prove about elections: why nobody leads, why leaders change, and which rule was broken.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::cause::{RuleInput, list, milliseconds, plural, seconds};
+use super::reading::{Election, Message, Reading, Reign, Role, in_term, senders};
+use leasekv::id::Id;
+
+/// Candidates that ask within this time of each other have timed out together.
+const TOGETHER: Duration = Duration::from_millis(25);
+/// A leader has ignored a higher term if it goes on for this long.
+const STEP_DOWN_TIME: Duration = Duration::from_millis(300);
+/// A candidate has given up if nobody asks for votes for this long.
+const RETRY_TIME: Duration = Duration::from_secs(3);
+/// No usual election timeout is shorter than this.
+const MIN_TIMEOUT: Duration = Duration::from_millis(100);
+/// Elections against a living leader are reported if there are this many.
+const MIN_NEEDLESS: usize = 5;
+
+/// Explains why nobody became the leader after `since`.
+pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> String {
+    let sent = reading.during(since, Duration::MAX);
+    let is_recent = |it: &&Election| it.requests.last().is_some_and(|&at| reading.messages[at].time >= since);
+    let elections: Vec<&Election> = reading.elections.iter().filter(is_recent).collect();
+    let Some(last) = elections.last() else {
+        let start = "a follower that hears from no leader must start an election when its timeout ends";
+        return match sent.first() {
+            None => format!("nobody sent anything to another replica: {start}"),
+            Some(_) if reading.elections.is_empty() => format!("they sent {}", plural(sent.len() as u64, "message")),
+            Some(_) => format!("nobody asked for votes: {start}"),
+        };
+    };
+    let kind = reading.request_kind(last);
+    let votes = |election: &Election| {
+        let answers = reading.answers(election).into_iter();
+        let current = answers.filter(|it| it.term.is_none() || it.term == election.term);
+        current.filter(|it| it.passed && !it.refuses()).collect::<Vec<_>>()
+    };
+    let has_majority = |it: &&&Election| senders(votes(it)).len() + 1 >= reading.majority;
+    if let Some(won) = elections.iter().find(has_majority) {
+        let votes = votes(won);
+        return format!(
+            "{} sent `{kind}`{} at {}, got answers from a majority ({} from {}), and did not lead: a candidate must \
+             count the votes, its own included, and lead once it has {} of {}",
+            won.candidate,
+            in_term(won.term),
+            seconds(won.time),
+            votes[0].quoted(),
+            list(&senders(votes.iter().copied())),
+            reading.majority,
+            input.config.replicas,
+        );
+    }
+    let asked: Vec<&Message<'_>> = sent.iter().filter(|it| it.role == Role::Asks).collect();
+    let answers: Vec<&Message<'_>> = elections.iter().flat_map(|it| reading.answers(it)).collect();
+    let delivered = asked.iter().filter(|it| it.passed).count();
+    if delivered == 0 {
+        return format!("no `{kind}` reached a living replica");
+    }
+    let seen = match answers.iter().find(|it| it.refuses()) {
+        _ if answers.is_empty() => format!("nobody answered `{kind}`, of which {delivered} were delivered"),
+        Some(refusal) => format!(
+            "no `{kind}` won a majority of votes: {} of {} answers were refusals ({})",
+            answers.iter().filter(|it| it.refuses()).count(),
+            answers.len(),
+            refusal.quoted(),
+        ),
+        None => {
+            format!("no `{kind}` won a majority of votes: {delivered} got {}", plural(answers.len() as u64, "answer"))
+        }
+    };
+    // Votes are split if so many stand at once that the others are too few for a majority.
+    let living = input.observed.replicas.iter().filter(|it| it.is_alive()).count();
+    let is_split = |it: &&&Election| {
+        let near = reading.during(it.time.saturating_sub(TOGETHER), it.time + TOGETHER);
+        let rivals = senders(near.iter().filter(|other| other.role == Role::Asks && other.term == it.term)).len();
+        rivals > 1 && living + 1 < rivals + reading.majority
+    };
+    let split = elections.iter().filter(is_split).count();
+    let old_term = reading.reigns.iter().filter(|it| it.since < since).filter_map(|it| it.term).max();
+    let repeats = elections.iter().any(|it| it.requests.len() >= 3 * input.config.replicas);
+    let last_asked = asked.last().map_or(last.time, |it| it.time);
+    let advice = match last.term {
+        Some(term) if Some(term) <= old_term || repeats && elections.iter().all(|it| it.term == last.term) => {
+            format!("; every candidate stayed in term {term}: each election needs a new term")
+        }
+        _ if input.duration > last_asked + RETRY_TIME => format!(
+            "; nobody asked again after {}: a candidate that does not win must start a new election after a timeout",
+            seconds(last_asked)
+        ),
+        _ if 2 * split > elections.len() => format!(
+            "; in {split} of {} attempts the candidates asked at the same moment, and split the votes: draw each \
+             election timeout at random",
+            elections.len()
+        ),
+        _ if answers.iter().all(|it| it.refuses()) && !answers.is_empty() || old_term.is_some() => {
+            "; a replica has a new vote in each new term, and must grant it if the candidate's log is at least as up \
+             to date as its own"
+                .to_owned()
+        }
+        _ => String::new(),
+    };
+    format!("{seen}{advice}")
+}
+
+/// Describes elections that were started although the leader's last message had arrived, if there were many.
+pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<String> {
+    let mut found = Vec::new();
+    for reign in &reading.reigns {
+        let later = &reading.elections[reading.elections.partition_point(|it| it.time <= reign.since)..];
+        let Some(election) =
+            later.iter().take(input.config.replicas).find(|it| it.term.is_none() || it.term > reign.term)
+        else {
+            continue;
+        };
+        let mut sent = reading.during(reign.since, election.time).iter();
+        let own = election.candidate == reign.leader;
+        let last =
+            sent.rfind(|it| it.role == Role::Leads && it.from == reign.leader && (own || it.to == election.candidate));
+        if let Some(last) = last.filter(|it| it.passed && !input.was_down(reign.leader, election.time)) {
+            found.push((election.time.saturating_sub(last.time), election, last));
+        }
+    }
+    if found.len() < MIN_NEEDLESS {
+        return None;
+    }
+    found.sort_by_key(|it| it.0);
+    let (gap, election, last) = found[found.len() / 2];
+    let (leader, kind, candidate) = (last.from, &last.kind, election.candidate);
+    let what = match gap < MIN_TIMEOUT {
+        _ if candidate == leader => "while it was the leader itself: a leader has no election timeout".to_owned(),
+        true => format!(
+            "only {} after it was sent `{kind}` by the leader {leader}: each heartbeat must reset the election timer, \
+             and the timeout must be several heartbeats long",
+            milliseconds(gap)
+        ),
+        false => format!(
+            "after the leader {leader} had sent it no `{kind}` for {}: heartbeats must come well within the election \
+             timeout",
+            milliseconds(gap)
+        ),
+    };
+    Some(format!(
+        "{} elections were started against a living leader; {candidate} sent `{}` at {}, {what}",
+        found.len(),
+        reading.request_kind(election),
+        seconds(election.time),
+    ))
+}
+
+/// Describes the first rule about terms and votes that was broken by `until`.
+pub(super) fn broken_rule(input: &RuleInput<'_>, reading: &Reading<'_>, until: Duration) -> Option<String> {
+    let mut of_term = BTreeMap::new();
+    let by_leader = reading.reigns.iter().take_while(|it| it.since <= until).find_map(|reign| {
+        let rival = reign.term.and_then(|term| of_term.insert(term, reign));
+        let rival = rival.filter(|it| it.leader != reign.leader);
+        without_majority(reading, reign).or_else(|| Some(same_term(reading, rival?, reign)))
+    });
+    let mut reigns = reading.reigns.iter();
+    by_leader
+        .or_else(|| reigns.find_map(|reign| ignores_term(reading, reign, until)))
+        .or_else(|| follows_old_term(input, reading, until))
+}
+
+/// The answers that did not refuse the leader of `reign` their vote.
+pub(super) fn votes_for<'a>(reading: &'a Reading<'a>, reign: &Reign) -> Vec<&'a Message<'a>> {
+    let answers = reign.election.iter().flat_map(|&at| reading.answers(&reading.elections[at]));
+    answers.filter(|it| it.passed && !it.refuses()).collect()
+}
+
+fn without_majority(reading: &Reading<'_>, reign: &Reign) -> Option<String> {
+    let election = &reading.elections[reign.election?];
+    let voters = senders(votes_for(reading, reign));
+    if voters.len() + 1 >= reading.majority {
+        return None;
+    }
+    let votes = match voters[..] {
+        [] => "no vote but its own".to_owned(),
+        _ => format!("only its own vote and that of {}", list(&voters)),
+    };
+    let refusal = reading.answers(election).into_iter().find(|it| it.passed && it.refuses());
+    let refusal = refusal.map_or_else(String::new, |it| format!(" ({} sent {})", it.from, it.quoted()));
+    Some(format!(
+        "{} began to lead{} at {} with {votes} for its `{}`{refusal}: a leader needs a majority, the granted votes of {} \
+         different replicas in that term",
+        reign.leader,
+        in_term(reign.term),
+        seconds(reign.since),
+        reading.request_kind(election),
+        reading.majority,
+    ))
+}
+
+fn same_term(reading: &Reading<'_>, first: &Reign, second: &Reign) -> String {
+    let seen = format!(
+        "there were two leaders{}, {} from {} and {} from {}",
+        in_term(first.term),
+        first.leader,
+        seconds(first.since),
+        second.leader,
+        seconds(second.since),
+    );
+    let mut voters = senders(votes_for(reading, first));
+    voters.push(first.leader);
+    let mut votes = votes_for(reading, second).into_iter();
+    let term_before = reading.reign_of(second.leader, first.since).filter(|it| it.term < second.term);
+    match votes.find(|it| voters.contains(&it.from)) {
+        Some(vote) => format!(
+            "{seen}; {} voted for both ({}): a replica votes only once in a term, and each election needs a new term",
+            vote.from,
+            vote.quoted()
+        ),
+        None if second.election.is_none() && term_before.is_some() => format!(
+            "{seen}; {} took over the higher term without an election: a leader that sees a higher term must step down",
+            second.leader
+        ),
+        None => format!("{seen}: a term has at most one leader"),
+    }
+}
+
+/// Describes a leader that went on in its term after it was told of a higher one.
+pub(super) fn ignores_term(reading: &Reading<'_>, reign: &Reign, until: Duration) -> Option<String> {
+    let term = reign.term?;
+    let mut sent = reading.during(reign.since, reign.until).iter();
+    let told = sent.find(|it| it.passed && it.to == reign.leader && it.role != Role::Asks && it.term > Some(term))?;
+    let next = sent.find(|it| it.from == reign.leader && it.role == Role::Leads)?;
+    (told.time <= until && reign.until >= next.time + STEP_DOWN_TIME).then(|| {
+        format!(
+            "{} sent {} `{}`{} at {}, but it led term {term} until {}: a leader that sees a higher term must step down",
+            told.from,
+            reign.leader,
+            told.kind,
+            in_term(told.term),
+            seconds(told.time),
+            seconds(reign.until),
+        )
+    })
+}
+
+/// Describes a follower that said yes to the leader of a term that it knew to be over.
+fn follows_old_term(input: &RuleInput<'_>, reading: &Reading<'_>, until: Duration) -> Option<String> {
+    let (mut highest, mut leads) = (BTreeMap::<Id, i64>::new(), BTreeMap::<Id, &Message<'_>>::new());
+    for message in reading.during(Duration::ZERO, until) {
+        let Message { from, to, .. } = *message;
+        if let (Some(&known), Some(old)) = (highest.get(&from), leads.get(&to))
+            && (message.role, message.agrees) == (Role::Other, Some(true))
+            && old.term.is_some_and(|term| term < known)
+            && !input.was_down(from, message.time)
+        {
+            return Some(format!(
+                "{from} had reached term {known}, but at {} it answered `{}` of {to}{} by {}: a message of an older \
+                 term must be rejected",
+                seconds(message.time),
+                old.kind,
+                in_term(old.term),
+                message.quoted(),
+            ));
+        }
+        match message.role {
+            Role::Leads => leads.insert(from, message),
+            _ => leads.remove(&from),
+        };
+        if let Some(term) = message.term.filter(|_| message.role != Role::Asks) {
+            highest.entry(from).and_modify(|it| *it = term.max(*it)).or_insert(term);
+        }
+    }
+    None
+}

@@ -1,0 +1,134 @@
+//! What the messages prove about replication: where a put got stuck, and what keeps a storm going.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::cause::{RuleInput, list, milliseconds, seconds};
+use super::reading::{Message, Reading, Role, senders};
+use crate::record::exchange::Request;
+use leasekv::id::Id;
+
+/// A follower is stuck if it refuses this many messages in a row.
+const MIN_REFUSALS: usize = 10;
+/// A leader that sends again within this time of a reply is answering that reply.
+const AT_ONCE: Duration = Duration::from_millis(2);
+
+/// Explains why the leader that got `put` from its client did not acknowledge it.
+pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request) -> Option<String> {
+    let (time, leader) = put.received?;
+    let reign = reading.reign_of(leader, time)?;
+    let number = put.number;
+    let got = format!("the leader {leader} got put #{number} at {}", seconds(time));
+    let later = reading.during(time, Duration::MAX);
+    let sent: Vec<&Message<'_>> = later.iter().filter(|it| it.from == leader && it.carries(put)).collect();
+    let deliveries = reading.deliveries(put, Duration::MAX);
+    let replies = deliveries.iter().filter_map(|(_, reply)| *reply);
+    let replies: Vec<&Message<'_>> = replies.filter(|it| it.passed && it.to == leader).collect();
+    if !replies.is_empty() && replies.len() + 1 >= reading.majority {
+        let all = input.observed.replicas.iter();
+        let acknowledged = input.observed.last_put.unwrap_or_default();
+        let mut dead = all.filter(|it| it.id != leader).filter_map(|it| it.down_since());
+        // Waiting for the dead explains only a standstill that began with a death.
+        let advice = match dead.any(|since| since <= time + AT_ONCE && acknowledged <= since + AT_ONCE) {
+            true => "commit and acknowledge a put when a majority has it, without waiting for dead replicas",
+            false => "a put that a majority has must be committed, and its client answered",
+        };
+        return Some(format!(
+            "{got}, and {} replied to its `{}` by {}, which makes a majority with the leader, but it never \
+             acknowledged the put: {advice}",
+            list(&senders(replies.iter().copied())),
+            deliveries[0].0.kind,
+            replies[0].quoted(),
+        ));
+    }
+    if let Some(refusals) = endless_refusals(reading, leader, time) {
+        return Some(format!("{got}; {refusals}"));
+    }
+    let Some(first) = sent.first() else {
+        let is_proven = reign.until >= time && (reading.shows_puts() || input.observed.last_put.is_none());
+        return is_proven.then(|| format!("{got}, and none of its messages to other replicas shows that put"));
+    };
+    let kind = &first.kind;
+    if !later.iter().any(|it| it.to == leader && it.role == Role::Other) && sent.iter().any(|it| it.passed) {
+        return Some(format!(
+            "{got}, and sent it on, but nobody answered its `{kind}`: followers must confirm entries"
+        ));
+    }
+    let reached = |to: Id| sent.iter().any(|it| it.to == to && it.passed);
+    let lost = sent.iter().rfind(|it| !reached(it.to) && !input.was_down(it.to, Duration::MAX))?;
+    let mut after = later.iter().filter(|it| it.time > lost.time && it.role == Role::Leads);
+    after.any(|it| (it.from, it.to, it.passed) == (leader, lost.to, true)).then(|| {
+        format!(
+            "{got}; its `{kind}` with that put did not reach {} at {}, and its later messages did not have the put: \
+             entries that are not confirmed must be sent again",
+            lost.to,
+            seconds(lost.time),
+        )
+    })
+}
+
+/// Describes a follower whose last replies to `leader` after `since` were all refusals.
+fn endless_refusals(reading: &Reading<'_>, leader: Id, since: Duration) -> Option<String> {
+    let mut refusals: BTreeMap<Id, Vec<&Message<'_>>> = BTreeMap::new();
+    let later = reading.during(since, Duration::MAX);
+    for reply in later.iter().filter(|it| it.to == leader && it.role == Role::Other) {
+        let row = refusals.entry(reply.from).or_default();
+        match reply.refuses() {
+            true => row.push(reply),
+            false => row.clear(),
+        }
+    }
+    let row = refusals.values().max_by_key(|it| it.len()).filter(|it| it.len() >= MIN_REFUSALS)?;
+    let (first, last) = (row[0], row[row.len() - 1]);
+    let mut sent = reading.during(first.time, last.time).iter();
+    let refused = sent.rfind(|it| (it.from, it.to, it.role) == (leader, last.from, Role::Leads))?;
+    let advice = match last.term > refused.term && refused.term.is_some() {
+        true => "the refusals have a higher term, and a leader that sees a higher term must step down",
+        false => {
+            "the logs never came to match. After a refusal the leader must go back in its log (the next index), and \
+             the missing entries must be sent again; the follower must accept them where the previous entry matches"
+        }
+    };
+    Some(format!(
+        "from {} on, {} refused `{}` of {leader} {} times in a row ({}): {advice}",
+        seconds(first.time),
+        last.from,
+        refused.kind,
+        row.len(),
+        last.quoted(),
+    ))
+}
+
+/// Explains what the last leader did in a storm, if it sent much of it.
+pub(super) fn why_storm(reading: &Reading<'_>) -> Option<String> {
+    let recent = &reading.messages[reading.messages.len() / 2..];
+    let mut links: BTreeMap<(Id, Id), Vec<&Message<'_>>> = BTreeMap::new();
+    for message in recent.iter().filter(|it| it.role == Role::Leads) {
+        links.entry((message.from, message.to)).or_default().push(message);
+    }
+    let (&(leader, follower), sent) = links.iter().max_by_key(|(_, sent)| sent.len())?;
+    if let Some(refusals) = endless_refusals(reading, leader, Duration::ZERO) {
+        return Some(refusals);
+    }
+    if sent.len() < MIN_REFUSALS || 20 * sent.len() < recent.len() {
+        return None;
+    }
+    let (first, last) = (sent[0], sent[sent.len() - 1]);
+    let mut gaps: Vec<Duration> = sent.windows(2).map(|it| it[1].time.saturating_sub(it[0].time)).collect();
+    gaps.sort_unstable();
+    let gap = gaps[gaps.len() / 2];
+    let repeated = sent.windows(2).filter(|it| it[0].text == it[1].text).count();
+    let seen = format!(
+        "from {} on, {leader} sent {follower} `{}` every {}",
+        seconds(first.time),
+        last.kind,
+        milliseconds(gap)
+    );
+    Some(match 2 * repeated > sent.len() {
+        true if gap < AT_ONCE => format!(
+            "{seen}, mostly the same message: send heartbeats by a timer, and answer a reply only if entries are missing"
+        ),
+        true => format!("{seen}, mostly the same message: heartbeats this frequent use up the limit"),
+        false => seen,
+    })
+}

@@ -1,0 +1,173 @@
+//! Diagnoses runs in which no put is acknowledged from some time on, or in which requests keep getting `fail`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::cause::{Cause, Evidence, RuleInput, plural, seconds};
+use super::reading::Reading;
+use super::{elections, replication};
+use crate::protocol::message::Op;
+use crate::record::exchange::{Moment, Request};
+
+/// Without a kill, it takes this many waiting puts to show a standstill.
+const MIN_WAITING: usize = 3;
+/// A put that was made this long before a kill, and not acknowledged, did not get stuck because of the kill.
+const BEFORE_KILL: Duration = Duration::from_millis(500);
+/// A request is refused persistently if it gets this many `fail`s.
+const MIN_FAILS: u64 = 20;
+/// At most this many waiting puts are searched for in the messages.
+const MAX_FOLLOWED: usize = 10;
+
+/// A standstill, and how much is known about it.
+pub(super) struct Standstill {
+    pub cause: Cause,
+    /// Whether the messages show where the cluster is stuck.
+    pub is_explained: bool,
+}
+
+/// Reports that no put was ever acknowledged, or none after some time although clients made more.
+pub(super) fn standstill(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Standstill> {
+    let last_put = input.observed.last_put;
+    // The puts made after the last acknowledgement, as (time, number).
+    let mut waiting: Vec<(Duration, u32)> = match &input.observed.exchange {
+        Some(it) => it.requests.iter().filter(|it| it.op == Op::Put).map(|it| (it.time, it.number)).collect(),
+        None => {
+            input.observed.unanswered.iter().filter(|it| it.op == Op::Put).map(|it| (it.time, it.request)).collect()
+        }
+    };
+    waiting.retain(|(time, _)| Some(*time) > last_put);
+    let &(first_time, first) = waiting.first().filter(|(time, _)| !input.is_in_flight(*time))?;
+    let kill = fatal_kill(input, first_time);
+    let puts = plural(waiting.len() as u64, "put");
+    let mut evidence =
+        vec![Evidence::at(first_time, None, Some(first), format!("put #{first} is made, and never acknowledged"))];
+    let mut cause = if !input.evidence.any_put_acknowledged {
+        Cause::new("no_answers", never_acknowledged(input, first_time)?)
+    } else if let Some((time, id)) = kill {
+        let led = input.observed.unended_outages.contains(&(time, id));
+        let killed = format!("{} {id}", if led { "the leader" } else { "replica" });
+        evidence.insert(0, Evidence::at(time, Some(id), None, format!("the bench kills {killed}")));
+        let text = format!(
+            "the cluster did not recover: after the kill of {killed} at {} no put was acknowledged any more, for {} to \
+             the end",
+            seconds(time),
+            seconds(input.duration.saturating_sub(time)),
+        );
+        Cause::new("no_recovery", text)
+    } else if waiting.len() >= MIN_WAITING && input.failed() {
+        let text = format!("no put was acknowledged since {}, though clients made {puts} more", seconds(last_put?));
+        Cause::new("unanswered", text)
+    } else {
+        return None;
+    };
+    let why = reading.and_then(|reading| explain(input, reading, &waiting));
+    if let Some(why) = &why {
+        cause.text = format!("{}; {why}", cause.text);
+    }
+    Some(Standstill { cause: cause.with_evidence(evidence.into_iter(), 0), is_explained: why.is_some() })
+}
+
+/// The kill with which the standstill began, if it began with one. `first` is the time of the first waiting put.
+fn fatal_kill(input: &RuleInput<'_>, first: Duration) -> Option<Moment> {
+    let killed = input.observed.replicas.iter().filter_map(|it| Some((it.killed?, it.id)));
+    let kills = input.observed.unended_outages.iter().copied().chain(killed);
+    kills.filter(|(time, _)| input.observed.last_put <= Some(*time) && *time <= first + BEFORE_KILL).min()
+}
+
+fn never_acknowledged(input: &RuleInput<'_>, since: Duration) -> Option<String> {
+    let all = &input.observed.replicas;
+    let asked = all.iter().map(|it| it.requests).sum();
+    let (requests, since) = (plural(asked, "request"), seconds(since));
+    (asked > 0 && input.failed()).then(|| match all.iter().map(|it| it.answers).sum() {
+        0 => format!("no request was answered: from {since} on, the replicas got {requests}, and sent clients nothing"),
+        answers => format!(
+            "no put was ever answered with ok: from {since} on, {requests} got {}, {} of them redirect and {} fail",
+            plural(answers, "answer"),
+            input.counters.redirects,
+            input.counters.get_failures + input.counters.put_failures,
+        ),
+    })
+}
+
+fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u32)]) -> Option<String> {
+    let all = &input.observed.replicas;
+    let usable = all.iter().filter(|it| it.is_alive() && !it.cut_off).count();
+    if usable < reading.majority {
+        return Some(format!("in the end, no {} living replicas could reach each other", reading.majority));
+    }
+    let acknowledged = input.observed.last_put.unwrap_or_default();
+    let is_usable = |id| all.iter().any(|it| it.id == id && it.is_alive() && !it.cut_off);
+    if !reading.reigns.iter().any(|it| is_usable(it.leader) && it.until >= acknowledged) {
+        let Some(last) = reading.reigns.iter().max_by_key(|it| it.until) else {
+            let why = elections::why_no_leader(input, reading, Duration::ZERO);
+            return Some(format!("no replica has claimed the leadership; {why}"));
+        };
+        if !is_usable(last.leader) {
+            // Replies to the last leader's last messages say nothing about the time after it.
+            let down = all.iter().find(|it| it.id == last.leader).and_then(|it| it.down_since());
+            let since = down.unwrap_or(acknowledged).max(acknowledged);
+            let since = since + if down.is_some() { Duration::from_millis(10) } else { Duration::ZERO };
+            let why = elections::why_no_leader(input, reading, since);
+            return Some(format!("no other replica has claimed the leadership; {why}"));
+        }
+    }
+    let puts = waiting.iter().filter_map(|(_, number)| reading.requests.get(*number as usize));
+    let is_at_leader =
+        |(time, id): Moment| is_usable(id) && reading.reign_of(id, time).is_some_and(|it| it.until >= time);
+    let mut puts = puts
+        .filter(|it| {
+            it.received.is_some_and(is_at_leader)
+                && it.fails == 0
+                && !input.is_in_flight(it.received.map_or(it.time, |it| it.0))
+        })
+        .take(MAX_FOLLOWED);
+    let leaderless = || {
+        let end = reading.reigns.iter().map(|it| it.until).max()?;
+        let is_over = reading.elections.iter().filter(|it| it.time > end).count() >= MIN_WAITING;
+        is_over.then(|| format!("nobody led after {}; {}", seconds(end), elections::why_no_leader(input, reading, end)))
+    };
+    elections::needless(input, reading)
+        .or_else(|| elections::broken_rule(input, reading, Duration::MAX))
+        .or_else(leaderless)
+        .or_else(|| puts.find_map(|put| replication::why_stuck(input, reading, put)))
+}
+
+/// Reports requests that got `fail` again and again and never `ok`, and what they have in common.
+pub(super) fn repeated_fails(input: &RuleInput<'_>) -> Option<Cause> {
+    let requests = &input.observed.exchange.as_ref()?.requests;
+    let refused: Vec<&Request> = requests.iter().filter(|it| it.fails >= MIN_FAILS && it.ok.is_none()).collect();
+    let (first, (time, by)) = refused.iter().filter_map(|it| Some((it, it.first_fail?))).min_by_key(|it| it.1)?;
+    // If nothing succeeds any more and nobody leads, the fails are only a symptom.
+    let goes_on = requests.iter().any(|it| it.ok.is_some_and(|(ok, _)| ok > time));
+    let leads = input.observed.replicas.iter().any(|it| it.id == by && it.last_leader_claim >= Some(time));
+    if !goes_on && !leads {
+        return None;
+    }
+    let stored = requests.iter().filter(|it| it.op == Op::Put && it.ok.is_some());
+    let stored: BTreeSet<&str> = stored.map(|it| &*it.key).collect();
+    let which = if refused.iter().all(|it| it.op == Op::Get) {
+        "; all of them are gets"
+    } else if refused.iter().all(|it| it.op == Op::Put && stored.contains(&*it.key)) {
+        "; all of them are puts that update an existing key"
+    } else if refused.iter().all(|it| it.op == Op::Put) {
+        "; all of them are puts"
+    } else {
+        ""
+    };
+    let text = format!(
+        "from {} on, {} got `fail` {} times and never `ok`, first {} #{} from {by}{which}. A client repeats a request \
+         after each `fail`",
+        seconds(time),
+        plural(refused.len() as u64, "request"),
+        refused.iter().map(|it| it.fails).sum::<u64>(),
+        first.op.name(),
+        first.number,
+    );
+    let evidence = refused.iter().filter_map(|it| {
+        let (time, by) = it.first_fail?;
+        let text = format!("{by} answers {} #{} with `fail`, the first of {}", it.op.name(), it.number, it.fails);
+        Some(Evidence::at(time, Some(by), Some(it.number), text))
+    });
+    let cause = Cause::new("repeated_fails", text).with_evidence(evidence, refused.len() as u64);
+    Some(Cause { hint: !input.failed(), ..cause })
+}

@@ -1,0 +1,237 @@
+//! Explains a get that returned a wrong value, and tells the story of the put that it missed.
+
+use std::time::Duration;
+
+use super::cause::{Cause, Evidence, RuleInput, format_replicas, list, milliseconds, seconds};
+use super::elections;
+use super::reading::{Reading, Reign, Role, in_term, senders};
+use crate::record::exchange::Request;
+use crate::record::observed::{Origin, WrongValue};
+use leasekv::id::Id;
+
+/// The story names at most this many leaders.
+const MAX_REIGNS: usize = 4;
+
+/// Reports a get that returned a wrong value. The evidence is the story, in the order of time.
+pub(super) fn wrong_value(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+    let wrong = input.observed.wrong_value.as_ref().filter(|it| it.is_first)?;
+    let (by, get, current) = (wrong.by, wrong.request, wrong.expected_put);
+    let value = match wrong.origin {
+        Origin::Empty => "an empty value".to_owned(),
+        Origin::Overwritten(put) => format!("the old value of put #{put}"),
+        Origin::Refused(put) => format!("the value of put #{put}, which had been answered with redirect or fail"),
+        Origin::Pending(put) => format!("the value of put #{put}, which was not acknowledged yet"),
+        Origin::OtherKey(put) => format!("the value of another key, of put #{put}"),
+        Origin::Unknown => "a value that this client has never put".to_owned(),
+    };
+    let (subject, though) = match (wrong.origin, wrong.acknowledged) {
+        (Origin::Pending(put) | Origin::Refused(put), _) => (put, String::new()),
+        (_, Some((time, id))) => {
+            (current, format!(", though {id} had acknowledged put #{current} at {}", seconds(time)))
+        }
+        (_, None) => (current, format!(", though put #{current} had been acknowledged")),
+    };
+    let put = reading.and_then(|it| Some((it, it.requests.get(subject as usize)?)));
+    let why = explain(input, wrong, put).map_or_else(String::new, |why| format!(": {why}"));
+    let text = format!("at {} replica {by} answered get #{get} with {value}{though}{why}", seconds(wrong.time));
+    let mut story = put.map_or_else(Vec::new, |(reading, put)| story(reading, put, wrong));
+    if let Some((time, id)) = wrong.acknowledged.filter(|_| subject == current) {
+        story.push(Evidence::at(time, Some(id), Some(current), format!("{id} acknowledges put #{current}")));
+    }
+    story.push(Evidence::at(wrong.time, Some(by), Some(get), format!("{by} answers get #{get} with {value}")));
+    story.sort_by_key(|it| it.time_ns);
+    let count = story.len() as u64 + input.counters.incorrect.saturating_sub(1);
+    Some(Cause::new("incorrect", text).with_evidence(story.into_iter(), count))
+}
+
+/// Tells who received `put`, who confirmed it, and who led until the wrong answer.
+fn story(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Vec<Evidence> {
+    let number = put.number;
+    let mut story = Vec::new();
+    let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(number), text));
+    let received = put.received.filter(|(time, _)| *time <= wrong.time);
+    if let Some((time, id)) = received {
+        let reign = reading.reign_of(id, time).filter(|it| it.until >= time);
+        let leads = reign.map_or_else(String::new, |it| format!(", the leader{},", in_term(it.term)));
+        tell(time, id, format!("{id}{leads} receives put #{number} from its client"));
+    }
+    let deliveries = reading.deliveries(put, wrong.time);
+    if let Some((first, _)) = deliveries.first() {
+        let holders: Vec<Id> = deliveries.iter().map(|(it, _)| it.to).collect();
+        tell(first.time, first.from, format!("`{}` begins to carry it to {}", first.kind, list(&holders)));
+    }
+    let until = put.ok.map_or(wrong.time, |(time, _)| time.min(wrong.time));
+    let replies: Vec<_> = deliveries.iter().filter_map(|it| it.1).filter(|it| it.passed && it.time <= until).collect();
+    if let Some(last) = replies.iter().max_by_key(|it| it.time) {
+        let who = list(&senders(replies.iter().copied()));
+        tell(last.time, last.to, format!("it is confirmed by {who} ({})", last.quoted()));
+    }
+    let since = received.map_or(put.time, |it| it.0);
+    let reigns = reading.reigns.iter().filter(|it| since < it.since && it.since <= wrong.time);
+    for reign in reigns.rev().take(MAX_REIGNS) {
+        let votes = match senders(elections::votes_for(reading, reign))[..] {
+            [] => String::new(),
+            ref voters => format!(", with votes of {}", list(voters)),
+        };
+        let text = format!("{} begins to lead{}{votes}", reign.leader, in_term(reign.term));
+        story.push(Evidence::at(reign.since, Some(reign.leader), None, text));
+    }
+    story
+}
+
+/// Says what else the run proves about the wrong value. `put` is the one that the get missed, or saw too early.
+fn explain(input: &RuleInput<'_>, wrong: &WrongValue, put: Option<(&Reading<'_>, &Request)>) -> Option<String> {
+    let since = wrong.acknowledged.map(|it| it.0);
+    let all = input.observed.replicas.iter();
+    let restarted = all.filter(|it| Some(it.started) > since && !it.started.is_zero() && it.started <= wrong.time);
+    let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
+    match wrong.origin {
+        Origin::Pending(_) => put.map(|(reading, put)| unacknowledged(reading, put, wrong)),
+        Origin::Refused(_) => Some("a request that is answered with redirect or fail must have no effect".to_owned()),
+        Origin::OtherKey(_) | Origin::Unknown => {
+            Some("a get returns what the last put to the same key has stored".to_owned())
+        }
+        _ if restarted.contains(&wrong.by) => Some(format!(
+            "{} had restarted, and acknowledged puts must survive a restart, in the replica's directory",
+            format_replicas(&restarted)
+        )),
+        _ if wrong.named_leader != wrong.by => Some(format!(
+            "it is not the leader, since it named {} as the leader, and only the leader may answer a get; others \
+             must redirect",
+            wrong.named_leader
+        )),
+        _ => put.and_then(|(reading, put)| missed(input, reading, put, wrong)),
+    }
+}
+
+/// Explains a get that saw a put whose client was still waiting.
+fn unacknowledged(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> String {
+    let number = put.number;
+    if let Some((time, id)) = put.ok {
+        return format!(
+            "{id} acknowledged it only at {}; a get must see only committed puts, and answers must be sent in the \
+             order in which the requests take effect",
+            seconds(time)
+        );
+    }
+    let seen = format!("put #{number} took effect, but nobody answered it");
+    match (put.received, reading.reign_of(wrong.by, wrong.time)) {
+        (Some((time, id)), Some(reign)) if reign.since > time => format!(
+            "{seen}; {id} got it at {}, and {} inherited it when it began to lead{} at {}: a leader must answer the \
+             client of each put that it commits, also from an earlier term",
+            seconds(time),
+            wrong.by,
+            in_term(reign.term),
+            seconds(reign.since),
+        ),
+        _ => format!("{seen}; a put may be seen only once it is committed, and then its client must be answered"),
+    }
+}
+
+/// Explains a leader's answer that lacks an acknowledged put.
+fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Option<String> {
+    let by = wrong.by;
+    let (acknowledged, acknowledged_by) = put.ok?;
+    let reign = reading.reign_of(by, wrong.time)?;
+    let broken = elections::broken_rule(input, reading, wrong.time);
+    let is_newer = |it: &&Reign| it.leader != by && (it.term, it.since) > (reign.term, reign.since);
+    if let Some(newer) = reading.reigns.iter().filter(|it| it.since <= wrong.time).rfind(is_newer) {
+        let mut heard = reading.during(newer.since, wrong.time).iter();
+        let told = heard.find(|it| it.to == by && it.passed && it.term > reign.term);
+        let why = match (elections::ignores_term(reading, reign, wrong.time).or(broken), told) {
+            (Some(broken), _) => broken,
+            (None, Some(told)) => format!(
+                "{} sent it `{}`{} at {}, and a leader that sees a higher term must step down",
+                told.from,
+                told.kind,
+                in_term(told.term),
+                seconds(told.time)
+            ),
+            (None, None) => "a leader must hear from a majority before it answers a get".to_owned(),
+        };
+        return Some(format!(
+            "{by} still leads{}, though {} has led{} since {}; {why}",
+            in_term(reign.term),
+            newer.leader,
+            in_term(newer.term),
+            seconds(newer.since),
+        ));
+    }
+    if acknowledged_by == by && reign.since <= acknowledged {
+        return Some(format!(
+            "it led{} all that time, so it did not apply that put to its store, or applied an old put again",
+            in_term(reign.term)
+        ));
+    }
+    let leads = format!("began to lead{} at {}", in_term(reign.term), seconds(reign.since));
+    let deliveries = reading.deliveries(put, reign.since);
+    let delivery = deliveries.iter().find(|(it, _)| it.to == by).map(|(it, _)| it.time);
+    if let Some(time) = delivery.or(put.received.filter(|it| it.1 == by).map(|it| it.0)) {
+        let seen = format!("{by} received that put at {}, and {leads}", seconds(time));
+        let is_own = |(time, id): (Duration, Id)| id == by && reign.since <= time && time < wrong.time;
+        let own = reading
+            .requests
+            .iter()
+            .find(|it| it.value.is_some() && it.time >= reign.since && it.ok.is_some_and(is_own));
+        return Some(match (broken, own) {
+            (Some(broken), _) => format!("{seen}; {broken}"),
+            (None, Some(own)) => format!(
+                "{seen}; it had acknowledged the later put #{} by then, so it dropped or skipped the entry: a new \
+                 leader must keep its log, and every replica must apply each committed entry",
+                own.number
+            ),
+            (None, None) => format!(
+                "{seen}, {} before its answer, but had not applied the put: a new leader must keep its log, and commit \
+                 and apply it before it answers a get",
+                milliseconds(wrong.time.saturating_sub(reign.since))
+            ),
+        });
+    }
+    if !reading.shows_puts() {
+        return broken;
+    }
+    let why = broken.or_else(|| elected_without(reading, put, reign));
+    Some(format!("{by} {leads} without that put{}", why.map_or_else(String::new, |why| format!("; {why}"))))
+}
+
+/// Explains how a replica that never took `put` could win its election.
+fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Option<String> {
+    let (acknowledged, by) = put.ok?;
+    let holders = |until| {
+        let others = reading.deliveries(put, until).into_iter().map(|(it, _)| it.to);
+        others.filter(|id| *id != by).chain([by]).collect::<Vec<Id>>()
+    };
+    let early = holders(acknowledged);
+    if early.len() < reading.majority {
+        return Some(format!(
+            "only {} had it when it was acknowledged: a majority must have a put before it is committed",
+            list(&early)
+        ));
+    }
+    // A replica that accepts what follows a put, without the put, has a gap in its log.
+    let is_next = |it: &&Request| it.value.is_some() && it.time > acknowledged && it.time < reign.since;
+    for later in reading.requests.iter().filter(is_next).take(5) {
+        let deliveries = reading.deliveries(later, reign.since);
+        let taken = deliveries.iter().find(|(it, _)| it.to == reign.leader && it.role == Role::Leads);
+        if let Some((sent, Some(reply))) = taken.filter(|(_, reply)| reply.is_some_and(|it| it.agrees == Some(true))) {
+            return Some(format!(
+                "at {} it accepted `{}` with the later put #{} ({}): a follower must refuse entries unless its log \
+                 matches at the previous index and term",
+                seconds(sent.time),
+                sent.kind,
+                later.number,
+                reply.quoted(),
+            ));
+        }
+    }
+    let holders = holders(reign.since);
+    let mut votes = elections::votes_for(reading, reign);
+    votes.retain(|it| holders.contains(&it.from));
+    let kind = reading.request_kind(&reading.elections[reign.election?]);
+    Some(format!(
+        "{} had received the put, and answered its `{kind}` by {}: vote only for a candidate whose log is at least as up \
+         to date, by the last entry's term and then the length",
+        list(&senders(votes.iter().copied())),
+        votes.first()?.quoted(),
+    ))
+}
