@@ -16,6 +16,8 @@ pub(super) struct Output<'a> {
     text: Vec<&'a str>,
     /// The number of lines omitted from the middle of each replica's output.
     left_out: Vec<usize>,
+    /// For each replica, the times of the first and the last omitted line.
+    gaps: Vec<Option<[u64; 2]>>,
 }
 
 /// Trims each replica's output to its first and last lines, so that the total fits into `max_bytes` bytes.
@@ -39,6 +41,8 @@ pub(super) fn trim<'a>(lines: &'a [Line], replicas: &[Id], max_bytes: usize) -> 
         let first = fitting(&mut own.iter());
         let last = fitting(&mut own[first..].iter().rev());
         columns.left_out[index] = own.len() - first - last;
+        let omitted = &own[first..own.len() - last];
+        columns.gaps.push(omitted.first().zip(omitted.last()).map(|(from, to)| [from.time_ns, to.time_ns]));
         let number = i32::try_from(index).unwrap_or(-1);
         let ends = own[..first].iter().chain(&own[own.len() - last..]);
         shown.extend(ends.map(|line| (*line, number)));

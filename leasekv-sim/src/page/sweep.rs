@@ -59,12 +59,12 @@ fn sweep(sweep: &Sweep) -> Value {
         .samples
         .iter()
         .filter_map(|sample| {
-            let (kind, text) = match &sample.violation {
-                Some(text) => ("violation", text.clone()),
-                None if !sample.passed => ("failed", sample.main_cause.clone()),
+            let kind = match &sample.violation {
+                Some(_) => "violation",
+                None if !sample.passed => "failed",
                 None => return None,
             };
-            let text: String = text.chars().take(MAX_FAILURE_CHARACTERS).collect();
+            let text: String = why(sample).chars().take(MAX_FAILURE_CHARACTERS).collect();
             Some(json!({"seed": sample.seed, "kind": kind, "text": text,
                 "command": command(sample.seed)}))
         })
@@ -88,6 +88,14 @@ fn sweep(sweep: &Sweep) -> Value {
         "failed": failures.len(),
         "metrics": metrics,
     })
+}
+
+/// Returns what a failed run's `Why:` line says: a broken invariant, or else the main cause. For what the clients saw,
+/// the violation's own text has only the raw values.
+fn why(sample: &Sample) -> &str {
+    let clients_saw = |text: &str| ["incorrect: ", "not linearizable"].iter().any(|start| text.starts_with(start));
+    let violation = sample.violation.as_deref();
+    violation.filter(|text| !clients_saw(text) || sample.main_cause.is_empty()).unwrap_or(&sample.main_cause)
 }
 
 /// Returns the seeds of the runs in which a metric has the highest values.
@@ -118,6 +126,18 @@ fn distribution(mut values: Vec<f64>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wrong_value_is_explained_by_its_cause_and_a_broken_invariant_by_itself() {
+        let sample = |violation: &str| Sample {
+            violation: Some(violation.to_owned()),
+            main_cause: "the cause".to_owned(),
+            ..Sample::of_panic(1, String::new())
+        };
+        assert_eq!(why(&sample("incorrect: expected a, got b")), "the cause");
+        assert_eq!(why(&sample("not linearizable:\nput a, get b")), "the cause");
+        assert_eq!(why(&sample("Log Matching at 1 s")), "Log Matching at 1 s");
+    }
 
     #[test]
     fn of_many_values_the_ends_stay() {

@@ -149,3 +149,32 @@ fn strange_types_look_different() {
     assert_eq!(looks, kinds);
     assert_eq!(browser.console_errors(), json!([]));
 }
+
+/// A replica that does not report its state has two leaders in one term, and prints more than fits on the page.
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
+fn rival_leaders_and_printed_lines_are_shown_as_what_they_are() {
+    let browser = Browser::start();
+    let played = FinishedRun::new("configs/crash-3.json", 3);
+    let mut lines: Vec<Value> = played.lines.iter().filter(|line| line["event"] != "state").cloned().collect();
+    for line in lines.iter_mut().filter(|line| line["event"] == "message" && line["MID"].is_null()) {
+        line["data"]["term"] = json!(1);
+    }
+    let end = lines.pop().unwrap();
+    lines.extend((0..1_000_u64).map(|n| {
+        json!({"event": "output", "time_ns": n * 10_000_000, "replica": "0002", "stream": "stdout", "text": "x".repeat(960)})
+    }));
+    lines[1..].sort_by_key(|line| line["time_ns"].as_u64());
+    lines.push(end);
+    browser.open(&played.render(&lines));
+    let distinct = |what: &str| browser.number(&format!("new Set(leasekv.model.reigns.map((it) => {what})).size"));
+    assert_eq!(distinct("it.leader"), 2.0);
+    assert_eq!(distinct("it.term"), 1.0);
+    assert_eq!(distinct("leasekv.model.leaderColour(it.term, it.leader)"), 2.0);
+    let signs = browser.text(".signs");
+    assert!(signs.contains("lines printed") && !signs.contains("committed"), "{signs}");
+    let note =
+        json!({"from": 1_000_000_000_u64, "to": 8_990_000_000_u64, "text": "800 printed lines are only in the trace"});
+    assert_eq!(browser.run("return leasekv.model.unprinted"), json!([[], [], [note], [], []]));
+    assert_eq!(browser.console_errors(), json!([]));
+}

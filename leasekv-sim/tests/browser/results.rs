@@ -68,3 +68,20 @@ fn the_silence_after_an_open_request_is_shown() {
     browser.screenshot("open-request");
     assert_eq!(browser.console_errors(), json!([]));
 }
+
+/// The page of a failed run opens at the earliest evidence for its main cause, with few enough arrows to read.
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
+fn a_failed_run_opens_where_it_failed() {
+    let browser = Browser::start();
+    let played = FinishedRun::new("configs/simple-1.json", 1);
+    let mut lines = played.lines.clone();
+    let end = lines.last_mut().unwrap();
+    let evidence = [20e9, 12e9].map(|time: f64| json!({"time_ns": time as u64, "text": "seen"}));
+    end["passed"] = json!(false);
+    end["results"]["causes"] = json!([{"text": "a cause", "evidence": evidence}]);
+    browser.open(&played.render(&lines));
+    let (from, to) = (browser.number("leasekv.diagram.view.from"), browser.number("leasekv.diagram.view.to"));
+    assert!((11e9..12e9).contains(&from) && to > 12e9 && to <= 13e9, "{from} to {to}");
+    assert_eq!(browser.console_errors(), json!([]));
+}

@@ -78,8 +78,8 @@ L.lanes = (model, frame) => {
       for (const stretch of model.toldAnything ? stretches : []) {
         if (stretch.to < view.from || stretch.from > view.to) continue;
         band(context, lane, stretch.from, stretch.to, (a, w) => {
-          const colour = L.theme.term(stretch.term);
           const leads = stretch.role === "leader";
+          const colour = leads ? model.leaderColour(stretch.term, replica) : L.theme.term(stretch.term);
           const half = leads ? 8 : stretch.role === "follower" ? 2 : 5;
           context.globalAlpha = leads ? 0.85 : stretch.role === "follower" ? 0.5 : 0.4;
           context.fillStyle = colour;
@@ -102,12 +102,13 @@ L.lanes = (model, frame) => {
         for (const reign of model.reigns) {
           if (reign.leader !== replica || reign.to < view.from || reign.from > view.to) continue;
           band(context, lane, reign.from, reign.to, (a, w) => {
-            context.fillStyle = L.theme.term(reign.term);
+            const colour = model.leaderColour(reign.term, replica);
+            context.fillStyle = colour;
             context.globalAlpha = 0.7;
             context.fillRect(a, y - 7, w, 14);
             context.globalAlpha = 1;
             const text = `leads term ${reign.told}`;
-            if (reign.told !== null && w > context.measureText(text).width + 12) labels.push([text, a + 6, y, L.theme.term(reign.term)]);
+            if (reign.told !== null && w > context.measureText(text).width + 12) labels.push([text, a + 6, y, colour]);
           });
         }
       }
@@ -117,6 +118,18 @@ L.lanes = (model, frame) => {
           context.fillStyle = chrome.lease;
           context.fillRect(a, y - 15, w, 3);
           L.hatch(context, a, y - 15, w, 3, chrome.back, 5);
+        });
+      }
+      for (const { from, to, text } of model.unprinted[replica]) {
+        if (to < view.from || from > view.to) continue;
+        band(context, lane, from, to, (a, w) => {
+          // At the height of the marks for printed lines.
+          const below = y + laneHeight * 0.4;
+          context.fillStyle = chrome.soft;
+          context.fillRect(a, below, w, 1);
+          context.font = "11px system-ui, sans-serif";
+          const fitting = [text, "lines left out"].find((it) => context.measureText(it).width + 12 < w);
+          if (fitting) labels.push([fitting, a + 6, below, null]);
         });
       }
       const ticks = model.commits[replica];

@@ -194,6 +194,15 @@ L.model = (data) => {
     else reigns.push({ from: change.time_ns, to, leader, term, told });
   });
 
+  // The leaders of each term, earliest first. With a correct replica, there is only one.
+  const leadersOf = new Map();
+  const claims = roles.flatMap((own, leader) => own.filter((it) => it.role === "leader").map((it) => ({ ...it, leader })));
+  for (const { term, leader } of [...claims.sort((a, b) => a.from - b.from), ...reigns]) {
+    if (!leadersOf.has(term)) leadersOf.set(term, []);
+    if (!leadersOf.get(term).includes(leader)) leadersOf.get(term).push(leader);
+  }
+  const leaderColour = (term, leader) => L.theme.term(term, leadersOf.get(term)?.indexOf(leader));
+
   // The clients' requests by ID, each with all its attempts.
   const requests = new Map();
   attempts.mid.forEach((_, attempt) => {
@@ -383,6 +392,16 @@ L.model = (data) => {
   const output = data.output ?? { time: [], replica: [], stderr: [], text: [], left_out: [] };
   const printed = Array.from({ length: replicas }, () => []);
   output.time.forEach((time, line) => printed[output.replica[line]]?.push({ time, line, error: output.stderr[line] === 1, text: output.text[line] }));
+  // For each replica, the periods in which it printed lines that the page does not have.
+  const unprinted = printed.map((lines, replica) => {
+    const gap = output.gaps?.[replica];
+    if (!gap) return [];
+    const gaps = [{ from: gap[0], to: gap[1], text: `${output.left_out[replica]} printed lines are only in the trace` }];
+    const [from, to] = [lines.at(-1)?.time ?? gap[1], Math.min(lives[replica].dead, end)];
+    // The trace counts the lines beyond its limit only for all replicas together.
+    if (data.end.output_left_out && from < to) gaps.push({ from, to, text: "no more printed lines: the trace's limit was reached" });
+    return gaps;
+  });
   const linesWith = (text) => {
     const wanted = text.trim().toLowerCase();
     if (wanted.length < 2) return [];
@@ -445,8 +464,8 @@ L.model = (data) => {
 
   return {
     data, messages, attempts, states, replicas, end, count, number, isReplica, name, lane, finish, usual,
-    order, visible, stateAt, toldAnything, lives, splits, cuts, roles, leases, commits, reigns,
-    bands, output, printed, linesWith, total: data.total ?? count, numberOf: (n) => messages.number?.[n] ?? n,
+    order, visible, stateAt, toldAnything, lives, splits, cuts, roles, leases, commits, reigns, leaderColour,
+    bands, output, printed, unprinted, linesWith, total: data.total ?? count, numberOf: (n) => messages.number?.[n] ?? n,
     requests, answers, follow, find, effectsOf, events, byMid, firstAtLeast, times, byReplica,
     lanes: replicas + 1,
     laneName: (index) => (index === 0 ? "clients" : data.parties[index - 1]),

@@ -258,8 +258,11 @@
       el("p", { class: "soft" }, "Choose a message or a place on a lane in the diagram, or follow a request."),
       el("h3", {}, "Signs"),
       el("ul", { class: "signs" },
-        ...[["thick band", "leads a term; thin: follows; hatched: stands for election"],
-          ["striped line above", "the leader's lease"], ["ticks below", "entries become known as committed"],
+        ...[...(model.toldAnything ? [["thick band", "leads a term; thin: follows; hatched: stands for election"],
+          ["striped line above", "the leader's lease"], ["green ticks below", "entries become known as committed"],
+        ] : [["thick band", "is believed to lead"]]),
+          ...(model.output.time.length ? [["grey or red ticks below", "lines printed to stdout or stderr; click on the lane to read them"]] : []),
+          ...(model.unprinted.flat().length ? [["thin line below", "printed lines that are not on this page"]] : []),
           ["hatched lane", "cut off from the majority"], ["red cross", "a message that never arrived, or a kill"],
         ].map(([sign, meaning]) => el("li", {}, el("b", {}, sign), ` ${meaning}`))),
       el("h3", {}, "The run"),
@@ -491,13 +494,35 @@
     if (n !== null) showMessage(n, true);
   };
 
-  if (violationEvents.length) {
-    const first = violationEvents[0];
+  // Shows up to a second on each side of `time`, and less if the arrows would be too many to tell apart.
+  const showAround = (time) => {
+    const MOST_ARROWS = 150;
+    const arrows = (half) => {
+      const [from, to] = model.visible(time - half, time + half);
+      return to - from;
+    };
+    let half = 1e9;
+    while (half > 1e6 && arrows(half) > MOST_ARROWS) half /= 2;
+    diagram.setView(Math.max(time - half, 0), Math.min(time + half, end));
+    diagram.mark(time);
+  };
+  // A failed run opens at the time of its `When:` line. A broken invariant takes priority there, too.
+  const first = violationEvents[0];
+  const when = first?.violation.kind === "invariant" ? undefined : words.when;
+  if (first && (when === undefined || (first.from <= when && when <= first.to && first.to - first.from <= 2e9))) {
     diagram.fit(first.from, first.to);
-    diagram.mark(first.time);
-    if (first.mids.length) followAttempts(first.mids.flatMap((mid) => requestOf(model.byMid.get(mid)).attempts), false);
+    diagram.mark(when ?? first.time);
+  } else if (when !== undefined) {
+    showAround(words.clamp(when));
+  } else if (data.end.complete && !data.end.passed && model.count) {
+    // The run failed "by the end", so show its last messages.
+    showAround(words.clamp(messages.sent[model.order.at(-1)]));
   } else {
     diagram.setView(0, end);
+  }
+  if (first?.mids.length && (when === undefined || words.causes[0].kind === "incorrect")) {
+    followAttempts(first.mids.flatMap((mid) => requestOf(model.byMid.get(mid)).attempts), false);
+    diagram.mark(when ?? null);
   }
   // Exposes the internals to tests and to the browser's console.
   window.leasekv = { data, model, diagram, plots, state, showMessage, showBand, showLane, followAttempts, goTo, unfollow, style: L.theme.style };

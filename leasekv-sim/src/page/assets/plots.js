@@ -97,7 +97,7 @@ L.plots = (model, hooks) => {
       context.fillRect(LEFT, 5, width - LEFT - RIGHT, 18);
       for (const { from, to, leader, term } of model.reigns) {
         const [a, w] = [x(from), Math.max(x(to) - x(from), 1)];
-        context.fillStyle = L.theme.term(term);
+        context.fillStyle = model.leaderColour(term, leader);
         context.globalAlpha = 0.85;
         context.fillRect(a, 5, w - 0.5, 18);
         context.globalAlpha = 1;

@@ -144,7 +144,7 @@
   const SHOWN = 3;
   const listed = (list) => el("ul", {}, list.map(({ seed, kind, text, command }) => el("li", {},
     el("b", { class: "bad" }, kind === "violation" ? "✗ violation" : "failed"), ` with seed ${seed}: `,
-    el("pre", { class: "json" }, text), el("p", {}, copy(command)))));
+    el("p", { class: "why" }, el("b", {}, "Why: "), text), el("p", {}, copy(command)))));
   const failures = (sweep) => (sweep.failures.length ? el("div", { class: sweep.violations ? "violation" : "" },
     el("h3", { class: "bad" }, `${plural(sweep.violations, "violation")}, ${plural(sweep.failed - sweep.violations, "other failed run")}`),
     listed(sweep.failures.slice(0, SHOWN)),

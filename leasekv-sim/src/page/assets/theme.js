@@ -29,6 +29,8 @@ L.theme = (() => {
     ["#3d6ca3", "#6d9fdb"], ["#c2505f", "#f08a97"], ["#227a34", "#5cbf70"],
     ["#8a7a10", "#d9c84f"], ["#23809b", "#6fd0ea"], ["#8d2d6b", "#d277b4"],
   ];
+  // For the second and further leaders of one term. No term has these colours.
+  const RIVALS = [["#c25400", "#ff9a4d"], ["#5b3f9e", "#b49cf0"], ["#444444", "#cccccc"], ["#6b4423", "#c9a27e"]];
   const CHROME = {
     light: {
       back: "#ffffff", ink: "#1b1f24", soft: "#596069", line: "#d5d9de", lane: "#e6e9ed",
@@ -76,7 +78,8 @@ L.theme = (() => {
   return {
     dark, style,
     chrome: () => CHROME[dark() ? "dark" : "light"],
-    term: (term) => TERMS[((term % 6) + 6) % 6][dark() ? 1 : 0],
+    // `rival` is the number of other replicas that led the term earlier.
+    term: (term, rival = 0) => (rival > 0 ? RIVALS[(rival - 1) % RIVALS.length] : TERMS[((term % 6) + 6) % 6])[dark() ? 1 : 0],
     toggle: () => {
       chosen = dark() ? "light" : "dark";
       try { localStorage.setItem(KEY, chosen); } catch { /* without storage, the choice lasts until a reload */ }
