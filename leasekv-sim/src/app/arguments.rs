@@ -147,7 +147,8 @@ pub struct Options {
     )]
     pub(super) jobs: Option<u64>,
 
-    /// With --runs: the directory for the trace of the worst run of each kind of failure
+    /// With --runs: the directory for the trace of the worst run of each kind of failure. With
+    /// --shrink: for the smaller config
     #[arg(long, value_name = "DIR", default_value = "failed-runs", help_heading = "Tests and runs")]
     pub(super) keep: PathBuf,
 
@@ -165,6 +166,18 @@ pub struct Options {
     /// as 3,17,42, and show a summary
     #[arg(long, value_name = "N|A..B|LIST", value_parser = Seeds::parse, requires = "virtual", conflicts_with = "seed", help_heading = "Virtual time")]
     pub(super) seeds: Option<Seeds>,
+
+    /// With --virtual and a --seed that gives a wrong answer or a crash: cut the lifetime, events and
+    /// requests as far as the run still fails for the same cause, and print the command that repeats it
+    #[arg(
+        long,
+        requires = "virtual",
+        conflicts_with_all = [
+            "seeds", "runs", "baseline", "json", "gradescope", "junit", "history", "trace", "report", "check", "disk", "merge"
+        ],
+        help_heading = "Virtual time"
+    )]
+    pub(super) shrink: bool,
 
     /// Compare the results with FILE, an earlier --json output of the same tests, and show the
     /// differences that are larger than noise

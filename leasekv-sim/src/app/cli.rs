@@ -25,7 +25,7 @@ use super::output_files::{self, Written};
 use super::plan::ReplicaMode;
 use super::prepare::{batch_outputs, plan};
 use super::runner::{BatchStatus, Outcome};
-use super::{check, disk, merge, perform, runner, trace_files};
+use super::{check, disk, merge, perform, runner, shrink, trace_files};
 use crate::drivers::real::children::BUILT_IN_REPLICA;
 use crate::drivers::real::strays::ProcessTag;
 use crate::drivers::real::watchdog;
@@ -104,6 +104,7 @@ fn run(options: &Options) -> Result<u8, String> {
     }
     let plan = plan(options)?;
     let outcome = match (&options.seeds, &plan.replicas) {
+        _ if options.shrink => shrink::run(&plan)?,
         (Some(seeds), ReplicaMode::Embedded(_)) => perform::run(plan, seeds)?,
         _ => runner::run(plan)?,
     };

@@ -10,6 +10,7 @@
 //! | [`jobs`] | distributes runs over threads |
 //! | [`again`] | checks that failed runs of Python replicas are reproducible |
 //! | [`worst_runs`] | keeps the worst failed run of each kind |
+//! | [`shrink`] | `--shrink`: makes a failing run smaller |
 //! | [`perform`] | executes a batch of runs in virtual time, and shows a summary at the end |
 //! | [`seeds`] | the seeds that the user has selected |
 //! | [`sweep`] | runs a config with many seeds on all processors |
@@ -48,6 +49,7 @@ pub mod program;
 pub mod replay;
 pub mod runner;
 pub mod seeds;
+pub mod shrink;
 pub mod sweep;
 pub mod trace_files;
 pub mod worst_runs;

@@ -51,12 +51,19 @@ pub enum BatchStatus {
 ///
 /// An error message in one line, if no more runs can be made.
 pub fn run(plan: Plan) -> Result<Outcome, String> {
+    with_context(|context| perform(plan, context))
+}
+
+/// Sets up the signal handlers, the watchdog and the terminal for `work`, and closes the terminal after it.
+pub(super) fn with_context(
+    work: impl FnOnce(&mut RunContext<'_>) -> Result<Outcome, String>,
+) -> Result<Outcome, String> {
     let itself = program::simulator_path()?;
     let mut signals = Signals::install().map_err(|error| format!("cannot install signal handlers: {error}"))?;
     let watchdog = Watchdog::start(&itself).map_err(|error| format!("cannot start the watchdog: {error}"))?;
     let mut terminal = Terminal::open().map_err(|error| format!("cannot start the terminal thread: {error}"))?;
     let mut context = RunContext { watchdog: &watchdog, signals: &mut signals, terminal: &mut terminal };
-    let mut outcome = perform(plan, &mut context)?;
+    let mut outcome = work(&mut context)?;
     if let Some(error) = terminal.close() {
         outcome.errors.push(format!("stdout: {error}"));
     }

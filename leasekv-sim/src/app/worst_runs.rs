@@ -7,7 +7,7 @@ use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 
 use super::output_files::Written;
-use super::replay;
+use super::{replay, shrink};
 use crate::config::Metric;
 use crate::show::failure_kinds::{self, FailureKind};
 use crate::trace::{Trace, file};
@@ -21,8 +21,14 @@ const MAX_KINDS: usize = 100;
 #[derive(Debug)]
 pub struct WorstRuns {
     directory: PathBuf,
-    /// Each kind of failure, and how bad its worst run was: `[failed requests, messages sent]`.
-    kinds: Vec<(FailureKind, [f64; 2])>,
+    kinds: Vec<(FailureKind, WorstRun)>,
+}
+
+#[derive(Debug)]
+struct WorstRun {
+    /// `[failed requests, messages sent]`.
+    badness: [f64; 2],
+    can_shrink: bool,
 }
 
 impl WorstRuns {
@@ -34,8 +40,15 @@ impl WorstRuns {
     /// Records a run that failed with the error message `message`. Among runs that fail in the same way, saves the
     /// trace of the one with the most failed requests. In a tie, the run with more messages is chosen.
     pub fn record(&mut self, report: &Report, message: &str, trace: &Trace, written: &mut Written) {
-        let mut description = failure_kinds::normalize(message);
-        let mut group_key = report.main_cause().map_or_else(|| description.clone(), failure_kinds::group_key);
+        let mut description = failure_kinds::describe(message);
+        let cause = report.main_cause();
+        let mut group_key = cause.map_or_else(|| failure_kinds::normalize(message), failure_kinds::group_key);
+        // Wrong values whose texts begin alike may still get different advice.
+        if let Some(wrong) = report.observed.wrong_value.as_ref().filter(|wrong| wrong.is_first)
+            && cause.is_some_and(|cause| cause.kind == "incorrect")
+        {
+            group_key += &failure_kinds::wrong_value_key(wrong);
+        }
         let config = &report.config.name;
         let is_of = |group_key: &str, kind: &FailureKind| kind.config == *config && kind.group_key == group_key;
         let mut position = self.kinds.iter().position(|(kind, _)| is_of(&group_key, kind));
@@ -53,20 +66,21 @@ impl WorstRuns {
             let kind = FailureKind {
                 config: config.clone(),
                 group_key,
-                description,
+                description: String::new(),
                 runs: 0,
                 worst_seed: report.seed,
                 trace: None,
             };
-            self.kinds.push((kind, [-1.0; 2]));
+            self.kinds.push((kind, WorstRun { badness: [-1.0; 2], can_shrink: false }));
             self.kinds.len() - 1
         });
         let (kind, worst) = &mut self.kinds[position];
         kind.runs += 1;
-        if badness <= *worst {
+        if badness <= worst.badness {
             return;
         }
-        (*worst, kind.worst_seed) = (badness, report.seed);
+        *worst = WorstRun { badness, can_shrink: shrink::applies_to(report) };
+        (kind.worst_seed, kind.description) = (report.seed, description);
         let path = self.directory.join(format!("{config}.seed-{}.jsonl", report.seed));
         match save_atomically(&self.directory, &path, trace) {
             Ok(()) => {
@@ -87,7 +101,21 @@ impl WorstRuns {
     /// Returns a table of the failures and their frequencies. It is empty if there were none.
     pub fn table(&self, sweeps: &[Sweep]) -> String {
         let kinds: Vec<&FailureKind> = self.kinds.iter().map(|(kind, _)| kind).collect();
-        failure_kinds::table(&kinds, sweeps, replay::report_command)
+        failure_kinds::table(&kinds, sweeps, replay::report_command) + &self.shrink_commands(sweeps)
+    }
+
+    /// Suggests `--shrink` for each worst run to which it applies.
+    fn shrink_commands(&self, sweeps: &[Sweep]) -> String {
+        let command = |(kind, worst): &(FailureKind, WorstRun)| {
+            let sweep = sweeps.iter().find(|sweep| sweep.config == kind.config)?;
+            let applies = worst.can_shrink && sweep.run_mode.is_virtual;
+            applies.then(|| format!("  {} --seed {} --shrink\n", sweep.command, kind.worst_seed))
+        };
+        let commands: String = self.kinds.iter().filter_map(command).collect();
+        match commands.is_empty() {
+            true => commands,
+            false => format!("Find a smaller run that fails in the same way:\n{commands}"),
+        }
     }
 }
 

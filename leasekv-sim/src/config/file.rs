@@ -29,6 +29,8 @@ use crate::protocol::roster::{DEFAULT_CLIENTS, Roster};
 use leasekv::machine::disk::DiskFaults;
 use leasekv::text;
 
+/// The shortest `lifetime` that a config may set.
+pub const MIN_LIFETIME_SECONDS: f64 = 5.0;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_REQUESTS: u64 = 1_000_000;
 const MAX_PACKETS: u64 = 1_000_000_000;
@@ -84,6 +86,8 @@ pub struct Config {
     /// The share by which batching may lower the minimum number of messages between replicas. A run below that minimum
     /// fails. With 0, the minimum is (expected puts) × (replicas). With 0.5, it is half that.
     pub maximum_appends_batched_fraction: f64,
+    /// The JSON object that the config was read from, for writing variants of it.
+    pub source: Value,
 }
 
 impl Config {
@@ -162,7 +166,7 @@ impl Config {
         Ok(Config {
             name,
             purpose: purpose(&top)?,
-            lifetime: top.seconds("lifetime", None, 5.0)?,
+            lifetime: top.seconds("lifetime", None, MIN_LIFETIME_SECONDS)?,
             replicas,
             clients: top.integer("clients", Some(DEFAULT_CLIENTS as u64), 1, MAX_CLIENTS)? as usize,
             shared_keys: top.integer("shared_keys", Some(0), 0, MAX_SHARED_KEYS)? as usize,
@@ -182,6 +186,7 @@ impl Config {
             maximum_put_fail_fraction: tests.fraction("maximum_put_fail_fraction", 0.5)?,
             maximum_get_generation_fail_fraction: tests.fraction("maximum_get_generation_fail_fraction", 0.1)?,
             maximum_appends_batched_fraction: tests.fraction("maximum_appends_batched_fraction", 0.5)?,
+            source: value.clone(),
         })
     }
 

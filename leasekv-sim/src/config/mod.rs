@@ -26,8 +26,8 @@ pub mod suite;
 pub use disk::DEFAULT_DISK_FAULTS;
 pub use events::PlannedEvent;
 pub use faults::{DRIFT_BOUND_PPM, Faults, Latency};
-pub use file::Config;
 #[cfg(test)]
 pub(crate) use file::tests;
+pub use file::{Config, MIN_LIFETIME_SECONDS};
 pub use metric::Metric;
 pub use section::ConfigError;

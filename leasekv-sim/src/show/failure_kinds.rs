@@ -3,13 +3,18 @@
 use std::path::{Path, PathBuf};
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
-use comfy_table::{CellAlignment, ContentArrangement, Table};
+use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Table, Width};
 
+use crate::record::observed::WrongValue;
 use crate::verdict::causes::Cause;
 use crate::verdict::samples::Sweep;
 
-/// Failure descriptions are truncated to this many characters.
+/// Failures are grouped by this many characters of their text.
 const MAX_TEXT: usize = 90;
+/// Descriptions are truncated to this many characters. Only a replica's own words can be that long.
+const MAX_DESCRIPTION: usize = 1_000;
+/// The table wraps descriptions at this width.
+const DESCRIPTION_COLUMNS: u16 = 80;
 /// In a failure description, a word of at least this length is assumed to be a random key, value or message ID. Such
 /// words are ignored when failures are grouped.
 const MIN_RANDOM_WORD_LENGTH: usize = 16;
@@ -20,7 +25,7 @@ pub struct FailureKind {
     pub config: String,
     /// The text by which these runs were grouped; see [`group_key`].
     pub group_key: String,
-    /// The description of one of the failures, without the parts that differ from run to run.
+    /// The description of the worst run's failure, without the parts that differ from run to run.
     pub description: String,
     /// The number of runs that failed in this way.
     pub runs: usize,
@@ -42,9 +47,22 @@ pub fn group_key(cause: &Cause) -> String {
     format!("{}: {}", cause.kind, normalize(detail))
 }
 
-/// Returns the first line of a text, with every number, ID and random word replaced by `N`. The result is the same for
-/// all runs that failed in the same way.
+/// Returns the facts that tell the causes of wrong values apart: where the value came from, and in which role the
+/// replica answered.
+pub fn wrong_value_key(wrong: &WrongValue) -> String {
+    let claims_to_lead = wrong.named_leader == wrong.by;
+    let is_deposed = wrong.leader.is_some_and(|leader| leader != wrong.by);
+    let has_acknowledged = wrong.acknowledged.is_some_and(|(_, by)| by == wrong.by);
+    format!("{:?}", (std::mem::discriminant(&wrong.origin), claims_to_lead, is_deposed, has_acknowledged))
+}
+
+/// Returns the beginning of [`describe`]. The result is the same for all runs that failed in the same way.
 pub fn normalize(text: &str) -> String {
+    truncated(describe(text), MAX_TEXT)
+}
+
+/// Returns the first line of a text, with every number, ID and random word replaced by `N`.
+pub fn describe(text: &str) -> String {
     let line = text.lines().next().unwrap_or_default().trim();
     let mut plain = String::new();
     let mut word = String::new();
@@ -64,10 +82,13 @@ pub fn normalize(text: &str) -> String {
     }
     end(&mut word, &mut plain);
     // Each decimal fraction has become `N.N`. Replace it by a single `N`, like any other number.
-    let plain = plain.replace("N.N", "N");
-    match plain.char_indices().nth(MAX_TEXT) {
-        Some((at, _)) => format!("{}…", &plain[..at]),
-        None => plain,
+    truncated(plain.replace("N.N", "N"), MAX_DESCRIPTION)
+}
+
+fn truncated(text: String, characters: usize) -> String {
+    match text.char_indices().nth(characters) {
+        Some((at, _)) => format!("{}…", &text[..at]),
+        None => text,
     }
 }
 
@@ -103,6 +124,10 @@ pub fn table(kinds: &[&FailureKind], sweeps: &[Sweep], report_command: impl Fn(&
     for column in table.column_iter_mut().skip(1).take(3) {
         column.set_cell_alignment(CellAlignment::Right);
     }
+    if let Some(column) = table.column_iter_mut().last() {
+        // The width includes a space on each side.
+        column.set_constraint(ColumnConstraint::UpperBoundary(Width::Fixed(DESCRIPTION_COLUMNS + 2)));
+    }
     let kept: String = kinds
         .iter()
         .filter_map(|kind| kind.trace.as_ref())
@@ -137,6 +162,21 @@ mod tests {
         assert_ne!(crash("0003 crashed", key), crash("0003 crashed", "OSError"));
         let rule = |text| group_key(&cause("rule", text, &[]));
         assert_ne!(rule("3 gets unanswered"), rule("3 puts unanswered"));
+    }
+
+    #[test]
+    fn a_long_cause_is_wrapped_and_keeps_its_advice() {
+        let kind = FailureKind {
+            config: "crash-3".to_owned(),
+            group_key: String::new(),
+            description: describe(&format!("{}: keep the log", "it was seen ".repeat(20))),
+            runs: 1,
+            worst_seed: 1,
+            trace: None,
+        };
+        let text = table(&[&kind], &[], |_| String::new());
+        assert!(text.contains("log") && !text.contains('…'), "{text}");
+        assert!(text.lines().all(|line| line.chars().count() <= 125), "{text}");
     }
 
     #[test]
