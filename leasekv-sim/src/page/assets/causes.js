@@ -26,7 +26,7 @@ L.causes = (model, hooks) => {
   const sure = causes.filter((cause) => leads || !cause.hint);
   const hints = causes.filter((cause) => !leads && cause.hint);
   // The time of the main cause's earliest evidence, as in the `When:` line. Undefined if there is none.
-  const times = (data.end.passed ? [] : causes[0]?.evidence ?? []).map((it) => it.time_ns).filter(Number.isFinite);
+  const times = (failed ? causes[0].evidence ?? [] : []).map((it) => it.time_ns).filter(Number.isFinite);
   const when = times.length ? Math.min(...times) : undefined;
 
   // Tables that break down the run's metrics, to show why it missed a performance tier.

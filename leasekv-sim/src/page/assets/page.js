@@ -509,9 +509,17 @@
   // A failed run opens at the time of its `When:` line. A broken invariant takes priority there, too.
   const first = violationEvents[0];
   const when = first?.violation.kind === "invariant" ? undefined : words.when;
-  if (first && (when === undefined || (first.from <= when && when <= first.to && first.to - first.from <= 2e9))) {
+  const attemptsOf = (ids) => [...new Set(ids)].flatMap((id) => model.requests.get(id)?.attempts ?? []);
+  const involved = when === undefined ? [] : attemptsOf(words.causes[0].evidence.map((it) => it.request));
+  if (first && when === undefined) {
     diagram.fit(first.from, first.to);
-    diagram.mark(when ?? first.time);
+    diagram.mark(first.time);
+    if (first.mids.length) followAttempts(attemptsOf(first.mids.map((mid) => attempts.request[model.byMid.get(mid)])), false);
+  } else if (first && involved.length && words.causes[0].kind === "incorrect") {
+    // A wrong value begins with a put. Show it together with the get; all other messages fade.
+    diagram.fit(Math.min(when, first.from), first.to);
+    followAttempts(involved, false);
+    diagram.mark(when);
   } else if (when !== undefined) {
     showAround(words.clamp(when));
   } else if (data.end.complete && !data.end.passed && model.count) {
@@ -519,10 +527,6 @@
     showAround(words.clamp(messages.sent[model.order.at(-1)]));
   } else {
     diagram.setView(0, end);
-  }
-  if (first?.mids.length && (when === undefined || words.causes[0].kind === "incorrect")) {
-    followAttempts(first.mids.flatMap((mid) => requestOf(model.byMid.get(mid)).attempts), false);
-    diagram.mark(when ?? null);
   }
   // Exposes the internals to tests and to the browser's console.
   window.leasekv = { data, model, diagram, plots, state, showMessage, showBand, showLane, followAttempts, goTo, unfollow, style: L.theme.style };
