@@ -32,9 +32,7 @@ impl Failure {
         };
         let (key, time) = match (kind, wrong_value) {
             ("crash" | "crash_at_start", _) => {
-                // The same exception in another line of a Python program is another bug.
-                let place = cause.quote.iter().rfind(|line| line.trim_start().starts_with("File \""));
-                let key = format!("{} {}", group_key(cause), place.map_or("", String::as_str));
+                let key = format!("{} {}", group_key(cause), place(&cause.quote).unwrap_or_default());
                 (key, cause.time_ns().map(Duration::from_nanos))
             }
             (_, Some(wrong)) => (format!("{kind}: {}", wrong_value_key(wrong)), Some(wrong.time)),
@@ -50,5 +48,31 @@ impl Failure {
     /// Returns the failure of `run`, if it has the same cause as this one.
     pub(super) fn repeated_by(&self, run: &FinishedRun) -> Option<Failure> {
         Failure::of(&run.report, run.broken_invariant.as_ref()).filter(|other| other.key == self.key)
+    }
+}
+
+/// Returns the innermost frame of a Python traceback that lies in the program's own directory. The same exception in
+/// another line is another bug. Other frames belong to libraries, or to a temporary directory that differs in each run.
+fn place(stderr: &[String]) -> Option<&str> {
+    let mut frames = stderr.iter().filter_map(|line| line.trim_start().strip_prefix("File \""));
+    let (outermost, _) = frames.clone().next()?.split_once('"')?;
+    let directory = outermost.rsplit_once('/').map_or("", |(directory, _)| directory);
+    frames.rfind(|frame| frame.strip_prefix(directory).is_some_and(|rest| rest.matches('/').count() <= 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_place_of_a_crash_is_the_programs_own_innermost_line() {
+        let traceback = [
+            "Traceback (most recent call last):",
+            r#"  File "/home/a/3700kvstore", line 90, in <module>"#,
+            r#"  File "/home/a/raft.py", line 14, in send"#,
+            r#"  File "/home/a/.venv/json/encoder.py", line 180, in default"#,
+            "TypeError: not serializable",
+        ];
+        assert_eq!(place(&traceback.map(str::to_owned)), Some(r#"/home/a/raft.py", line 14, in send"#));
     }
 }
