@@ -1,6 +1,8 @@
 //! Progress bars for a single run and for a batch of runs.
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use std::time::Duration;
+
+use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::record::status::Status;
 
@@ -40,13 +42,16 @@ impl Progress {
             ProgressState::Run(status) => status,
             &ProgressState::Runs { done, total, at_a_time } => {
                 self.0.set_prefix(format!("{done}/{total} runs"));
-                self.0.set_message(format!("{at_a_time} at a time"));
+                self.0.set_message(match time_left(self.0.elapsed(), done, total) {
+                    Some(left) => format!("{at_a_time} at a time, {} left", HumanDuration(left)),
+                    None => format!("{at_a_time} at a time"),
+                });
                 self.0.set_length(total as u64);
                 self.0.set_position(done as u64);
                 return;
             }
         };
-        let milliseconds = |time: std::time::Duration| time.as_millis() as u64;
+        let milliseconds = |time: Duration| time.as_millis() as u64;
         let (elapsed, total) = (status.elapsed.as_secs(), status.total.as_secs());
         self.0.set_prefix(format!("{} {elapsed}/{total} s", status.config));
         self.0.set_message(describe(status));
@@ -64,6 +69,11 @@ impl Drop for Progress {
     fn drop(&mut self) {
         self.0.finish_and_clear();
     }
+}
+
+/// Estimates how long the rest of a batch will take. `None` before the first run has finished.
+fn time_left(elapsed: Duration, done: usize, total: usize) -> Option<Duration> {
+    (done > 0).then(|| elapsed.mul_f64(total.saturating_sub(done) as f64 / done as f64))
 }
 
 /// Describes a run. The most important items come first, because a narrow terminal cuts off the end.
@@ -92,6 +102,12 @@ pub fn of_sweeps(runs: u64) -> ProgressBar {
 mod tests {
     use super::*;
     use leasekv::id::Id;
+
+    #[test]
+    fn the_time_left_follows_from_the_finished_runs() {
+        assert_eq!(time_left(Duration::from_secs(5), 0, 8), None);
+        assert_eq!(time_left(Duration::from_secs(5), 2, 8), Some(Duration::from_secs(15)));
+    }
 
     #[test]
     fn the_bar_says_who_leads_and_what_is_wrong() {

@@ -38,7 +38,7 @@ const MAX_RETRIES: usize = if cfg!(test) { 10_000 } else { 1_000_000 };
 const RETRIES_AFTER_FAILURE: usize = 5_000;
 /// A storm is also hopeless after this many retries and [`STALL`] without a completed request or a fault, if the
 /// requests that wait are enough to fail the run.
-const RETRIES_IN_STALL: usize = 50_000;
+const RETRIES_IN_STALL: usize = if cfg!(test) { 500 } else { 50_000 };
 const STALL: Duration = Duration::from_secs(10);
 
 /// What is needed to tell that a storm of retries is hopeless.

@@ -100,7 +100,7 @@ class _Bench:
         self.busy_seconds = None
         head = REPORT.pack(kind, self.now, until, len(self.sent), len(self.printed))
         try:
-            self.stream.sendall(head + b"".join(self.sent) + b"".join(self.printed))
+            self.stream.sendall(b"".join([head, *self.sent, *self.printed]))
         except OSError:
             os._exit(0)  # the run is over
         self.sent.clear()
@@ -149,8 +149,7 @@ class _Bench:
 
     def has(self, file: Any) -> bool:
         """Whether a socket has a datagram to read. `file` is the socket object or its file descriptor."""
-        number = file if isinstance(file, int) else file.fileno()
-        return number == self.home and bool(self.received)
+        return bool(self.received) and (file if isinstance(file, int) else file.fileno()) == self.home
 
     def refuse(self, why: str) -> NoReturn:
         """Tells the bench that the program cannot run in virtual time, and which of its lines is the reason."""
@@ -420,9 +419,11 @@ def _select(readers: Iterable[Any], writers: Iterable[Any], others: Iterable[Any
     if timeout is not None and timeout < 0:
         raise ValueError("timeout must be non-negative")
     readers, writers = list(readers), list(writers)
+    # Most waits end without a datagram. Looking at `received` first keeps them cheap.
+    received = bench.received
     if not writers:
-        bench.wait_for(lambda: any(map(bench.has, readers)), timeout)
-    return [file for file in readers if bench.has(file)], writers, []
+        bench.wait_for(lambda: bool(received) and any(map(bench.has, readers)), timeout)
+    return [file for file in readers if bench.has(file)] if received else [], writers, []
 
 
 class _Poll:
@@ -700,9 +701,9 @@ _replace(
     time_ns=lambda: EPOCH_NS + bench.look(),
     monotonic_ns=lambda: BOOT_NS + bench.look(),
     perf_counter_ns=lambda: BOOT_NS + bench.look(),
-    time=lambda: time.time_ns() / 1e9,
-    monotonic=lambda: time.monotonic_ns() / 1e9,
-    perf_counter=lambda: time.monotonic_ns() / 1e9,
+    time=lambda: (EPOCH_NS + bench.look()) / 1e9,
+    monotonic=lambda: (BOOT_NS + bench.look()) / 1e9,
+    perf_counter=lambda: (BOOT_NS + bench.look()) / 1e9,
     clock_gettime_ns=lambda clock: time.time_ns() if clock == 0 else time.monotonic_ns(),
     clock_gettime=lambda clock: time.clock_gettime_ns(clock) / 1e9,
     sleep=_sleep,

@@ -35,6 +35,8 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much real time a new process gets to start up. On an overloaded machine, Python can take many seconds.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// In a series of short, idle turns, a process's descriptors are read only once in this much virtual time.
+const RAW_OUTPUT_INTERVAL: Duration = Duration::from_millis(10);
 /// A dummy port number for the replica's command line. The network is simulated, so no socket is bound to it.
 const PORT: u16 = 33_000;
 /// The most datagrams that a replica may send without blocking. The same limit applies to printed lines. A replica that
@@ -103,6 +105,8 @@ pub(super) struct Process {
     timeout: Option<Duration>,
     /// Standard output and standard error.
     raw_outputs: [RawOutput; 2],
+    /// The virtual time at which `raw_outputs` were last read.
+    raw_outputs_read: Duration,
     refusal_file: PathBuf,
     /// Whether the process has finished starting up and has reported to the simulator.
     has_begun: bool,
@@ -151,6 +155,7 @@ impl Process {
             stream: BufReader::new(stream),
             timeout: Some(STARTUP_TIMEOUT),
             raw_outputs: [stdout, stderr],
+            raw_outputs_read: Duration::ZERO,
             refusal_file: settings.module_directory.join(REFUSAL_FILE),
             has_begun: false,
             has_flooded: false,
@@ -201,9 +206,22 @@ impl Process {
                 }
             }
         };
+        let returns_soon =
+            matches!(turn.next, Next::Waits(until) if until < self.raw_outputs_read + RAW_OUTPUT_INTERVAL);
+        if !(self.has_begun && returns_soon && turn.sent.is_empty() && turn.printed.is_empty()) {
+            self.add_raw_output(&mut turn, now);
+        }
+        self.has_begun = true;
+        Ok(turn)
+    }
+
+    /// Adds what the process has written to its descriptors to the turn that began at `start`.
+    fn add_raw_output(&mut self, turn: &mut Turn, start: Duration) {
+        self.raw_outputs_read = turn.now;
         let has_ended = !matches!(turn.next, Next::Waits(_));
         // What a shell script prints before it starts Python comes first.
-        let (time, mut position) = if self.has_begun || has_ended { (turn.now, turn.printed.len()) } else { (now, 0) };
+        let (time, mut position) =
+            if self.has_begun || has_ended { (turn.now, turn.printed.len()) } else { (start, 0) };
         for (output, stream) in self.raw_outputs.iter_mut().zip(["stdout", "stderr"]) {
             let lines = output.take_lines(has_ended);
             let count = lines.len();
@@ -212,8 +230,6 @@ impl Process {
                 position += count;
             }
         }
-        self.has_begun = true;
-        Ok(turn)
     }
 
     /// Reads the report of the turn that began at `start`.
@@ -354,6 +370,7 @@ mod tests {
             stream: BufReader::new(stream),
             timeout: None,
             raw_outputs: [(); 2].map(|()| RawOutput::create(directory.path()).unwrap().0),
+            raw_outputs_read: Duration::ZERO,
             refusal_file: directory.path().join(REFUSAL_FILE),
             has_begun: true,
             has_flooded: false,

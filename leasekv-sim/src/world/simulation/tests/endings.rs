@@ -96,3 +96,19 @@ fn a_request_storm_ends_the_run_early() {
     assert!(report.warnings[0].contains("request storm"));
     assert!(answers >= MAX_RETRIES);
 }
+
+#[test]
+fn a_storm_is_hopeless_only_after_a_long_stall() {
+    let mut stage = stage(json!({"lifetime": 30})).ready();
+    stage.simulation.end_hopeless_storms();
+    let (mut to, mut request) = requests(&stage.advance_to(1.0)).remove(0);
+    for _ in 0..2 * RETRIES_IN_STALL {
+        (to, request) = requests(&stage.answer(to, &request, AnswerKind::Redirect)).remove(0);
+    }
+    assert!(!stage.simulation.is_finished());
+    stage.advance_to(11.0);
+    stage.answer(to, &request, AnswerKind::Redirect);
+    let report = stage.report();
+    assert!(report.warnings[0].contains("no completed request for 11 s"), "{:?}", report.warnings);
+    assert!(report.complete && !report.passed());
+}
