@@ -4,6 +4,8 @@
 use std::hash::Hasher;
 use std::time::Duration;
 
+use ::log::{debug, trace};
+
 use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::log::Log;
 use crate::consensus::snapshot::Snapshot;
@@ -174,6 +176,12 @@ impl Replica {
     /// Handles an input. The caller must read the clock for `now` only after the input has arrived. An earlier time
     /// could make an expired lease look valid.
     pub fn receive(&mut self, now: Time, input: Input) {
+        match &input {
+            Input::Peer { from, peer_message } => debug!("<- {from} {peer_message}"),
+            Input::Request(request) => debug!("<- client {} {request}", request.client),
+            Input::Durable(number) => debug!("write {number} is durable"),
+        }
+        trace!("<- {input:?}");
         match input {
             Input::Peer { from, peer_message } => {
                 let responds_to = routes::echoed_sent_at(&peer_message.message);
@@ -220,7 +228,13 @@ impl Replica {
             let peer_message = PeerMessage { message, report };
             Output::Send { to, peer_message }
         });
-        self.service.drain_answers().map(Output::Answer).chain(peer_messages)
+        self.service.drain_answers().map(Output::Answer).chain(peer_messages).inspect(|output| {
+            match output {
+                Output::Send { to, peer_message } => debug!("-> {to} {peer_message}"),
+                Output::Answer(answer) => debug!("-> client {} {answer}", answer.client),
+            }
+            trace!("-> {output:?}");
+        })
     }
 
     /// Read-only access to this replica.

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
-use log::{debug, info, warn};
+use log::{info, warn};
 use mio::{Events, Poll, Registry};
 
 use super::arguments::Arguments;
@@ -58,7 +58,6 @@ pub fn serve<M: StorageBackend>(
             let Some(bytes) = mailbox.receive() else {
                 break;
             };
-            debug!("<- {}", String::from_utf8_lossy(bytes));
             if let Some(input) = decode_input(bytes, arguments) {
                 // Read the clock after each datagram arrives. The process can be paused at any time, and a timestamp
                 // from before the pause could make an expired lease look valid.
@@ -80,7 +79,6 @@ pub fn serve<M: StorageBackend>(
                     WhenFull::Queue
                 }
             };
-            debug!("-> {}", String::from_utf8_lossy(&datagram));
             mailbox.send(&datagram, when_full, poll.registry());
         }
         // Write to disk only after sending the messages, so that the peers need not wait for this write. That is safe,

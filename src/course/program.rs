@@ -53,8 +53,8 @@ fn serve(arguments: &Arguments) -> ExitCode {
         print_error(&warning);
     }
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("off"))
-        .format_timestamp_micros()
-        .format_target(false)
+        // The simulator adds the time and the replica's ID to each line.
+        .format(|to, record| writeln!(to, "[{:<5}] {}", record.level(), record.args()))
         .init();
     let directory = std::env::var_os(DIRECTORY_VARIABLE).filter(|path| !path.is_empty());
     let served = match directory {

@@ -5,7 +5,7 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use ::log::info;
+use ::log::{debug, info};
 
 use super::client::{Answer, Operation, Outcome, Request};
 use super::command::{Command, Put, text_size_bound};
@@ -321,6 +321,7 @@ impl Service {
     }
 
     fn redirect(&mut self, now: Time, request: Request, leader: Id) {
+        debug!("redirecting client {}: {leader} leads", request.client);
         let limit = self.options.limits.max_remembered_clients;
         self.redirects.note(now, &request, limit);
         self.answer(request.client, request.mid, leader, Outcome::Redirect);
@@ -328,6 +329,7 @@ impl Service {
 
     /// Holds a request until there is a leader.
     fn hold(&mut self, consensus: &mut Consensus<Command>, request: Request) {
+        debug!("holding the request of client {}: no leader is known", request.client);
         if self.enqueue(consensus, request, None) {
             consensus.hurry_election();
         }
@@ -338,6 +340,7 @@ impl Service {
         let Err(request) = self.waiting.add(consensus.now(), request, point, &self.options) else {
             return true;
         };
+        debug!("failing the request of client {}: too many requests wait", request.client);
         self.answer_request(consensus, *request, Outcome::Fail);
         false
     }
@@ -347,8 +350,11 @@ impl Service {
         let point = ReadPoint::new(&get, consensus, replies, options);
         let has_lease = consensus.lease_left().is_some();
         if !self.has_apply_backlog && point.is_reached(&get, self.applied, has_lease, replies, options) {
-            self.answer_get(consensus, get);
-        } else if self.enqueue(consensus, get, Some(point)) {
+            return self.answer_get(consensus, get);
+        }
+        let reason = if has_lease { "an earlier put is not applied or answered yet" } else { "there is no lease" };
+        debug!("holding the get of client {}: {reason}", get.client);
+        if self.enqueue(consensus, get, Some(point)) {
             self.renew_lease_for_reads(consensus);
         }
     }
@@ -383,11 +389,14 @@ impl Service {
             unreachable!("a put is served as a put");
         };
         if text_size_bound([key, value, &request.mid]) > self.options.limits.max_put_bytes {
+            debug!("failing the put of client {}: it exceeds max_put_bytes", request.client);
             return self.answer_request(consensus, request, Outcome::Fail);
         }
         if self.accepts_puts(consensus, routes) {
             return self.propose(consensus, routes, request);
         }
+        let reason = if routes.doubts_quorum(consensus) { "the quorum is in doubt" } else { "too many are unanswered" };
+        debug!("keeping the put of client {} out of the log: {reason}", request.client);
         self.enqueue(consensus, request, None);
     }
 
@@ -417,6 +426,7 @@ impl Service {
         let answerer = self.replies.answerer(consensus, routes);
         let put = Arc::new(Put { key, value, client, mid, answerer: answerer.unwrap_or(last_on_route) });
         let at = consensus.propose(Command::Put(Arc::clone(&put))).expect("only a leader accepts puts");
+        debug!("the put of client {client} is entry {at}; {} is to answer it", put.answerer);
         self.replies.sync_with_log(consensus, None);
         if self.options.makes(Mistake::AnswerBeforeQuorum) {
             return self.answer_put(consensus, &put);
@@ -441,7 +451,8 @@ impl Service {
         }
         while let Some(request) = self.waiting.take_overdue(consensus, &self.options) {
             let to = self.waiting.next_redirect_target(consensus);
-            info!("no leader: redirecting client {} to {to}", request.client);
+            let reason = if consensus.is_leader() { "no quorum" } else { "no leader" };
+            info!("{reason}: redirecting client {} to {to}", request.client);
             self.answer(request.client, request.mid, to, Outcome::Redirect);
         }
     }

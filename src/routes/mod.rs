@@ -30,6 +30,8 @@ mod worth;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use ::log::{debug, info};
+
 use attempt::{Attempt, RetryDecision};
 use delivery::DeliveryRate;
 use intervals::EntryIntervals;
@@ -69,6 +71,8 @@ pub struct Routes {
     /// One tuple for each follower that owes the leader a response: the follower's ID, when the wait began, and whether
     /// the network was lossy when the wait began.
     silent: Vec<(Id, Time, bool)>,
+    /// Whether the log has last said that this leader doubts its quorum.
+    has_logged_doubt: bool,
 }
 
 /// Evidence that helps the leader decide whether an unresponsive follower has failed.
@@ -128,6 +132,7 @@ impl Routes {
             waiting_reads: 0,
             next_end: None,
             silent: Vec::new(),
+            has_logged_doubt: false,
         }
     }
 
@@ -211,9 +216,11 @@ impl Routes {
     pub fn flush<C: Command>(&mut self, consensus: &mut Consensus<C>, now: Time) {
         self.sync_with_consensus(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
-            return consensus.flush(now);
+            consensus.flush(now);
+            return self.log_doubt(consensus);
         }
         consensus.set_clock(now);
+        self.log_doubt(consensus);
         self.catch_up(consensus);
         self.send_commit_to_answerer(consensus);
         self.dispatch(consensus);
@@ -221,6 +228,17 @@ impl Routes {
         let in_doubt = self.doubts_quorum(consensus);
         consensus.send_heartbeats(in_doubt);
         self.note_silence(consensus);
+    }
+
+    fn log_doubt<C: Command>(&mut self, consensus: &Consensus<C>) {
+        let in_doubt = self.doubts_quorum(consensus);
+        match (std::mem::replace(&mut self.has_logged_doubt, in_doubt), in_doubt) {
+            (false, true) => {
+                info!("doubting the quorum: entry {} has not reached one", consensus.held_by_quorum().next())
+            }
+            (true, false) => info!("no longer doubting the quorum"),
+            _ => {}
+        }
     }
 
     /// The time at which the leader's retry timer expires. Call [`flush`](Self::flush) at this time or at
@@ -338,6 +356,11 @@ impl Routes {
 
     fn send_route<C: Command>(&self, consensus: &mut Consensus<C>, end: Option<Id>) {
         let route = self.choose_route(consensus, end);
+        let ids = || route.iter().map(Id::to_string).collect::<Vec<_>>().join(", ");
+        match end {
+            Some(end) => debug!("route {}: {end} answers the puts; the others are next in turn, or heard last", ids()),
+            None => debug!("route {}: they are next in turn, or heard last", ids()),
+        }
         self.send(consensus, &route, true);
     }
 
@@ -372,6 +395,7 @@ impl Routes {
         let due = replicator.followers().filter(|(_, it)| is_due(it));
         let due: Vec<Id> = due.map(|(id, _)| id).collect();
         for id in due {
+            debug!("catching up {id}, which lacks earlier entries");
             self.send(consensus, &[id], true);
         }
     }
@@ -394,6 +418,7 @@ impl Routes {
         let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
         attempt.delay = timeout;
         attempt.retry_at = now + timeout;
+        debug!("telling {awaited} of the commit, so that it answers its puts");
         self.send(consensus, &[awaited], true);
     }
 
@@ -428,7 +453,10 @@ impl Routes {
             false => now + timeout,
         };
         match seems_cut_off {
-            true => self.send_to_lagging(consensus),
+            true => {
+                debug!("sending to each follower directly: too many routes have failed");
+                self.send_to_lagging(consensus);
+            }
             false => {
                 let end = self.next_end.take().or(self.route_end(consensus));
                 self.send_route(consensus, end);
@@ -448,6 +476,7 @@ impl Routes {
             let others = others.filter(|(_, progress)| progress.contact.awaiting_since != Some(now));
             let others: Vec<Id> = others.map(|(id, _)| id).collect();
             for id in others {
+                debug!("telling {id} of the new term");
                 self.send(consensus, &[id], false);
             }
         }
@@ -505,6 +534,16 @@ impl Routes {
             let may_copy = method == RetryMethod::Route && attempt.copies < followers;
             let copy = may_copy.then(|| model.estimate_copy());
             let (next, after) = attempt.decide_retry(now, &model, retry, copy, price, timeout);
+            if next != RetryDecision::Wait {
+                let (ms, count) = (now.since(attempt.began).as_millis(), attempt.failures);
+                let what = match (next, method) {
+                    (RetryDecision::Copy, _) => "one more copy, in case this leader fails",
+                    (_, RetryMethod::Route) => "the append or its response seems lost",
+                    (_, RetryMethod::Direct) => "asking each follower directly, since this leader may be cut off",
+                    (_, RetryMethod::Poll(_)) => "asking the answerer whether it has answered",
+                };
+                debug!("retry after {ms} ms and {count} without a response: {what}");
+            }
             attempt = after;
             match next {
                 RetryDecision::Copy => self.send_copy(consensus),
@@ -587,6 +626,8 @@ impl Routes {
             waiting_reads,
             next_end,
             silent,
+            // Not hashed: this only affects the log.
+            has_logged_doubt: _,
         } = self;
         let Some(replicator) = consensus.replicator() else {
             return;

@@ -15,6 +15,7 @@ pub fn start(lines: LineSender) {
         .format(|to, record| {
             let (level, what) = (record.level(), record.args());
             match running_replica() {
+                Some((time, id)) if id.is_unknown() => writeln!(to, "[{:.4}  Simulator]: {what}", time.as_secs_f64()),
                 Some((time, id)) => {
                     let time = time.as_secs_f64();
                     writeln!(to, "[{time:.4}  Replica {id}]: [{level:<5}] {what}")

@@ -138,7 +138,11 @@ fn cores_in_virtual_time_say_what_they_think_with_its_time_and_their_names() {
         assert!(!run(level, arguments).contains("INFO"), "{level} {arguments:?}");
     }
     let debug = run("debug", &["put", "--seed", "1"]);
-    assert!(debug.contains("]: [DEBUG] <- ") && debug.contains("]: [DEBUG] -> "));
+    assert!(debug.contains("]: [DEBUG] <- client 00") && debug.contains("]: [DEBUG] -> 0001 "));
+    assert!(!debug.contains("Id(") && debug.lines().all(|line| line.len() < 200));
+    assert!(run("trace", &["put", "--seed", "1"]).contains("]: [TRACE] <- Request("));
+    let split = run("info", &["partition-2", "--seed", "1"]);
+    assert!(split.contains("  Simulator]: ") && split.contains("[INFO ] doubting the quorum"), "{split}");
 }
 
 #[cfg(target_os = "linux")]

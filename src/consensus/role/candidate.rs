@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use ::log::info;
+use ::log::{debug, info};
 
 use super::transition::Transition;
 use super::voter;
@@ -154,6 +154,11 @@ impl PreCandidate {
             }
             // Start a fresh pre-vote round. Stop waiting for a replica with a longer log to take the lead: it has had
             // enough time.
+            let granted = self.campaign.supporters.len();
+            match self.saw_longer_log {
+                true => debug!("asking for pre-votes again: the replica with the longer log has not taken over"),
+                false => debug!("asking for pre-votes again: {granted} of {} are granted", core.members.quorum()),
+            }
             self.campaign.answered.clear();
             self.saw_longer_log = false;
             self.send_requests(core);
@@ -293,6 +298,11 @@ impl Candidate {
             });
         }
         if core.timers.take_expired(Timer::Request, core.now) {
+            debug!(
+                "asking for votes again: {} of {} are granted",
+                self.campaign.supporters.len(),
+                core.members.quorum()
+            );
             self.campaign.send_requests(core, &self.voters, Body::Vote);
         }
         None

@@ -292,7 +292,6 @@ impl Driver {
         for input in inputs {
             received = true;
             self.transcript.input(now, index, &input);
-            speaker::log_input(&input);
             node.replica.receive(clock, input);
         }
         if !received {
@@ -302,7 +301,6 @@ impl Driver {
         node.update_deadline();
         let mut outputs = std::mem::take(&mut self.outputs);
         outputs.extend(node.replica.outputs());
-        outputs.iter().for_each(speaker::log_output);
         speaker::set(None);
         self.checks.stepped(now, node, &outputs);
         if let Some(disk) = &mut node.disk {
@@ -396,8 +394,7 @@ impl Driver {
                     FaultKind::Resume { .. } => self.resume(replica),
                     _ => unreachable!("not a fault of a process"),
                 },
-                // A note is only a log message, and `transcript.action` above has already logged it.
-                Action::Note(_) => {}
+                Action::Note(text) => speaker::log_note(self.now, &text),
             }
         }
     }

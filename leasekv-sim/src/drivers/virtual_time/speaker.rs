@@ -4,10 +4,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use log::debug;
+use log::info;
 
 use leasekv::id::Id;
-use leasekv::replica::{Input, Output};
 
 thread_local! {
     /// The current virtual time, and the simulated replica that is running on this thread.
@@ -25,17 +24,9 @@ pub(super) fn set(who: Option<(Duration, Id)>) {
     SPEAKER.set(who);
 }
 
-pub(super) fn log_input(input: &Input) {
-    match input {
-        Input::Peer { from, peer_message } => debug!("<- {from} {peer_message:?}"),
-        Input::Request(request) => debug!("<- {request:?}"),
-        Input::Durable(number) => debug!("<- write {number} is durable"),
-    }
-}
-
-pub(super) fn log_output(output: &Output) {
-    match output {
-        Output::Send { to, peer_message } => debug!("-> {to} {peer_message:?}"),
-        Output::Answer(answer) => debug!("-> {answer:?}"),
-    }
+/// Logs a message of the simulator, such as a fault, among those of the replicas. Its ID is [`Id::UNKNOWN`].
+pub(super) fn log_note(now: Duration, text: &str) {
+    set(Some((now, Id::UNKNOWN)));
+    info!("{text}");
+    set(None);
 }
