@@ -141,7 +141,7 @@ fn cores_in_virtual_time_say_what_they_think_with_its_time_and_their_names() {
     assert!(debug.contains("]: [DEBUG] <- client 00") && debug.contains("]: [DEBUG] -> 0001 "));
     assert!(!debug.contains("Id(") && debug.lines().all(|line| line.len() < 200));
     assert!(run("trace", &["put", "--seed", "1"]).contains("]: [TRACE] <- Request("));
-    let split = run("info", &["partition-2", "--seed", "1"]);
+    let split = run("info", &["advanced-4", "--seed", "14"]);
     assert!(split.contains("  Simulator]: ") && split.contains("[INFO ] doubting the quorum"), "{split}");
 }
 
