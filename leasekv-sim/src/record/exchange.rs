@@ -47,6 +47,8 @@ pub struct Request {
     /// The last time that a replica got it from the client.
     pub received: Option<Moment>,
     pub ok: Option<Moment>,
+    /// For a get, the `leader` and the `value` of its `ok`.
+    pub result: Option<(Id, String)>,
     pub first_fail: Option<Moment>,
     pub fails: u64,
 }
@@ -74,6 +76,7 @@ impl Exchange {
                 value: request.value.clone(),
                 received: None,
                 ok: None,
+                result: None,
                 first_fail: None,
                 fails: 0,
             });

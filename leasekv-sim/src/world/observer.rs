@@ -106,6 +106,15 @@ impl Observer {
         }
     }
 
+    /// Records the value that completed a get, and the leader that the answer named.
+    pub fn note_result(&mut self, mid: &str, leader: Id, value: &str) {
+        if self.observed.exchange.is_some()
+            && let Some(attempt) = Mid::parse(mid).and_then(|mid| self.attempts.get(&mid))
+        {
+            self.update_request(attempt.request, |it| it.result = Some((leader, value.to_owned())));
+        }
+    }
+
     fn update_request(&mut self, number: u32, update: impl FnOnce(&mut Request)) {
         if let Some(request) = self.observed.exchange.as_mut().and_then(|it| it.requests.get_mut(number as usize)) {
             update(request);

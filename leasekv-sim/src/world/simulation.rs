@@ -512,6 +512,8 @@ impl<P: Clone> Simulation<P> {
                 output.observer.note_ok(from, &answer.mid, now);
                 if op == Op::Put {
                     output.end_outages();
+                } else if let Some(value) = &answer.value {
+                    output.observer.note_result(&answer.mid, leader, value);
                 }
             }
             Reaction::Wrong(why, details) => {

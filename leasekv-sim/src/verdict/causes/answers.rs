@@ -1,7 +1,7 @@
 //! Rules that diagnose a failed run from the answers that clients got. They find invalid messages, premature
 //! acknowledgements and repeated redirects.
 
-use super::cause::{Cause, Evidence, RuleInput, format_replicas, join_with_and, plural, seconds};
+use super::cause::{Cause, Evidence, RuleInput, join_with_and, plural, seconds};
 use crate::record::observed::DEATH_GRACE_PERIOD;
 use leasekv::id::Id;
 
@@ -15,6 +15,12 @@ const LOOP_REDIRECTS_IF_FAILED: u64 = 20;
 /// In a successful run, a request that was redirected this many times is reported as a redirect loop. The threshold is
 /// high, because a partition alone causes a few dozen redirects.
 const LOOP_REDIRECTS_IF_PASSED: u64 = 100;
+
+/// Parts of the clients' complaints about an answer, and the rule behind each.
+const ADVICE: [(&str, &str); 2] = [
+    ("redirected or failed before", "each MID gets one answer, so nothing may follow after a `fail` or `redirect`"),
+    ("without a string as `value`", "the key `value` is missing or is no string; for an unknown key it must be \"\""),
+];
 
 /// Reports puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug,
 /// but the report lists it only as a hint unless it explains why the run failed.
@@ -54,24 +60,6 @@ pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
     Some(Cause { hint: !explains, ..cause })
 }
 
-/// Reports a history that is not linearizable.
-pub(super) fn not_linearizable(input: &RuleInput<'_>) -> Option<Cause> {
-    let said = input.observed.history_violation.as_ref()?;
-    let restarted = input.observed.replicas.iter();
-    let restarted = restarted.filter(|it| !it.started.is_zero());
-    let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
-    // Name any replicas that restarted, because losing state in a restart is the usual cause of a violation.
-    let perhaps = match restarted.is_empty() {
-        true => String::new(),
-        false => format!(
-            "; {} had restarted: acknowledged puts must survive a restart, in the replica's directory",
-            format_replicas(&restarted)
-        ),
-    };
-    let text = format!("what the clients saw is not linearizable: {said}{perhaps}");
-    Some(Cause::new("not_linearizable", text))
-}
-
 /// Reports invalid messages, and answers that no client expected.
 pub(super) fn incorrect(input: &RuleInput<'_>) -> Option<Cause> {
     if (input.observed.wrong_value.as_ref()).is_some_and(|it| it.is_first) {
@@ -83,6 +71,8 @@ pub(super) fn incorrect(input: &RuleInput<'_>) -> Option<Cause> {
         1 => first.clone(),
         _ => format!("{first} (the first of {count} incorrect messages or values)"),
     };
+    let advice = ADVICE.iter().find(|(sign, _)| first.contains(sign));
+    let text = advice.map_or_else(|| text.clone(), |(_, advice)| format!("{text}: {advice}"));
     let all = input.evidence.incorrect.iter().cloned();
     Some(Cause::new("incorrect", text).with_evidence(all.map(Evidence::without_time), count))
 }

@@ -40,6 +40,18 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
     let has_majority = |it: &&&Election| senders(votes(it)).len() + 1 >= reading.majority;
     if let Some(won) = elections.iter().find(has_majority) {
         let votes = votes(won);
+        let later = reading.during(won.time, Duration::MAX).iter();
+        let own = later.filter(|it| it.from == won.candidate && it.role == Role::Other && it.term == won.term);
+        let own: Vec<&Message<'_>> = own.filter(|it| it.kind != votes[0].kind).collect();
+        if own.len() >= 2 * input.config.replicas {
+            return format!(
+                "{} got a majority for its `{kind}` at {}, and then sent `{}`, but did not name itself in it: the key \
+                 `leader` of each message must hold the leader's ID, and FFFF only while none is known",
+                won.candidate,
+                seconds(won.time),
+                own[0].kind,
+            );
+        }
         return format!(
             "{} sent `{kind}`{} at {}, got answers from a majority ({} from {}), and did not lead: a candidate must \
              count the votes, its own included, and lead once it has {} of {}",
@@ -57,6 +69,24 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
     let delivered = asked.iter().filter(|it| it.passed).count();
     if delivered == 0 {
         return format!("no `{kind}` reached a living replica");
+    }
+    let outdated = |election: &Election| {
+        let mut answers = reading.answers(election).into_iter();
+        answers.find(|it| !it.refuses() && it.term.is_some() && it.term < election.term)
+    };
+    let outdated: Vec<_> = elections.iter().filter_map(|it| Some((it, outdated(it)?))).collect();
+    if 2 * outdated.len() > elections.len() {
+        let (election, answer) = outdated[0];
+        return format!(
+            "{} sent `{kind}`{} at {}, and {} answered by `{}`{}, as in most elections: a voter must take over the \
+             candidate's term, and send its vote with that term",
+            election.candidate,
+            in_term(election.term),
+            seconds(election.time),
+            answer.from,
+            answer.kind,
+            in_term(answer.term),
+        );
     }
     let seen = match answers.iter().find(|it| it.refuses()) {
         _ if answers.is_empty() => format!("nobody answered `{kind}`, of which {delivered} were delivered"),

@@ -10,7 +10,7 @@
 //! | `starting` | rules about crashes, hellos and restarts |
 //! | `hanging` | the rule about a replica that hangs |
 //! | `answers` | rules about invalid and early answers, and repeated redirects |
-//! | `wrong_value` | the rule about a get's wrong value, and its story |
+//! | `wrong_value` | rules about a get's wrong value, and its story |
 //! | `standstill` | rules about puts that are no longer acknowledged, and repeated `fail`s |
 //! | `silence` | rules about requests that are never answered |
 //! | `traffic` | rules about message storms, silent leaders, two leaders, and printed output |
@@ -70,9 +70,10 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         answers::incorrect(input),
         answers::early_answer(input),
         wrong_value::wrong_value(input, reading),
-        answers::not_linearizable(input),
+        wrong_value::not_linearizable(input, reading),
         standstill::repeated_fails(input),
         traffic::storm(input, reading),
+        standstill::no_leader(input, reading),
         explained,
         answers::redirects_to_the_dead(input),
         circle,

@@ -67,6 +67,16 @@ pub(super) fn standstill(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     Some(Standstill { cause: cause.with_evidence(evidence.into_iter(), 0), is_explained: why.is_some() })
 }
 
+/// Reports a run without requests that failed because no leader was named at its end.
+pub(super) fn no_leader(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+    let reading = reading.filter(|_| input.config.requests == 0 && !input.evidence.has_leader)?;
+    let why = match reading.reigns[..] {
+        [] => elections::why_no_leader(input, reading, Duration::ZERO),
+        _ => elections::needless(input, reading).or_else(|| elections::broken_rule(input, reading, Duration::MAX))?,
+    };
+    Some(Cause::new("no_leader", format!("nobody leads when the run ends at {}; {why}", seconds(input.duration))))
+}
+
 /// The kill with which the standstill began, if it began with one. `first` is the time of the first waiting put.
 fn fatal_kill(input: &RuleInput<'_>, first: Duration) -> Option<Moment> {
     let killed = input.observed.replicas.iter().filter_map(|it| Some((it.killed?, it.id)));
@@ -130,6 +140,23 @@ fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u
         .or_else(|| elections::broken_rule(input, reading, Duration::MAX))
         .or_else(leaderless)
         .or_else(|| puts.find_map(|put| replication::why_stuck(input, reading, put)))
+        .or_else(|| waiting.iter().find_map(|(_, number)| ignored(input, reading, *number)))
+}
+
+/// Describes a put that a living follower left without any answer, although another replica led all the time.
+fn ignored(input: &RuleInput<'_>, reading: &Reading<'_>, number: u32) -> Option<String> {
+    let (time, id) = reading.requests.get(number as usize)?.received?;
+    let reign = reading.reigns.iter().rfind(|it| it.since <= time)?;
+    let is_mute = input.observed.replicas.iter().any(|it| it.id == id && it.last_answer < Some(time) && !it.cut_off);
+    let had_time = reign.until > time + BEFORE_KILL && !input.was_down(id, input.duration);
+    (reign.leader != id && is_mute && had_time).then(|| {
+        format!(
+            "{id} got put #{number} at {} while {} led, and never answered it: a non-leader must answer, too, with \
+             `redirect` and the leader's ID",
+            seconds(time),
+            reign.leader,
+        )
+    })
 }
 
 /// Reports requests that got `fail` again and again and never `ok`, and what they have in common.

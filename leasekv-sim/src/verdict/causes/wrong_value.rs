@@ -1,5 +1,6 @@
 //! Explains a get that returned a wrong value, and tells the story of the put that it missed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, list, milliseconds, seconds};
@@ -15,6 +16,62 @@ const MAX_REIGNS: usize = 4;
 /// Reports a get that returned a wrong value. The evidence is the story, in the order of time.
 pub(super) fn wrong_value(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
     let wrong = input.observed.wrong_value.as_ref().filter(|it| it.is_first)?;
+    let (text, story) = describe(input, reading, wrong);
+    let count = story.len() as u64 + input.counters.incorrect.saturating_sub(1);
+    Some(Cause::new("incorrect", text).with_evidence(story.into_iter(), count))
+}
+
+/// Reports a history that is not linearizable. If a get missed an acknowledged put, explains that get.
+pub(super) fn not_linearizable(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+    let said = input.observed.history_violation.as_ref()?;
+    let stale = reading.filter(|_| input.observed.wrong_value.is_none()).and_then(|it| stale_get(it.requests));
+    let restarted = input.observed.replicas.iter().filter(|it| !it.started.is_zero());
+    let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
+    let (said, story) = match stale {
+        Some(wrong) => describe(input, reading, &wrong),
+        None if restarted.is_empty() => (said.clone(), Vec::new()),
+        None => {
+            let advice = "acknowledged puts must survive a restart, in the replica's directory";
+            (format!("{said}; {} had restarted: {advice}", format_replicas(&restarted)), Vec::new())
+        }
+    };
+    let text = format!("what the clients saw is not linearizable: {said}");
+    Some(Cause::new("not_linearizable", text).with_evidence(story.into_iter(), 0))
+}
+
+/// Finds the first get whose value had been overwritten, by an acknowledged put, before the get was made.
+fn stale_get(requests: &[Request]) -> Option<WrongValue> {
+    let mut puts: BTreeMap<&str, Vec<&Request>> = BTreeMap::new();
+    for put in requests.iter().filter(|it| it.value.is_some()) {
+        puts.entry(&put.key).or_default().push(put);
+    }
+    let is_done_before = |put: &Request, time| put.ok.is_some_and(|(ok, _)| ok < time);
+    requests.iter().find_map(|get| {
+        let ((time, by), (named_leader, value)) = (get.ok?, get.result.as_ref()?);
+        let puts = puts.get(&*get.key)?;
+        let puts = &puts[..puts.partition_point(|it| it.time <= time)];
+        let missed = puts.iter().rfind(|it| is_done_before(it, get.time))?;
+        let origin = match puts.iter().rfind(|it| it.value.as_deref() == Some(value)) {
+            Some(old) if is_done_before(old, missed.time) => Origin::Overwritten(old.number),
+            None if value.is_empty() => Origin::Empty,
+            _ => return None,
+        };
+        Some(WrongValue {
+            time,
+            by,
+            request: get.number,
+            origin,
+            expected_put: missed.number,
+            acknowledged: missed.ok,
+            named_leader: *named_leader,
+            leader: None,
+            is_first: true,
+        })
+    })
+}
+
+/// Returns the description of a wrong answer, and its story.
+fn describe(input: &RuleInput<'_>, reading: Option<&Reading<'_>>, wrong: &WrongValue) -> (String, Vec<Evidence>) {
     let (by, get, current) = (wrong.by, wrong.request, wrong.expected_put);
     let value = match wrong.origin {
         Origin::Empty => "an empty value".to_owned(),
@@ -40,8 +97,7 @@ pub(super) fn wrong_value(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) 
     }
     story.push(Evidence::at(wrong.time, Some(by), Some(get), format!("{by} answers get #{get} with {value}")));
     story.sort_by_key(|it| it.time_ns);
-    let count = story.len() as u64 + input.counters.incorrect.saturating_sub(1);
-    Some(Cause::new("incorrect", text).with_evidence(story.into_iter(), count))
+    (text, story)
 }
 
 /// Tells who received `put`, who confirmed it, and who led until the wrong answer.
@@ -147,7 +203,7 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
                 in_term(told.term),
                 seconds(told.time)
             ),
-            (None, None) => "a leader must hear from a majority before it answers a get".to_owned(),
+            (None, None) => "a deposed leader may not know that it is, so a leader must hear from a majority before it answers a get".to_owned(),
         };
         return Some(format!(
             "{by} still leads{}, though {} has led{} since {}; {why}",
@@ -182,7 +238,7 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
             ),
             (None, None) => format!(
                 "{seen}, {} before its answer, but had not applied the put: a new leader must keep its log, and commit \
-                 and apply it before it answers a get",
+                 and apply it before it answers a get; followers must apply committed entries, too",
                 milliseconds(wrong.time.saturating_sub(reign.since))
             ),
         });
@@ -191,7 +247,11 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         return broken;
     }
     let why = broken.or_else(|| elected_without(reading, put, reign));
-    Some(format!("{by} {leads} without that put{}", why.map_or_else(String::new, |why| format!("; {why}"))))
+    Some(match why {
+        Some(why) if why.contains(&leads) => format!("{by} did not have that put; {why}"),
+        Some(why) => format!("{by} {leads} without that put; {why}"),
+        None => format!("{by} {leads} without that put"),
+    })
 }
 
 /// Explains how a replica that never took `put` could win its election.
