@@ -207,8 +207,8 @@ fn help_shows_as_required_only_what_is_and_git_does_not_show_what_is_kept() {
     let help = stdout(&output);
     let usage = "\nUsage: ./run [OPTIONS] TEST\n       ./run --from TRACE --report FILE\n";
     assert!(help.contains(usage), "{help}");
-    let kept = help.split("[default: ").find_map(|rest| {
-        let value = rest.split(']').next()?;
+    let kept = help.split("[default:").find_map(|rest| {
+        let value = rest.split(']').next()?.trim();
         value.starts_with("failed").then(|| value.to_owned())
     });
     let ignored = fs::read_to_string(configs().with_file_name(".gitignore")).unwrap();
