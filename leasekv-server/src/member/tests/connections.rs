@@ -132,13 +132,16 @@ pub(super) fn check_reset(world: &mut World, from: usize, to: usize) -> Result<(
 /// Writes what takes the links more than a second. Checks that this causes no election, and that hardly any entry is
 /// sent twice.
 pub(super) fn check_slow_links(world: &mut World, bytes_a_second: usize) -> Result<(), String> {
-    // A member that has just joined may have dropped entries, which must be sent again.
-    world.wait_for("equal logs", 3 * SECOND, |it| {
+    // A member that has just joined may have dropped entries, which must be sent again. Clients go on writing, so the
+    // logs need never be equal: wait for the entries that exist now.
+    let ends = |world: &World| -> Vec<_> {
         let members =
-            it.cluster.sound_members().into_iter().filter_map(|index| it.cluster.nodes[index].member.as_ref());
-        let ends: Vec<_> = members.map(|member| member.consensus().log().last()).collect();
-        ends.iter().min() == ends.iter().max()
-    })?;
+            world.cluster.sound_members().into_iter().filter_map(|it| world.cluster.nodes[it].member.as_ref());
+        members.map(|member| member.consensus().log().last()).collect()
+    };
+    let latest = ends(world).into_iter().max();
+    // A slow sync that began during the faults can hold a member back for 3 s more.
+    world.wait_for("all members having caught up", 8 * SECOND, |it| ends(it).into_iter().min() >= latest)?;
     without_election(world, "writes on slow links", |world| {
         let cluster = &mut world.cluster;
         cluster.log(|| format!("all links carry {bytes_a_second} bytes a second"));
