@@ -123,6 +123,20 @@ pub enum Command {
     KeepToken,
     LeasekvDump,
     LeasekvMember,
+    /// The subcommand HELP of any command.
+    Help,
+    ClientKill,
+    Wait,
+    Waitaof,
+    /// SLOWLOG, or one of its subcommands.
+    Slowlog,
+    /// LATENCY, or one of its subcommands.
+    Latency,
+    Spublish,
+    Ssubscribe,
+    Sunsubscribe,
+    PubsubShardchannels,
+    PubsubShardnumsub,
 }
 
 /// A command's class, which decides where in the server the command is handled.
@@ -144,7 +158,7 @@ pub(super) enum Handler {
     Special,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Spec {
     /// The name in lower case. The name of a subcommand has the form `client|id`.
     pub name: &'static str,

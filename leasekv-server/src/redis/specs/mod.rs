@@ -1,0 +1,108 @@
+//! The table of all commands. Flags, categories and tips are the same as in Redis, because clients use them.
+
+mod channels;
+mod data;
+mod server;
+
+use super::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION, TYPES_VERSION};
+use super::keyspace::{ReadHandler, WriteHandler};
+use super::table::Command::*;
+use super::table::Kind::{Connection, Read, Write};
+use super::table::{Command, Handler, Kind, Spec};
+
+/// A template for the `Spec` of a command without a handler function. The keyspace or the server runs such a command in
+/// a `match` on `Command`.
+const fn special(command: Command, kind: Kind) -> Spec {
+    let version = match kind {
+        Connection => FIRST_VERSION,
+        Read | Write => TYPES_VERSION,
+    };
+    Spec { command, kind, version, tips: "", ..EXEC }
+}
+
+/// A template for the `Spec` of a read command. `function` implements the command.
+const fn read(function: ReadHandler) -> Spec {
+    Spec { handler: Handler::Read(function), ..special(Plain, Read) }
+}
+
+/// A template for the `Spec` of a write command. `function` implements the command.
+const fn write(function: WriteHandler) -> Spec {
+    Spec { handler: Handler::Write(function), ..special(Plain, Write) }
+}
+
+/// The `EXEC` command that a client sends to run its transaction.
+const EXEC: Spec = Spec {
+    name: "exec",
+    command: Exec,
+    kind: Connection,
+    handler: Handler::Special,
+    version: 2,
+    arity: 1,
+    flags: "noscript loading stale skip_slowlog",
+    keys: (0, 0, 0),
+    key_flags: "",
+    categories: "slow transaction",
+    tips: "",
+    group: "transactions",
+    since: "1.2.0",
+    syntax: "",
+    summary: "Run the commands since MULTI as one",
+};
+
+/// The `WATCH` command that a client sends before a transaction.
+const WATCH: Spec = Spec {
+    name: "watch",
+    command: Watch,
+    kind: Connection,
+    handler: Handler::Special,
+    version: 2,
+    arity: -2,
+    flags: "noscript loading stale fast allow_busy",
+    keys: (1, -1, 1),
+    key_flags: "RO",
+    categories: "fast transaction",
+    tips: "",
+    group: "transactions",
+    since: "2.2.0",
+    syntax: "key [key ...]",
+    summary: "Let the next EXEC run nothing if one of these keys changes before",
+};
+
+/// The internal form of `WATCH`, which goes through the Raft log like a write: `watch KEY ... ID`. The ID is random,
+/// and lets the client's transaction refer to this watch later.
+pub static WATCH_WRITE: Spec = Spec { kind: Write, arity: -3, keys: (1, -2, 1), ..WATCH };
+
+/// A [transaction](super::transaction) with writes or watched keys.
+pub static EXEC_WRITES: Spec = Spec { kind: Write, arity: -2, ..EXEC };
+/// A [transaction](super::transaction) that only reads.
+pub static EXEC_READS: Spec = Spec { kind: Read, arity: 2, ..EXEC };
+
+/// `SCRIPT` with its subcommand, as the leader handles it: in the order of the connection's reads and writes.
+pub static SCRIPT_READ: Spec = Spec { name: "script", arity: -2, version: FIRST_VERSION, ..special(Script, Read) };
+
+/// A template for a write that only the leader can put into the log. It is not in [`SPECS`], so no client or script can
+/// name it.
+const fn internal(name: &'static str, command: Command, arity: i8) -> Spec {
+    Spec { name, arity, version: OUTCOME_VERSION, ..special(command, Write) }
+}
+
+/// `!token TOKEN REPLY` stores the reply to a `ONCE` request.
+pub(super) static KEEP_TOKEN: Spec = internal("!token", KeepToken, 3);
+/// `!script ORIGIN TEXT` makes a script known to all members.
+pub(super) static KEEP_SCRIPT: Spec = internal("!script", KeepScript, 3);
+/// `!noscripts` makes all members forget all scripts.
+pub(super) static FORGET_SCRIPTS: Spec = internal("!noscripts", ForgetScripts, 1);
+/// `!place TICKET COUNT` and `!reply TICKET REPLY` are [marks](super::marks).
+pub(super) static MARK_PLACE: Spec = internal("!place", Plain, 3);
+pub(super) static MARK_REPLY: Spec = internal("!reply", Plain, 3);
+
+/// All commands and subcommands. Subcommands have names such as `client|list`.
+pub(super) static SPECS: &[Spec] = &{
+    let mut all = [EXEC; data::SPECS.len() + channels::SPECS.len() + server::SPECS.len()];
+    let (first, rest) = all.split_at_mut(data::SPECS.len());
+    let (second, third) = rest.split_at_mut(channels::SPECS.len());
+    first.copy_from_slice(data::SPECS);
+    second.copy_from_slice(channels::SPECS);
+    third.copy_from_slice(server::SPECS);
+    all
+};
