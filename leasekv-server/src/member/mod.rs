@@ -731,7 +731,7 @@ impl Member {
                     // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages,
                     // which may predate the current subscriptions.
                     None if self.staleness(self.consensus.now()).is_none() => {
-                        self.store.keyspace.channels().messages.clear()
+                        self.store.keyspace.channels().drop_old_messages()
                     }
                     None => {}
                 }

@@ -218,7 +218,7 @@ fn list(filter: &[&[u8]], reply: &mut Reply) {
 fn keys<'a>(args: &'a [&'a [u8]]) -> Result<Vec<&'a [u8]>, Error> {
     let error = |text| Error::constant(text);
     let spec = look_up(args).ok().or(find(args[0])).ok_or(error("ERR Invalid command specified"))?;
-    if spec.keys.0 == 0 && !spec.has_movable_keys() {
+    if spec.keys.0 == 0 && !spec.has_movable_keys() || spec.key_flags == "not_key" {
         return Err(error("ERR The command has no key arguments"));
     }
     look_up(args).map_err(|_| error("ERR Invalid number of arguments specified for command"))?;

@@ -9,10 +9,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::glob::try_match;
+use super::table::Command;
 
 /// The most work for matching a pattern, for each byte of the pattern and the channel's name. Only a pattern with more
 /// bytes than this behind a `*` can need more.
 const STEPS_PER_BYTE: usize = 128;
+
+/// The most memory for the notifications of one turn, in bytes. A subscriber that would get a further one is disconnected.
+const MAX_NOTIFIED_BYTES: usize = 128 << 20;
+/// The memory of a message besides its channel and text.
+const MESSAGE_BYTES: usize = 64;
 
 /// The most topics in [`Channels::changed`]. If it has that many, others may have changed too.
 pub const MAX_CHANGED: usize = 1_024;
@@ -25,6 +31,40 @@ pub type Subscribers = BTreeMap<Arc<[u8]>, BTreeSet<u64>>;
 pub enum Topic {
     Channel(Vec<u8>),
     Pattern(Vec<u8>),
+    Shard(Vec<u8>),
+}
+
+impl Topic {
+    pub fn name(&self) -> &[u8] {
+        let (Topic::Channel(name) | Topic::Pattern(name) | Topic::Shard(name)) = self;
+        name
+    }
+}
+
+/// Shard channels are separate from ordinary ones with the same name, and no pattern matches them. There is only one
+/// shard, so they differ in nothing else.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChannelKind {
+    Ordinary,
+    Shard,
+}
+
+impl ChannelKind {
+    /// The kind of the channels that a Pub/Sub command names.
+    pub fn of(command: Command) -> ChannelKind {
+        use Command::{PubsubShardchannels, PubsubShardnumsub, Spublish, Ssubscribe, Sunsubscribe};
+        match command {
+            Spublish | Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub => ChannelKind::Shard,
+            _ => ChannelKind::Ordinary,
+        }
+    }
+
+    pub fn topic(self, channel: &[u8]) -> Topic {
+        match self {
+            ChannelKind::Ordinary => Topic::Channel(channel.to_vec()),
+            ChannelKind::Shard => Topic::Shard(channel.to_vec()),
+        }
+    }
 }
 
 /// A member's Pub/Sub state: its subscribers and their undelivered messages.
@@ -34,11 +74,16 @@ pub struct Channels {
     pub by_name: Subscribers,
     /// The `PSUBSCRIBE` subscribers, by pattern.
     pub by_pattern: Subscribers,
+    /// The `SSUBSCRIBE` subscribers, by channel name.
+    pub by_shard_name: Subscribers,
     /// Published messages that await delivery, as (channel, payload). Messages without subscribers are dropped.
     pub messages: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The subscribers that have missed a message because their pattern took too long to match. They must be
-    /// disconnected.
-    pub too_slow: BTreeSet<u64>,
+    /// The positions in `messages` of those for shard channels, in ascending order.
+    sharded: Vec<usize>,
+    /// The memory of the keyspace notifications among `messages`, in bytes.
+    notified_bytes: usize,
+    /// The subscribers that have missed a message, with the reason. They must be disconnected.
+    pub missed: BTreeMap<u64, &'static str>,
     /// How many of the last `messages` announce a new leader to Sentinel clients.
     pub announcements: usize,
     /// The topics whose number of subscribers has changed since the other members were told. `None` if they need not know.
@@ -58,21 +103,31 @@ impl Channels {
     /// The topics that have subscribers at this member.
     pub fn topics(&self) -> impl Iterator<Item = Topic> {
         let channels = self.by_name.keys().map(|name| Topic::Channel(name.to_vec()));
-        channels.chain(self.by_pattern.keys().map(|pattern| Topic::Pattern(pattern.to_vec())))
+        let patterns = self.by_pattern.keys().map(|pattern| Topic::Pattern(pattern.to_vec()));
+        channels.chain(patterns).chain(self.by_shard_name.keys().map(|name| Topic::Shard(name.to_vec())))
+    }
+
+    /// The subscribers at this member that have named a channel of this kind.
+    pub fn named(&self, kind: ChannelKind) -> &Subscribers {
+        match kind {
+            ChannelKind::Ordinary => &self.by_name,
+            ChannelKind::Shard => &self.by_shard_name,
+        }
     }
 
     /// The channels that have subscribers at the other members, some of them repeatedly.
-    pub fn channels_elsewhere(&self) -> impl Iterator<Item = &[u8]> {
-        self.elsewhere.values().flat_map(BTreeMap::keys).filter_map(|topic| match topic {
-            Topic::Channel(name) => Some(&name[..]),
-            Topic::Pattern(_) => None,
+    pub fn channels_elsewhere(&self, kind: ChannelKind) -> impl Iterator<Item = &[u8]> {
+        self.elsewhere.values().flat_map(BTreeMap::keys).filter_map(move |topic| match (topic, kind) {
+            (Topic::Channel(name), ChannelKind::Ordinary) | (Topic::Shard(name), ChannelKind::Shard) => Some(&name[..]),
+            _ => None,
         })
     }
 
     /// The patterns that have subscribers at each other member, with their numbers.
     pub fn patterns_elsewhere(&self) -> impl Iterator<Item = (&[u8], usize)> {
-        let patterns = self.elsewhere.values().flat_map(|counts| counts.range(Topic::Pattern(Vec::new())..));
-        patterns.map(|(Topic::Channel(name) | Topic::Pattern(name), count)| (&name[..], *count))
+        let all = self.elsewhere.values();
+        let patterns = all.flat_map(|counts| counts.range(Topic::Pattern(Vec::new())..Topic::Shard(Vec::new())));
+        patterns.map(|(pattern, count)| (pattern.name(), *count))
     }
 
     /// The number of a topic's subscribers at this member.
@@ -80,6 +135,7 @@ impl Channels {
         let subscribers = match topic {
             Topic::Channel(name) => self.by_name.get(&**name),
             Topic::Pattern(pattern) => self.by_pattern.get(&**pattern),
+            Topic::Shard(name) => self.by_shard_name.get(&**name),
         };
         subscribers.map_or(0, BTreeSet::len)
     }
@@ -99,17 +155,23 @@ impl Channels {
     }
 
     /// The number of clients at all members that get a message on `channel`.
-    pub fn receivers_anywhere(&self, channel: &[u8]) -> usize {
-        let matching = self.patterns_elsewhere().filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
+    pub fn receivers_anywhere(&self, kind: ChannelKind, channel: &[u8]) -> usize {
+        let patterns = self.patterns_elsewhere().take_while(|_| kind == ChannelKind::Ordinary);
+        let matching = patterns.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
         let by_pattern: usize = matching.map(|(_, count)| count).sum();
-        self.receivers(channel).count() + self.count_elsewhere(&Topic::Channel(channel.to_vec())) + by_pattern
+        self.receivers_of(kind, channel).count() + self.count_elsewhere(&kind.topic(channel)) + by_pattern
+    }
+
+    /// Returns the subscribers of an ordinary channel: see [`receivers_of`](Self::receivers_of).
+    pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
+        self.receivers_of(ChannelKind::Ordinary, channel)
     }
 
     /// Returns the subscribers of `channel`, as (connection ID, pattern). The pattern is `Some` for a subscription made
     /// with `PSUBSCRIBE`.
-    pub fn receivers(&self, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
-        let named = self.by_name.get(channel).into_iter().flatten();
-        let matching = self.by_pattern.iter();
+    pub fn receivers_of(&self, kind: ChannelKind, channel: &[u8]) -> impl Iterator<Item = (u64, Option<&[u8]>)> {
+        let named = self.named(kind).get(channel).into_iter().flatten();
+        let matching = self.by_pattern.iter().take_while(move |_| kind == ChannelKind::Ordinary);
         let matching = matching.filter(|(pattern, _)| matches_quickly(pattern, channel) == Ok(true));
         named
             .map(|number| (*number, None))
@@ -124,7 +186,9 @@ impl Channels {
             match matched {
                 Ok(true) => count += subscribers.len(),
                 Ok(false) => {}
-                Err(TooSlow) => self.too_slow.append(subscribers),
+                Err(TooSlow) => self
+                    .missed
+                    .extend(subscribers.iter().map(|it| (*it, "one of its patterns takes too long to match"))),
             }
             matched.is_ok()
         });
@@ -132,6 +196,54 @@ impl Channels {
             self.messages.push((channel.to_vec(), text.to_vec()));
         }
         count
+    }
+
+    /// Like [`publish`](Self::publish), for a shard channel.
+    pub fn publish_sharded(&mut self, channel: &[u8], text: &[u8]) -> usize {
+        let count = self.by_shard_name.get(channel).map_or(0, BTreeSet::len);
+        if count > 0 {
+            self.sharded.push(self.messages.len());
+            self.messages.push((channel.to_vec(), text.to_vec()));
+        }
+        count
+    }
+
+    /// Publishes a keyspace notification. These need a limit, because they can be much larger than the writes.
+    pub(super) fn notify(&mut self, channel: &[u8], text: &[u8]) {
+        if self.publish(channel, text) == 0 {
+            return;
+        }
+        self.notified_bytes += channel.len() + text.len() + MESSAGE_BYTES;
+        if self.notified_bytes > MAX_NOTIFIED_BYTES {
+            self.messages.pop();
+            self.note_missed(channel, "there were too many keyspace notifications at once");
+        }
+    }
+
+    fn note_missed(&mut self, channel: &[u8], reason: &'static str) {
+        let receivers: Vec<u64> = self.receivers(channel).map(|(number, _)| number).collect();
+        self.missed.extend(receivers.into_iter().map(|number| (number, reason)));
+    }
+
+    /// Takes the messages that await delivery, each with its channel's kind and name.
+    pub fn take_messages(&mut self) -> impl Iterator<Item = (ChannelKind, Vec<u8>, Vec<u8>)> + use<> {
+        self.notified_bytes = 0;
+        let mut sharded = std::mem::take(&mut self.sharded).into_iter().peekable();
+        std::mem::take(&mut self.messages).into_iter().enumerate().map(move |(position, (channel, text))| {
+            (sharded.next_if_eq(&position).map_or(ChannelKind::Ordinary, |_| ChannelKind::Shard), channel, text)
+        })
+    }
+
+    /// Drops the messages that await delivery, because they may be older than the subscriptions. They may also be newer,
+    /// so the receivers of keyspace notifications, who rely on getting all, must be disconnected.
+    pub fn drop_old_messages(&mut self) {
+        for (kind, channel, _) in self.take_messages() {
+            if kind == ChannelKind::Ordinary
+                && (channel.starts_with(b"__keyspace@") || channel.starts_with(b"__keyevent@"))
+            {
+                self.note_missed(&channel, "it has missed keyspace notifications while this member caught up");
+            }
+        }
     }
 }
 
@@ -158,7 +270,7 @@ mod tests {
             channels.by_pattern.insert(pattern.as_bytes().into(), BTreeSet::from([subscriber]));
         }
         assert_eq!(channels.publish(&[b'a'; 100_000], b"text"), 1);
-        assert_eq!(channels.too_slow, BTreeSet::from([2]));
+        assert!(channels.missed.keys().eq(&[2]));
         assert_eq!(channels.by_pattern.len(), 1);
     }
 }

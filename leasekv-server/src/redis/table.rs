@@ -6,7 +6,9 @@ use super::keyspace::clock::TYPES_VERSION;
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
-use super::specs::{EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, SPECS, WATCH_WRITE};
+use super::specs::{
+    EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, SET_EVENTS, SPECS, WATCH_WRITE,
+};
 use super::transaction::commands;
 
 /// The commands and subcommands that need special handling. All others are `Plain`.
@@ -137,6 +139,7 @@ pub enum Command {
     Sunsubscribe,
     PubsubShardchannels,
     PubsubShardnumsub,
+    SetEvents,
 }
 
 /// A command's class, which decides where in the server the command is handled.
@@ -234,7 +237,7 @@ pub fn all() -> &'static [Spec] {
 /// the internal writes.
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
     let Some(spec) = find(name) else {
-        let internal = [&MARK_PLACE, &MARK_REPLY, &KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS];
+        let internal = [&MARK_PLACE, &MARK_REPLY, &KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS, &SET_EVENTS];
         return internal.into_iter().find(|it| it.name.as_bytes() == name);
     };
     match (spec.kind, spec.command) {
@@ -365,7 +368,7 @@ impl Spec {
             Command::Script | Command::Keys => true,
             Command::Exec => args.get(1).is_some_and(|commands| !commands.is_empty()),
             // Only a trial can store the number of receivers with the token.
-            Command::Publish => self.command == Command::Once,
+            Command::Publish | Command::Spublish => self.command == Command::Once,
             Command::Plain => matches!(
                 spec.name,
                 "linsert"

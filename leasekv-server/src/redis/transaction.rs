@@ -11,11 +11,15 @@ use super::database::split_prefix;
 use super::packed::{Args, unpack};
 use super::table::{Spec, find};
 
-pub use super::specs::{EXEC_READS, EXEC_WRITES, SCRIPT_READ, WATCH_WRITE};
+pub use super::specs::{EXEC_READS, EXEC_WRITES, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.
 pub fn commands<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {
-    requests(args.get(1)).map_while(|args| Some((find(split_prefix(&args).1[0])?, args)))
+    requests(args.get(1)).map_while(|args| Some((find_queued(split_prefix(&args).1[0])?, args)))
+}
+
+fn find_queued(name: &[u8]) -> Option<&'static Spec> {
+    find(name).or((name == SET_EVENTS.name.as_bytes()).then_some(&SET_EVENTS))
 }
 
 /// Returns the `WATCH` requests that the client sent before this transaction, in order. Copies of them are encoded in
@@ -46,7 +50,7 @@ pub fn check(args: &[&[u8]]) -> Result<(), String> {
         while !rest.is_empty() {
             let (args, after) = unpack(rest)?;
             let name = split_prefix(&args).1[0];
-            find(name).ok_or_else(|| {
+            find_queued(name).ok_or_else(|| {
                 let name = String::from_utf8_lossy(name);
                 format!("{name:?} is not allowed in a transaction")
             })?;

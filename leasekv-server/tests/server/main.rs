@@ -28,6 +28,7 @@ mod long_commands;
 mod members;
 mod monitoring;
 mod moving;
+mod notifications;
 mod operating;
 mod pipelines;
 mod reference;

@@ -177,7 +177,7 @@ fn spec_of(args: &[&[u8]]) -> Option<&'static Spec> {
     let logged = find_write(args[0]);
     match logged.map(|spec| spec.command) {
         Some(Command::Exec) => transaction::check(args).ok().and(logged),
-        Some(Command::Watch) => logged,
+        Some(Command::Watch | Command::SetEvents) => logged,
         _ => look_up(args).ok().and_then(|spec| match spec.command {
             Command::ScriptExists | Command::ScriptFlush | Command::ScriptLoad => Some(&SCRIPT_READ),
             _ => Some(spec).filter(|spec| spec.kind == Kind::Write),

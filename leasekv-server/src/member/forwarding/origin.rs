@@ -10,6 +10,7 @@ use super::NOBODY;
 use super::message::{Item, Message, Parcel};
 use crate::member::replies::ConnectionId;
 use crate::member::requests::{Request, Requests};
+use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::KeyId;
@@ -433,13 +434,13 @@ impl Origin {
 
 /// Runs a write of this member. The reply to `PUBLISH` counts the subscribers at all members.
 fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
-    let (Command::Publish, [_, channel, _]) = (spec.command, split_prefix(args).1) else {
+    let (Command::Publish | Command::Spublish, [_, channel, _]) = (spec.command, split_prefix(args).1) else {
         return keyspace.write(spec, args, reply);
     };
     let mut own = Vec::new();
     keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut own));
     match own.first() {
-        Some(b':') => reply.count(keyspace.channels().receivers_anywhere(channel)),
+        Some(b':') => reply.count(keyspace.channels().receivers_anywhere(ChannelKind::of(spec.command), channel)),
         _ => reply.encoded(&own),
     }
 }

@@ -29,8 +29,7 @@ pub(super) struct Informed {
 }
 
 fn bytes(topic: &Topic) -> usize {
-    let (Topic::Channel(name) | Topic::Pattern(name)) = topic;
-    name.len() + OVERHEAD_BYTES
+    topic.name().len() + OVERHEAD_BYTES
 }
 
 impl Informed {

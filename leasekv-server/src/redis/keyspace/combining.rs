@@ -8,6 +8,7 @@ use super::sets;
 use crate::redis::errors::Error;
 use crate::redis::number::float;
 use crate::redis::reply::Reply;
+use crate::redis::table::find;
 use crate::redis::types::{Set, SortedSet, Text};
 
 /// The time limit is checked after names of this total length have been looked up.
@@ -188,6 +189,11 @@ fn limit(arg: &[u8]) -> Result<usize, Error> {
     at_least(0, arg, "ERR LIMIT can't be negative").map(zero_as_unlimited)
 }
 
+/// The name of a request's command, in lower case.
+fn own_name(args: &[&[u8]]) -> &'static str {
+    find(args[0]).map_or("", |spec| spec.name)
+}
+
 /// SUNION, SINTER and SDIFF.
 pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     sets::write(&SetOperation::of(items, args[0], &args[1..])?.set(reply)?, reply)
@@ -196,7 +202,7 @@ pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
 /// SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
 pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let result = SetOperation::of(items, args[0], &args[2..])?.set(reply)?;
-    reply.count(items.store(args[1], result));
+    reply.count(items.store(args[1], own_name(args), result));
     Ok(())
 }
 
@@ -223,7 +229,7 @@ pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> O
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
 pub(crate) fn store_sorted_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let result = SetOperation::parse(items, args[0], &args[2..])?.sorted_set(reply)?;
-    reply.count(items.store(args[1], result));
+    reply.count(items.store(args[1], own_name(args), result));
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use super::clock::Clock;
+use super::events::Setting;
 use super::items::Items;
 
 /// An empty database. Reads use it in place of a database that has not been created yet.
@@ -32,6 +33,14 @@ impl Databases {
         self.first.clock
     }
 
+    pub(super) fn event_setting(&self) -> Setting {
+        self.first.event_setting
+    }
+
+    pub(super) fn set_event_setting(&mut self, setting: Setting) {
+        self.all_mut().for_each(|items| items.event_setting = setting);
+    }
+
     /// Iterates over the existing databases, with their numbers. Database 0 always exists.
     pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = (usize, &Items)> {
         let others = self.others.iter().map(|(&number, items)| (number, items));
@@ -40,6 +49,11 @@ impl Databases {
 
     pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut Items> {
         std::iter::once(&mut self.first).chain(self.others.values_mut())
+    }
+
+    pub(super) fn numbered_mut(&mut self) -> impl Iterator<Item = (usize, &mut Items)> {
+        let others = self.others.iter_mut().map(|(&number, items)| (number, items));
+        std::iter::once((0, &mut self.first)).chain(others)
     }
 
     /// The number of keys, including expired ones that are not removed yet.
@@ -81,7 +95,7 @@ impl Databases {
             0 => &mut self.first,
             _ => self.others.entry(number).or_insert_with(|| {
                 let mut items = Items::new(self.first.seed());
-                items.clock = self.first.clock;
+                (items.clock, items.event_setting) = (self.first.clock, self.first.event_setting);
                 (0..self.journals).for_each(|_| items.begin_journal());
                 items
             }),

@@ -1,6 +1,7 @@
 //! The commands for expiry times.
 
 use super::clock::Clock;
+use super::events::Class;
 use super::items::Items;
 use super::limits::Outcome;
 use crate::redis::errors::Error;
@@ -111,31 +112,34 @@ pub(super) fn expire(items: &mut Items, spec: &Spec, args: &[&[u8]], reply: &mut
         conditions.allow(expiry_ms, old_ms)
     });
     if is_changed {
-        set_expiry(items, position, u64::try_from(expiry_ms).unwrap_or(0));
+        set_expiry(items, args[1], position, u64::try_from(expiry_ms).unwrap_or(0));
     }
     reply.count(is_changed.into());
     Ok(())
 }
 
 /// Sets the expiry time of an existing key. If the time is in the past, the key is deleted.
-pub(super) fn set_expiry(items: &mut Items, position: Position, expiry_ms: u64) {
-    match expiry_ms > items.clock.ms {
-        true => items.change(&position, |item| item.set_expiry_ms(Some(expiry_ms))),
-        false => drop(items.remove(position)),
+pub(super) fn set_expiry(items: &mut Items, key: &[u8], position: Position, expiry_ms: u64) {
+    if expiry_ms > items.clock.ms {
+        items.change(&position, |item| item.set_expiry_ms(Some(expiry_ms)));
+        items.notify(Class::Generic, "expire", key);
+    } else {
+        items.delete(position);
     }
 }
 
 pub(crate) fn persist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let position = items.locate_for_write(args[1]);
-    reply.count(clear_expiry(items, &position).into());
+    reply.count(clear_expiry(items, args[1], &position).into());
     Ok(())
 }
 
 /// Removes the expiry time of a key. Returns whether there was one.
-pub(super) fn clear_expiry(items: &mut Items, position: &Position) -> bool {
+pub(super) fn clear_expiry(items: &mut Items, key: &[u8], position: &Position) -> bool {
     let has_expiry = items.at(position).is_some_and(|item| item.expiry_ms().is_some());
     if has_expiry {
         items.change(position, |item| item.set_expiry_ms(None));
+        items.notify(Class::Generic, "persist", key);
     }
     has_expiry
 }

@@ -12,9 +12,10 @@
 //! | `w` | a watch on a key that is still unchanged | the database, the key's hash, the ID of the `WATCH` request |
 //! | `c` | a script that all members know | `eval` or `load`, its text |
 //! | `p` | a part of an unfinished [outcome](super::outcome) | its bytes |
+//! | `n` | the [setting](super::events) for notifications, unless it is empty | its letters |
 //!
-//! The header comes first, followed by the tokens (oldest first), the keys (in hash order), the watches, the scripts
-//! and the parts. Numbers are 64-bit little-endian.
+//! The header comes first, followed by the tokens (oldest first), the keys (in hash order), the watches, the scripts,
+//! the parts and the setting. Numbers are 64-bit little-endian.
 //! An expiry time refers to the header's clock, and is empty if the key never expires. All
 //! members produce identical bytes.
 //!
@@ -22,7 +23,7 @@
 //!
 //! - From version 2 on, the header also holds the version and the leader's Unix time.
 //! - From version 3 on, a large collection is split into consecutive records with the same key.
-//! - From version 5 on, there are scripts and parts, and the header ends with the cluster's logged ID.
+//! - From version 5 on, there are scripts, parts and the setting, and the header ends with the cluster's logged ID.
 //!
 //! Keys outside database 0 carry a database [prefix](crate::redis::database). Database 0 is written last, so that its
 //! keys win any name collision when a backup is restored into a store with only one database.
@@ -33,6 +34,7 @@ use std::sync::Arc;
 use super::Keyspace;
 use super::clock::{Clock, FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION, TYPES_VERSION, unknown_version};
 use super::databases::Databases;
+use super::events::Setting;
 use super::item::{Item, Value};
 use super::items::Items;
 use super::known_scripts::{KnownScripts, Origin};
@@ -62,6 +64,7 @@ pub struct Frozen {
     watched: Vec<[u64; 3]>,
     scripts: KnownScripts,
     parts: Vec<Part>,
+    event_setting: Option<Setting>,
 }
 
 impl Frozen {
@@ -79,6 +82,7 @@ impl Frozen {
             tokens: keyspace.tokens.all().clone(),
             scripts: keyspace.scripts.clone(),
             parts: keyspace.parts.clone(),
+            event_setting: Some(keyspace.event_setting()).filter(|setting| !setting.is_empty()),
             databases: keys.rev().collect(),
             watched: watched.collect(),
         }
@@ -89,7 +93,7 @@ impl Frozen {
     pub fn end_number(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
         let others = self.tokens.len() + self.watched.len() + self.scripts.len() + self.parts.len();
-        ((1 + keys.sum::<usize>() + others) as u64) << self.row_bits()
+        ((1 + keys.sum::<usize>() + others + self.event_setting.iter().len()) as u64) << self.row_bits()
     }
 
     /// Returns how many low bits of a snapshot position hold an offset into a collection. The offset lets encoding
@@ -154,13 +158,15 @@ impl Frozen {
             let mut watched = self.watched.iter().skip(skip(self.watched.len()));
             let mut scripts = self.scripts.all().skip(skip(self.scripts.len()));
             let mut parts = self.parts.iter().skip(skip(self.parts.len()));
+            let mut setting = self.event_setting.iter().skip(skip(1));
             let _ = has_room
                 && watched.all(|numbers| {
                     let [database, hash, watch] = numbers.map(u64::to_le_bytes);
                     add(&[b"w", &database, &hash, &watch], None)
                 })
                 && scripts.all(|script| add(&[b"c", script.origin.name(), &script.text], None))
-                && parts.all(|part| add(&[b"p", part.bytes()], None));
+                && parts.all(|part| add(&[b"p", part.bytes()], None))
+                && setting.all(|setting| add(&[b"n", setting.to_string().as_bytes()], None));
         }
         (part, next)
     }
@@ -266,6 +272,8 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
                 keyspace.scripts.add(text, origin);
             }
             [b"p", bytes] => keyspace.parts.push(Part::new(bytes.into(), 0)),
+            [b"n", letters] => databases
+                .set_event_setting(Setting::parse(letters).map_err(|_| "an invalid setting for notifications")?),
             _ => {
                 let count = args.len();
                 return Err(format!("an unknown item of {count} fields, beginning with {}", quoted(args[0])));

@@ -32,7 +32,7 @@ pub(crate) fn hset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     let (pairs, []) = args[2..].as_chunks() else {
         return Err(Error::wrong_arity_of(args));
     };
-    items.edit(args[1], |hash: &mut Hash| {
+    items.edit(args[1], "hset", |hash: &mut Hash| {
         let added = pairs.iter().filter(|[name, value]| hash.set(name, value)).count();
         match is(args[0], "hmset") {
             true => reply.ok(),
@@ -44,25 +44,22 @@ pub(crate) fn hset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 }
 
 pub(crate) fn hsetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(
-        items
-            .edit(args[1], |hash: &mut Hash| Ok((hash.get(args[2]).is_none() && hash.set(args[2], args[3])).into()))?,
-    );
+    reply.count(items.edit(args[1], "hset", |hash: &mut Hash| {
+        Ok((hash.get(args[2]).is_none() && hash.set(args[2], args[3])).into())
+    })?);
     Ok(())
 }
 
 pub(crate) fn hdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(
-        items.edit(args[1], |hash: &mut Hash| {
-            Ok(args[2..].iter().filter_map(|name| hash.fields.remove(name)).count())
-        })?,
-    );
+    reply.count(items.edit(args[1], "hdel", |hash: &mut Hash| {
+        Ok(args[2..].iter().filter_map(|name| hash.fields.remove(name)).count())
+    })?);
     Ok(())
 }
 
 pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let by = integer(args[3])?;
-    items.edit(args[1], |hash: &mut Hash| {
+    items.edit(args[1], "hincrby", |hash: &mut Hash| {
         let old = integer_or(hash.get(args[2]).unwrap_or(b"0"), "ERR hash value is not an integer")?;
         let sum = old.checked_add(by).ok_or(Error::constant("ERR increment or decrement would overflow"))?;
         hash.set(args[2], itoa::Buffer::new().format(sum).as_bytes());
@@ -79,7 +76,7 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
         }
     };
     decimal::sum(b"0", args[3]).map_err(reworded(decimal::TOO_LARGE, "ERR value is NaN or Infinity"))?;
-    items.edit(args[1], |hash: &mut Hash| {
+    items.edit(args[1], "hincrbyfloat", |hash: &mut Hash| {
         let sum = decimal::sum(hash.get(args[2]).unwrap_or(b"0"), args[3]);
         let sum = sum.map_err(reworded(decimal::INVALID, "ERR hash value is not a float"))?;
         hash.set(args[2], sum.as_bytes());

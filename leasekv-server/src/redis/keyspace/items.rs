@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use siphasher::sip::SipHasher13;
 
 use super::clock::Clock;
+use super::events::{Class, Event, Setting};
 use super::item::Item;
 use super::journal::Journal;
 use super::watched::Watched;
@@ -55,6 +56,10 @@ pub(crate) struct Items {
     pub(super) visit_steps: AtomicUsize,
     /// How often an item has become smaller or was removed.
     pub(super) shrinks: u64,
+    /// The replicated setting for notifications. It is the same in all databases.
+    pub(super) event_setting: Setting,
+    /// The events of the present write that the setting asks for.
+    pub(super) events: Vec<Event>,
     /// The open journals, each begun after the one before it. Changes are recorded in the last one.
     journals: Vec<Journal>,
 }
@@ -83,6 +88,8 @@ impl Items {
             random_counter: AtomicU64::new(0),
             visit_steps: AtomicUsize::new(0),
             shrinks: 0,
+            event_setting: Setting::default(),
+            events: Vec::new(),
             journals: Vec::new(),
         }
     }
@@ -164,7 +171,7 @@ impl Items {
         let position = self.locate(key);
         match self.at(&position) {
             Some(item) if !self.is_alive(item) => {
-                self.remove(position);
+                self.remove_as(position, Class::Expired, "expired");
                 self.locate(key)
             }
             _ => position,
@@ -185,6 +192,7 @@ impl Items {
         if position.is_occupied() {
             return self.change(position, |old| *old = item);
         }
+        self.notify(Class::New, "new", item.key());
         self.record(position.hash());
         self.watched.note_change(position.hash());
         self.note_collection(item.collection().is_some(), position);
@@ -234,6 +242,23 @@ impl Items {
         })
     }
 
+    /// Like [`remove`](Self::remove), with the event `del`. Returns whether there was an item.
+    pub(super) fn delete(&mut self, position: Position) -> bool {
+        self.remove_as(position, Class::Generic, "del")
+    }
+
+    fn remove_as(&mut self, position: Position, class: Class, event: &'static str) -> bool {
+        self.remove(position).inspect(|item| self.notify(class, event, item.key())).is_some()
+    }
+
+    /// Notes an event for keyspace notifications. A trial has none, because its writes run again when they are committed.
+    #[inline]
+    pub(super) fn notify(&mut self, class: Class, name: &'static str, key: &[u8]) {
+        if self.event_setting.wants(class) && self.journals.is_empty() {
+            self.events.push(Event { name, key: key.to_vec() });
+        }
+    }
+
     /// Removes `(expiry_ms, hash)` from the expiry index `expiries`, unless another key has the same hash and expiry
     /// time.
     fn unindex_expiry(&mut self, expiry_ms: Option<u64>, hash: u64) {
@@ -261,7 +286,7 @@ impl Items {
                 break;
             }
             let position = self.locate_by_expiry(expiry_ms, hash).expect("every expiry time belongs to a key");
-            self.remove(position);
+            self.remove_as(position, Class::Expired, "expired");
         }
         if let Some(Contents { trie, expiries, .. }) = self.cleared.last_mut() {
             let has_items = trie.free_some(LEAVES_FREED_PER_STEP);
@@ -330,6 +355,7 @@ impl Items {
             }
         }
         self.watched = journal.watched;
+        self.events.clear();
         self.journals = journals;
     }
 }
@@ -353,10 +379,12 @@ impl Items {
     /// Calls `change` on a key's collection. A missing key counts as an empty collection, and a collection that becomes
     /// empty is deleted.
     ///
-    /// `change` returns how many changes it made. If it returns 0, no key is created and no `WATCH` is triggered.
+    /// `change` returns how many changes it made. If it returns 0, no key is created, no `WATCH` is triggered, and
+    /// subscribers are not notified of `event`.
     pub(super) fn edit<T: CollectionType>(
         &mut self,
         key: &[u8],
+        event: &'static str,
         change: impl FnOnce(&mut T) -> Result<usize, Error>,
     ) -> Result<usize, Error> {
         let position = self.locate_for_write(key);
@@ -364,30 +392,38 @@ impl Items {
             let mut new = T::default();
             let changes = change(&mut new)?;
             if changes > 0 {
-                self.store(key, new);
+                self.store(key, event, new);
             }
             return Ok(changes);
         }
-        let (changes, rows) = self.change_unwatched(&position, |item| {
+        let (changes, rows, class) = self.change_unwatched(&position, |item| {
             let collection = item.collection_mut().ok_or(Error::WRONG_TYPE)?;
-            Ok((change(T::downcast_mut(collection).ok_or(Error::WRONG_TYPE)?)?, collection.row_count()))
+            Ok((
+                change(T::downcast_mut(collection).ok_or(Error::WRONG_TYPE)?)?,
+                collection.row_count(),
+                Class::of(collection),
+            ))
         })?;
-        if rows == 0 {
-            self.remove(position);
-        } else if changes > 0 {
+        if changes > 0 {
             self.watched.note_change(position.hash());
+            self.notify(class, event, key);
+        }
+        if rows == 0 {
+            self.delete(position);
         }
         Ok(changes)
     }
 
-    /// Overwrites a key of any type with a collection, or deletes the key if the collection is empty. Returns the
-    /// number of elements.
-    pub(super) fn store(&mut self, key: &[u8], collection: impl CollectionType) -> usize {
+    /// Overwrites a key of any type with a collection, or deletes the key if the collection is empty. The event is
+    /// then `del`. Returns the number of elements.
+    pub(super) fn store(&mut self, key: &[u8], event: &'static str, collection: impl CollectionType) -> usize {
         let (position, collection) = (self.locate_for_write(key), collection.into_collection());
-        let rows = collection.row_count();
-        match rows {
-            0 => drop(self.remove(position)),
-            _ => self.put(&position, Item::from_collection(key, collection, None)),
+        let (rows, class) = (collection.row_count(), Class::of(&collection));
+        if rows == 0 {
+            self.delete(position);
+        } else {
+            self.put(&position, Item::from_collection(key, collection, None));
+            self.notify(class, event, key);
         }
         rows
     }

@@ -29,10 +29,14 @@ fn add(list: &mut List, is_right: bool, element: Text) {
     list.insert(if is_right { list.len() } else { 0 }, element);
 }
 
+fn push_event(is_right: bool) -> &'static str {
+    if is_right { "rpush" } else { "lpush" }
+}
+
 /// LPUSH and RPUSH.
 pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (elements, is_limited) = (&args[2..], items.clock.version() < TYPES_VERSION);
-    items.edit(args[1], |list: &mut List| {
+    items.edit(args[1], push_event(is_right(args[0])), |list: &mut List| {
         if is_limited && legacy_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>() > MAX_VALUE_BYTES {
             return Err(Error::new(format!("ERR a list cannot have more than {MAX_VALUE_BYTES} bytes")));
         }
@@ -53,7 +57,7 @@ pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
 
 /// Pops elements from one end of a list. The reply is an array if `count` is given, and a single element otherwise.
 fn pop_elements(items: &mut Items, key: &[u8], is_right: bool, count: Option<usize>, reply: &mut Reply) -> Outcome {
-    items.edit(key, |list: &mut List| {
+    items.edit(key, if is_right { "rpop" } else { "lpop" }, |list: &mut List| {
         let taken = first_or_last(0..list.len(), count.unwrap_or(1), is_right);
         if count.is_some() {
             reply.array(taken.len());
@@ -121,7 +125,7 @@ pub(crate) fn lmove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     };
     // Push before popping, because source and destination may be the same list. Popping its only element first would
     // delete the key and lose its expiry time.
-    items.edit(args[2], |list: &mut List| {
+    items.edit(args[2], push_event(to_right), |list: &mut List| {
         add(list, to_right, element);
         Ok(1)
     })?;
@@ -155,7 +159,7 @@ pub(crate) fn lindex(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
 }
 
 pub(crate) fn lset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    items.edit(args[1], |list: &mut List| {
+    items.edit(args[1], "lset", |list: &mut List| {
         require(!list.is_empty(), "ERR no such key")?;
         let at = position(list, args[2])?.ok_or(Error::constant("ERR index out of range"))?;
         list.set(at, Text::new(args[3]));
@@ -167,7 +171,7 @@ pub(crate) fn lset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 pub(crate) fn ltrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (start, stop) = (integer(args[2])?, integer(args[3])?);
-    items.edit(args[1], |list: &mut List| {
+    items.edit(args[1], "ltrim", |list: &mut List| {
         let kept = positions(start, stop, list.len());
         list.remove_range(kept.end..usize::MAX);
         list.remove_range(0..kept.start);
@@ -208,7 +212,7 @@ pub(crate) fn linsert(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
         reply.integer(-1);
         return Ok(());
     };
-    items.edit(args[1], |list: &mut List| {
+    items.edit(args[1], "linsert", |list: &mut List| {
         list.insert(at + usize::from(is_after), Text::new(args[4]));
         Ok(1)
     })?;
@@ -221,7 +225,7 @@ pub(crate) fn lrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     let mut found: Vec<usize> =
         matches(items, &*items.collection_or_empty(args[1])?, args[3], count < 0, usize::MAX).take(most).collect();
     found.sort_unstable();
-    reply.count(items.edit(args[1], |list: &mut List| {
+    reply.count(items.edit(args[1], "lrem", |list: &mut List| {
         for run in found.chunk_by(|a, b| a + 1 == *b).rev() {
             list.remove_range(run[0]..run[0] + run.len());
         }

@@ -18,6 +18,7 @@
 //! | `known_scripts` | the scripts that all members know |
 //! | [`trial`], `journal` | runs requests before they are logged, and undoes them |
 //! | [`outcome`] | the writes of a trial, in parts for the log |
+//! | [`events`] | keyspace notifications |
 //! | `watched` | the keys that clients watch |
 //! | `tokens` | the tokens of `ONCE`, with the replies |
 //! | [`clock`] | the log's time, and the version of the log format |
@@ -28,6 +29,7 @@ mod arguments;
 pub mod clock;
 pub(super) mod combining;
 mod databases;
+pub mod events;
 pub(super) mod expiry;
 pub mod frozen;
 pub(super) mod hashes;
@@ -181,6 +183,7 @@ impl Keyspace {
                 false => left -= items.clean_up(left),
             }
         }
+        self.publish_events();
     }
 
     /// Advances the keyspace's time to `at_ms`, unless it is already later. Also removes a limited number of expired
@@ -218,7 +221,7 @@ impl Keyspace {
             _ if spec.needs_types_version() && spec.version > self.clock().version() => {
                 reply.error(&spec.too_new_error())
             }
-            Kind::Write if spec.name.starts_with('!') => self.write_internal(spec, args),
+            Kind::Write if spec.name.starts_with('!') => self.write_internal(spec, split_prefix(args).1, reply),
             Kind::Write => {
                 let (database, args) = split_prefix(args);
                 self.begin_write(database);
@@ -227,6 +230,7 @@ impl Keyspace {
                     _ => self.run_write(database, spec, args, reply),
                 };
                 run_or_reply_error(outcome, reply);
+                self.publish_events();
             }
             Kind::Read => self.run_read(spec, args, self.time_ms(), reply),
             Kind::Connection => reply.error(&not_a_data_command(spec)),
@@ -239,12 +243,21 @@ impl Keyspace {
         *self.randomkey_counter.get_mut() = self.writes_in_entry << 32;
         let items = self.databases.get_mut(database);
         *items.random_counter.get_mut() = self.writes_in_entry << 32;
-        items.clean_up(MAX_EXPIRED_PER_WRITE);
+        if items.clean_up(MAX_EXPIRED_PER_WRITE) > 0 {
+            self.publish_events();
+        }
     }
 
-    /// Runs one of the writes that only a trial logs. They have no reply.
-    fn write_internal(&mut self, spec: &Spec, args: &[&[u8]]) {
+    /// Runs one of the writes that no client can name. Those that a trial adds have no reply.
+    fn write_internal(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
         match (spec.command, args) {
+            (Command::SetEvents, [_, letters]) => match events::Setting::parse(letters) {
+                Ok(setting) => {
+                    self.databases.set_event_setting(setting);
+                    reply.ok();
+                }
+                Err(error) => reply.error(&error),
+            },
             (Command::KeepToken, [_, token, reply]) if self.tokens.reply(token).is_none() => {
                 self.tokens.add(token, reply);
             }
@@ -274,6 +287,10 @@ impl Keyspace {
             Command::Container => self.run_write(database, look_up(args)?, args, reply),
             Command::Publish => {
                 reply.count(self.channels().publish(args[1], args[2]));
+                Ok(())
+            }
+            Command::Spublish => {
+                reply.count(self.channels().publish_sharded(args[1], args[2]));
                 Ok(())
             }
             Command::Flushall => {

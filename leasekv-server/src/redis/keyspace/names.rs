@@ -1,6 +1,7 @@
 //! The commands that find, delete and rename keys of any type.
 
 use super::arguments::{integer, is};
+use super::events::Class;
 use super::items::Items;
 use super::limits::Outcome;
 use crate::redis::errors::Error;
@@ -18,7 +19,13 @@ pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     if old != new && (is_free || is(args[0], "rename")) {
         let item = items.remove(position).expect("the key exists");
         let position = items.locate_for_write(new);
+        // Redis also counts a replaced key as new.
+        if position.is_occupied() {
+            items.notify(Class::New, "new", new);
+        }
         items.put(&position, item.renamed(new));
+        items.notify(Class::Generic, "rename_from", old);
+        items.notify(Class::Generic, "rename_to", new);
     }
     match is(args[0], "rename") {
         true => reply.ok(),
@@ -29,9 +36,9 @@ pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 
 /// Runs DEL or UNLINK.
 pub(crate) fn del(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let removed = args[1..].iter().filter_map(|key| {
+    let removed = args[1..].iter().filter(|key| {
         let position = items.locate_for_write(key);
-        items.remove(position)
+        items.delete(position)
     });
     reply.count(removed.count());
     Ok(())

@@ -107,8 +107,14 @@ pub(crate) fn count(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
 
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
 pub(crate) fn remove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let ranks = ranks(items, By::of(args[0]), [args[1], args[2], args[3]])?;
-    reply.count(items.edit(args[1], |set: &mut SortedSet| {
+    let by = By::of(args[0]);
+    let ranks = ranks(items, by, [args[1], args[2], args[3]])?;
+    let event = match by {
+        By::Rank => "zremrangebyrank",
+        By::Score => "zremrangebyscore",
+        By::Name => "zremrangebylex",
+    };
+    reply.count(items.edit(args[1], event, |set: &mut SortedSet| {
         set.remove_ranks(ranks.clone());
         Ok(ranks.len())
     })?);
@@ -193,6 +199,6 @@ pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) 
         items.note_visit(&member.name);
         result.update(member.name.clone(), |_| Some(member.score));
     }
-    reply.count(items.store(args[1], result));
+    reply.count(items.store(args[1], "zrangestore", result));
     Ok(())
 }

@@ -27,17 +27,24 @@ impl TableBacked for Set {
 
 pub(crate) fn sadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.count(
-        items.edit(args[1], |set: &mut Set| Ok(args[2..].iter().filter(|name| set.add(Text::new(name))).count()))?,
+        items.edit(args[1], "sadd", |set: &mut Set| {
+            Ok(args[2..].iter().filter(|name| set.add(Text::new(name))).count())
+        })?,
     );
     Ok(())
 }
 
-fn remove<'a>(items: &mut Items, key: &[u8], names: impl IntoIterator<Item = &'a [u8]>) -> Result<usize, Error> {
-    items.edit(key, |set: &mut Set| Ok(names.into_iter().filter_map(|name| set.remove(name)).count()))
+fn remove<'a>(
+    items: &mut Items,
+    key: &[u8],
+    event: &'static str,
+    names: impl IntoIterator<Item = &'a [u8]>,
+) -> Result<usize, Error> {
+    items.edit(key, event, |set: &mut Set| Ok(names.into_iter().filter_map(|name| set.remove(name)).count()))
 }
 
 pub(crate) fn srem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(remove(items, args[1], args[2..].iter().copied())?);
+    reply.count(remove(items, args[1], "srem", args[2..].iter().copied())?);
     Ok(())
 }
 
@@ -49,8 +56,8 @@ pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     }
     let is_there = source.is_some_and(|set| set.get(name).is_some());
     if is_there && from != to {
-        remove(items, from, [name])?;
-        items.edit(to, |set: &mut Set| Ok(set.add(Text::new(name)).into()))?;
+        remove(items, from, "srem", [name])?;
+        items.edit(to, "sadd", |set: &mut Set| Ok(set.add(Text::new(name)).into()))?;
     }
     reply.count(is_there.into());
     Ok(())
@@ -69,7 +76,7 @@ pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         None => {}
     }
     write_each(&drawn, reply, |name, reply| reply.bulk(name))?;
-    remove(items, args[1], drawn.iter().map(|name| &**name))?;
+    remove(items, args[1], "spop", drawn.iter().map(|name| &**name))?;
     Ok(())
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         (!(nx || gt && new <= old || lt && new >= old)).then_some(new)
     };
     let (mut added, mut last) = (0, None);
-    let changed = items.edit(args[1], |set: &mut SortedSet| {
+    let changed = items.edit(args[1], if incr { "zincr" } else { "zadd" }, |set: &mut SortedSet| {
         let mut changed = 0;
         for (score, [_, name]) in scores.into_iter().zip(pairs) {
             added += usize::from(set.update(Text::new(name), |old| {
@@ -87,7 +87,9 @@ pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.count(
-        items.edit(args[1], |set: &mut SortedSet| Ok(args[2..].iter().filter(|name| set.remove(name)).count()))?,
+        items.edit(args[1], "zrem", |set: &mut SortedSet| {
+            Ok(args[2..].iter().filter(|name| set.remove(name)).count())
+        })?,
     );
     Ok(())
 }
@@ -113,7 +115,7 @@ fn pop_members(
     begin: impl Fn(&mut Reply, usize),
     before: fn(&mut Reply),
 ) -> Outcome {
-    items.edit(key, |set: &mut SortedSet| {
+    items.edit(key, if is_max { "zpopmax" } else { "zpopmin" }, |set: &mut SortedSet| {
         let ranks = first_or_last(0..set.len(), count, is_max);
         begin(reply, ranks.len());
         write_each(set.ranked().range(ranks.clone()).reversed_if(is_max), reply, |member, reply| {

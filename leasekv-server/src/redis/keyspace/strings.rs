@@ -1,6 +1,7 @@
 //! The commands for strings, including the ones that treat strings as numbers.
 
 use super::arguments::is;
+use super::events::Class;
 use super::expiry::{Expiry, Unit, clear_expiry, set_expiry};
 use super::item::{Item, Value};
 use super::items::Items;
@@ -18,6 +19,12 @@ fn string(item: Option<&Item>) -> Result<Option<&[u8]>, Error> {
         Some(Value::String(value)) => Ok(Some(value)),
         Some(Value::Collection(_)) => Err(Error::WRONG_TYPE),
     }
+}
+
+/// Sets a key to a string, and notifies subscribers of `event`.
+fn put(items: &mut Items, position: &Position, event: &'static str, [key, value]: [&[u8]; 2], expiry_ms: Option<u64>) {
+    items.put(position, Item::string(key, value, expiry_ms));
+    items.notify(Class::String, event, key);
 }
 
 pub(crate) fn get(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
@@ -126,7 +133,7 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     let (key, value) = (args[1], args[2]);
     if args.len() == 3 {
         let position = items.locate_for_write(key);
-        items.put(&position, Item::string(key, value, None));
+        put(items, &position, "set", [key, value], None);
         reply.ok();
         return Ok(());
     }
@@ -148,7 +155,10 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     };
     if is_set {
         let kept = old.filter(|_| options.keeps_ttl).and_then(Item::expiry_ms);
-        items.put(&position, Item::string(key, value, expiry_ms.or(kept)));
+        put(items, &position, "set", [key, value], expiry_ms.or(kept));
+        if expiry_ms.is_some() {
+            items.notify(Class::Generic, "expire", key);
+        }
     }
     match is_set {
         _ if options.returns_old => {}
@@ -167,7 +177,8 @@ pub(crate) fn setex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     let expiry = Expiry { unit, number: args[2] };
     let expiry_ms = expiry.positive_ms(items.clock, name)?;
     let position = items.locate_for_write(args[1]);
-    items.put(&position, Item::string(args[1], args[3], Some(expiry_ms)));
+    put(items, &position, "set", [args[1], args[3]], Some(expiry_ms));
+    items.notify(Class::Generic, "expire", args[1]);
     reply.ok();
     Ok(())
 }
@@ -176,7 +187,7 @@ pub(crate) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
     let position = items.locate_for_write(args[1]);
     let is_new = items.at(&position).is_none();
     if is_new {
-        items.put(&position, Item::string(args[1], args[2], None));
+        put(items, &position, "set", [args[1], args[2]], None);
     }
     reply.count(is_new.into());
     Ok(())
@@ -185,14 +196,14 @@ pub(crate) fn setnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
 pub(crate) fn getset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let position = items.locate_for_write(args[1]);
     reply.bulk_or_null(string(items.at(&position))?);
-    items.put(&position, Item::string(args[1], args[2], None));
+    put(items, &position, "set", [args[1], args[2]], None);
     Ok(())
 }
 
 pub(crate) fn getdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let position = items.locate_for_write(args[1]);
     reply.bulk_or_null(string(items.at(&position))?);
-    items.remove(position);
+    items.delete(position);
     Ok(())
 }
 
@@ -234,11 +245,11 @@ pub(crate) fn getex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
         _ if value.is_none() => {}
         ExpiryChange::Same => {}
         ExpiryChange::Never => {
-            clear_expiry(items, &position);
+            clear_expiry(items, args[1], &position);
         }
         ExpiryChange::At(expiry) => {
             let expiry_ms = expiry.positive_ms(items.clock, "getex")?;
-            set_expiry(items, position, expiry_ms);
+            set_expiry(items, args[1], position, expiry_ms);
         }
     }
     Ok(())
@@ -256,7 +267,7 @@ fn pairs<'a>(args: &'a [&'a [u8]], name: &str) -> Result<impl Iterator<Item = (&
 fn put_all<'a>(items: &mut Items, pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
     for (key, value) in pairs {
         let position = items.locate_for_write(key);
-        items.put(&position, Item::string(key, value, None));
+        put(items, &position, "set", [key, value], None);
     }
 }
 
@@ -279,7 +290,7 @@ pub(crate) fn msetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 pub(crate) fn append(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let position = items.locate_for_write(args[1]);
     let len = string(items.at(&position))?.map_or(0, <[u8]>::len);
-    overwrite(items, args[1], &position, len, args[2], reply)
+    overwrite(items, args[1], "append", &position, len, args[2], reply)
 }
 
 pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
@@ -293,7 +304,7 @@ pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> 
             reply.count(len);
             Ok(())
         }
-        new => overwrite(items, args[1], &position, offset, new, reply),
+        new => overwrite(items, args[1], "setrange", &position, offset, new, reply),
     }
 }
 
@@ -302,6 +313,7 @@ pub(crate) fn setrange(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> 
 fn overwrite(
     items: &mut Items,
     key: &[u8],
+    event: &'static str,
     position: &Position,
     offset: usize,
     new: &[u8],
@@ -319,6 +331,7 @@ fn overwrite(
             len
         }
     };
+    items.notify(Class::String, event, key);
     reply.count(len);
     Ok(())
 }
@@ -354,7 +367,7 @@ fn add(items: &mut Items, key: &[u8], by: i64, reply: &mut Reply) -> Outcome {
     let value = value.ok_or(Error::constant("ERR increment or decrement would overflow"))?;
     let expiry_ms = old.and_then(Item::expiry_ms);
     let text = itoa::Buffer::new().format(value).to_owned();
-    items.put(&position, Item::string(key, text.as_bytes(), expiry_ms));
+    put(items, &position, "incrby", [key, text.as_bytes()], expiry_ms);
     reply.integer(value);
     Ok(())
 }
@@ -364,7 +377,7 @@ pub(crate) fn incrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) 
     let old = items.at(&position);
     let sum = decimal::sum(string(old)?.unwrap_or(b"0"), args[2])?;
     let expiry_ms = old.and_then(Item::expiry_ms);
-    items.put(&position, Item::string(args[1], sum.as_bytes(), expiry_ms));
+    put(items, &position, "incrbyfloat", [args[1], sum.as_bytes()], expiry_ms);
     reply.bulk(sum.as_bytes());
     Ok(())
 }

@@ -8,11 +8,13 @@
 //! ones too: random choices depend on the number of earlier writes in the entry.
 
 use super::clock::Clock;
+use super::events::Setting;
 use super::known_scripts::{KnownScripts, Origin};
 use super::limits::{MAX_VALUE_BYTES, Outcome};
 use super::outcome::{OutcomeWriter, PART_BYTES};
 use super::scripts::{Host, run_script};
 use super::{Keyspace, run_or_reply_error, tokens, transactions};
+use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::marks::{Mark, Ticket};
@@ -30,6 +32,7 @@ const MOVING_BYTES: usize = 1 << 10;
 #[derive(Debug)]
 struct Savepoint {
     clock: Clock,
+    event_setting: Setting,
     writes_in_entry: u64,
     tokens: usize,
     scripts: KnownScripts,
@@ -40,6 +43,7 @@ impl Keyspace {
         self.databases.begin_journal();
         Savepoint {
             clock: self.clock(),
+            event_setting: self.event_setting(),
             writes_in_entry: self.writes_in_entry,
             tokens: self.tokens.all().len(),
             scripts: self.scripts.clone(),
@@ -50,7 +54,7 @@ impl Keyspace {
     fn restore(&mut self, savepoint: Savepoint) {
         self.databases.undo_journal();
         for items in self.databases.all_mut() {
-            items.clock = savepoint.clock;
+            (items.clock, items.event_setting) = (savepoint.clock, savepoint.event_setting);
             items.changed.clear();
         }
         self.writes_in_entry = savepoint.writes_in_entry;
@@ -282,13 +286,13 @@ impl Trial<'_> {
         self.outcome.push(args);
         match (spec.command, split_prefix(args).1) {
             // Subscribers get the message when the entry is applied.
-            (Command::Publish, [_, channel, _]) => {
+            (Command::Publish | Command::Spublish, [_, channel, _]) => {
                 self.usage.published_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
                 self.keyspace.begin_write(split_prefix(args).0);
-                let channels = self.keyspace.channels();
+                let (channels, kind) = (self.keyspace.channels(), ChannelKind::of(spec.command));
                 reply.count(match self.logs_reply {
-                    true => channels.receivers_anywhere(channel),
-                    false => channels.receivers(channel).count(),
+                    true => channels.receivers_anywhere(kind, channel),
+                    false => channels.receivers_of(kind, channel).count(),
                 });
             }
             _ => self.keyspace.write_as_logged(spec, args, reply),

@@ -1,6 +1,7 @@
 //! The Pub/Sub commands.
 
 use super::special;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::table::Command::*;
 use crate::redis::table::Kind::{Connection, Write};
 use crate::redis::table::Spec;
@@ -27,6 +28,14 @@ pub(super) const SPECS: &[Spec] = &[
         key_flags: "", categories: "pubsub slow",
         group: "pubsub", since: "2.8.0", syntax: "[channel [channel ...]]",
         summary: "The number of subscribers of channels", ..special(PubsubNumsub, Connection) },
+    Spec { name: "pubsub|shardchannels", arity: -2, flags: "pubsub loading stale", keys: (0, 0, 0),
+        key_flags: "", categories: "pubsub slow",
+        group: "pubsub", since: "7.0.0", syntax: "[pattern]",
+        summary: "The shard channels that have subscribers", ..special(PubsubShardchannels, Connection) },
+    Spec { name: "pubsub|shardnumsub", arity: -2, flags: "pubsub loading stale", keys: (0, 0, 0),
+        key_flags: "", categories: "pubsub slow",
+        group: "pubsub", since: "7.0.0", syntax: "[shardchannel [shardchannel ...]]",
+        summary: "The number of subscribers of shard channels", ..special(PubsubShardnumsub, Connection) },
     Spec { name: "psubscribe", arity: -2, flags: "pubsub noscript loading stale", keys: (0, 0, 0),
         key_flags: "", categories: "pubsub slow",
         group: "pubsub", since: "2.0.0", syntax: "pattern [pattern ...]",
@@ -35,6 +44,18 @@ pub(super) const SPECS: &[Spec] = &[
         key_flags: "", categories: "pubsub slow",
         group: "pubsub", since: "2.0.0", syntax: "[pattern [pattern ...]]",
         summary: "Get no more messages for these patterns, or for any", ..special(Punsubscribe, Connection) },
+    Spec { name: "spublish", version: OUTCOME_VERSION, arity: 3, flags: "pubsub loading stale fast", keys: (1, 1, 1),
+        key_flags: "not_key", categories: "pubsub fast",
+        group: "pubsub", since: "7.0.0", syntax: "shardchannel message",
+        summary: "Send a message to the subscribers of a shard channel, at all members", ..special(Spublish, Write) },
+    Spec { name: "ssubscribe", arity: -2, flags: "pubsub noscript loading stale", keys: (1, -1, 1),
+        key_flags: "not_key", categories: "pubsub slow",
+        group: "pubsub", since: "7.0.0", syntax: "shardchannel [shardchannel ...]",
+        summary: "Get the messages of shard channels", ..special(Ssubscribe, Connection) },
+    Spec { name: "sunsubscribe", arity: -1, flags: "pubsub noscript loading stale", keys: (1, -1, 1),
+        key_flags: "not_key", categories: "pubsub slow",
+        group: "pubsub", since: "7.0.0", syntax: "[shardchannel [shardchannel ...]]",
+        summary: "Get no more messages of these shard channels, or of any", ..special(Sunsubscribe, Connection) },
     Spec { name: "subscribe", arity: -2, flags: "pubsub noscript loading stale", keys: (0, 0, 0),
         key_flags: "", categories: "pubsub slow",
         group: "pubsub", since: "2.0.0", syntax: "channel [channel ...]",

@@ -80,7 +80,7 @@ pub static EXEC_READS: Spec = Spec { kind: Read, arity: 2, ..EXEC };
 /// `SCRIPT` with its subcommand, as the leader handles it: in the order of the connection's reads and writes.
 pub static SCRIPT_READ: Spec = Spec { name: "script", arity: -2, version: FIRST_VERSION, ..special(Script, Read) };
 
-/// A template for a write that only the leader can put into the log. It is not in [`SPECS`], so no client or script can
+/// A template for a write that only the server can put into the log. It is not in [`SPECS`], so no client or script can
 /// name it.
 const fn internal(name: &'static str, command: Command, arity: i8) -> Spec {
     Spec { name, arity, version: OUTCOME_VERSION, ..special(command, Write) }
@@ -92,6 +92,8 @@ pub(super) static KEEP_TOKEN: Spec = internal("!token", KeepToken, 3);
 pub(super) static KEEP_SCRIPT: Spec = internal("!script", KeepScript, 3);
 /// `!noscripts` makes all members forget all scripts.
 pub(super) static FORGET_SCRIPTS: Spec = internal("!noscripts", ForgetScripts, 1);
+/// `!events LETTERS` is what `CONFIG SET notify-keyspace-events LETTERS` becomes in the log.
+pub static SET_EVENTS: Spec = internal("!events", SetEvents, 2);
 /// `!place TICKET COUNT` and `!reply TICKET REPLY` are [marks](super::marks).
 pub(super) static MARK_PLACE: Spec = internal("!place", Plain, 3);
 pub(super) static MARK_REPLY: Spec = internal("!reply", Plain, 3);

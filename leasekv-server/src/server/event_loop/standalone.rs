@@ -62,8 +62,10 @@ impl Server {
     /// Opens or closes the port as the member's state requires, and ends the sessions that cannot go on. Call this
     /// before published messages are delivered.
     pub(super) fn update_standalone(&mut self) {
-        let member = &mut self.shared.node.member;
-        let has_skipped = member.take_skipped();
+        if self.shared.node.member.take_skipped() {
+            self.end_subscriptions();
+        }
+        let member = &self.shared.node.member;
         let Some(port) = &mut self.standalone else {
             return;
         };
@@ -76,9 +78,6 @@ impl Server {
             }
             _ => {}
         }
-        if has_skipped {
-            self.end_standalone_subscriptions();
-        }
     }
 
     /// Reads no more from the port's connections, and closes each once its requests are answered.
@@ -89,11 +88,10 @@ impl Server {
         }
     }
 
-    /// Disconnects the subscribers, because they may have missed messages. They get no later ones.
-    fn end_standalone_subscriptions(&mut self) {
+    /// Disconnects the subscribers at both ports, because they may have missed messages. They get no later ones.
+    fn end_subscriptions(&mut self) {
         for connection in self.shared.connections.iter_mut() {
             if let Remote::Client(client) = &mut connection.remote
-                && client.is_standalone
                 && client.subscriptions.count() > 0
             {
                 warn!("closing {}: a snapshot has replaced messages that it may have subscribed to", connection.from);

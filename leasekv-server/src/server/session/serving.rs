@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::Shared;
 use super::client::{Client, PendingRequest};
-use super::commands::{self, channels, databases, scripts, standalone, transactions};
+use super::commands::{self, channels, config, databases, scripts, standalone, transactions};
 use super::connections::{Connection, Remote};
 use crate::member::forwarding::Availability;
 use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
-use crate::redis::transaction::{SCRIPT_READ, WATCH_WRITE};
+use crate::redis::transaction::{SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
 
@@ -242,13 +242,31 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
         (_, Command::Exec) => exec(&mut caller, shared, now),
         (_, Command::Watch) => watch(&mut caller, spec, args, shared, now),
         _ if scripts::is_for_member(spec, &caller, shared) => submit(&mut caller, &SCRIPT_READ, args, shared, now),
-        (Kind::Connection, _) => return commands::run(caller, spec, args, shared, now),
+        (Kind::Connection, _) => match config::new_event_setting(spec, args) {
+            Some(letters) => set_events(&mut caller, args, letters, shared, now),
+            None => return commands::run(caller, spec, args, shared, now),
+        },
         _ => submit(&mut caller, spec, args, shared, now),
     };
     if let Err(error) = submitted {
         caller.reply(|reply| reply.error(&error));
     }
     false
+}
+
+/// Runs a `CONFIG SET` that has these `letters` for `notify-keyspace-events`, which is a write.
+fn set_events(
+    caller: &mut commands::Caller<'_>,
+    args: &[&[u8]],
+    letters: &[u8],
+    shared: &mut Shared,
+    now: Time,
+) -> Result<(), Error> {
+    config::check_set(&args[2..], caller.client.is_standalone, shared)?;
+    submit(caller, &SET_EVENTS, &[SET_EVENTS.name.as_bytes(), letters], shared, now)?;
+    // A `CONFIG GET` behind it would not wait by itself.
+    caller.client.must_drain = true;
+    Ok(())
 }
 
 /// Holds a client back until this member has applied all that was committed before now. Returns whether it does.

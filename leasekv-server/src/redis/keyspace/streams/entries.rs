@@ -3,6 +3,7 @@
 use super::{NO_KEY, bound, id, id_part, ids, write_all, write_entry, write_id};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::arguments::{integer, is, next_value, require, zero_as_unlimited};
+use crate::redis::keyspace::events::Class;
 use crate::redis::keyspace::items::Items;
 use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
 use crate::redis::packed::pack;
@@ -116,7 +117,7 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
     let (unix_ms, mut packed) = (items.clock.unix_ms(), Vec::new());
     pack(rest, &mut packed);
     require(packed.len() <= MAX_VALUE_BYTES, "ERR Elements are too large to be stored")?;
-    items.edit(args[1], |stream: &mut Stream| {
+    let changes = items.edit(args[1], "xadd", |stream: &mut Stream| {
         let lowest =
             stream.metadata.last_id.plus(1).ok_or(Error::constant(
                 "ERR The stream has exhausted the last possible ID, unable to add more items",
@@ -130,6 +131,9 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         write_id(id, reply);
         Ok(1 + options.trim(stream))
     })?;
+    if changes > 1 {
+        items.notify(Class::Stream, "xtrim", args[1]);
+    }
     Ok(())
 }
 
@@ -140,13 +144,13 @@ pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
         return Err(Error::SYNTAX);
     }
     options.check(false)?;
-    reply.count(items.edit(args[1], |stream| Ok(options.trim(stream)))?);
+    reply.count(items.edit(args[1], "xtrim", |stream| Ok(options.trim(stream)))?);
     Ok(())
 }
 
 pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let ids = items.collection::<Stream>(args[1])?.map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
-    reply.count(items.edit(args[1], |stream: &mut Stream| {
+    reply.count(items.edit(args[1], "xdel", |stream: &mut Stream| {
         let before = stream.entries.len();
         for id in ids {
             if let Some(at) = stream.positions(id..=id).next() {
@@ -197,7 +201,7 @@ pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
         )?;
     }
     items.collection::<Stream>(args[1])?.ok_or(NO_KEY)?;
-    items.edit(args[1], |stream: &mut Stream| {
+    items.edit(args[1], "xsetid", |stream: &mut Stream| {
         require(
             stream.after(last_id).len() == 0,
             "ERR The ID specified in XSETID is smaller than the target stream top item",

@@ -1,8 +1,12 @@
 //! The commands that change consumer groups and their pending entries.
 
-use super::{bound, check_long_names, edit_groups, find_group, id, ids, named_group, write_all, write_entry, write_id};
+use super::{
+    bound, check_long_names, edit_consumer, edit_groups, find_group, id, ids, named_group, write_all, write_entry,
+    write_id,
+};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::arguments::{at_least, integer, integer_or, is, next_value, require};
+use crate::redis::keyspace::events::Class;
 use crate::redis::keyspace::items::Items;
 use crate::redis::keyspace::limits::Outcome;
 use crate::redis::reply::Reply;
@@ -36,7 +40,8 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
         existing(items, args)?;
     }
     let is_new = items.get(args[2]).is_none();
-    items.edit(args[2], |stream: &mut Stream| {
+    let event = if creates { "xgroup-create" } else { "xgroup-setid" };
+    items.edit(args[2], event, |stream: &mut Stream| {
         if !creates {
             named_group(stream, args)?;
         }
@@ -49,12 +54,19 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
         stream.set_group(Group { name: Text::new(args[3]), last_id, read: (read >= 0).then_some(read) });
         Ok(is_new.into())
     })?;
+    if !is_new {
+        items.notify(Class::Stream, event, args[2]);
+    }
     reply.ok();
     Ok(())
 }
 
 pub(crate) fn destroy(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(existing(items, args)?.group(args[3]).is_some().into());
+    let exists = existing(items, args)?.group(args[3]).is_some();
+    reply.count(exists.into());
+    if exists {
+        items.notify(Class::Stream, "xgroup-destroy", args[2]);
+    }
     edit_groups(items, args[2], |stream| {
         stream.remove_group(args[3]);
         Ok(())
@@ -63,7 +75,7 @@ pub(crate) fn destroy(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
 
 pub(crate) fn create_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (group, now_ms) = (named_group(existing(items, args)?, args)?.clone(), items.clock.ms());
-    edit_groups(items, args[2], |stream| {
+    edit_consumer(items, [args[2], args[3], args[4]], |stream| {
         let is_new = stream.consumer(args[3], args[4]).is_none();
         if is_new {
             stream.touch_consumer(&group, args[4], now_ms);
@@ -75,7 +87,7 @@ pub(crate) fn create_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Rep
 
 pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     named_group(existing(items, args)?, args)?;
-    edit_groups(items, args[2], |stream| {
+    edit_consumer(items, [args[2], args[3], args[4]], |stream| {
         reply.count(stream.remove_consumer(args[3], args[4]));
         Ok(())
     })
@@ -178,7 +190,7 @@ pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     if (0..=unix_ms).contains(&idle_ms) {
         claim.delivered_ms = claim.now_ms.saturating_sub(idle_ms as u64);
     }
-    edit_groups(items, args[1], |stream| {
+    edit_consumer(items, [args[1], args[2], args[3]], |stream| {
         stream.set_group(claim.group.clone());
         for id in ids {
             check_long_names(args[2], args[3], reply)?;
@@ -203,7 +215,7 @@ pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     }
     let mut claim = Claim { wants_only_ids, ..Claim::new(items, args)? };
     let mut examined = 0;
-    edit_groups(items, args[1], |stream| {
+    edit_consumer(items, [args[1], args[2], args[3]], |stream| {
         let first_from = |stream: &Stream, id| stream.pending(args[2], id..=EntryId::MAX).next().map(|it| it.id);
         let mut next = first_from(stream, start);
         while let Some(id) = next

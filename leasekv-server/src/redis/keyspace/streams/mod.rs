@@ -10,6 +10,7 @@
 
 use super::limits::{Outcome, write_each};
 use crate::redis::errors::Error;
+use crate::redis::keyspace::events::Class;
 use crate::redis::keyspace::items::Items;
 use crate::redis::reply::Reply;
 use crate::redis::types::Stream;
@@ -76,8 +77,27 @@ fn named_group<'a>(stream: &'a Stream, args: &[&[u8]]) -> Result<&'a Group, Erro
 
 /// Changes the consumer groups of an existing stream. As in Redis, this does not abort transactions that watch the key.
 fn edit_groups(items: &mut Items, key: &[u8], change: impl FnOnce(&mut Stream) -> Outcome) -> Outcome {
-    items.edit(key, |stream| change(stream).map(|()| 0))?;
+    items.edit(key, "", |stream| change(stream).map(|()| 0))?;
     Ok(())
+}
+
+/// Like [`edit_groups`], for a change that may create or delete this consumer.
+fn edit_consumer(
+    items: &mut Items,
+    [key, group, consumer]: [&[u8]; 3],
+    change: impl FnOnce(&mut Stream) -> Outcome,
+) -> Outcome {
+    let (is_wanted, mut event) = (items.event_setting.wants(Class::Stream), None);
+    let outcome = edit_groups(items, key, |stream| {
+        let exists = |stream: &Stream| is_wanted && stream.consumer(group, consumer).is_some();
+        let existed = exists(stream);
+        let outcome = change(stream);
+        event =
+            (exists(stream) != existed).then_some(if existed { "xgroup-delconsumer" } else { "xgroup-createconsumer" });
+        outcome
+    });
+    event.inspect(|event| items.notify(Class::Stream, event, key));
+    outcome
 }
 
 fn write_id(id: EntryId, reply: &mut Reply) {

@@ -6,7 +6,7 @@ use crate::redis::keyspace::items::Items;
 use crate::redis::reply::Reply;
 use std::time::Duration;
 
-use super::{check_long_names, edit_groups, find_group, id, write_all, write_entry, write_id};
+use super::{check_long_names, edit_consumer, find_group, id, write_all, write_entry, write_id};
 use crate::redis::keyspace::arguments::{integer, integer_or, is, next_value, require, zero_as_unlimited};
 use crate::redis::keyspace::limits::{Outcome, check_length};
 use crate::redis::types::Stream;
@@ -158,7 +158,7 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
         if !is_served {
             return Ok(false);
         }
-        edit_groups(items, key, |stream| {
+        edit_consumer(items, [key, &group.name.clone(), consumer], |stream| {
             let consumer = stream.touch_consumer(&group, consumer, now_ms);
             let delivery = Pending {
                 group: group.name.clone(),

@@ -10,7 +10,7 @@ use log::warn;
 
 use super::{Caller, sentinel};
 use crate::member::Member;
-use crate::redis::channels::{Subscribers, Topic};
+use crate::redis::channels::{ChannelKind, Subscribers, Topic};
 use crate::redis::glob::matches;
 use crate::redis::{Command, Error, Protocol, Reply, Spec};
 use crate::server::session::Shared;
@@ -34,13 +34,15 @@ pub struct Subscriptions {
     pub channels: BTreeSet<Arc<[u8]>>,
     /// The glob patterns given to `PSUBSCRIBE`.
     pub patterns: BTreeSet<Arc<[u8]>>,
-    /// The approximate memory for `channels` and `patterns`, in bytes.
+    /// The channel names given to `SSUBSCRIBE`.
+    pub shard_channels: BTreeSet<Arc<[u8]>>,
+    /// The approximate memory for all these names, in bytes.
     pub bytes: usize,
 }
 
 impl Subscriptions {
     pub fn count(&self) -> usize {
-        self.channels.len() + self.patterns.len()
+        self.channels.len() + self.patterns.len() + self.shard_channels.len()
     }
 
     /// Unsubscribes a client from all its channels and patterns. `connection_id` identifies the client's connection.
@@ -50,6 +52,8 @@ impl Subscriptions {
         self.patterns.iter().for_each(|name| leave(&mut all.by_pattern, name, connection_id));
         self.channels.iter().for_each(|name| all.note_change(|| Topic::Channel(name.to_vec())));
         self.patterns.iter().for_each(|name| all.note_change(|| Topic::Pattern(name.to_vec())));
+        self.shard_channels.iter().for_each(|name| leave(&mut all.by_shard_name, name, connection_id));
+        self.shard_channels.iter().for_each(|name| all.note_change(|| Topic::Shard(name.to_vec())));
     }
 }
 
@@ -62,22 +66,24 @@ fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
     }
 }
 
+/// Whether this is `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE`.
+pub(super) fn subscribes(command: Command) -> bool {
+    matches!(command, Command::Subscribe | Command::Psubscribe | Command::Ssubscribe)
+}
+
+/// Whether this command begins or ends subscriptions.
+pub(super) fn changes_subscriptions(command: Command) -> bool {
+    subscribes(command) || matches!(command, Command::Unsubscribe | Command::Punsubscribe | Command::Sunsubscribe)
+}
+
 /// Returns an error if the client may not run this command while it is subscribed. Only RESP2 clients are restricted,
 /// because they cannot tell replies from published messages.
 pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
     if client.subscriptions.count() == 0 || client.protocol == Protocol::Resp3 {
         return None;
     }
-    let is_allowed = matches!(
-        spec.command,
-        Command::Subscribe
-            | Command::Unsubscribe
-            | Command::Psubscribe
-            | Command::Punsubscribe
-            | Command::Ping
-            | Command::Quit
-            | Command::Reset
-    );
+    let is_allowed =
+        changes_subscriptions(spec.command) || matches!(spec.command, Command::Ping | Command::Quit | Command::Reset);
     (!is_allowed).then(|| {
         Error::new(format!(
             "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
@@ -87,19 +93,22 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
     })
 }
 
-/// Runs `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE` or `PUNSUBSCRIBE`. Each channel or pattern gets its own reply.
+/// Runs a command that begins or ends subscriptions. Each channel or pattern gets its own reply.
 pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared: &Shared) -> Result<(), Error> {
-    let Subscriptions { channels, patterns, bytes } = &mut caller.client.subscriptions;
+    let count_before = caller.client.subscriptions.count();
+    let Subscriptions { channels, patterns, shard_channels, bytes } = &mut caller.client.subscriptions;
     let mut all = shared.node.member.keyspace().channels();
-    let (changed, other, subscribers) = match spec.command {
-        Command::Subscribe | Command::Unsubscribe => (channels, patterns, &mut all.by_name),
-        _ => (patterns, channels, &mut all.by_pattern),
+    // The replies count channels and patterns together, and shard channels by themselves.
+    let (others, changed, subscribers, topic): (_, _, _, fn(_) -> _) = match spec.command {
+        Command::Subscribe | Command::Unsubscribe => (patterns.len(), channels, &mut all.by_name, Topic::Channel),
+        Command::Psubscribe | Command::Punsubscribe => (channels.len(), patterns, &mut all.by_pattern, Topic::Pattern),
+        _ => (0, shard_channels, &mut all.by_shard_name, Topic::Shard),
     };
     let mut replies = Vec::new();
-    if matches!(spec.command, Command::Subscribe | Command::Psubscribe) {
+    if subscribes(spec.command) {
         let new = names.iter().filter(|name| !changed.contains(**name));
-        let is_too_much = names.iter().any(|name| name.len() > MAX_NAME_BYTES)
-            || changed.len() + other.len() + new.count() > MAX_NAMES;
+        let is_too_much =
+            names.iter().any(|name| name.len() > MAX_NAME_BYTES) || count_before + new.count() > MAX_NAMES;
         if is_too_much {
             return Err(Error::new(format!(
                 "ERR a client can subscribe to up to {MAX_NAMES} channels with names of up to {MAX_NAME_BYTES} bytes"
@@ -111,7 +120,7 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
                 *bytes += name.len() + OVERHEAD_BYTES;
                 subscribers.entry(name.clone()).or_default().insert(caller.connection_id);
             }
-            replies.push((Some(name), changed.len() + other.len()));
+            replies.push((Some(name), changed.len() + others));
         }
     } else {
         let removed: Vec<Arc<[u8]>> = match names {
@@ -123,16 +132,12 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
                 *bytes -= name.len() + OVERHEAD_BYTES;
                 leave(subscribers, &name, caller.connection_id);
             }
-            replies.push((Some(name), changed.len() + other.len()));
+            replies.push((Some(name), changed.len() + others));
         }
         if replies.is_empty() {
-            replies.push((None, other.len()));
+            replies.push((None, others));
         }
     }
-    let topic = match spec.command {
-        Command::Subscribe | Command::Unsubscribe => Topic::Channel,
-        _ => Topic::Pattern,
-    };
     replies.iter().flat_map(|(name, _)| name).for_each(|name| all.note_change(|| topic(name.to_vec())));
     caller.reply(|reply| {
         for (name, count) in replies {
@@ -147,25 +152,28 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
 
 /// Runs the subcommands of `PUBSUB`. At the standalone port, they count the subscribers at all members.
 pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
-    let all = shared.node.member.keyspace().channels();
+    let (all, kind) = (shared.node.member.keyspace().channels(), ChannelKind::of(spec.command));
     match (spec.command, &args[2..]) {
         (Command::PubsubNumpat, _) => {
             let others = all.patterns_elsewhere().take_while(|_| is_standalone).map(|(pattern, _)| pattern);
             let others: BTreeSet<&[u8]> = others.filter(|pattern| !all.by_pattern.contains_key(*pattern)).collect();
             reply.count(all.by_pattern.len() + others.len());
         }
-        (Command::PubsubNumsub, names) => {
+        (Command::PubsubNumsub | Command::PubsubShardnumsub, names) => {
             reply.array(2 * names.len());
             for name in names {
-                let topic = Topic::Channel(name.to_vec());
+                let topic = kind.topic(name);
                 reply.bulk(name);
                 reply.count(all.own_count(&topic) + if is_standalone { all.count_elsewhere(&topic) } else { 0 });
             }
         }
         (_, [_, _, ..]) => reply.error(&Error::wrong_subcommand(args)),
         (_, pattern) => {
-            let names =
-                all.by_name.keys().map(|name| &**name).chain(all.channels_elsewhere().take_while(|_| is_standalone));
+            let names = all
+                .named(kind)
+                .keys()
+                .map(|name| &**name)
+                .chain(all.channels_elsewhere(kind).take_while(|_| is_standalone));
             let names: BTreeSet<&[u8]> = names.filter(|name| pattern.iter().all(|it| matches(it, name))).collect();
             reply.array(names.len());
             names.iter().for_each(|name| reply.bulk(name));
@@ -182,22 +190,22 @@ pub fn announce(before: Id, shared: &Shared) {
 }
 
 /// Writes newly published messages to the subscribers' connections, and adds the connections' indices to `dirty`.
-/// Returns the connections that must be closed because their unread messages take too much memory, or their patterns
-/// too much time.
+/// Returns the connections that must be closed because their unread messages take too much memory, or because they have
+/// missed one.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut all, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
     let (room, mut used) = (shared.settings.max_buffer_bytes, connections.buffer_usage.replies);
     let share = room / connections.clients.max(1);
     let mut slow = BTreeSet::new();
-    for number in std::mem::take(&mut all.too_slow) {
+    for (number, reason) in std::mem::take(&mut all.missed) {
         if let Some(connection) = connections.by_id(number) {
-            warn!("closing {}: one of its patterns takes too long to match", connection.from);
+            warn!("closing {}: {reason}", connection.from);
             slow.insert(Connections::index_of(number));
         }
     }
     let published = all.messages.len().saturating_sub(std::mem::take(&mut all.announcements));
-    for (position, (channel, text)) in std::mem::take(&mut all.messages).into_iter().enumerate() {
-        for (number, pattern) in all.receivers(&channel) {
+    for (position, (kind, channel, text)) in all.take_messages().enumerate() {
+        for (number, pattern) in all.receivers_of(kind, &channel) {
             let Some(connection) = connections.by_id(number) else {
                 continue;
             };
@@ -218,7 +226,11 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             used += bytes;
             client.push_message(&mut connection.output, |reply| {
                 reply.push(3 + usize::from(pattern.is_some()));
-                reply.bulk(pattern.map_or(b"message", |_| b"pmessage"));
+                reply.bulk(match (kind, pattern) {
+                    (ChannelKind::Shard, _) => b"smessage",
+                    (_, Some(_)) => b"pmessage",
+                    (_, None) => b"message",
+                });
                 pattern.into_iter().chain([&*channel, &*text]).for_each(|word| reply.bulk(word));
             });
             mark_dirty(connection, dirty);

@@ -1,7 +1,8 @@
 //! `CONFIG GET` and `CONFIG SET`: settings under their Redis names.
 
 use super::{databases, standalone};
-use crate::redis::{self, Error, Reply};
+use crate::redis::keyspace::events;
+use crate::redis::{self, Command, Error, Reply, Spec};
 use crate::server::session::Shared;
 
 /// Redis' settings for the encoding of collections, with their defaults. They have no effect in this server, which has
@@ -24,8 +25,9 @@ const ENCODINGS: [(&str, &str); 14] = [
 ];
 
 /// Validates a `CONFIG SET` request. The command cannot change anything on this server, so each new value must equal
-/// the current one. Settings that the server ignores ([`ENCODINGS`]) may have any value.
-pub(super) fn check_set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {
+/// the current one. Settings that the server ignores ([`ENCODINGS`]) may have any value. The caller must put a
+/// [`new_event_setting`] into the log.
+pub(crate) fn check_set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);
     };
@@ -34,6 +36,14 @@ pub(super) fn check_set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -
         let is_named = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
         let problem = match all.iter().find(|(other, _)| is_named(other)) {
             _ if ENCODINGS.iter().any(|(other, _)| is_named(other)) => continue,
+            Some((events::SETTING_NAME, _)) => {
+                events::Setting::parse(value)?;
+                if databases::supports_version_5(shared) {
+                    continue;
+                }
+                "ERR CONFIG SET failed (possibly related to argument '%') - it needs an upgrade of all members, and none \
+                 may run with --hold-version"
+            }
             Some((_, present)) if present.as_bytes() == *value => continue,
             Some(_) => "ERR CONFIG SET failed (possibly related to argument '%') - can't set immutable config",
             None => "ERR Unknown option or number of arguments for CONFIG SET - '%'",
@@ -41,6 +51,13 @@ pub(super) fn check_set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -
         return Err(Error::from_template(problem, &[name]));
     }
     Ok(())
+}
+
+/// The value for `notify-keyspace-events`, if this is a `CONFIG SET` with one. That setting is the whole cluster's.
+pub(crate) fn new_event_setting<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    let (pairs, _) = args.get(2..).filter(|_| spec.command == Command::ConfigSet)?.as_chunks();
+    let [_, letters] = pairs.iter().rfind(|[name, _]| name.eq_ignore_ascii_case(events::SETTING_NAME.as_bytes()))?;
+    Some(letters)
 }
 
 /// Replies with the settings whose names match one of the patterns.
@@ -73,6 +90,7 @@ fn parameters(is_standalone: bool, shared: &Shared) -> Vec<(&'static str, String
         ("maxclients", settings.max_clients.to_string()),
         ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
         ("maxmemory-policy", text("noeviction")),
+        (events::SETTING_NAME, shared.node.member.keyspace().event_setting().to_string()),
         ("port", address.port().to_string()),
         ("proto-max-bulk-len", settings.max_request_bytes.to_string()),
         ("save", String::new()),

@@ -3,6 +3,7 @@
 use super::Caller;
 use crate::redis::database::{DATABASES, parse_number};
 use crate::redis::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION};
+use crate::redis::keyspace::events::SETTING_NAME;
 use crate::redis::{Command, Error, Spec};
 use crate::server::session::Shared;
 use crate::server::session::client::Client;
@@ -31,12 +32,16 @@ fn is_cluster(shared: &Shared) -> bool {
     !members.is_sole_voter() || !members.peers().is_empty()
 }
 
+/// Whether all members support log version 5. The leader then switches to it before it runs any request.
+pub(super) fn supports_version_5(shared: &Shared) -> bool {
+    shared.node.member.stored_version().max(shared.node.peers.version()) >= OUTCOME_VERSION
+}
+
 /// Whether the store supports several databases. Before log version 5, only one that was created as a single server
 /// does.
 fn has_databases(shared: &Shared) -> bool {
     let node = &shared.node;
-    // If all members support version 5, the leader switches before it runs any request.
-    if node.member.stored_version().max(node.peers.version()) >= OUTCOME_VERSION {
+    if supports_version_5(shared) {
         return true;
     }
     match node.member.consensus().log().configuration() {
@@ -54,9 +59,14 @@ pub fn are_awaited(shared: &Shared) -> bool {
         && !has_databases(shared)
 }
 
-/// Whether a request selects a database that [may soon exist](are_awaited).
+/// Whether a request selects a database that [may soon exist](are_awaited). `CONFIG SET` may need the same log version.
 pub fn selects_awaited(args: &[&[u8]], shared: &Shared) -> bool {
-    matches!(args, [name, number] if name.eq_ignore_ascii_case(b"select") && *number != b"0") && are_awaited(shared)
+    let needs_version = match args {
+        [name, number] => name.eq_ignore_ascii_case(b"select") && *number != b"0",
+        [_, _, setting, _] => setting.eq_ignore_ascii_case(SETTING_NAME.as_bytes()),
+        _ => false,
+    };
+    needs_version && are_awaited(shared)
 }
 
 fn is_held_back(shared: &Shared) -> bool {

@@ -4,7 +4,7 @@
 
 pub mod channels;
 mod cluster;
-mod config;
+pub(super) mod config;
 pub mod databases;
 pub mod export;
 mod info;
@@ -105,9 +105,7 @@ fn answer(
             caller.client.subscriptions.unsubscribe_all(caller.connection_id, &shared.node.member);
             own::reset(caller.client, shared);
         }
-        Command::Subscribe | Command::Unsubscribe | Command::Psubscribe | Command::Punsubscribe => {
-            return channels::run(caller, spec, &args[1..], shared);
-        }
+        command if channels::changes_subscriptions(command) => return channels::run(caller, spec, &args[1..], shared),
         Command::Multi => transactions::begin(caller.client)?,
         Command::Discard => transactions::discard(caller.client)?,
         Command::ClientNoevict | Command::ClientNotouch if !is_on_or_off(args[2]) => return Err(Error::SYNTAX),
@@ -153,7 +151,8 @@ fn answer(
         Command::ClusterInfo => reply.verbatim(&cluster::info(shared, now)),
         Command::ClusterMyid => reply.bulk(cluster::own_id(shared).as_bytes()),
         Command::ClusterKeyslot => reply.integer(redis::slot(args[2]).into()),
-        Command::PubsubChannels | Command::PubsubNumpat | Command::PubsubNumsub => channels::describe(spec, args, is_standalone, shared, reply),
+        Command::PubsubChannels | Command::PubsubNumpat | Command::PubsubNumsub | Command::PubsubShardchannels
+        | Command::PubsubShardnumsub => channels::describe(spec, args, is_standalone, shared, reply),
         Command::Role if is_standalone => standalone::role(shared, reply),
         Command::Role => sentinel::role(shared, reply),
         Command::SentinelGetmasteraddrbyname => sentinel::address(args[2], shared, reply),

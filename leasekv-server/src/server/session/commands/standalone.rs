@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use super::channels::{changes_subscriptions, subscribes};
+use crate::redis::keyspace::events::SETTING_NAME;
 use crate::redis::{Command, Error, Kind, Reply, Spec, find};
 use crate::server::session::Shared;
 use crate::server::session::client::Client;
@@ -31,22 +33,23 @@ pub(crate) fn check(client: &Client, spec: &'static Spec, args: &[&[u8]]) -> Res
     }
 }
 
-/// Whether a request must wait until this member is up to date. There are two reasons:
+/// Whether a request must wait until this member is up to date. There are three reasons:
 ///
 /// - It separates earlier messages from later ones. A follower could otherwise deliver a message from before a
 ///   subscription, or withhold one from before its end.
 /// - It is a read deep in a pipeline. Such reads are admitted by the size of their keys, which must not be outdated.
+/// - It asks for the replicated setting.
 pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], shared: &Shared) -> bool {
-    use Command::{Ping, Psubscribe, Punsubscribe, Subscribe, Unsubscribe};
     if !client.is_standalone || !client.is_authenticated || client.transaction.is_some() {
         return false;
     }
     find(args[0]).is_some_and(|spec| match spec.command {
-        Subscribe | Psubscribe => true,
-        Unsubscribe | Punsubscribe | Ping => client.subscriptions.count() > 0,
+        command if subscribes(command) => true,
+        command if changes_subscriptions(command) || command == Command::Ping => client.subscriptions.count() > 0,
         _ if spec.kind == Kind::Read => {
             client.waiting() >= UNCHECKED_READS && !shared.node.member.consensus().is_leader()
         }
+        Command::Config => args.len() == 3 && args[2].eq_ignore_ascii_case(SETTING_NAME.as_bytes()),
         // The wait also lets the other members' news of their subscribers arrive.
         _ => spec.name == "pubsub",
     })

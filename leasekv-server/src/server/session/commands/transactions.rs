@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 
-use super::{Caller, databases};
+use super::{Caller, channels, config, databases};
 use crate::member::{self, Member};
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::keyspace::MAX_VALUE_BYTES;
-use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, watches};
+use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, SET_EVENTS, watches};
 use crate::redis::{Args, Command, Error, Kind, Protocol, Spec, look_up, pack, unpack};
 use crate::server::process::stream::Output;
 use crate::server::session::client::Client;
@@ -112,14 +112,20 @@ impl Transaction {
             };
             let mut output = Output::with_idle_capacity(0);
             let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);
+            let mut event_setting = config::new_event_setting(spec, &args);
             caller.client.out_of_turn(|client| {
                 let output = &mut output;
                 let mut inner = Caller { connection_id, from, since, client, output };
                 if let Err(error) = super::answer(&mut inner, spec, &args, shared, now) {
                     inner.reply(|reply| reply.error(&error));
+                    event_setting = None;
                 }
             });
-            pack(&[b"echo", b"", output.buffer_mut()], &mut self.packed);
+            match event_setting {
+                Some(letters) => pack(&[SET_EVENTS.name.as_bytes(), letters], &mut self.packed),
+                None => pack(&[b"echo", b"", output.buffer_mut()], &mut self.packed),
+            }
+            self.needs_entry |= event_setting.is_some();
             if self.packed.len() > MAX_BYTES {
                 return self.abort();
             }
@@ -293,11 +299,8 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
             | Command::Shutdown
             | Command::SentinelFailover
             | Command::LeasekvDump
-            | Command::LeasekvMember
-            | Command::Subscribe
-            | Command::Unsubscribe
-            | Command::Psubscribe
-            | Command::Punsubscribe => Err(NOT_ALLOWED),
+            | Command::LeasekvMember => Err(NOT_ALLOWED),
+            command if channels::changes_subscriptions(command) => Err(NOT_ALLOWED),
             // In earlier log versions, a transaction enters the log as it is, and older members could not run it.
             _ if shared.node.member.has_trials() => Ok(()),
             _ => Err(NOT_ALLOWED),
