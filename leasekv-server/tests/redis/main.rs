@@ -31,6 +31,7 @@ mod client;
 #[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
 mod cluster;
 mod connections;
+mod events;
 #[path = "../../../tests/needs/mod.rs"]
 mod needs;
 mod parsing;
@@ -58,6 +59,7 @@ fn main() {
         against_redis("types_are_the_same_in_resp2", || types::compare(Protocol::Resp2)),
         against_redis("types_are_the_same_in_resp3", || types::compare(Protocol::Resp3)),
         against_redis("types_are_described_alike", types::compare_command_info),
+        against_redis("keyspace_notifications_are_the_same", events::compare),
         against_redis("watched_keys_are_compared_alike", watches::compare),
         against_redis("scripts_are_answered_alike_in_resp2", || scripts::compare(Protocol::Resp2)),
         against_redis("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),

@@ -15,7 +15,7 @@ const COMMANDS: usize = 100;
 
 /// Command templates for each type, separated by commas. A capital letter is replaced by a random word from [`words`],
 /// and `a|b` by either word. At each `?`, the command may end.
-const TEMPLATES: [&str; 6] = [
+pub(crate) const TEMPLATES: [&str; 6] = [
     "lpush|rpush K V ? V V ? V, lpush|rpush K V V V, lpushx|rpushx K V ? V, lpop|rpop K ? N, llen K, lrange K N N, lindex K N, \
      lset K N V, ltrim K N N, lrem K N V, linsert K before|after|x V V, rpoplpush K K, brpoplpush K K T, lmove K K E E, \
      blmove K K E E T, blpop|brpop K K T, lmpop 2|2|1|0|9 K K E ? count N, blmpop T 2|2|1|0 K K E ? count N, \
@@ -72,7 +72,7 @@ fn words(word: &str) -> &str {
     }
 }
 
-fn command(templates: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
+pub(crate) fn command(templates: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
     let templates: Vec<&str> = if rng.random_ratio(1, 15) { COMMON_TEMPLATES } else { templates }.split(", ").collect();
     let mut command = Vec::new();
     for word in templates.choose(rng).expect("a form").split(' ') {

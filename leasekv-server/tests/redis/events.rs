@@ -1,0 +1,77 @@
+//! Compares the keyspace notifications of random commands with those of a real Redis.
+
+use std::collections::BTreeSet;
+use std::io::{BufReader, Read, Write};
+
+use leasekv_server::redis::transaction::SET_EVENTS;
+use leasekv_server::redis::{Keyspace, Protocol, Reply, look_up};
+use rand::SeedableRng;
+use rand::rngs::Xoshiro256PlusPlus;
+
+use crate::answers::{self, Both, format_commands, now_ms, parse_commands};
+use crate::server::{Redis, encode_request};
+use crate::types;
+
+const SEQUENCES: u64 = 700;
+const COMMANDS: usize = 60;
+const PATTERN: &[u8] = b"__key*";
+const SETTINGS: [&str; 5] = ["KEAn", "KEAn", "Eg$lsn", "Khzt", "A"];
+
+type Words = Vec<Vec<u8>>;
+
+fn random_commands(seed: u64) -> Vec<Words> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let templates = types::TEMPLATES.get(seed as usize % (types::TEMPLATES.len() + 1));
+    let commands = std::iter::repeat_with(|| match templates {
+        Some(templates) => types::command(templates, &mut rng),
+        None => answers::command(&mut rng),
+    });
+    // Redis removes a key that is set with a time in the past at some later moment.
+    let is_past = |pair: &[Vec<u8>]| pair[0].to_ascii_lowercase().ends_with(b"xat") && pair[1].len() < 10;
+    commands.filter(|command| !command.windows(2).any(is_past)).take(COMMANDS).collect()
+}
+
+/// Redis runs a blocking command at once only in a transaction.
+fn without_blocking(command: &Words) -> Vec<Words> {
+    match look_up(&command.iter().map(Vec::as_slice).collect::<Vec<_>>()).is_ok_and(|spec| spec.may_block()) {
+        true => [parse_commands(&["multi"]), vec![command.clone()], parse_commands(&["exec"])].concat(),
+        false => vec![command.clone()],
+    }
+}
+
+pub(crate) fn compare() {
+    let redis = Redis::start();
+    let (mut both, mut subscriber) = (Both::new(&redis, Protocol::Resp2), BufReader::new(redis.connect()));
+    subscriber.get_mut().write_all(b"PSUBSCRIBE __key*\r\n").expect("it is open");
+    subscriber.read_exact(&mut [0; b"*3\r\n$10\r\npsubscribe\r\n$6\r\n__key*\r\n:1\r\n".len()]).expect("a reply");
+    // This follows each command, so that a missing event shows at once.
+    let end = parse_commands(&["publish __key end"]).remove(0);
+    for seed in 0..SEQUENCES {
+        let (commands, setting) = (random_commands(seed), SETTINGS[(seed / 11) as usize % SETTINGS.len()]);
+        let mut keyspace = Keyspace::latest(seed);
+        keyspace.set_time(now_ms());
+        keyspace.channels().by_pattern.insert(PATTERN.into(), BTreeSet::from([1]));
+        let set = [SET_EVENTS.name.as_bytes(), setting.as_bytes()];
+        keyspace.write(&SET_EVENTS, &set, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+        both.theirs(&parse_commands(&["flushall", &format!("config set notify-keyspace-events {setting}")]));
+        both.theirs(
+            &commands.iter().flat_map(|it| [without_blocking(it), vec![end.clone()]].concat()).collect::<Vec<_>>(),
+        );
+        for (number, command) in commands.iter().enumerate() {
+            both.ours(&mut keyspace, command);
+            both.ours(&mut keyspace, &end);
+            let mut ours = Vec::new();
+            for (_, channel, text) in keyspace.channels().take_messages() {
+                encode_request(&[b"pmessage", PATTERN, &channel, &text], &mut ours);
+            }
+            let mut theirs = Vec::new();
+            while !theirs.ends_with(b"__key\r\n$3\r\nend\r\n") {
+                let mut byte = [0];
+                subscriber.read_exact(&mut byte).expect("a message");
+                theirs.extend(byte);
+            }
+            let [ours, theirs] = [&ours, &theirs].map(|bytes| String::from_utf8_lossy(bytes).replace("\r\n", " "));
+            assert_eq!(ours, theirs, "with {setting}, after\n{}", format_commands(&commands[..=number]));
+        }
+    }
+}
