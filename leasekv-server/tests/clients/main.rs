@@ -36,6 +36,7 @@ mod needs;
 mod queues;
 mod script;
 mod standalone;
+mod traefik;
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -77,10 +78,11 @@ const PYTHON_LIBRARIES: [&str; 13] = [
     "redis_lock",
     "redlock",
 ];
-const NODE_LIBRARIES: [&str; 14] = [
+const NODE_LIBRARIES: [&str; 17] = [
     "@fastify/rate-limit",
     "@keyv/redis",
     "@sesamecare-oss/redlock",
+    "@socket.io/redis-adapter",
     "connect-redis",
     "express",
     "express-rate-limit",
@@ -92,6 +94,8 @@ const NODE_LIBRARIES: [&str; 14] = [
     "rate-limiter-flexible",
     "redis-semaphore",
     "redlock",
+    "socket.io",
+    "socket.io-client",
 ];
 
 /// A function that runs Redis clients against the given servers until the test ends.
@@ -138,6 +142,7 @@ fn main() {
         stopped_leader_trial("node", "libraries.js", node_libraries, Cluster::kill),
         balanced_trial("python3", "libraries.py", python_libraries),
         balanced_trial("node", "libraries.js", node_libraries),
+        traefik::trial(),
     ]);
     // The tests of job queue libraries are slow, so start them first.
     let trials = queues::trials().chain(haproxy::trials()).chain(trials);
