@@ -119,6 +119,18 @@ const COMMANDS: &[&str] = &[
     "xgroup create K g 0 mkstream",
     "xreadgroup group g c streams K >",
     "setrange K 5000 V",
+    "setbit K V 1",
+    "setbit K 50000 1",
+    "bitfield K incrby u8 #V V incrby u8 #5000 V",
+    "bitop xor K K K",
+    "pfadd K V V",
+    "pfmerge K K",
+    "copy K K replace",
+    "copy K K db 3",
+    "move K 2",
+    "sort K desc",
+    "sort K by k* get k* get # store K",
+    "delifeq K V",
     "srandmember K",
     "randomkey",
     "publish K V",
@@ -194,6 +206,55 @@ fn a_trial_changes_nothing_and_its_outcome_gives_its_state() {
         }
     }
     assert!(stopped > 50 && refused > 50 && split > 50, "{stopped}, {refused}, {split}");
+}
+
+#[test]
+fn small_changes_of_a_large_string_are_undone_without_copying_it() {
+    let mut keyspace = limited(None);
+    one(&mut keyspace, words("setbit k 8000000 1"));
+    // The first growth of the string may move it.
+    one(&mut keyspace, words("append k x"));
+    let before = snapshot(&keyspace);
+    let changes = ["setbit k 7 1", "expire k 100", "bitfield k incrby u16 #400000 9", "append k y", "setrange k 0 z"];
+    let stopped = [changes.map(words).to_vec(), vec![words("get none"); 200]].concat();
+    let counted = allocation_counter::measure(|| {
+        keyspace.trial(keyspace.clock(), 1_000, |trial| {
+            for commands in [&stopped[..5], &stopped, &stopped[..5]] {
+                let mut reply = Vec::new();
+                trial.request(
+                    &EXEC_WRITES,
+                    &[b"exec", &packed(commands)],
+                    &mut Reply::new(Protocol::Resp2, &mut reply),
+                );
+                assert_eq!(reply.starts_with(b"*5"), commands.len() == 5);
+            }
+        });
+    });
+    assert!(counted.bytes_total < 200_000, "{counted:?}");
+    assert!(snapshot(&keyspace) == before);
+    assert_eq!(keyspace.next_expiry_ms(), None);
+}
+
+#[test]
+fn commands_that_pad_copy_or_combine_values_stop_at_the_limits() {
+    let mut keyspace = limited(Some(1 << 20));
+    commit(&mut keyspace, &["setbit bits 4800000 1", "pfadd sketch a"].map(words));
+    one(&mut keyspace, words(&format!("rpush list{}", " bits".repeat(1_000))));
+    let before = keyspace.bytes();
+    for (request, option) in [
+        ("setbit new 8000000 1".to_owned(), "--max-memory"),
+        ("bitfield bits set u8 #2000000 1".to_owned(), "--max-memory"),
+        ("copy bits new db 1".to_owned(), "--max-memory"),
+        ("bitop not new bits".to_owned(), "--max-memory"),
+        ("sort list by nosort get * store new".to_owned(), "--max-memory"),
+        ("sort list by * alpha store new".to_owned(), "--max-request-time"),
+        (format!("bitop and new{}", " bits".repeat(300)), "--max-request-time"),
+        (format!("pfmerge new{}", " sketch".repeat(10_000)), "--max-request-time"),
+    ] {
+        let reply = one(&mut keyspace, words(&request));
+        assert!(reply.starts_with('-') && reply.contains(option), "{request:.40}: {reply}");
+        assert_eq!(keyspace.bytes(), before);
+    }
 }
 
 #[test]

@@ -17,6 +17,7 @@
 //! | [`mod@slot`] | the slots of Redis Cluster |
 //! | [`script`] | runs scripts |
 //! | `types` | lists, hashes, sets, sorted sets and streams |
+//! | `sketch` | the values of HyperLogLog |
 //! | [`channels`] | the subscribers of channels |
 //! | [`keyspace`] | the keyspace, and the commands that read and write it |
 //! | `number`, [`glob`] | parses numbers and patterns |
@@ -37,6 +38,7 @@ pub mod parse;
 pub mod reply;
 pub mod request_limits;
 pub mod script;
+mod sketch;
 pub mod slot;
 mod specs;
 pub mod table;

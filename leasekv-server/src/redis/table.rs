@@ -1,15 +1,22 @@
 //! The command table: describes each command, finds commands by name, and checks their argument counts.
 
+use std::sync::LazyLock;
+
 use super::database::split_prefix;
 use super::errors::Error;
 use super::keyspace::clock::TYPES_VERSION;
 use super::keyspace::streams::reading::XreadArgs;
-use super::keyspace::{ReadHandler, WriteHandler};
+use super::keyspace::{ReadHandler, WriteHandler, bitmaps, sorting};
 use super::number::integer;
 use super::specs::{
     EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, SET_EVENTS, SPECS, WATCH_WRITE,
 };
 use super::transaction::commands;
+
+/// A SETBIT or BITFIELD that writes beyond this many bytes is [costly](Spec::is_costly).
+pub(super) const MAX_UNTRIED_PADDING: usize = 4096;
+/// A PFADD with more words than this is costly.
+const MAX_UNTRIED_WORDS: usize = 1024;
 
 /// The commands and subcommands that need special handling. All others are `Plain`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -28,6 +35,14 @@ pub enum Command {
     Set,
     Setrange,
     Substr,
+    Setbit,
+    Bitfield,
+    Pfadd,
+    Pfcount,
+    Copy,
+    Move,
+    /// SORT or SORT_RO.
+    Sort,
     Lrange,
     Rpush,
     Dbsize,
@@ -211,7 +226,7 @@ pub fn look_up(args: &[&[u8]]) -> Result<&'static Spec, Error> {
         _ => spec,
     };
     spec.check_arity(args)?;
-    Ok(spec)
+    Ok(spec.for_request(args))
 }
 
 /// Finds a command by its name in lower or upper case. The name of a subcommand has the form `client|id`.
@@ -274,7 +289,22 @@ const fn first_slot(name: &[u8]) -> usize {
     (hash ^ (hash >> 8)) as usize % 1024
 }
 
+/// SORT without `STORE`. It is a read, so that it needs no log entry.
+static SORT_READ: LazyLock<Spec> = LazyLock::new(|| Spec {
+    kind: Kind::Read,
+    handler: Handler::Read(sorting::sort),
+    ..*find(b"sort").expect("the table has SORT")
+});
+
 impl Spec {
+    /// The form of this command that runs a request. It differs only for SORT without `STORE`.
+    pub(super) fn for_request(&'static self, args: &[&[u8]]) -> &'static Spec {
+        match (self.command, self.kind) {
+            (Command::Sort, Kind::Write) if sorting::destination(args).is_none() => &SORT_READ,
+            _ => self,
+        }
+    }
+
     /// Checks the number of words in a request.
     ///
     /// # Errors
@@ -322,6 +352,9 @@ impl Spec {
 
     /// Returns the keys of a command like EVAL or XREAD, where the keys' positions depend on other arguments.
     fn movable_keys<'a>(&self, args: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
+        if (self.command, self.kind) == (Command::Sort, Kind::Write) {
+            return sorting::destination(args);
+        }
         if !self.has_movable_keys() {
             return None;
         }
@@ -344,8 +377,13 @@ impl Spec {
             Command::Set => args.iter().skip(3).any(|it| it.eq_ignore_ascii_case(b"get")),
             Command::Getdel | Command::Getex | Command::Getset => true,
             Command::Exec | Command::Eval | Command::Evalsha => true,
-            _ => spec.needs_types_version(),
+            _ => spec.needs_types_version() && !spec.returns_only_numbers(),
         }
+    }
+
+    /// Whether the reply is short although the command accesses whole values.
+    pub(super) fn returns_only_numbers(&self) -> bool {
+        matches!(self.group, "bitmap" | "hyperloglog") || matches!(self.command, Command::Copy | Command::Move)
     }
 
     /// Whether this is a blocking command, such as BLPOP.
@@ -353,9 +391,10 @@ impl Spec {
         self.categories.ends_with("blocking")
     }
 
-    /// Whether the positions of the keys depend on other arguments, as in EVAL and XREAD.
+    /// Whether the positions of the keys depend on other arguments, as in EVAL and XREAD. SORT does not count:
+    /// it has Redis' flag, but no key specification can describe its other keys.
     pub fn has_movable_keys(&self) -> bool {
-        self.flags.ends_with("movablekeys")
+        self.flags.ends_with("movablekeys") && self.command != Command::Sort
     }
 
     /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only
@@ -369,9 +408,17 @@ impl Spec {
             Command::Exec => args.get(1).is_some_and(|commands| !commands.is_empty()),
             // Only a trial can store the number of receivers with the token.
             Command::Publish | Command::Spublish => self.command == Command::Once,
+            Command::Copy | Command::Sort => true,
+            Command::Setbit | Command::Bitfield => bitmaps::padded_len(spec, args) > MAX_UNTRIED_PADDING,
+            Command::Pfadd => args.len() > MAX_UNTRIED_WORDS,
+            Command::Pfcount => args.len() > 2,
             Command::Plain => matches!(
                 spec.name,
-                "linsert"
+                "bitcount"
+                    | "bitop"
+                    | "bitpos"
+                    | "pfmerge"
+                    | "linsert"
                     | "lpos"
                     | "lrem"
                     | "xautoclaim"

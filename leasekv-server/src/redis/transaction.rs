@@ -15,7 +15,10 @@ pub use super::specs::{EXEC_READS, EXEC_WRITES, SCRIPT_READ, SET_EVENTS, WATCH_W
 
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.
 pub fn commands<'a>(args: &[&'a [u8]]) -> impl Iterator<Item = (&'static Spec, Args<'a>)> + use<'a> {
-    requests(args.get(1)).map_while(|args| Some((find_queued(split_prefix(&args).1[0])?, args)))
+    requests(args.get(1)).map_while(|args| {
+        let words = split_prefix(&args).1;
+        Some((find_queued(words[0])?.for_request(words), args))
+    })
 }
 
 fn find_queued(name: &[u8]) -> Option<&'static Spec> {

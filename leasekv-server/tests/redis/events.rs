@@ -12,7 +12,7 @@ use crate::answers::{self, Both, format_commands, now_ms, parse_commands};
 use crate::server::{Redis, encode_request};
 use crate::types;
 
-const SEQUENCES: u64 = 700;
+const SEQUENCES: u64 = 1_000;
 const COMMANDS: usize = 60;
 const PATTERN: &[u8] = b"__key*";
 const SETTINGS: [&str; 5] = ["KEAn", "KEAn", "Eg$lsn", "Khzt", "A"];

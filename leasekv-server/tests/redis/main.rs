@@ -15,6 +15,7 @@
 //! | `SET` with an expiry time in the past | DBSIZE counts the key for a while | counts it too, for a different time |
 //! | KEYS, SCAN | keys in the order of Redis' hash table | another order, and other cursors |
 //! | SCAN with an empty or negative cursor | accepted | an error |
+//! | `PFCOUNT` | stores its estimate in the value | changes nothing |
 //! | more than 1,048,576 arguments | waits for them | an error |
 //! | an inline `POST` or `Host:` | closes the connection | sends an error, and then closes the connection |
 
@@ -39,6 +40,7 @@ mod requests;
 mod scripts;
 mod server;
 mod types;
+mod values;
 mod watches;
 
 use leasekv_server::redis::Protocol;
@@ -60,6 +62,10 @@ fn main() {
         against_redis("types_are_the_same_in_resp3", || types::compare(Protocol::Resp3)),
         against_redis("types_are_described_alike", types::compare_command_info),
         against_redis("keyspace_notifications_are_the_same", events::compare),
+        against_redis("hyperloglogs_have_the_same_bytes", values::compare_sketches),
+        against_redis("corrupt_hyperloglogs_are_refused_alike", values::compare_corrupt_sketches),
+        against_redis("streams_are_trimmed_alike", values::compare_trimming),
+        against_redis("the_same_collections_are_compact", values::compare_encodings),
         against_redis("watched_keys_are_compared_alike", watches::compare),
         against_redis("scripts_are_answered_alike_in_resp2", || scripts::compare(Protocol::Resp2)),
         against_redis("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),

@@ -1,4 +1,4 @@
-//! Compares the replies to random commands for lists, hashes, sets, sorted sets and streams with those of a real Redis.
+//! Compares the replies to random commands for collections, bitmaps and HyperLogLog with those of a real Redis.
 
 use leasekv_server::redis::keyspace::clock::{LATEST_VERSION, SCRIPT_FIXES_VERSION};
 use leasekv_server::redis::{Keyspace, Kind, Protocol, look_up, table};
@@ -10,12 +10,12 @@ use rand::{RngExt, SeedableRng};
 use crate::answers::{Both, format_commands, now_ms, parse_commands};
 use crate::server::Redis;
 
-const SEQUENCES: u64 = 1_500;
+const SEQUENCES: u64 = 2_250;
 const COMMANDS: usize = 100;
 
 /// Command templates for each type, separated by commas. A capital letter is replaced by a random word from [`words`],
 /// and `a|b` by either word. At each `?`, the command may end.
-pub(crate) const TEMPLATES: [&str; 6] = [
+pub(crate) const TEMPLATES: [&str; 9] = [
     "lpush|rpush K V ? V V ? V, lpush|rpush K V V V, lpushx|rpushx K V ? V, lpop|rpop K ? N, llen K, lrange K N N, lindex K N, \
      lset K N V, ltrim K N N, lrem K N V, linsert K before|after|x V V, rpoplpush K K, brpoplpush K K T, lmove K K E E, \
      blmove K K E E T, blpop|brpop K K T, lmpop 2|2|1|0|9 K K E ? count N, blmpop T 2|2|1|0 K K E ? count N, \
@@ -44,6 +44,17 @@ pub(crate) const TEMPLATES: [&str; 6] = [
      xpending K G B B N ? U, xpending K G idle 0|500000 - + 9, xinfo groups K, xinfo consumers K G, \
      xclaim K G U 0|0|500000|x I I ? force|justid ? retrycount C ? idle 900000 ? lastid I, xinfo stream K ? full ? count N, \
      xautoclaim K G U 0|0|500000 B ? count N ? justid",
+    "setbit K O 0|1|1|1|2, getbit K O, set K V, get K, bitcount K ? R R ? bit|byte|x, bitpos K 0|0|1|1|2 ? R ? R ? bit|byte|x, \
+     bitop and|or|xor|not|x K K ? K ? K, bitfield|bitfield_ro K ? get Y O ? get Y O, rpush c x, \
+     bitfield K overflow wrap|sat|fail|x set|incrby Y O X ? set|incrby Y O X ? overflow sat incrby Y O X, \
+     bitfield K set|incrby Y O X ? get Y O",
+    "pfadd K ? V ? V N, pfadd K X R O, pfcount K ? K ? K, pfmerge K ? K ? K, rpush c x",
+    "rpush K N V, rpush a|b R R R, sadd b 1|2|3|10 1|2|3|10, zadd K F V, mset w1 F w2 1|2|-0 w3 V, hset h1|h2|h3 f F, \
+     sort|sort_ro K ? asc|desc|alpha ? limit N N ? get Q ? get Q, sort|sort_ro K by w*|h*->f ? desc ? limit N N ? get Q, \
+     rpush l V, zadd z F V, sort|sort_ro l|z by nosort ? desc ? limit N N, \
+     sort K by w*|nosort|# store K ? desc ? limit N N ? get Q, \
+     sort K alpha store K ? get Q, copy K K ? replace ? db 0|16|x, copy K K db 1 ? replace, move K 1|1|0|-1|x, \
+     object encoding|refcount|freq w1|w2|w3|h1, object encoding|idletime|x none",
 ];
 const COMMON_TEMPLATES: &str =
     "del|type|exists|get|persist|pexpiretime K, set c x, rename K K, pexpireat K 4102444800000";
@@ -68,6 +79,11 @@ fn words(word: &str) -> &str {
         "B" => "-|-|+|+|0|1|2|2-1|(2-1|(2|(0-0|(-|x",
         "G" => "g|g|g|h",
         "U" => "u|v",
+        "O" => "0|1|7|8|13|64|100|#0|#1|#3|40000|134217728|-1|x",
+        "R" => "0|0|1|2|7|8|12|100|-1|-1|-2|-9|-100",
+        "Y" => "u1|u4|u8|u16|u63|i1|i5|i8|i32|i64|u64|i0|x",
+        "X" => "0|1|-1|5|100|-129|65535|4611686018427387904|-4611686018427387904|9223372036854775807|x",
+        "Q" => "#|#|w*|h*->f|h*->|h*|w1",
         other => other,
     }
 }
@@ -94,8 +110,20 @@ pub(crate) fn command(templates: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<
     command
 }
 
-/// Consumes and returns the lines of one RESP reply. Parsing by lines works because no test value contains a line
-/// break.
+/// Converts replies to lines of text. Bytes that are not printable are escaped, also line breaks in a bulk string.
+fn text(mut replies: &[u8]) -> String {
+    let mut text = String::new();
+    let mut bulk_len = None;
+    while let Some(end) = bulk_len.or_else(|| replies.iter().position(|byte| *byte == b'\r')) {
+        let line = replies[..end].escape_ascii().to_string();
+        bulk_len = line.strip_prefix('$').filter(|_| bulk_len.is_none()).and_then(|len| len.parse().ok());
+        text += &(line + "\r\n");
+        replies = &replies[end + 2..];
+    }
+    text
+}
+
+/// Consumes and returns the lines of one RESP reply.
 fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let first = lines.next().expect("a reply");
     let mut reply = vec![first];
@@ -113,6 +141,8 @@ fn next_reply<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 fn comparable<'a>(name: &str, mut reply: Vec<&'a str>) -> Vec<&'a str> {
     match name {
         "smembers" | "sunion" | "sinter" | "sdiff" | "spop" | "sscan" => reply.sort_unstable(),
+        // Redis' PFCOUNT stores its estimate in the value's header, and ours does not.
+        "get" if reply.last().is_some_and(|value| value.starts_with("HYLL")) => reply.truncate(1),
         "srandmember" | "hrandfield" | "zrandmember" => {
             reply.retain(|line| line.starts_with(['*', '_']) || line.contains(' ') || *line == "$-1")
         }
@@ -157,7 +187,7 @@ fn assert_same(
         true => [parse_commands(&["multi"]), vec![command.clone()], parse_commands(&["exec"])].concat(),
         false => vec![command.clone()],
     });
-    let theirs = String::from_utf8(both.theirs(&requests.collect::<Vec<_>>())).expect("text");
+    let theirs = text(&both.theirs(&requests.collect::<Vec<_>>()));
     let theirs = theirs.replace("+OK\r\n+QUEUED\r\n*1\r\n", "");
     let mut theirs = theirs.lines();
     for (number, command) in commands.iter().enumerate() {
@@ -169,7 +199,7 @@ fn assert_same(
                 None => command.clone(),
             };
         for keyspace in &mut *keyspaces {
-            let ours = String::from_utf8(both.ours(keyspace, &request)).expect("text");
+            let ours = text(&both.ours(keyspace, &request));
             assert_eq!(
                 comparable(name, ours.lines().collect()),
                 expected,
@@ -221,13 +251,12 @@ pub(crate) fn compare(protocol: Protocol) {
     }
 }
 
-/// Compares our `COMMAND INFO` replies with those of Redis. Skips commands with subcommands. Also skips XADD, whose key
-/// spec has an extra note in Redis.
+/// Compares our `COMMAND INFO` replies with those of Redis. Skips commands with subcommands. Also skips those whose key
+/// specs have notes in Redis, and DELIFEQ, which is from Valkey.
 pub(crate) fn compare_command_info() {
     let redis = Redis::start();
-    let typed = table::all()
-        .iter()
-        .filter(|it| it.needs_types_version() && !["memory", "xadd", "xgroup", "xinfo"].contains(&it.name));
+    let skipped = ["memory", "object", "xgroup", "xinfo", "bitfield", "pfcount", "sort", "sort_ro", "xadd", "delifeq"];
+    let typed = table::all().iter().filter(|it| it.needs_types_version() && !skipped.contains(&it.name));
     let commands: Vec<_> = typed.flat_map(|it| parse_commands(&[&format!("command info {}", it.name)])).collect();
     assert_same(&mut Both::new(&redis, Protocol::Resp3), &mut [Keyspace::new(0)], &commands, &mut std::iter::empty());
 }

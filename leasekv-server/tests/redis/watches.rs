@@ -35,6 +35,21 @@ const OUTSIDE_MULTI: [&str; 12] = [
 ];
 /// The commands to choose from after `MULTI`. K stands for a random key.
 const INSIDE_MULTI: [&str; 9] = ["exec", "exec", "exec", "exec", "discard", "multi", "watch K", "unwatch", "select 1"];
+/// Commands that change a key only sometimes, or in another database.
+const VALUE_COMMANDS: [&str; 12] = [
+    "setbit K 2 1",
+    "setbit K 40000 0",
+    "bitfield K overflow sat incrby u2 #1 3",
+    "bitfield K get u8 0",
+    "bitop and K K K",
+    "pfadd K x",
+    "pfmerge K K",
+    "copy K K",
+    "copy K K db 1 replace",
+    "move K 1",
+    "sort K alpha",
+    "sort K alpha store K",
+];
 const KEYS: [&str; 4] = ["a", "b", "c", "{a}d"];
 
 /// Two connections that get identical requests: one to our server, and one to Redis.
@@ -62,11 +77,7 @@ impl Pair {
             ("multi", _) => self.is_in_transaction = true,
             _ => {}
         }
-        let words = form.split(' ').map(|word| match word {
-            "K" => KEYS.choose(rng).expect("one"),
-            _ => word,
-        });
-        words.map(|word| word.as_bytes().to_vec()).collect()
+        with_keys(form, rng)
     }
 
     /// Sends requests to both servers, and returns the replies of each.
@@ -81,9 +92,20 @@ impl Pair {
     }
 }
 
+fn with_keys(form: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
+    let words = form.split(' ').map(|word| match word {
+        "K" => KEYS.choose(rng).expect("one"),
+        _ => word,
+    });
+    words.map(|word| word.as_bytes().to_vec()).collect()
+}
+
 /// Returns a random command that operates on keys. Excludes commands such as `TTL` and `KEYS`, whose replies depend on
 /// the time or on key order.
 fn key_command(rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<u8>> {
+    if rng.random_bool(0.15) {
+        return with_keys(VALUE_COMMANDS.choose(rng).expect("one"), rng);
+    }
     loop {
         let command = command(rng);
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();

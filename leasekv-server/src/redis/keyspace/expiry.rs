@@ -121,7 +121,7 @@ pub(super) fn expire(items: &mut Items, spec: &Spec, args: &[&[u8]], reply: &mut
 /// Sets the expiry time of an existing key. If the time is in the past, the key is deleted.
 pub(super) fn set_expiry(items: &mut Items, key: &[u8], position: Position, expiry_ms: u64) {
     if expiry_ms > items.clock.ms {
-        items.change(&position, |item| item.set_expiry_ms(Some(expiry_ms)));
+        items.set_expiry_ms(&position, Some(expiry_ms));
         items.notify(Class::Generic, "expire", key);
     } else {
         items.delete(position);
@@ -138,7 +138,7 @@ pub(crate) fn persist(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
 pub(super) fn clear_expiry(items: &mut Items, key: &[u8], position: &Position) -> bool {
     let has_expiry = items.at(position).is_some_and(|item| item.expiry_ms().is_some());
     if has_expiry {
-        items.change(position, |item| item.set_expiry_ms(None));
+        items.set_expiry_ms(position, None);
         items.notify(Class::Generic, "persist", key);
     }
     has_expiry

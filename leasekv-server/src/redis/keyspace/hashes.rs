@@ -3,7 +3,7 @@
 use super::arguments::{integer, integer_or, is};
 use super::items::Items;
 use super::limits::{Outcome, write_each};
-use super::tables::TableBacked;
+use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
@@ -16,6 +16,11 @@ impl TableBacked for Hash {
 
     fn table(&self) -> &Table<Field> {
         &self.fields
+    }
+
+    fn is_compact(&self) -> bool {
+        let is_short = |field: &Slot<Field>| field.name.len().max(field.value.text.len()) <= MAX_COMPACT_BYTES;
+        self.fields.len() <= MAX_SMALL_LEN && self.fields.slots().iter().all(is_short)
     }
 
     fn sort(fields: &mut [&Slot<Field>]) {

@@ -184,6 +184,17 @@ impl Item {
         }
     }
 
+    /// Takes a large string back to an earlier length.
+    pub(super) fn truncate(&mut self, len: usize) {
+        if let Item::Large(large) = self
+            && let OwnedValue::String(value) = &mut Arc::make_mut(large).value
+        {
+            value.truncate(len);
+            // Keep some room, because a trial's outcome is about to write there again.
+            value.shrink_to(2 * len);
+        }
+    }
+
     /// Changes the item's key to `key`, and keeps its value and expiry time.
     pub(super) fn renamed(self, key: &[u8]) -> Item {
         match self {

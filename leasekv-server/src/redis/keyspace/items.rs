@@ -3,14 +3,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::mem::take;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use siphasher::sip::SipHasher13;
 
 use super::clock::Clock;
 use super::events::{Class, Event, Setting};
-use super::item::Item;
-use super::journal::Journal;
+use super::item::{Item, Value};
+use super::journal::{Journal, Patch};
 use super::watched::Watched;
 use crate::redis::errors::Error;
 use crate::redis::script::budget::BYTES_PER_STEP;
@@ -211,6 +212,23 @@ impl Items {
 
     fn change_unwatched<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
         self.record(position.hash());
+        self.change_unrecorded(position, change)
+    }
+
+    /// Calls [`Item::overwrite`] on the string at `position`.
+    pub(super) fn overwrite(&mut self, position: &Position, offset: usize, new: &[u8]) -> usize {
+        self.record_part(position, offset..offset + new.len());
+        self.watched.note_change(position.hash());
+        self.change_unrecorded(position, |item| item.overwrite(offset, new))
+    }
+
+    pub(super) fn set_expiry_ms(&mut self, position: &Position, expiry_ms: Option<u64>) {
+        self.record_part(position, 0..0);
+        self.watched.note_change(position.hash());
+        self.change_unrecorded(position, |item| item.set_expiry_ms(expiry_ms));
+    }
+
+    fn change_unrecorded<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
         let item = self.trie.get_mut(position);
         let was_collection = item.collection().is_some();
         let (bytes, old_expiry_ms) = (item.bytes(), item.expiry_ms());
@@ -330,6 +348,23 @@ impl Items {
         }
     }
 
+    /// Like [`record`](Self::record), before a change of only an item's expiry time, or of `part` of its string.
+    fn record_part(&mut self, position: &Position, part: Range<usize>) {
+        let hash = position.hash();
+        if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none())
+            && let Some(item @ Item::Large(_)) = self.trie.get(position)
+            && let Value::String(value) = item.value()
+            && !journal.items.contains_key(&hash)
+            && self.trie.with_hash(hash).count() == 1
+        {
+            let (len, expiry_ms) = (value.len(), item.expiry_ms());
+            let offset = part.start.min(len);
+            let bytes = value[offset..part.end.min(len)].into();
+            return journal.patches.push(Patch { hash, offset, bytes, len, expiry_ms });
+        }
+        self.record(hash);
+    }
+
     /// Ends the last journal, and keeps its changes. An earlier journal can still undo them.
     pub(super) fn keep_journal(&mut self) {
         let journal = self.journals.pop().expect("a journal is open");
@@ -353,6 +388,14 @@ impl Items {
             for old in items {
                 self.put(&self.trie.find(hash, old.key()), old);
             }
+        }
+        for patch in journal.patches.into_iter().rev() {
+            let position = self.trie.find_by(patch.hash, |_| true).expect("all later changes are undone");
+            self.change(&position, |item| {
+                item.overwrite(patch.offset, &patch.bytes);
+                item.truncate(patch.len);
+                item.set_expiry_ms(patch.expiry_ms);
+            });
         }
         self.watched = journal.watched;
         self.events.clear();

@@ -16,16 +16,32 @@ use super::watched::Watched;
 pub(super) struct Journal {
     /// For each hash under which a key has changed, all items that had this hash.
     pub(super) items: HashMap<u64, SmallVec<[Item; 1]>, BuildHasherDefault<FxHasher>>,
+    /// Small changes of large strings, in order. They happened before any change of their hash in `items`.
+    pub(super) patches: Vec<Patch>,
     /// What the first FLUSHDB or FLUSHALL has removed. Later changes need no record, because putting this back undoes
     /// them all.
     pub(super) flushed: Option<Contents>,
     pub(super) watched: Watched,
 }
 
+/// What a part of a large string was like. Keeping the whole item instead would make its change copy the string.
+#[derive(Debug)]
+pub(super) struct Patch {
+    /// The hash of the key. No other key has it.
+    pub(super) hash: u64,
+    /// Where `bytes` belong. It is at most `len`.
+    pub(super) offset: usize,
+    pub(super) bytes: SmallVec<[u8; 16]>,
+    /// The length of the whole string.
+    pub(super) len: usize,
+    pub(super) expiry_ms: Option<u64>,
+}
+
 impl Journal {
     /// Adds the records of a journal that began after this one.
     pub(super) fn absorb(&mut self, later: Journal) {
         if self.flushed.is_none() {
+            self.patches.extend(later.patches.into_iter().filter(|patch| !self.items.contains_key(&patch.hash)));
             for (hash, items) in later.items {
                 self.items.entry(hash).or_insert(items);
             }

@@ -44,3 +44,23 @@ pub(super) fn write_each<T>(
         check_length(reply.approx_bytes() - start, reply)
     })
 }
+
+/// Counts the work of a long command, and checks the request's time limit now and then.
+#[derive(Debug, Default)]
+pub(super) struct Work {
+    unchecked_bytes: usize,
+}
+
+impl Work {
+    const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
+
+    /// Notes work that takes about as long as visiting `bytes` bytes.
+    pub(super) fn spend(&mut self, bytes: usize, reply: &Reply) -> Outcome {
+        self.unchecked_bytes += bytes;
+        if self.unchecked_bytes < Work::BYTES_BETWEEN_CHECKS {
+            return Ok(());
+        }
+        self.unchecked_bytes = 0;
+        reply.check_time()
+    }
+}

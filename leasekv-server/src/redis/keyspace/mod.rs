@@ -8,9 +8,10 @@
 //! | `databases` | the contents of each database |
 //! | `items` | the keys of one database |
 //! | `item` | a key with its value, in little memory |
-//! | `expiry`, `names`, `scans` | the commands for keys of any type |
+//! | `expiry`, `names`, `scans`, `copying`, `objects` | the commands for keys of any type |
 //! | `strings`, `lists`, `hashes`, `sets`, `sorted_sets`, `ranges`, `streams` | the commands for one type |
-//! | `tables`, `combining`, `arguments` | commands and arguments that several types share |
+//! | `bitmaps`, `hyperloglogs` | the commands for strings with these contents |
+//! | `tables`, `combining`, `sorting`, `arguments` | commands and arguments that several types share |
 //! | [`waiting`] | the keys and timeouts of blocking requests |
 //! | `sizes` | estimates of the length of values and replies, and statistics |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
@@ -26,13 +27,16 @@
 //! | [`frozen`] | immutable copies for snapshots, and their encoding |
 
 mod arguments;
+pub(super) mod bitmaps;
 pub mod clock;
 pub(super) mod combining;
+mod copying;
 mod databases;
 pub mod events;
 pub(super) mod expiry;
 pub mod frozen;
 pub(super) mod hashes;
+pub(super) mod hyperloglogs;
 mod item;
 mod items;
 mod journal;
@@ -40,6 +44,7 @@ mod known_scripts;
 pub mod limits;
 pub(super) mod lists;
 pub(super) mod names;
+pub(super) mod objects;
 mod old_scripts;
 pub mod outcome;
 pub(super) mod ranges;
@@ -48,6 +53,7 @@ mod scripts;
 pub(super) mod sets;
 mod sizes;
 pub(super) mod sorted_sets;
+pub(super) mod sorting;
 pub(super) mod streams;
 pub(super) mod strings;
 pub(super) mod tables;
@@ -299,6 +305,8 @@ impl Keyspace {
                 others.for_each(Items::clear);
                 Ok(())
             }
+            Command::Copy => copying::copy(&mut self.databases, database, args, reply),
+            Command::Move => copying::move_key(self, database, args, reply),
             Command::Watch => watched::watch(items, args, reply),
             Command::Exec => {
                 if !watched::check_and_unwatch(&mut self.databases, args) {
@@ -430,7 +438,7 @@ impl Keyspace {
     /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
     /// behind `now_ms`. The lag would give a wrong result in two cases:
     /// - A requested key has expired since the last entry. If the command has no keys at fixed positions, as with
-    ///   `SCAN` or `XREAD`, any expired key in the database counts.
+    ///   `SCAN`, `XREAD` or the patterns of `SORT`, any expired key in the database counts.
     /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
     pub fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split_prefix(args);
@@ -439,7 +447,7 @@ impl Keyspace {
             return true;
         }
         let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
-        let reads_all = spec.keys.0 == 0;
+        let reads_all = spec.keys.0 == 0 || spec.command == Command::Sort;
         is_any
             && (reads_all
                 || spec.keys(args).any(|key| {

@@ -2,7 +2,7 @@
 
 use super::item::Item;
 use super::items::Items;
-use super::limits::{Outcome, write_each};
+use super::limits::{Outcome, Work, write_each};
 use crate::redis::errors::Error;
 use crate::redis::glob::try_match;
 use crate::redis::number::integer;
@@ -13,8 +13,6 @@ const MAX_KEYS: usize = 100_000;
 /// The maximum number of keys that one SCAN examines, even if its COUNT is higher.
 const MAX_SCANNED: i64 = 10_000;
 const DEFAULT_SCANNED: i64 = 10;
-/// The time limit is checked after this many bytes of a pattern have been compared.
-const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
 
 pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     if items.len() > MAX_KEYS {
@@ -40,15 +38,8 @@ pub(super) fn matching<T>(
     let Some(pattern) = pattern else {
         return Ok(all.into_iter().collect());
     };
-    let (mut found, mut unchecked_bytes) = (Vec::new(), 0);
-    let mut spend = |bytes: usize| {
-        unchecked_bytes += bytes;
-        if unchecked_bytes < BYTES_BETWEEN_CHECKS {
-            return Ok(());
-        }
-        unchecked_bytes = 0;
-        reply.check_time()
-    };
+    let (mut found, mut work) = (Vec::new(), Work::default());
+    let mut spend = |bytes: usize| work.spend(bytes, reply);
     for value in all {
         if try_match(pattern, name(&value), &mut spend)? {
             found.push(value);

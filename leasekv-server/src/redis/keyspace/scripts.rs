@@ -74,6 +74,7 @@ impl Runner for Run<'_> {
             },
             Command::Info => reply.verbatim(&self.host.keyspace().info(&args[1..])),
             _ => {
+                reply.is_for_script = true;
                 reply.guard = self.guard.take();
                 match self.database {
                     0 => self.host.call(spec, args, reply),

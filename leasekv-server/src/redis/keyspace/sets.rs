@@ -18,6 +18,10 @@ impl TableBacked for Set {
         self
     }
 
+    fn is_compact(&self) -> bool {
+        self.len() <= tables::MAX_SMALL_LEN && self.slots().iter().all(|member| integer(&member.name).is_some())
+    }
+
     fn sort(members: &mut [&Slot<()>]) {
         members.sort_by_cached_key(|member| integer(&member.name));
     }

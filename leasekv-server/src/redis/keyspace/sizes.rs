@@ -1,10 +1,11 @@
 //! Per-database statistics, such as the average TTL. Also estimates the sizes of values and replies.
 
 use super::limits::MAX_REPLY_BYTES;
-use super::{Keyspace, MAX_VALUE_BYTES, strings};
+use super::{Keyspace, MAX_VALUE_BYTES, bitmaps, strings};
 use crate::redis::database::split_prefix;
 use crate::redis::number::integer;
-use crate::redis::table::{Command, Kind, Spec};
+use crate::redis::sketch;
+use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, Spec};
 use crate::redis::transaction::commands;
 use crate::redis::types::Collection;
 
@@ -27,6 +28,9 @@ impl std::fmt::Display for DatabaseStats {
 
 /// Returns an upper bound on the zero padding that a request adds, in bytes. A short request such as
 /// `SETRANGE key 1000000 x` can allocate a megabyte.
+///
+/// It leaves out the long paddings of SETBIT and BITFIELD, which a trial measures instead. They are rarely needed, and
+/// counting them would give each write to a large bitmap a log entry of its own.
 pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
     match spec.inner(split_prefix(args).1) {
         (spec, [_, _, offset, _]) if spec.command == Command::Setrange => {
@@ -37,7 +41,10 @@ pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
             let gaps = commands(args).map(|(spec, args)| padding_bytes(spec, &args));
             gaps.sum()
         }
-        _ => 0,
+        (spec, [_, _, elements @ ..]) if spec.command == Command::Pfadd => {
+            usize::from(elements.iter().any(|it| sketch::needs_dense(it))) * sketch::DENSE_BYTES
+        }
+        (spec, args) => Some(bitmaps::padded_len(spec, args)).filter(|it| *it <= MAX_UNTRIED_PADDING).unwrap_or(0),
     }
 }
 
@@ -70,6 +77,7 @@ impl Keyspace {
             Command::Get | Command::Getex | Command::Mget => values(Some(args.len())),
             Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => values(Some(1)),
             Command::Lrange => values(None),
+            _ if spec.returns_only_numbers() => 0,
             // Assume that a command on a collection returns the whole collection. If the command is blocking or in
             // Redis's `@fast` category (such as HMGET), assume only one element per argument.
             _ if spec.needs_types_version() && spec.key_flags.contains("access") => {
@@ -103,10 +111,19 @@ impl Keyspace {
     /// example, RENAME and LMOVE store an existing value, and SETRANGE adds zero padding.
     pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
         let (database, args) = split_prefix(args);
+        let stored_bytes =
+            |key: &[u8]| self.databases.get(database).get(key).map_or(0, |item| item.bytes().min(MAX_VALUE_BYTES));
         match spec.inner(args) {
-            (spec, [_, key, ..]) if matches!(spec.name, "rename" | "renamenx" | "lmove" | "rpoplpush") => {
-                let items = self.databases.get(database);
-                items.get(key).map_or(0, |item| item.bytes().min(MAX_VALUE_BYTES))
+            (spec, [_, key, ..])
+                if matches!(spec.name, "rename" | "renamenx" | "lmove" | "rpoplpush" | "copy" | "move" | "sort") =>
+            {
+                stored_bytes(key)
+            }
+            (spec, [_, _, _, sources @ ..]) if spec.name == "bitop" => {
+                sources.iter().map(|key| stored_bytes(key)).max().unwrap_or(0)
+            }
+            (spec, args @ [_, key, ..]) if matches!(spec.command, Command::Setbit | Command::Bitfield) => {
+                Some(bitmaps::padded_len(spec, args)).filter(|len| *len > stored_bytes(key)).unwrap_or(0)
             }
             (spec, args @ [_, _, ..]) if spec.command == Command::Exec => {
                 let values = commands(args).map(|(spec, args)| self.value_bytes(spec, &args));

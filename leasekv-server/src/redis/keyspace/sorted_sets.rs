@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use super::arguments::{MpopArgs, count, first_or_last, is, require, timeout};
 use super::limits::{Outcome, write_each};
-use super::tables::TableBacked;
+use super::tables::{MAX_COMPACT_BYTES, TableBacked};
 use crate::redis::decimal;
 use crate::redis::number::{float, with_float_text};
 use crate::redis::types::{ScoredMember, Slot, SortedSet, Table, Text};
@@ -20,6 +20,11 @@ impl TableBacked for SortedSet {
 
     fn table(&self) -> &Table<f64> {
         self.scores()
+    }
+
+    fn is_compact(&self) -> bool {
+        const MAX_COMPACT_LEN: usize = 128;
+        self.len() <= MAX_COMPACT_LEN && self.ranked().iter().all(|member| member.name.len() <= MAX_COMPACT_BYTES)
     }
 
     fn sort(members: &mut [&Slot<f64>]) {

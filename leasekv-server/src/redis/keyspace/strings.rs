@@ -13,7 +13,7 @@ use crate::redis::reply::Reply;
 use crate::trie::Position;
 
 /// Returns a key's string value, or `None` if the key does not exist. Fails with `WRONGTYPE` for any other type.
-fn string(item: Option<&Item>) -> Result<Option<&[u8]>, Error> {
+pub(super) fn string(item: Option<&Item>) -> Result<Option<&[u8]>, Error> {
     match item.map(Item::value) {
         None => Ok(None),
         Some(Value::String(value)) => Ok(Some(value)),
@@ -22,7 +22,13 @@ fn string(item: Option<&Item>) -> Result<Option<&[u8]>, Error> {
 }
 
 /// Sets a key to a string, and notifies subscribers of `event`.
-fn put(items: &mut Items, position: &Position, event: &'static str, [key, value]: [&[u8]; 2], expiry_ms: Option<u64>) {
+pub(super) fn put(
+    items: &mut Items,
+    position: &Position,
+    event: &'static str,
+    [key, value]: [&[u8]; 2],
+    expiry_ms: Option<u64>,
+) {
     items.put(position, Item::string(key, value, expiry_ms));
     items.notify(Class::String, event, key);
 }
@@ -207,6 +213,16 @@ pub(crate) fn getdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     Ok(())
 }
 
+pub(crate) fn delifeq(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let position = items.locate_for_write(args[1]);
+    let is_equal = string(items.at(&position))? == Some(args[2]);
+    if is_equal {
+        items.delete(position);
+    }
+    reply.count(is_equal.into());
+    Ok(())
+}
+
 /// The change that GETEX makes to the expiry time of a key.
 #[derive(Clone, Copy, Debug)]
 enum ExpiryChange<'a> {
@@ -323,7 +339,7 @@ fn overwrite(
         return Err(TOO_LONG);
     }
     let len = match position.is_occupied() {
-        true => items.change(position, |item| item.overwrite(offset, new)),
+        true => items.overwrite(position, offset, new),
         false => {
             let mut item = Item::string(key, b"", None);
             let len = item.overwrite(offset, new);

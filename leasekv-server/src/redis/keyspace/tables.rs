@@ -6,14 +6,17 @@ use crate::redis::reply::Reply;
 use std::collections::BTreeMap;
 
 use super::arguments::{is, require, signed};
+use super::clock::OUTCOME_VERSION;
 use super::limits::{Outcome, write_each};
 use super::scans::{Scan, matching, parse_cursor};
 use crate::redis::types::{CollectionType, Slot, Table};
 use crate::rope::Element;
 
 /// The maximum number of members of a *small* collection. Redis returns the members of a small collection in a
-/// predictable order, and scans them in one call. Applications rely on both.
-const MAX_SMALL_LEN: usize = 512;
+/// predictable order, and applications rely on that.
+pub(super) const MAX_SMALL_LEN: usize = 512;
+/// The longest field, value or member of a [compact](TableBacked::is_compact) hash or sorted set.
+pub(super) const MAX_COMPACT_BYTES: usize = 64;
 /// The most members that one SRANDMEMBER, HRANDFIELD or ZRANDMEMBER can request with a negative count.
 const MAX_REPEATED: u64 = 1 << 20;
 
@@ -25,6 +28,9 @@ pub(crate) trait TableBacked: CollectionType {
     const WITH_VALUES: Option<&str>;
 
     fn table(&self) -> &Table<Self::Value>;
+
+    /// Whether Redis 7.0 would store these contents in a compact encoding, which it scans in one call.
+    fn is_compact(&self) -> bool;
 
     /// Sorts members into the order in which Redis would return them. Only used for small collections.
     fn sort(members: &mut [&Slot<Self::Value>]);
@@ -75,7 +81,13 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     let all = items.collection_or_empty::<T>(args[1])?;
     let slots = all.table().slots();
     let scan = Scan::parse(if slots.is_empty() { &[] } else { &args[3..] }, false)?;
-    let (found, next) = match slots.len() <= MAX_SMALL_LEN {
+    // Scripts in earlier entries may have stored what they found. A collection that becomes compact during a scan does
+    // not start over.
+    let is_one_page = match items.clock.version() < OUTCOME_VERSION {
+        true => slots.len() <= MAX_SMALL_LEN,
+        false => cursor == 0 && all.is_compact(),
+    };
+    let (found, next) = match is_one_page {
         true => (all.members(), 0),
         false => {
             let rest = slots.range(slots.partition_point(|slot| slot.cursor < cursor)..usize::MAX);

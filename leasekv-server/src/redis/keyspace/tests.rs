@@ -93,7 +93,7 @@ fn a_read_has_to_wait_for_the_log_if_its_key_has_ended_since_the_last_write() {
     assert!(is_due("get a", 1_000_010));
     assert!(!is_due("mget b c", 1_000_010));
     assert!(is_due("mget b c", 1_000_020));
-    for reads_all in ["keys *", "scan 0", "dbsize"] {
+    for reads_all in ["keys *", "scan 0", "dbsize", "sort list by *", "sort_ro list get *"] {
         assert!(!is_due(reads_all, 1_000_009));
         assert!(is_due(reads_all, 1_000_010));
     }
@@ -167,6 +167,47 @@ fn set_compares_only_if_asked() {
     for line in ["set a 1 ifeq", "set a 1 ifeq 1 nx", "set a 1 xx ifeq 1"] {
         assert_eq!(run(&mut keyspace, line), "-ERR syntax error");
     }
+}
+
+#[test]
+fn delifeq_deletes_only_an_equal_string() {
+    let mut keyspace = of_version(clock::OUTCOME_VERSION);
+    let lines = ["set a 1", "delifeq a 2", "delifeq a 1", "delifeq a 1", "rpush a 1"];
+    assert_eq!(lines.map(|line| run(&mut keyspace, line)), ["+OK", ":0", ":1", ":0", ":1"]);
+    assert!(run(&mut keyspace, "delifeq a 1").starts_with("-WRONGTYPE"));
+}
+
+#[test]
+fn a_key_takes_its_expiry_time_to_another_database_and_wakes_clients_there() {
+    let mut keyspace = of_version(clock::OUTCOME_VERSION);
+    for line in ["rpush a 1", "pexpire a 10", "copy a b db 1", "move a 2", "#1 sort b store c"] {
+        assert_eq!(run(&mut keyspace, line), ":1", "{line}");
+    }
+    let changed: Vec<_> = keyspace.changed_keys().flatten().collect();
+    let hash = |key| keyspace.databases.get(0).hash(key);
+    assert_eq!(changed, [(0, hash(b"a")), (1, hash(b"b")), (1, hash(b"c")), (2, hash(b"a"))]);
+    let lines = ["pttl a", "#1 pttl b", "#1 pttl c", "#2 pttl a"];
+    assert_eq!(lines.map(|line| run(&mut keyspace, line)), [":-2", ":10", ":-1", ":10"]);
+    check(&keyspace);
+}
+
+#[test]
+fn old_entries_give_the_results_of_their_time() {
+    let results = |version| {
+        let mut keyspace = of_version(version);
+        for number in 1..=60 {
+            run(&mut keyspace, &format!("xadd x {number} a {}", "v".repeat(1000)));
+            run(&mut keyspace, &format!("sadd s member-{number}"));
+        }
+        [
+            run(&mut keyspace, "xtrim x maxlen ~ 50"),
+            eval(&mut keyspace, "return #redis.call('sscan', KEYS[1], 0)[2]", "s", ""),
+            eval(&mut keyspace, "return redis.pcall('getbit', KEYS[1], 0)", "k", ""),
+        ]
+        .map(|reply| reply.trim_end().to_owned())
+    };
+    assert_eq!(results(4), [":0", ":60", "-ERR Unknown Redis command called from script"]);
+    assert_eq!(results(5), [":8", ":10", ":0"]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use super::host::{Function, Host};
 use super::replies::{error_table, status_table, to_lua};
 use super::sha1;
 use crate::redis::errors::Error;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Command, Kind, Spec, find, look_up};
@@ -158,16 +159,26 @@ fn set_protocol(args: &Arguments, host: &Host) -> Result<MultiValue> {
     Ok(MultiValue::new())
 }
 
-/// Finds a command by its name. For the scripts in old log entries, the operator's commands do not exist.
+/// Finds a command by its name.
 fn find_for(host: &Host, name: &[u8]) -> Option<&'static Spec> {
-    find(name)
-        .filter(|spec| !(matches!(spec.command, Command::LeasekvDump | Command::LeasekvMember) && host.is_frozen()))
+    find(name).filter(|spec| exists_for(host, spec))
+}
+
+/// Whether a script can see a command. Those in old log entries see only the commands of their time, because they may
+/// have stored the error for an unknown one.
+fn exists_for(host: &Host, spec: &Spec) -> bool {
+    use Command::*;
+    let is_newer = spec.version >= OUTCOME_VERSION
+        || matches!(spec.command, LeasekvDump | LeasekvMember | Help | ClientKill | Wait | Waitaof | Slowlog | Latency)
+        || matches!(spec.command, Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub);
+    !(is_newer && host.is_frozen())
 }
 
 /// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
 fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::result::Result<&'static Spec, &'static str> {
     let found = find_for(host, args[0]);
-    let spec = found.and_then(|_| look_up(args).ok()).ok_or_else(|| {
+    let spec = found.and_then(|_| look_up(args).ok()).filter(|spec| exists_for(host, spec));
+    let spec = spec.ok_or_else(|| {
         let has_subcommand = args.len() > 1 && found.is_some_and(|it| it.arity == -2);
         match found {
             Some(spec) if !(has_subcommand && spec.kind == Kind::Connection) => {
@@ -186,7 +197,7 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
     };
     match is_allowed {
         false => Err("ERR This Redis command is not allowed from script"),
-        true if is_readonly && spec.kind == Kind::Write => {
+        true if is_readonly && (spec.kind == Kind::Write || spec.name == "sort") => {
             Err("ERR Write commands are not allowed from read-only scripts.")
         }
         true => Ok(spec),

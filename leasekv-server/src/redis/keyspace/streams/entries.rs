@@ -1,8 +1,10 @@
 //! The commands that add, list and remove the entries of a stream.
 
+use super::blocks::{self, MAX_BLOCK_LEN};
 use super::{NO_KEY, bound, id, id_part, ids, write_all, write_entry, write_id};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::arguments::{integer, is, next_value, require, zero_as_unlimited};
+use crate::redis::keyspace::clock::Clock;
 use crate::redis::keyspace::events::Class;
 use crate::redis::keyspace::items::Items;
 use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
@@ -10,9 +12,6 @@ use crate::redis::packed::pack;
 use crate::redis::reply::Reply;
 use crate::redis::types::stream::{Entry, EntryId};
 use crate::redis::types::{Stream, Text};
-
-/// Approximate trimming (`~`) removes only whole blocks of this many entries, as Redis does.
-const BLOCK: usize = 100;
 
 /// The trimming strategy for a stream: `MAXLEN` or `MINID`.
 #[derive(Clone, Copy)]
@@ -77,7 +76,7 @@ impl Options {
     }
 
     /// Trims the oldest entries from the stream. Returns how many were removed.
-    fn trim(&self, stream: &mut Stream) -> usize {
+    fn trim(&self, stream: &mut Stream, clock: Clock) -> usize {
         let len = stream.entries.len();
         let mut count = match self.strategy {
             None => 0,
@@ -85,11 +84,9 @@ impl Options {
             Some(TrimStrategy::MinId(id)) => stream.positions(id..=id).start,
         };
         if self.is_approximate {
-            count = count.min(self.limit.map_or(100 * BLOCK, zero_as_unlimited));
+            count = count.min(self.limit.map_or(100 * MAX_BLOCK_LEN, zero_as_unlimited));
             if count < len {
-                // Round down to the end of a block. Blocks are counted from the first entry that was ever added.
-                let removed = (stream.metadata.added as usize).saturating_sub(len);
-                count = count.saturating_sub((removed + count) % BLOCK);
+                count = blocks::round_down(stream, count, clock);
             }
         }
         stream.entries.remove_range(0..count);
@@ -114,7 +111,7 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         reply.null();
         return Ok(());
     }
-    let (unix_ms, mut packed) = (items.clock.unix_ms(), Vec::new());
+    let (clock, mut packed) = (items.clock, Vec::new());
     pack(rest, &mut packed);
     require(packed.len() <= MAX_VALUE_BYTES, "ERR Elements are too large to be stored")?;
     let changes = items.edit(args[1], "xadd", |stream: &mut Stream| {
@@ -123,13 +120,13 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
                 "ERR The stream has exhausted the last possible ID, unable to add more items",
             ))?;
         let id = match ms {
-            None => lowest.max(EntryId(unix_ms, 0)),
+            None => lowest.max(EntryId(clock.unix_ms(), 0)),
             Some(ms) => EntryId(ms, sequence.unwrap_or(if ms == lowest.0 { lowest.1 } else { 0 })),
         };
         require(id >= lowest, "ERR The ID specified in XADD is equal or smaller than the target stream top item")?;
         stream.add(Entry { id, packed: Text::new(&packed) });
         write_id(id, reply);
-        Ok(1 + options.trim(stream))
+        Ok(1 + options.trim(stream, clock))
     })?;
     if changes > 1 {
         items.notify(Class::Stream, "xtrim", args[1]);
@@ -144,7 +141,8 @@ pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
         return Err(Error::SYNTAX);
     }
     options.check(false)?;
-    reply.count(items.edit(args[1], "xtrim", |stream| Ok(options.trim(stream)))?);
+    let clock = items.clock;
+    reply.count(items.edit(args[1], "xtrim", |stream| Ok(options.trim(stream, clock)))?);
     Ok(())
 }
 

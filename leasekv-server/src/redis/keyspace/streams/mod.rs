@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | this one | IDs and entries in requests and replies |
 //! | `entries` | adds, lists and removes entries |
+//! | `blocks` | where approximate trimming ends |
 //! | `reading` | XREAD and XREADGROUP |
 //! | `groups` | changes consumer groups and their pending entries |
 //! | `info` | XINFO and XPENDING |
@@ -16,6 +17,7 @@ use crate::redis::reply::Reply;
 use crate::redis::types::Stream;
 use crate::redis::types::stream::{Entry, EntryId, Group};
 
+mod blocks;
 pub(crate) mod entries;
 pub(crate) mod groups;
 pub(crate) mod info;

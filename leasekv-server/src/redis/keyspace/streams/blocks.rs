@@ -1,0 +1,83 @@
+//! The blocks in which Redis would store a stream's entries. Trimming with `~` removes only whole blocks.
+//!
+//! Streams have no blocks here, so their ends are computed from the entries. They are those of Redis as long as the
+//! entries have similar sizes, and only whole blocks were removed.
+
+use crate::redis::keyspace::clock::{Clock, OUTCOME_VERSION};
+use crate::redis::number::integer;
+use crate::redis::types::Stream;
+use crate::redis::types::stream::Entry;
+
+pub(super) const MAX_BLOCK_LEN: usize = 100;
+const MAX_BLOCK_BYTES: usize = 4096;
+/// The most entries that one trimming measures, so that it is fast for any count.
+const MAX_MEASURED: usize = 100 * MAX_BLOCK_LEN;
+
+/// Returns the last position at which a block begins, up to `position`. That must be the position of an entry.
+pub(super) fn round_down(stream: &Stream, position: usize, clock: Clock) -> usize {
+    // Blocks of small entries are counted from the first entry that was ever added.
+    let removed = (stream.metadata.added as usize).saturating_sub(stream.entries.len());
+    let by_count = position.saturating_sub((removed + position) % MAX_BLOCK_LEN);
+    if clock.version() < OUTCOME_VERSION {
+        return by_count;
+    }
+    let len_from = |start: usize, end: usize| block_len(stream.entries.range(start..end));
+    let mut start = position.saturating_sub(MAX_MEASURED);
+    // Most calls remove nothing, and need not look beyond `position` to find that out.
+    let end = if by_count == 0 { position + 1 } else { usize::MAX };
+    if len_from(start, end).is_none_or(|len| len == MAX_BLOCK_LEN) {
+        return by_count;
+    }
+    while let Some(len) = len_from(start, position + 1) {
+        start += len;
+    }
+    start
+}
+
+/// The number of entries in a block that begins with `entries`; `None` if it has room for all of them.
+fn block_len<'a>(entries: impl Iterator<Item = &'a Entry>) -> Option<usize> {
+    let mut entries = entries.peekable();
+    let first = *entries.peek()?;
+    let first_words = first.fields_and_values();
+    let names = || first_words.iter().step_by(2);
+    // A block begins with a header, two counts and the field names of its first entry.
+    let mut bytes = 13 + integer_bytes(names().len() as i64) + names().map(|it| text_bytes(it)).sum::<usize>();
+    for (len, entry) in entries.enumerate() {
+        let words = entry.fields_and_values();
+        let payload: usize = words.iter().map(|word| word.len()).sum();
+        if len == MAX_BLOCK_LEN || len > 0 && bytes + payload >= MAX_BLOCK_BYTES {
+            return Some(len);
+        }
+        // An entry has flags, its distance from the first ID, its texts, and the number of these parts. It repeats the
+        // field names only if they differ.
+        let distance = [entry.id.0 - first.id.0, entry.id.1.wrapping_sub(first.id.1)];
+        let (texts, count): (usize, _) = match words.iter().step_by(2).eq(names()) {
+            true => (words.iter().skip(1).step_by(2).map(|it| text_bytes(it)).sum(), 0),
+            false => (words.iter().map(|it| text_bytes(it)).sum(), integer_bytes(words.len() as i64 / 2)),
+        };
+        bytes += 4 + distance.map(|it| integer_bytes(it.cast_signed())).iter().sum::<usize>() + count + texts;
+    }
+    None
+}
+
+/// The size of an integer in Redis' encoding `listpack`.
+fn integer_bytes(number: i64) -> usize {
+    match number {
+        0..128 => 2,
+        -4096..4096 => 3,
+        -32_768..32_768 => 4,
+        -8_388_608..8_388_608 => 5,
+        -2_147_483_648..2_147_483_648 => 6,
+        _ => 10,
+    }
+}
+
+/// The size of a text in that encoding, if it fits into a block.
+fn text_bytes(text: &[u8]) -> usize {
+    match (integer(text), text.len()) {
+        (Some(number), _) => integer_bytes(number),
+        (None, len @ ..64) => len + 2,
+        (None, len @ ..126) => len + 3,
+        (None, len) => len + 4,
+    }
+}
