@@ -7,6 +7,7 @@ import os
 import pickle
 import queue
 import select
+import signal
 import socket
 import threading
 import time
@@ -32,6 +33,15 @@ with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
     # A name with an empty label is rejected without asking a name server.
     assert error_of(udp.sendto, b"", ("local..host", replica.port)).startswith("gaierror")
     assert error_of(select.select, [udp], [], [], -0.1).startswith("ValueError")
+assert error_of(select.select, [udp], [], [], 0.1).startswith("ValueError")
+assert error_of(select.select, [None], [], [], 0.1).startswith("TypeError")
+assert "Bad file descriptor" in error_of(udp.recv, 1)
+
+# The process ID is simulated, but it names this process. A process without a handler ignores this signal.
+signals = []
+signal.signal(signal.SIGURG, lambda number, _: signals.append(number))
+os.kill(os.getpid(), signal.SIGURG)
+assert signals == [signal.SIGURG]
 
 assert isinstance(datetime.datetime.min, datetime.datetime)
 assert issubclass(datetime.datetime, datetime.date)

@@ -5,7 +5,8 @@ calls. Program and bench take turns: the program runs until it waits for somethi
 sent and how long it waits. The bench answers with the new time and the datagrams that have arrived.
 
 LEASEKV_VIRTUAL_TIME holds the settings: the port passed to the program, the replica's index, a seed, the start time,
-and the clock drift in parts per billion. Standard input is the connection to the bench.
+the clock drift in parts per billion, and the mean time by which a wait ends late. Standard input is the connection to
+the bench.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ from typing import Any, NoReturn
 # The terminal sends Ctrl-C to the replicas too, but only the bench should handle it.
 signal.signal(signal.SIGINT, signal.SIG_IGN)
 
-PORT, INDEX, SEED, START_NS, RATE_PPB = (int(word) for word in os.environ.pop("LEASEKV_VIRTUAL_TIME").split())
+PORT, INDEX, SEED, START_NS, RATE_PPB, LATE_NS = map(int, os.environ.pop("LEASEKV_VIRTUAL_TIME").split())
+PID, PARENT_PID = 1_000 + INDEX, 999
 # The time of day and the monotonic clock at the start of a run.
 EPOCH_NS = 1_767_225_600 * 10**9
 BOOT_NS = 1_000 * 10**9
@@ -45,6 +47,8 @@ LOOK_NS = 1_000
 # A non-blocking poll that finds nothing advances virtual time. The step doubles each time, within these limits.
 FIRST_POLL_NS = 10_000
 LONGEST_POLL_NS = 1_000_000
+# An idle program's clock may lag behind the bench's by this share of its idle time, and at most by this much.
+LAG_SHARE, LONGEST_LAG_NS = 8, 2_000_000
 FOREVER = 2**64 - 1
 MAX_DATAGRAM = 65_507
 # Longer lines of output are truncated to this length.
@@ -65,7 +69,12 @@ LIBRARY = os.path.dirname(os.__file__) + os.sep
 
 
 class _Bench:
-    """The connection to the bench. The bench decides how far virtual time advances during a wait."""
+    """The connection to the bench. The bench decides how far virtual time advances during a wait.
+
+    A turn costs more real time than a very short wait lasts. So an idle program asks the bench for several such waits
+    at once, and then catches up: it goes through each of them with the right time on its clock, and gets its datagrams
+    when that clock reaches their arrival. Only a datagram that it sends while catching up leaves late.
+    """
 
     def __init__(self) -> None:
         self.stream = _RealSocket(fileno=os.dup(0))
@@ -73,6 +82,13 @@ class _Bench:
         os.dup2(nothing, 0)
         os.close(nothing)
         self.now = START_NS
+        # The time at which the bench resumed the program, and the datagrams that arrive then.
+        self.resumed = START_NS
+        self.arriving: list[bytes] = []
+        # Waits that end before this time need no turn.
+        self.granted = 0
+        # Since this time the program is idle: it has made only very short waits, and has neither sent nor received.
+        self.active = START_NS
         self.sent: list[bytes] = []
         self.printed: list[bytes] = []
         self.received: collections.deque[bytes] = collections.deque()
@@ -90,7 +106,8 @@ class _Bench:
 
     def post(self, datagram: bytes) -> None:
         self.now += LOOK_NS
-        self.sent.append(struct.pack("<QI", self.now, len(datagram)) + datagram)
+        self.active = max(self.now, self.resumed)
+        self.sent.append(struct.pack("<QI", self.active, len(datagram)) + datagram)
 
     def print(self, stream: int, text: str) -> None:
         data = text.encode("utf-8", "replace")
@@ -98,7 +115,7 @@ class _Bench:
 
     def tell(self, kind: int, until: int) -> None:
         self.busy_seconds = None
-        head = REPORT.pack(kind, self.now, until, len(self.sent), len(self.printed))
+        head = REPORT.pack(kind, max(self.now, self.resumed), until, len(self.sent), len(self.printed))
         try:
             self.stream.sendall(b"".join([head, *self.sent, *self.printed]))
         except OSError:
@@ -116,13 +133,32 @@ class _Bench:
         return data
 
     def wait(self, until: int) -> None:
-        """Lets time pass until a datagram arrives, but not beyond `until`."""
-        self.tell(WAITS, max(until, self.now))
-        self.now, count = RESUMPTION.unpack(self.read(RESUMPTION.size))
+        """Lets time pass towards `until`. Returns earlier if a datagram arrives, and may do so without one."""
+        if self.now >= self.resumed and not self.arriving:
+            self.take_turn(max(until, self.now))
+        if until + LATE_NS < self.granted:
+            self.now = until + LATE_NS
+            return
+        self.now = max(self.now, self.resumed)
+        if self.arriving:
+            self.received.extend(self.arriving)
+            self.arriving.clear()
+            self.active, self.poll_ns = self.now, FIRST_POLL_NS
+
+    def take_turn(self, until: int) -> None:
+        """Asks the bench for the wait that ends at `until`, and for as many more like it as the program may lag."""
+        stride = until - self.now + LATE_NS
+        more = min((self.now - self.active) // LAG_SHARE, LONGEST_LAG_NS) // stride
+        until += more * stride if more > 1 else 0
+        self.tell(WAITS, until)
+        self.resumed, count = RESUMPTION.unpack(self.read(RESUMPTION.size))
+        # The bench resumes a paused program later than it has asked for. That time is not caught up.
+        self.granted = min(self.resumed, until) if more > 1 else 0
+        if 2 * stride > LONGEST_LAG_NS:
+            self.active = self.resumed
         for _ in range(count):
             (size,) = struct.unpack("<I", self.read(4))
-            self.received.append(self.read(size))
-            self.poll_ns = FIRST_POLL_NS
+            self.arriving.append(self.read(size))
         self.busy_seconds, self.has_waited = 0, True
 
     def wait_for_earlier_replicas(self) -> None:
@@ -388,6 +424,8 @@ class _Socket(socket.socket):
         return self._post(b"".join(bytes(part) for part in buffers), address)
 
     def _take(self, size: int, flags: int) -> bytes:
+        if self.fileno() < 0:
+            raise _os_error(errno.EBADF)
         timeout = 0.0 if flags & socket.MSG_DONTWAIT else self.gettimeout()
         if not bench.wait_for(lambda: bench.has(self), timeout):
             if timeout == 0:
@@ -419,6 +457,9 @@ def _select(readers: Iterable[Any], writers: Iterable[Any], others: Iterable[Any
     if timeout is not None and timeout < 0:
         raise ValueError("timeout must be non-negative")
     readers, writers = list(readers), list(writers)
+    for file in readers:
+        if not isinstance(file, int) and (not hasattr(file, "fileno") or file.fileno() < 0):
+            _real_select([file], [], [], 0)  # raises the error for a closed socket, or for what is no file
     # Most waits end without a datagram. Looking at `received` first keeps them cheap.
     received = bench.received
     if not writers:
@@ -650,6 +691,11 @@ def _write(descriptor: int, data: Any) -> int:
     return _real_write(descriptor, data)
 
 
+def _with_real_id(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Translates the simulated process IDs for a function. They may be the real IDs of unrelated processes."""
+    return lambda pid, *rest: function(_real_ids.get(pid, pid), *rest)
+
+
 def _random_bytes(size: int, flags: int = 0) -> bytes:
     return _chance.getrandbits(8 * size).to_bytes(size, "little") if size else b""
 
@@ -673,7 +719,7 @@ def _replace(module: Any, **values: Any) -> None:
         setattr(module, name, value)
 
 
-_RealSocket, _real_write, _real_setitimer = socket.socket, os.write, signal.setitimer
+_RealSocket, _real_select, _real_write, _real_setitimer = socket.socket, select.select, os.write, signal.setitimer
 bench = _Bench()
 outputs = _Output(1), _Output(2)
 keyboard = _Keyboard()
@@ -740,7 +786,9 @@ _replace(random, seed=_shared.seed)
 random.seed()
 _replace(uuid, _has_uuid_generate_time_safe=False)  # keeps Python 3.8 from loading the system's generator
 _replace(uuid, _generate_time_safe=None, _UuidCreate=None, getnode=lambda: 0x020000000000 + INDEX)
-_replace(os, getpid=lambda: 1_000 + INDEX, getppid=lambda: 999)
+_real_ids = {PID: os.getpid(), PARENT_PID: os.getppid()}
+_replace(os, getpid=lambda: PID, getppid=lambda: PARENT_PID)
+_replace(os, **{name: _with_real_id(getattr(os, name)) for name in ("kill", "killpg", "getpgid", "getsid")})
 
 _thread_refused = _refused("it uses threads")
 _replace(_thread, start_new_thread=_thread_refused, start_new=_thread_refused, start_joinable_thread=_thread_refused)

@@ -86,6 +86,8 @@ pub(super) struct Settings<'s> {
     pub start: Duration,
     /// The drift of the replica's clock, in parts per billion. A positive value makes it run fast.
     pub drift_ppb: i64,
+    /// The mean time by which a wait ends late.
+    pub wake_up_delay: Duration,
     /// The directory to prepend to `PYTHONPATH`. It holds `sitecustomize.py`, which makes Python use virtual time.
     pub module_directory: &'s Path,
     /// The replica's data directory; `None` if it runs without a disk.
@@ -126,7 +128,7 @@ impl Process {
             path.push(more);
         }
         let Settings { index, seed, drift_ppb, .. } = settings;
-        let start_ns = nanoseconds(settings.start);
+        let (start_ns, late_ns) = (nanoseconds(settings.start), nanoseconds(settings.wake_up_delay));
         let mut command = Command::new(settings.program);
         match &settings.directory {
             Some(path) => command.env(DIRECTORY_VARIABLE, path),
@@ -145,7 +147,7 @@ impl Process {
             .env("PYTHONPATH", path)
             .env("PYTHONHASHSEED", (seed % (1 << 32)).to_string())
             .env("PYTHONDONTWRITEBYTECODE", "1")
-            .env(VARIABLE, format!("{PORT} {index} {seed} {start_ns} {drift_ppb}"))
+            .env(VARIABLE, format!("{PORT} {index} {seed} {start_ns} {drift_ppb} {late_ns}"))
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(their_stdout)
             .stderr(their_stderr)

@@ -425,6 +425,7 @@ impl<'o> Driver<'o> {
             seed: (self.spec.seed << 16) + (u64::from(start_count) << 8) + index as u64,
             start: at,
             drift_ppb: self.drift_rng.random_range(-drift_ppb..=drift_ppb),
+            wake_up_delay: self.timings.mean_wake_up_delay(),
             module_directory: self.directories.path(),
             directory: self.spec.config.has_disks().then(|| self.directories.of(id)),
             reports_state: self.spec.keep_recording,

@@ -15,6 +15,9 @@ const fn span(shortest_us: u64, longest_us: u64) -> Span {
     [Duration::from_micros(shortest_us), Duration::from_micros(longest_us)]
 }
 
+const WAKE_UP_IDLE: Span = span(100, 400);
+const WAKE_UP_OVERLOADED: Span = span(200, 8_000);
+
 /// The load on the simulated machine, which determines how fast replicas run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MachineLoad {
@@ -50,7 +53,12 @@ impl Timings {
     /// The wake-up latency after a sleep or a receive timeout. It is random, so that replicas with equal timeouts do
     /// not stay in lockstep.
     pub(super) fn wake_up_delay(&mut self) -> Duration {
-        self.draw(span(100, 400), span(200, 8_000))
+        self.draw(WAKE_UP_IDLE, WAKE_UP_OVERLOADED)
+    }
+
+    pub(super) fn mean_wake_up_delay(&self) -> Duration {
+        let [shortest, longest] = self.choose(WAKE_UP_IDLE, WAKE_UP_OVERLOADED);
+        (shortest + longest) / 2
     }
 
     /// Draws the next stall, a period in which the process gets no CPU, as (time until it begins, its duration).
@@ -67,10 +75,14 @@ impl Timings {
     }
 
     fn draw(&mut self, idle: Span, overloaded: Span) -> Duration {
-        let [shortest, longest] = match self.machine {
+        let [shortest, longest] = self.choose(idle, overloaded);
+        self.rng.random_range(shortest..=longest)
+    }
+
+    fn choose(&self, idle: Span, overloaded: Span) -> Span {
+        match self.machine {
             MachineLoad::Idle => idle,
             MachineLoad::Overloaded => overloaded,
-        };
-        self.rng.random_range(shortest..=longest)
+        }
     }
 }
