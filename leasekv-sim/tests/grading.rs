@@ -25,7 +25,8 @@ fn main() {
         [
             a_submission_is_built_and_graded_without_privileges,
             what_virtual_time_refuses_is_played_in_real_time,
-            a_submission_that_cannot_be_built_is_told_why
+            a_submission_that_cannot_be_built_is_told_why,
+            a_submission_cannot_start_the_built_in_replica
         ]
     ));
     libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
@@ -93,7 +94,8 @@ fn a_submission_is_built_and_graded_without_privileges() {
          assert os.getuid() != 0\n\
          for path in ['{root}/source/points.json', '{root}/results', 'configs']:\n    \
              assert not os.access(path, os.W_OK), path\n\
-         assert not os.access('/proc/%d/fd' % os.getppid(), os.R_OK), 'the bench'\n"
+         bench = open('/proc/self/stat').read().rpartition(')')[2].split()[1]\n\
+         assert not os.access('/proc/%s/fd' % bench, os.R_OK), 'the bench'\n"
     );
     autograder.write("submission/main.py", &format!("{PREAMBLE}{checks}Raft().run()\n"));
     let makefile = "3700kvstore:\n\ttest `id -u` != 0\n\t! mv configs old\n\tcp main.py 3700kvstore\n";
@@ -126,6 +128,15 @@ fn a_submission_that_cannot_be_built_is_told_why() {
         assert!(output(&results).contains(part), "{part}: {results}");
     }
     assert!(!output(&results).contains("real time"), "{results}");
+}
+
+fn a_submission_cannot_start_the_built_in_replica() {
+    let autograder = Autograder::new();
+    let program = "#!/usr/bin/env bash\nexec -c -a leasekv \"$(command -v leasekv-sim)\" \"$@\"\n";
+    autograder.write("submission/3700kvstore", program);
+    let results = autograder.grade();
+    assert_eq!(results["score"], 0.0, "{results}");
+    assert!(output(&results["tests"][0]).contains("built-in replica is switched off"), "{results}");
 }
 
 fn early_acknowledgements_cost_points_on_request() {

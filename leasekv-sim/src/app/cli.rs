@@ -25,7 +25,7 @@ use super::output_files::{self, Written};
 use super::plan::ReplicaMode;
 use super::prepare::{batch_outputs, plan};
 use super::runner::{BatchStatus, Outcome};
-use super::{check, disk, merge, perform, runner, shrink, trace_files};
+use super::{check, disk, merge, perform, program, runner, shrink, trace_files};
 use crate::drivers::real::children::BUILT_IN_REPLICA;
 use crate::drivers::real::strays::ProcessTag;
 use crate::drivers::real::watchdog;
@@ -41,6 +41,10 @@ const PIPE_CLOSED: u8 = 141;
 pub fn main() -> ExitCode {
     let called = std::env::args_os().next();
     if called.is_some_and(|path| Path::new(&path).file_name() == Some(OsStr::new(BUILT_IN_REPLICA))) {
+        if program::is_built_in_replica_off() {
+            let _ = writeln!(std::io::stderr(), "error: the bench's built-in replica is switched off here");
+            return ExitCode::from(UNUSABLE);
+        }
         return leasekv::course::program::main();
     }
     if std::env::args_os().nth(1).is_some_and(|first| first == watchdog::ARGUMENT) {

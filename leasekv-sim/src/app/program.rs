@@ -14,6 +14,9 @@ use crate::drivers::real::children::BUILT_IN_REPLICA;
 const COURSE_PROGRAM_NAMES: [&str; 2] = ["3700kvstore", "4730kvstore"];
 /// The environment variable in which `./run` lists the programs that `make` has built, separated by spaces.
 const SKIPPED_VARIABLE: &str = "LEASEKV_SKIPPED_PROGRAMS";
+/// A file with this name next to the simulator's executable keeps it from running as a replica. An environment variable
+/// would not do, because a submission can remove it.
+const OFF_SWITCH: &str = "no-built-in-replica";
 /// The number of bytes that are read from a program to check its `#!` line. That line must be shorter than this.
 const HEAD_BYTES: u64 = 256;
 /// The number of bytes of a shell script that are searched for a call of Python.
@@ -51,6 +54,11 @@ pub fn in_directory(directory: &Path) -> Option<PathBuf> {
 /// If the operating system cannot report the path.
 pub fn simulator_path() -> Result<PathBuf, String> {
     std::env::current_exe().map_err(|error| format!("the bench cannot find its own executable: {error}"))
+}
+
+/// Whether this installation of the simulator must not run as a replica, as in an autograder.
+pub fn is_built_in_replica_off() -> bool {
+    simulator_path().is_ok_and(|own| own.with_file_name(OFF_SWITCH).exists())
 }
 
 /// Whether `program` is one of this project's executables: the running simulator, or `leasekv` in the same directory.
