@@ -89,12 +89,14 @@ pub fn run_all(
     // Runs finish in any order. Buffer their results by task index, so that they can be reported in task order.
     let mut finished: Vec<Option<FinishedRun>> = (0..total).map(|_| None).collect();
     let mut result = Ok(());
+    // A bar can follow one run after the other, but the rare lines in a log say more if they count the runs.
+    let counts_runs = settings.at_a_time > 1 || total > 1 && !context.terminal.has_progress_bar();
     thread::scope(|scope| {
         let (sender, receiver) = channel();
         for _ in 0..settings.at_a_time {
             let signals = context.signals.for_another_thread();
             let signals = signals.map_err(|error| format!("cannot install signal handlers: {error}"))?;
-            let terminal = context.terminal.for_another_thread(settings.at_a_time == 1);
+            let terminal = context.terminal.for_another_thread(!counts_runs);
             let watchdog = context.watchdog;
             let (queue, start_lock, sender) = (&queue, &start_lock, sender.clone());
             let work = move || {
@@ -108,7 +110,7 @@ pub fn run_all(
         drop(sender);
         let (mut next, mut done) = (0, 0);
         loop {
-            if settings.at_a_time > 1 {
+            if counts_runs {
                 let terminal = &mut *context.terminal;
                 terminal.progress_of_runs(done, total, settings.at_a_time);
             }
@@ -126,7 +128,7 @@ pub fn run_all(
                 on_result(context.terminal, one);
             }
         }
-        if settings.at_a_time > 1 {
+        if counts_runs {
             context.terminal.end_progress();
         }
         // After an early stop, some results may still be buffered, waiting for an earlier run that never finished.

@@ -1,9 +1,8 @@
 //! Runs each config with many seeds in virtual time, and reports the results on the terminal and in files.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
+use std::sync::Mutex;
 use std::time::Instant;
-
-use indicatif::ProgressBar;
 
 use super::batch_outputs::Summary;
 use super::output_files::{IncrementalFile, Written};
@@ -14,7 +13,8 @@ use super::sweep::sweep;
 use crate::drivers::real::signals::Signals;
 use crate::record::history;
 use crate::show::paint::Paint;
-use crate::show::{progress, summary};
+use crate::show::progress::{self, ProgressLog, ProgressState};
+use crate::show::summary;
 use crate::trace::results;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
 use leasekv::replica::Options;
@@ -39,6 +39,14 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
     let heading = plan.heading(Paint::new(false));
     let _ = io::stdout().write_all(heading.as_bytes());
     let bar = progress::of_sweeps(runs);
+    let log = (!io::stderr().is_terminal()).then(|| Mutex::new(ProgressLog::new()));
+    let count_run = || {
+        bar.inc(1);
+        if let Some(Ok(mut log)) = log.as_ref().map(Mutex::try_lock) {
+            let (done, total) = (bar.position() as usize, runs as usize);
+            log.show(&ProgressState::Runs { done, total, at_a_time: plan.jobs });
+        }
+    };
     let started = Instant::now();
     let mut written = Written::default();
     let mut outputs = plan.outputs;
@@ -49,7 +57,7 @@ pub fn run(plan: Plan, seeds: &Seeds) -> Result<Outcome, String> {
         let way = RunMode { is_virtual: true, jobs: 1 };
         let mut swept = Sweep::new(&task.config, task.command(&plan.replicas), way);
         let keep_json = json.is_some();
-        swept.samples = threads.install(|| play(&task, &swept.command, options, seeds, keep_json, &bar, &signals));
+        swept.samples = threads.install(|| play(&task, &swept.command, options, seeds, keep_json, count_run, &signals));
         if let Some(json) = &mut json {
             let lines = swept.samples.iter_mut().filter_map(|it| it.json.take());
             json.append(&lines.collect::<String>(), &mut written);
@@ -106,14 +114,14 @@ fn play(
     options: &Options,
     seeds: &Seeds,
     keep_json: bool,
-    bar: &ProgressBar,
+    count_run: impl Fn() + Sync,
     signals: &Signals,
 ) -> Vec<Sample> {
     let only_one = seeds.count() == 1;
     let is_over = || signals.stop_requested();
     let command_of = |seed: u64| format!("{command} --seed {seed}");
     let mut samples = sweep(&task.config, seeds, options, is_over, |run| {
-        bar.inc(1);
+        count_run();
         let mut sample = Sample::of(&run.report, run.violation.as_ref());
         if keep_json {
             let command = command_of(sample.seed);

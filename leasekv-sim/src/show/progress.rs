@@ -1,13 +1,17 @@
-//! Progress bars for a single run and for a batch of runs.
+//! The progress of a single run and of a batch of runs: a bar in a terminal, and occasional lines in a log.
 
-use std::time::Duration;
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
 
 use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::record::status::Status;
+use leasekv::text::printable;
 
 /// The progress bar's maximum refresh rate.
 const DRAWN_PER_SECOND: u8 = 10;
+/// The time before the first line of progress in a log, and between two lines.
+const LOGGED_EVERY: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) enum ProgressState {
@@ -71,6 +75,46 @@ impl Drop for Progress {
     }
 }
 
+/// Writes a line of progress to stderr now and then. It stands in for the bar if stderr is not a terminal.
+#[derive(Debug)]
+pub(crate) struct ProgressLog {
+    began: Instant,
+    /// The time from `began` to the last line.
+    last: Duration,
+}
+
+impl ProgressLog {
+    pub(crate) fn new() -> Self {
+        ProgressLog { began: Instant::now(), last: Duration::ZERO }
+    }
+
+    pub(crate) fn show(&mut self, state: &ProgressState) {
+        if let Some(line) = self.line(self.began.elapsed(), state) {
+            // Ignore write errors: stderr may be a closed pipe.
+            let _ = io::stderr().write_all(line.as_bytes());
+        }
+    }
+
+    /// Returns the line that is due after `elapsed`, if one is.
+    fn line(&mut self, elapsed: Duration, state: &ProgressState) -> Option<String> {
+        if elapsed < self.last + LOGGED_EVERY {
+            return None;
+        }
+        self.last = elapsed;
+        let what = match state {
+            ProgressState::Run(status) => {
+                let (config, played, total) = (printable(&status.config), status.elapsed, status.total);
+                format!("{config} {}/{} s, {}", played.as_secs(), total.as_secs(), describe(status))
+            }
+            &ProgressState::Runs { done, total, .. } => match time_left(elapsed, done, total) {
+                Some(left) => format!("{done}/{total} runs, {} left", HumanDuration(left)),
+                None => format!("{done}/{total} runs"),
+            },
+        };
+        Some(format!("Progress after {} s: {what}\n", elapsed.as_secs()))
+    }
+}
+
 /// Estimates how long the rest of a batch will take. `None` before the first run has finished.
 fn time_left(elapsed: Duration, done: usize, total: usize) -> Option<Duration> {
     (done > 0).then(|| elapsed.mul_f64(total.saturating_sub(done) as f64 / done as f64))
@@ -107,6 +151,20 @@ mod tests {
     fn the_time_left_follows_from_the_finished_runs() {
         assert_eq!(time_left(Duration::from_secs(5), 0, 8), None);
         assert_eq!(time_left(Duration::from_secs(5), 2, 8), Some(Duration::from_secs(15)));
+    }
+
+    #[test]
+    fn a_log_gets_a_line_every_half_minute() {
+        let mut log = ProgressLog::new();
+        let runs = |second| ProgressState::Runs { done: second as usize / 40, total: 4, at_a_time: 2 };
+        let lines: String = (0..100).filter_map(|it| log.line(Duration::from_secs(it), &runs(it))).collect();
+        let expected = "Progress after 30 s: 0/4 runs\n\
+                        Progress after 60 s: 1/4 runs, 3 minutes left\n\
+                        Progress after 90 s: 2/4 runs, 2 minutes left\n";
+        assert_eq!(lines, expected);
+        let status = Status { config: "put".to_owned(), total: Duration::from_secs(8), ..Status::default() };
+        let line = log.line(Duration::from_secs(120), &ProgressState::Run(status));
+        assert_eq!(line.unwrap(), "Progress after 120 s: put 0/8 s, leader unknown, requests 0/0\n");
     }
 
     #[test]

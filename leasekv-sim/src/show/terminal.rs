@@ -1,4 +1,4 @@
-//! Writes lines to stdout and a progress bar to stderr. This module must not interpret the lines.
+//! Writes lines to stdout and the progress to stderr. This module must not interpret the lines.
 //!
 //! A separate thread does the writing, so that a slow terminal or a full pipe never delays the simulation.
 
@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use super::progress::{Progress, ProgressState};
+use super::progress::{Progress, ProgressLog, ProgressState};
 use crate::record::status::Status;
 
 /// The capacity of the writer thread's queue, in lines. When it is full, the threads that forward the replicas' output
@@ -46,10 +46,13 @@ pub struct Terminal {
     writer: Option<JoinHandle<()>>,
     colour: bool,
     has_progress_bar: bool,
+    /// Whether this handle's reports of progress are shown, in the bar or as lines.
+    shows_progress: bool,
 }
 
 impl Terminal {
-    /// Starts the thread that writes to stdout. If stderr is a terminal, the thread also draws a progress bar there.
+    /// Starts the thread that writes to stdout. The thread also shows the progress on stderr: as a bar if that is a
+    /// terminal, and otherwise as occasional lines.
     ///
     /// # Errors
     ///
@@ -58,14 +61,17 @@ impl Terminal {
         let (commands, received) = sync_channel(MAX_WAITING);
         let write_error = Arc::new(OnceLock::new());
         let error = Arc::clone(&write_error);
-        let writer = std::thread::Builder::new().name("terminal".to_owned()).spawn(move || write(&received, &error))?;
+        let has_progress_bar = io::stderr().is_terminal();
+        let thread = std::thread::Builder::new().name("terminal".to_owned());
+        let writer = thread.spawn(move || write(&received, &error, has_progress_bar))?;
         Ok(Terminal {
             commands,
             backlog: VecDeque::new(),
             write_error,
             writer: Some(writer),
             colour: io::stdout().is_terminal() && console::colors_enabled(),
-            has_progress_bar: io::stderr().is_terminal(),
+            has_progress_bar,
+            shows_progress: true,
         })
     }
 
@@ -79,6 +85,7 @@ impl Terminal {
             writer: None,
             colour: self.colour,
             has_progress_bar: self.has_progress_bar && may_show_progress,
+            shows_progress: self.shows_progress && may_show_progress,
         }
     }
 
@@ -140,7 +147,7 @@ impl Terminal {
         let _ = self.commands.send(Command::Text(text));
     }
 
-    /// Shows a run's status in the progress bar. Does nothing if there is no bar, or if the terminal cannot keep up.
+    /// Shows a run's status as the progress. Does nothing if the terminal cannot keep up.
     pub fn progress(&mut self, status: Status) {
         self.show(|| ProgressState::Run(status));
     }
@@ -152,7 +159,7 @@ impl Terminal {
 
     fn show(&mut self, state: impl FnOnce() -> ProgressState) {
         self.try_writing();
-        if self.has_progress_bar {
+        if self.shows_progress {
             let _ = self.commands.try_send(Command::Progress(state()));
         }
     }
@@ -185,7 +192,8 @@ impl Drop for Terminal {
     }
 }
 
-fn write(commands: &Receiver<Command>, write_error: &OnceLock<io::Error>) {
+fn write(commands: &Receiver<Command>, write_error: &OnceLock<io::Error>, has_progress_bar: bool) {
+    let mut log = ProgressLog::new();
     let mut progress: Option<Progress> = None;
     while let Ok(command) = commands.recv() {
         match command {
@@ -202,6 +210,7 @@ fn write(commands: &Receiver<Command>, write_error: &OnceLock<io::Error>) {
                     let _ = write_error.set(error);
                 }
             }
+            Command::Progress(sight) if !has_progress_bar => log.show(&sight),
             Command::Progress(sight) => progress.get_or_insert_with(Progress::new).show(&sight),
             Command::EndProgress => drop(progress.take()),
             Command::Quit => return,
