@@ -46,6 +46,8 @@ pub struct Request {
     pub value: Option<Arc<str>>,
     /// The last time that a replica got it from the client.
     pub received: Option<Moment>,
+    /// Whether that replica has answered with `redirect` or `fail`.
+    pub is_refused: bool,
     pub ok: Option<Moment>,
     /// For a get, the `leader` and the `value` of its `ok`.
     pub result: Option<(Id, String)>,
@@ -75,6 +77,7 @@ impl Exchange {
                 key: Arc::clone(&request.key),
                 value: request.value.clone(),
                 received: None,
+                is_refused: false,
                 ok: None,
                 result: None,
                 first_fail: None,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, ColumnConstraint, ContentArrangement, Table, Width};
 
-use crate::record::observed::WrongValue;
+use crate::record::observed::{Origin, WrongValue};
 use crate::verdict::causes::Cause;
 use crate::verdict::samples::Sweep;
 
@@ -53,7 +53,12 @@ pub fn wrong_value_key(wrong: &WrongValue) -> String {
     let claims_to_lead = wrong.named_leader == wrong.by;
     let is_deposed = wrong.leader.is_some_and(|leader| leader != wrong.by);
     let has_acknowledged = wrong.acknowledged.is_some_and(|(_, by)| by == wrong.by);
-    format!("{:?}", (std::mem::discriminant(&wrong.origin), claims_to_lead, is_deposed, has_acknowledged))
+    // Only the cause's text tells a refused put from a pending one.
+    let origin = match wrong.origin {
+        Origin::Refused(put) => Origin::Pending(put),
+        other => other,
+    };
+    format!("{:?}", (std::mem::discriminant(&origin), claims_to_lead, is_deposed, has_acknowledged))
 }
 
 /// Returns the beginning of [`describe`]. The result is the same for all runs that failed in the same way.

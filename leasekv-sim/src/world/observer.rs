@@ -287,7 +287,7 @@ impl Observer {
         if let Some(to) = to.filter(|_| fate == Fate::UnderWay) {
             self.observed.replicas[to].requests += 1;
             let id = self.roster.replica(to);
-            self.update_request(request, |it| it.received = Some((now, id)));
+            self.update_request(request, |it| (it.received, it.is_refused) = (Some((now, id)), false));
             if op == Op::Put {
                 self.puts.note_request(request, to, self.roster.replicas());
             }
@@ -378,6 +378,7 @@ impl Observer {
             return;
         };
         let by = self.roster.replica(by);
+        self.update_request(attempt.request, |it| it.is_refused = true);
         let Some(to) = to else {
             return self.update_request(attempt.request, |it| {
                 it.fails += 1;

@@ -300,6 +300,43 @@ class AppliesNothingInherited(Raft):
             super().apply(index, term, request)
 
 
+class NeverStepsDown(Raft):
+    """A leader ignores later terms, and answers gets at once."""
+
+    def receive(self, message):
+        if self.leader != self.id or message.get("term", 0) <= self.term:
+            super().receive(message)
+
+    def request(self, request):
+        if self.leader == self.id and request["type"] == "get":
+            self.answer(request, "ok")
+        else:
+            super().request(request)
+
+
+class AnswersNothingInherited(Raft):
+    """A new leader commits the puts of its predecessor, but does not answer them. Commits wait for a heartbeat."""
+
+    def on_stored(self, message, current):
+        self.replies = [*getattr(self, "replies", []), message]
+
+    def tick(self, now):
+        if now >= self.beat:
+            replies, self.replies = getattr(self, "replies", []), []
+            for reply in replies:
+                super().on_stored(reply, reply["term"] == self.term)
+        super().tick(now)
+
+
+class FailsButStores(FailsUpdates):
+    """Answers `fail` to a put whose key exists, but stores its value."""
+
+    def request(self, request):
+        if self.leader == self.id and request["type"] == "put" and request["key"] in self.store:
+            self.store[request["key"]] = request["value"]
+        super().request(request)
+
+
 class OtherNames(AppliesNothingInherited):
     """Calls the term `t` in its messages."""
 

@@ -16,9 +16,37 @@ const MAX_REIGNS: usize = 4;
 /// Reports a get that returned a wrong value. The evidence is the story, in the order of time.
 pub(super) fn wrong_value(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
     let wrong = input.observed.wrong_value.as_ref().filter(|it| it.is_first)?;
-    let (text, story) = describe(input, reading, wrong);
+    let wrong = WrongValue { origin: proven_origin(reading, wrong), ..wrong.clone() };
+    let (text, story) = describe(input, reading, &wrong);
     let count = story.len() as u64 + input.counters.incorrect.saturating_sub(1);
     Some(Cause::new("incorrect", text).with_evidence(story.into_iter(), count))
+}
+
+/// Finds the put whose value a get saw too early, and whether a refused attempt at it took effect. The clients cannot
+/// tell: they repeat each refused put, and their open puts to one key have the same value.
+fn proven_origin(reading: Option<&Reading<'_>>, wrong: &WrongValue) -> Origin {
+    let (Origin::Pending(number) | Origin::Refused(number)) = wrong.origin else {
+        return wrong.origin;
+    };
+    let Some((reading, last)) = reading.and_then(|it| Some((it, it.requests.get(number as usize)?))) else {
+        return Origin::Pending(number);
+    };
+    let received = |put: &Request| put.received.map_or(wrong.time, |(time, _)| time.min(wrong.time));
+    let is_alike = |it: &&Request| (&it.key, &it.value) == (&last.key, &last.value);
+    let alike: Vec<&Request> = reading.requests[..number as usize].iter().filter(is_alike).collect();
+    let came_first = |it: &&&Request| {
+        let was_asked = it.received.is_some_and(|(time, id)| id == wrong.by && time < received(last));
+        let was_sent = || reading.deliveries(it, received(last)).iter().any(|(sent, _)| sent.to == wrong.by);
+        it.ok.is_none_or(|(time, _)| time >= wrong.time) && it.received.is_some() && (was_asked || was_sent())
+    };
+    let put = alike.iter().find(came_first).map_or(last, |it| *it);
+    // The attempt that was open at the time of the get was refused, too, if a later one followed.
+    let all_refused = put.is_refused || put.received.is_some_and(|(time, _)| time > wrong.time);
+    let spread_before = || alike.is_empty() && !reading.deliveries(put, received(put)).is_empty();
+    match all_refused || spread_before() {
+        true => Origin::Refused(put.number),
+        false => Origin::Pending(put.number),
+    }
 }
 
 /// Reports a history that is not linearizable. If a get missed an acknowledged put, explains that get.
@@ -76,7 +104,7 @@ fn describe(input: &RuleInput<'_>, reading: Option<&Reading<'_>>, wrong: &WrongV
     let value = match wrong.origin {
         Origin::Empty => "an empty value".to_owned(),
         Origin::Overwritten(put) => format!("the old value of put #{put}"),
-        Origin::Refused(put) => format!("the value of put #{put}, which had been answered with redirect or fail"),
+        Origin::Refused(put) => format!("the value of put #{put}, which was answered with redirect or fail"),
         Origin::Pending(put) => format!("the value of put #{put}, which was not acknowledged yet"),
         Origin::OtherKey(put) => format!("the value of another key, of put #{put}"),
         Origin::Unknown => "a value that this client has never put".to_owned(),
