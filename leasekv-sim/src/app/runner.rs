@@ -265,7 +265,7 @@ impl ResultCollector<'_> {
         }
         // A run that ended early is not repeated: a hang or a storm would take its time again.
         if let Some(trace) = &trace
-            && report.warnings.is_empty()
+            && !report.ended_early()
             && matches!(self.replicas, ReplicaMode::Python(..))
         {
             self.failed.push(again::FailedRun { task: task.with_seed(task.seed), digest: file::digest(trace) });

@@ -79,6 +79,9 @@ impl WorstRuns {
         if badness <= worst.badness {
             return;
         }
+        if report.ended_early() {
+            description.insert_str(0, "(incomplete) ");
+        }
         *worst = WorstRun { badness, can_shrink: shrink::applies_to(report) };
         (kind.worst_seed, kind.description) = (report.seed, description);
         let path = self.directory.join(format!("{config}.seed-{}.jsonl", report.seed));

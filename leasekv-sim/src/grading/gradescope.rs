@@ -140,6 +140,15 @@ mod tests {
     }
 
     #[test]
+    fn a_wrong_value_is_explained_by_its_cause() {
+        let mut sweeps = examples();
+        let run = &mut sweeps[0].samples[0];
+        (run.violation, run.main_cause) = (Some("incorrect: a, not b".to_owned()), "a deposed leader".to_owned());
+        let text = results(&sweeps, &Points::default(), Duration::ZERO, "").unwrap();
+        assert!(text.contains("Seed 5: a deposed leader"), "{text}");
+    }
+
+    #[test]
     fn a_test_that_was_not_run_has_no_points() {
         let mut sweeps = examples();
         sweeps[0].samples.clear();

@@ -35,7 +35,7 @@ fn good_runs(sweep: &Sweep) -> usize {
 }
 
 fn why(sample: &Sample) -> &str {
-    let said = sample.violation.as_deref().unwrap_or(&sample.main_cause);
+    let said = sample.why();
     if said.is_empty() { "no cause is known" } else { said }
 }
 
@@ -52,7 +52,8 @@ fn description(sweep: &Sweep) -> String {
     let failed = sweep.samples.iter().filter(|sample| !is_good(sample));
     for sample in failed.take(MAX_DESCRIBED) {
         let (seed, why, command) = (sample.seed, why(sample), &sweep.command);
-        write!(text, "\nSeed {seed}: {why}\nRepeat it: {command} --seed {seed}\n")
+        let mark = if sample.incomplete { " (incomplete)" } else { "" };
+        write!(text, "\nSeed {seed}{mark}: {why}\nRepeat it: {command} --seed {seed}\n")
             .expect("writing to a string cannot fail");
     }
     if all - good > MAX_DESCRIBED {

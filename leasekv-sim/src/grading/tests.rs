@@ -13,6 +13,7 @@ pub(super) fn examples() -> Vec<Sweep> {
             .map(|(&passed, seed)| Sample {
                 seed,
                 passed,
+                incomplete: false,
                 main_cause: "replica 0001 said \u{1b}[31m<b>\"no\"</b> & left]]>".to_owned(),
                 violation: None,
                 values: [Some(7.0), Some(0.0), Some(0.0), Some(0.0005)],

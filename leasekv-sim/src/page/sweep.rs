@@ -64,8 +64,8 @@ fn sweep(sweep: &Sweep) -> Value {
                 None if !sample.passed => "failed",
                 None => return None,
             };
-            let text: String = why(sample).chars().take(MAX_FAILURE_CHARACTERS).collect();
-            Some(json!({"seed": sample.seed, "kind": kind, "text": text,
+            let text: String = sample.why().chars().take(MAX_FAILURE_CHARACTERS).collect();
+            Some(json!({"seed": sample.seed, "kind": kind, "text": text, "incomplete": sample.incomplete,
                 "command": command(sample.seed)}))
         })
         .collect();
@@ -83,19 +83,12 @@ fn sweep(sweep: &Sweep) -> Value {
         "first": seeds().min(),
         "last": seeds().max(),
         "passed": sweep.samples.iter().filter(|sample| sample.passed).count(),
+        "incomplete": sweep.incomplete(),
         "violations": violations,
         "failures": shown_failures,
         "failed": failures.len(),
         "metrics": metrics,
     })
-}
-
-/// Returns what a failed run's `Why:` line says: a broken invariant, or else the main cause. For what the clients saw,
-/// the violation's own text has only the raw values.
-fn why(sample: &Sample) -> &str {
-    let clients_saw = |text: &str| ["incorrect: ", "not linearizable"].iter().any(|start| text.starts_with(start));
-    let violation = sample.violation.as_deref();
-    violation.filter(|text| !clients_saw(text) || sample.main_cause.is_empty()).unwrap_or(&sample.main_cause)
 }
 
 /// Returns the seeds of the runs in which a metric has the highest values.
@@ -134,9 +127,9 @@ mod tests {
             main_cause: "the cause".to_owned(),
             ..Sample::of_panic(1, String::new())
         };
-        assert_eq!(why(&sample("incorrect: expected a, got b")), "the cause");
-        assert_eq!(why(&sample("not linearizable:\nput a, get b")), "the cause");
-        assert_eq!(why(&sample("Log Matching at 1 s")), "Log Matching at 1 s");
+        assert_eq!(sample("incorrect: expected a, got b").why(), "the cause");
+        assert_eq!(sample("not linearizable:\nput a, get b").why(), "the cause");
+        assert_eq!(sample("Log Matching at 1 s").why(), "Log Matching at 1 s");
     }
 
     #[test]

@@ -146,6 +146,14 @@ fn write_verdict(text: &mut String, report: &Report, paint: Paint) -> std::fmt::
     let why = report.main_cause().filter(|_| !good);
     let why = why.map_or(String::new(), |cause| format!(": {}", reasons::sentence(cause)));
     writeln!(text, "\n{verdict} (seed {}){why}", report.seed)?;
+    if report.ended_early() {
+        let (after, total) = (report.duration.as_secs_f64(), report.config.total().as_secs_f64());
+        let mark = paint.apply(Style::new().yellow(), "INCOMPLETE");
+        writeln!(
+            text,
+            "{mark}: the run ended after {after:.1} of {total:.1} s, and its figures cover only that time."
+        )?;
+    }
     if report.passed() && report.violates_linearizability() {
         writeln!(text, "The course's program, which does not look at histories, would pass it.")?;
     }
@@ -343,7 +351,7 @@ pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: 
     let said = cause(report, found);
     let time_ns = match promise {
         Some(found) => Some(found.time_ns),
-        None => (report.main_cause().and_then(Cause::time_ns)).or(found.map(|found| found.time_ns)),
+        None => (report.main_cause().and_then(Cause::seen_ns)).or(found.map(|found| found.time_ns)),
     };
     let when = match time_ns {
         None => "by the end of the run".to_owned(),
@@ -403,11 +411,12 @@ pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
     let mut text = String::new();
     let _ = writeln!(
         text,
-        "  {mark} {:<13} {:<54} {} (seed {})",
+        "  {mark} {:<13} {:<54} {} (seed {}){}",
         report.config.name,
         description,
         tiers.join(", "),
         report.seed,
+        if report.ended_early() { ", incomplete" } else { "" },
     );
     let _ = write_errors(&mut text, report, "         ", true, paint);
     if let Some(late) = late(&report.host_delays) {
@@ -451,6 +460,16 @@ mod tests {
         }
         assert!(!plain.contains('\x1b'));
         assert!(report(&finished(), false, Paint::new(true)).contains('\x1b'));
+    }
+
+    #[test]
+    fn a_run_that_ended_early_is_marked_in_its_verdict() {
+        let paint = Paint::new(false);
+        let early = Report { warnings: vec!["a storm".to_owned()], duration: Duration::from_secs(2), ..finished() };
+        assert!(report(&early, false, paint).contains("\nINCOMPLETE: the run ended after 2.0 of "));
+        assert!(test_line("", &early, paint).contains("(seed 7), incomplete\n"));
+        let whole = report(&finished(), false, paint) + &test_line("", &finished(), paint);
+        assert!(!whole.to_lowercase().contains("incomplete"), "{whole}");
     }
 
     #[test]

@@ -80,8 +80,7 @@ fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::R
         return Ok(());
     }
     // The evidence for a wrong value is its story, which is short and is shown in full.
-    let is_story = matches!(cause.kind, "incorrect" | "not_linearizable") && cause.time_ns().is_some();
-    let shown = if is_story { cause.evidence.len() } else { MAX_EVIDENCE };
+    let shown = if cause.is_story() { cause.evidence.len() } else { MAX_EVIDENCE };
     for evidence in cause.evidence.iter().take(shown) {
         let Evidence { time_ns, text: said, .. } = evidence;
         let at = time_ns.map_or(String::new(), |time| format!("at {:.3} s: ", time as f64 / 1e9));

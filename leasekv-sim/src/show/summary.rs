@@ -70,7 +70,21 @@ pub fn tables(sweeps: &[Sweep]) -> String {
         writeln!(text, "\noutage after the kill of a leader (ms{shared})\n{table}")
             .expect("writing to a string cannot fail");
     }
+    incomplete(sweeps, &mut text);
     text
+}
+
+/// Writes a table of the configs with runs that ended early, if there are any.
+fn incomplete(sweeps: &[Sweep], text: &mut String) {
+    let mut table = new_table(&["config", "incomplete", "of"]);
+    for sweep in sweeps.iter().filter(|sweep| sweep.incomplete() > 0) {
+        table.add_row([sweep.config.clone(), sweep.incomplete().to_string(), sweep.samples.len().to_string()]);
+    }
+    if table.row_count() > 0 {
+        align(&mut table);
+        let meaning = "they ended early, so their figures above cover only a part of the test";
+        writeln!(text, "\nincomplete runs ({meaning})\n{table}").expect("writing to a string cannot fail");
+    }
 }
 
 /// Writes a table of each config's average loss of tiers. For each metric, a run earns one of four tiers: bonus, full,

@@ -92,6 +92,10 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
             true => ("PASS", Color::Green),
             false => ("FAIL", Color::Red),
         };
+        let verdict = match report.ended_early() {
+            true => format!("{verdict},{}incomplete", or_line(" ", " ")),
+            false => verdict.to_owned(),
+        };
         let verdict_cell = |text: String| {
             let cell = Cell::new(text).fg(colour);
             cell.add_attribute(Attribute::Bold)
@@ -122,7 +126,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
         row.push(Cell::new(or_line(&latency, " / ")));
         row.push(Cell::new(or_line(&outages(report), ", ")));
         if narrow.is_none() {
-            row.push(verdict_cell(verdict.to_owned()));
+            row.push(verdict_cell(verdict));
         }
         table.add_row(row);
     }
@@ -156,7 +160,7 @@ mod tests {
     fn a_narrow_terminal_gets_a_table_that_fits_without_breaking_a_word() {
         let reports = [golden::report(), golden::report()];
         let wide = table(&reports, 2, Paint::new(false), None);
-        assert_eq!(wide, table(&reports, 2, Paint::new(false), Some(200)));
+        assert_eq!(wide, table(&reports, 2, Paint::new(false), Some(220)));
         let narrow = table(&reports, 2, Paint::new(false), Some(80));
         assert!(narrow.lines().all(|line| line.chars().count() <= 80));
         for word in wide.split([' ', '│', '\n', ',', '/']) {
@@ -167,10 +171,10 @@ mod tests {
 
     #[test]
     fn a_run_whose_history_is_disproved_is_no_pass() {
-        let good = golden::report();
+        let good = Report { warnings: Vec::new(), ..golden::report() };
         assert!(good.passed_without_violation(), "the golden run is a good one");
         let disproved =
-            Report { linearizability: Linearizability::Violated("a stale read".to_owned()), ..golden::report() };
+            Report { linearizability: Linearizability::Violated("a stale read".to_owned()), ..good.clone() };
         let text = table(&[good, disproved], 2, Paint::new(false), None);
         let verdicts: Vec<&str> = text.split_whitespace().filter(|word| ["PASS", "FAIL"].contains(word)).collect();
         assert_eq!(verdicts, ["PASS", "FAIL"], "{text}");

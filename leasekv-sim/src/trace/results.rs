@@ -89,6 +89,7 @@ pub fn to_json(report: &Report) -> Value {
 /// `violation` describes the first correctness violation, if any.
 pub fn json_line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
     let mut object = to_json(report);
+    object["incomplete"] = json!(report.ended_early() || !report.complete);
     object["virtual"] = json!(is_virtual);
     object["command"] = json!(command);
     object["violation"] = json!(violation);
@@ -99,7 +100,7 @@ pub fn json_line(report: &Report, is_virtual: bool, command: &str, violation: Op
 /// run was aborted.
 pub fn json_line_of_panic(config: &Config, seed: u64, command: &str, violation: Option<&str>) -> String {
     let object = json!({
-        "config": config.name, "seed": seed, "passed": false, "jobs": 1,
+        "config": config.name, "seed": seed, "passed": false, "incomplete": true, "jobs": 1,
         "virtual": true, "command": command, "violation": violation,
         "thresholds": by_metric(&|index| json!(config.benchmarks[index])),
         "reachable": by_metric(&|_| json!(Tier::Bonus.number())),

@@ -29,6 +29,11 @@ struct Line {
     seed: u64,
     passed: bool,
     #[serde(default)]
+    incomplete: bool,
+    /// In older files, only these show that a run ended early.
+    #[serde(default)]
+    warnings: Vec<String>,
+    #[serde(default)]
     errors: Vec<String>,
     #[serde(default)]
     causes: Vec<Cause>,
@@ -185,6 +190,7 @@ fn sample(line: Line) -> Result<Sample, String> {
         tiers,
         reachable,
         passed: line.passed,
+        incomplete: line.incomplete || !line.warnings.is_empty(),
         early_answer: line.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
         main_cause: (line.causes.into_iter().next()).map_or_else(|| line.errors.join("; "), |cause| cause.text),
         violation: violation.or_else(|| not_linearizable.then(|| "not linearizable".to_owned())),

@@ -90,6 +90,12 @@ impl Report {
         }
     }
 
+    /// Whether the simulation ended the run before its time, for example in a storm or a hang. Such a run is judged,
+    /// but its figures cover only a part of the test.
+    pub fn ended_early(&self) -> bool {
+        !self.warnings.is_empty()
+    }
+
     pub fn violates_linearizability(&self) -> bool {
         self.linearizability.is_linearizable() == Some(false)
     }

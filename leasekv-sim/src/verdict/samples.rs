@@ -23,6 +23,8 @@ pub struct Sample {
     pub reachable: [Tier; 4],
     /// Whether the run passed under the university course's rules and broke no consensus invariant.
     pub passed: bool,
+    /// Whether the run ended before its time, so that its figures cover only a part of the test.
+    pub incomplete: bool,
     /// The main problem found in the run, or empty if there was none. For a failed run, this says why it failed.
     pub main_cause: String,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
@@ -73,6 +75,7 @@ impl Sample {
             tiers: report.verdict.tiers,
             reachable: report.verdict.reachable,
             passed: report.passed() && broken.is_none(),
+            incomplete: report.ended_early() || !report.complete,
             main_cause: report.causes.first().map_or_else(String::new, |cause| cause.text.clone()),
             violation: violation(report, broken),
             early_answer: report.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
@@ -95,6 +98,7 @@ impl Sample {
             tiers: [Tier::None; 4],
             reachable: [Tier::Bonus; 4],
             passed: false,
+            incomplete: true,
             main_cause: String::new(),
             violation: Some(format!("a core stopped: {}", message.replace('\n', " "))),
             early_answer: None,
@@ -104,6 +108,14 @@ impl Sample {
             json: None,
             history: None,
         }
+    }
+
+    /// Returns what a failed run's `Why:` line says: a broken invariant, or else the main cause. For what the clients
+    /// saw, the violation's own text has only the raw values.
+    pub fn why(&self) -> &str {
+        let clients_saw = |text: &str| ["incorrect: ", "not linearizable"].iter().any(|start| text.starts_with(start));
+        let violation = self.violation.as_deref();
+        violation.filter(|text| !clients_saw(text) || self.main_cause.is_empty()).unwrap_or(&self.main_cause)
     }
 }
 
@@ -116,6 +128,11 @@ impl Sweep {
     /// The number of runs that did not pass.
     pub fn failed(&self) -> usize {
         self.samples.iter().filter(|sample| !sample.passed).count()
+    }
+
+    /// The number of runs that ended before their time.
+    pub fn incomplete(&self) -> usize {
+        self.samples.iter().filter(|sample| sample.incomplete).count()
     }
 
     /// The values of a metric, in ascending order. Runs without a value are left out.

@@ -26,6 +26,20 @@ fn the_causes_of_a_failure_stand_in_whole() {
     assert_eq!(browser.console_errors(), json!([]));
 }
 
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
+fn a_run_that_ended_early_is_marked() {
+    let browser = Browser::start();
+    let played = FinishedRun::new("configs/simple-1.json", 1);
+    let mut lines = played.lines.clone();
+    let end = lines.last_mut().unwrap();
+    end["passed"] = json!(false);
+    end["results"]["warnings"] = json!(["packet storm"]);
+    browser.open(&played.render(&lines));
+    assert_eq!(browser.text("#verdict"), "✗ FAILED, INCOMPLETE");
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
 /// If a run ended early but passed, its HTML report must show no sign of failure.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]

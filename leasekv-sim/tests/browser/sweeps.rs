@@ -71,6 +71,7 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
         let fails = run["config"] == "crash-2" || run["config"] == "advanced-4";
         if fails && run["seed"] == 1 {
             run["passed"] = json!(false);
+            run["incomplete"] = json!(true);
             run["causes"] = json!([{"text": "a message storm"}]);
         }
         format!("{run}\n")
@@ -84,7 +85,9 @@ fn a_page_of_many_configs_leads_to_those_that_failed() {
     assert_eq!(wrong, "Look at: crash-2 (1 of 2 failed) advanced-4 (1 of 2 failed)");
     browser.click("#wrong a:last-of-type");
     let failed = browser.text("#advanced-4");
-    assert!(failed.contains("a message storm"), "{failed}");
+    for part in ["a message storm", "Incomplete: 1 run ended early", "with seed 1 (incomplete)"] {
+        assert!(failed.contains(part), "{failed}");
+    }
     let at = "document.getElementById('advanced-4').getBoundingClientRect().top";
     assert!(browser.number(at).abs() < 50.0, "it is scrolled to");
     let header = browser.text("header");

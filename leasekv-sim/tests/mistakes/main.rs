@@ -17,6 +17,10 @@ use needs::{Need, trials};
 fn main() {
     let python = Need::program("python3");
     let mut all = Vec::from(trials!(python, [mistakes_in_the_hello, mistakes_in_elections]));
+    all.extend(trials!(
+        python,
+        [a_deposed_leader_answers_a_get, an_inherited_put_is_never_answered, a_refused_put_takes_effect]
+    ));
     all.extend(trials!(python, [mistakes_in_answers, mistakes_in_replication]).map(needs::slow));
     libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
 }
@@ -28,10 +32,15 @@ type Mistake = (&'static str, &'static str, &'static [&'static str]);
 /// Simulates faulty replicas for a few seconds of virtual time, and returns the results. `mistake` selects the bug, and
 /// `changes` overrides keys of the config.
 fn play(mistake: &str, changes: &Value) -> Value {
+    play_with_output(mistake, changes).0
+}
+
+/// Like [`play`], but also returns what the simulator has printed.
+fn play_with_output(mistake: &str, changes: &Value) -> (Value, String) {
     let folder = tempfile::tempdir().unwrap();
     let mut config = json!({
         "lifetime": 5, "start_wait": 2, "end_wait": 1, "replicas": 5, "requests": 60, "mix": 0.4, "max_packets": 6000,
-        "tests": {"maximum_get_generation_fail_fraction": 0.5, "benchmarks": {
+        "seed": 1, "tests": {"maximum_get_generation_fail_fraction": 0.5, "benchmarks": {
             "total_msgs": [300, 1000, 5000], "failures": [1, 2, 5],
             "duplicates": [1, 2, 5], "median_latency": [0.001, 0.005, 0.05]
         }}
@@ -41,7 +50,7 @@ fn play(mistake: &str, changes: &Value) -> Value {
     fs::write(folder.path().join("short.json"), config.to_string()).unwrap();
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mistakes/replica.py");
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
-        .args(["short.json", "--virtual", "--seed", "1", "--silence", "--json", "run.json", "-r"])
+        .args(["short.json", "--virtual", "--silence", "--json", "run.json", "-r"])
         .arg(program)
         .env("MISTAKE", mistake)
         .current_dir(&folder)
@@ -49,7 +58,7 @@ fn play(mistake: &str, changes: &Value) -> Value {
         .unwrap();
     let result = fs::read_to_string(folder.path().join("run.json"));
     let result = result.unwrap_or_else(|_| panic!("{mistake}: {output:?}"));
-    serde_json::from_str(&result).unwrap()
+    (serde_json::from_str(&result).unwrap(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Runs a replica with each of the bugs in `mistakes`, and checks the simulator's first diagnosis. As a control, the
@@ -155,4 +164,45 @@ fn mistakes_in_elections() {
     );
     let rare: Mistake = ("RareHeartbeats", "silent_leader", &["leaders may send too few heartbeats"]);
     check(&json!({"requests": 4}), &[rare]);
+}
+
+/// Plays a replica that gives a wrong value, and returns the text of `Why:`. `When:` must be the time of that answer.
+fn why_wrong(mistake: &str, changes: &Value) -> String {
+    let (_, said) = play_with_output(mistake, changes);
+    let line = |label| said.lines().find_map(|it| it.strip_prefix(label)).unwrap_or_else(|| panic!("{said}"));
+    let [why, when] = ["Why:  at ", "When: at "].map(line);
+    let seconds = |text: &str| text.split(' ').next().unwrap().parse::<f64>().unwrap();
+    assert!((seconds(why) - seconds(when)).abs() < 0.001, "{why}\n{when}");
+    why.to_owned()
+}
+
+fn assert_says(why: &str, parts: &[&str], never: &[&str]) {
+    assert!(parts.iter().all(|part| why.contains(part)), "{parts:?} are not all in {why:?}");
+    assert!(!never.iter().any(|part| why.contains(part)), "one of {never:?} is in {why:?}");
+}
+
+fn a_deposed_leader_answers_a_get() {
+    // After each kill, clients ask a random replica, and some reach the first leader.
+    let changes = json!({"replicas": 7, "requests": 200, "mix": 0.6, "max_packets": 20000, "events": [
+        {"type": "isolate_leader", "time": 0.5},
+        {"type": "kill_leader", "time": 1.5},
+        {"type": "kill_leader", "time": 3.5},
+    ]});
+    let why = why_wrong("NeverStepsDown", &changes);
+    let parts = [" still leads in term 1, though ", " has led in term ", "must hear from a majority"];
+    assert_says(&why, &parts, &["without that put", "vote"]);
+}
+
+fn an_inherited_put_is_never_answered() {
+    // With this seed, the client also has a second put with the same value open, which was redirected at first.
+    let changes =
+        json!({"seed": 3, "requests": 200, "clients": 1, "mix": 0.5, "events": [{"type": "kill_leader", "time": 2}]});
+    let why = why_wrong("AnswersNothingInherited", &changes);
+    let parts = [" took effect, but nobody answered it; ", " inherited it when it began to lead in term 2"];
+    assert_says(&why, &parts, &["in the order", "redirect"]);
+}
+
+fn a_refused_put_takes_effect() {
+    let why = why_wrong("FailsButStores", &json!({"requests": 200, "clients": 1, "mix": 0.5, "max_packets": 500}));
+    assert_says(&why, &["answered with redirect or fail must have no effect"], &["nobody answered"]);
 }

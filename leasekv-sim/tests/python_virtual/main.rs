@@ -27,6 +27,7 @@ fn main() {
             replicas_are_slower_on_an_overloaded_machine,
             an_endless_loop_fails_the_run_with_its_line,
             a_hang_costs_only_its_run,
+            a_sweep_marks_the_runs_that_ended_early,
             a_storm_after_a_crash_ends_early,
             the_standard_library_behaves_as_in_real_time,
             only_one_replica_can_bind_a_port,
@@ -54,7 +55,7 @@ const CONFIG: &str = r#"{
 }"#;
 
 /// The Python replicas to test. Each of them waits, reads messages and looks at the clock in a different way.
-const STYLES: [&str; 10] = [
+const STYLES: [&str; 11] = [
     "blocking.py",
     "connecting.py",
     "events.py",
@@ -65,6 +66,7 @@ const STYLES: [&str; 10] = [
     "scheduling.py",
     "selecting.py",
     "sleeping.py",
+    "spinning.py",
 ];
 
 fn replica(name: &str) -> PathBuf {
@@ -109,6 +111,7 @@ fn a_seed_repeats_the_run_of_each_style_of_replica() {
             let result = fs::read_to_string(folder.path().join("r.jsonl")).unwrap();
             let result: Value = serde_json::from_str(&result).unwrap();
             assert_eq!(result["passed"], true, "{name}: {}", text(&output.stdout));
+            assert_eq!(result["incomplete"], false);
             fs::read_to_string(folder.path().join("t.jsonl")).unwrap()
         };
         let [first, again, other] = ["7", "7", "8"].map(run);
@@ -159,6 +162,7 @@ fn an_endless_loop_fails_the_run_with_its_line() {
     // Before Python 3.10, the head of such a loop is not executed again.
     assert!([13, 14].iter().any(|line| said.contains(&format!(" hangs at line {line} of computing.py"))), "{said}");
     assert!(said.contains("ends early and is incomplete"), "{said}");
+    assert!(said.contains("\nINCOMPLETE: the run ended after "), "{said}");
     assert_eq!(output.status.code(), Some(1));
 }
 
@@ -166,11 +170,22 @@ fn a_hang_costs_only_its_run() {
     let results = failed_results("deadlock.py", &["--seeds", "2"]);
     assert_eq!(results.len(), 2);
     for result in results {
-        assert_eq!(result["passed"], false);
+        assert_eq!((&result["passed"], &result["incomplete"]), (&false.into(), &true.into()));
         let [cause] = result["causes"].as_array().unwrap().as_slice() else { panic!("{result:#}") };
         assert_eq!(cause["kind"], "hang");
         assert!(cause["text"].as_str().unwrap().contains(" hangs at line 12 of deadlock.py"), "{cause}");
     }
+}
+
+fn a_sweep_marks_the_runs_that_ended_early() {
+    let (output, folder) = play("deadlock.py", &["--seeds", "2", "--gradescope", "grades", "--report", "page"]);
+    let said = text(&output.stdout);
+    for part in ["(seed 1), incomplete\n", "\nincomplete runs (", " (incomplete) N hangs at "] {
+        assert!(said.contains(part), "{part:?} is not in {said}");
+    }
+    let file = |name| fs::read_to_string(folder.path().join(name)).unwrap();
+    assert!(file("grades").contains("Seed 1 (incomplete): "));
+    assert!(file("page").contains(r#""incomplete":2"#));
 }
 
 fn a_storm_after_a_crash_ends_early() {

@@ -25,9 +25,12 @@ L.causes = (model, hooks) => {
   const leads = failed && causes[0].hint;
   const sure = causes.filter((cause) => leads || !cause.hint);
   const hints = causes.filter((cause) => !leads && cause.hint);
-  // The time of the main cause's earliest evidence, as in the `When:` line. Undefined if there is none.
+  // The time of the `When:` line: the main cause's earliest evidence, or the end of a wrong value's story. Undefined
+  // if there is none.
   const times = (failed ? causes[0].evidence ?? [] : []).map((it) => it.time_ns).filter(Number.isFinite);
-  const when = times.length ? Math.min(...times) : undefined;
+  const isStory = times.length > 0 && ["incorrect", "not_linearizable"].includes(causes[0].kind);
+  const began = times.length ? Math.min(...times) : undefined;
+  const when = isStory ? Math.max(...times) : began;
 
   // Tables that break down the run's metrics, to show why it missed a performance tier.
   const table = (head, rows) => el("table", { class: "numbers" }, el("thead", {}, el("tr", {}, head.map((text) => el("th", { scope: "col" }, text)))),
@@ -84,5 +87,5 @@ L.causes = (model, hooks) => {
     ["the others", "are in the trace only"],
   ];
   const clamp = (time) => Math.min(Math.max(time, 0), end);
-  return { sure: sure.map(item), hints: hints.map(item), causes, when, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
+  return { sure: sure.map(item), hints: hints.map(item), causes, isStory, began, when, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
 };

@@ -515,9 +515,9 @@
     diagram.fit(first.from, first.to);
     diagram.mark(first.time);
     if (first.mids.length) followAttempts(attemptsOf(first.mids.map((mid) => attempts.request[model.byMid.get(mid)])), false);
-  } else if (first && involved.length && words.causes[0].kind === "incorrect") {
+  } else if (first && involved.length && words.isStory) {
     // A wrong value begins with a put. Show it together with the get; all other messages fade.
-    diagram.fit(Math.min(when, first.from), first.to);
+    diagram.fit(Math.min(words.began, first.from), Math.max(when, first.to));
     followAttempts(involved, false);
     diagram.mark(when);
   } else if (when !== undefined) {

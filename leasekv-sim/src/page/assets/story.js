@@ -55,9 +55,11 @@ L.story = (model, plots, told, hooks) => {
     return lines;
   };
   const verdict = () => {
-    if (data.violations.length) return ["bad", "✗ VIOLATION"];
+    // Each warning is a reason why the run ended early.
+    const incomplete = results.warnings?.length ? ", INCOMPLETE" : "";
+    if (data.violations.length) return ["bad", `✗ VIOLATION${incomplete}`];
     if (!data.end.complete) return ["bad", "‖ INTERRUPTED"];
-    return data.end.passed ? ["good", "✓ PASSED"] : ["bad", "✗ FAILED"];
+    return data.end.passed ? ["good", `✓ PASSED${incomplete}`] : ["bad", `✗ FAILED${incomplete}`];
   };
   const TIERS = ["Bonus!", "Full credit", "Partial credit", "No credit"];
   const NAMES = { total_msgs: "messages", failures: "failures", duplicates: "duplicates", median_latency: "median latency" };

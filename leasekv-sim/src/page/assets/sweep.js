@@ -142,8 +142,8 @@
   };
 
   const SHOWN = 3;
-  const listed = (list) => el("ul", {}, list.map(({ seed, kind, text, command }) => el("li", {},
-    el("b", { class: "bad" }, kind === "violation" ? "✗ violation" : "failed"), ` with seed ${seed}: `,
+  const listed = (list) => el("ul", {}, list.map(({ seed, kind, text, incomplete, command }) => el("li", {},
+    el("b", { class: "bad" }, kind === "violation" ? "✗ violation" : "failed"), ` with seed ${seed}${incomplete ? " (incomplete)" : ""}: `,
     el("p", { class: "why" }, el("b", {}, "Why: "), text), el("p", {}, copy(command)))));
   const failures = (sweep) => (sweep.failures.length ? el("div", { class: sweep.violations ? "violation" : "" },
     el("h3", { class: "bad" }, `${plural(sweep.violations, "violation")}, ${plural(sweep.failed - sweep.violations, "other failed run")}`),
@@ -179,6 +179,8 @@
         })))) : null,
       data.sweeps.map((sweep) => el("section", { id: sweep.config, "aria-label": sweep.config },
         el("h2", {}, `${sweep.config}: ${sweep.passed} of ${plural(sweep.seeds, "run")} passed ${sweep.seeds === 0 ? "" : `(${sweep.first === sweep.last ? `seed ${sweep.first}` : `seeds ${sweep.first} to ${sweep.last}`})`}`),
+        sweep.incomplete ? el("p", { class: "bad incomplete" },
+          `Incomplete: ${plural(sweep.incomplete, "run")} ended early, so the figures cover only a part of the test.`) : null,
         failures(sweep),
         el("div", { class: "plots" }, sweep.metrics.map(metric))))));
   window.leasekv = { data };

@@ -72,6 +72,17 @@ impl Cause {
     pub fn time_ns(&self) -> Option<u64> {
         self.evidence.iter().filter_map(|it| it.time_ns).min()
     }
+
+    /// Whether the evidence is the story of a wrong value, which ends with the wrong answer.
+    pub(crate) fn is_story(&self) -> bool {
+        matches!(self.kind, "incorrect" | "not_linearizable") && self.time_ns().is_some()
+    }
+
+    /// Returns the time at which the problem was seen: that of the earliest evidence, or the end of a story.
+    pub(crate) fn seen_ns(&self) -> Option<u64> {
+        let times = self.evidence.iter().filter_map(|it| it.time_ns);
+        if self.is_story() { times.max() } else { times.min() }
+    }
 }
 
 impl Evidence {
