@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use super::database::split_prefix;
 use super::errors::Error;
-use super::keyspace::clock::TYPES_VERSION;
+use super::keyspace::clock::{OUTCOME_VERSION, TYPES_VERSION};
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler, bitmaps, sorting};
 use super::number::integer;
@@ -509,7 +509,9 @@ impl Spec {
 /// Whether a script's source or arguments mention a command that can grow the keyspace, such as SET.
 fn may_need_memory(script: &[u8], args: &[&[u8]]) -> bool {
     let words = script.split(|byte| !byte.is_ascii_alphanumeric());
-    words.chain(args.iter().copied()).any(|word| find(word).is_some_and(|spec| spec.flags.contains("denyoom")))
+    // These scripts cannot call newer commands, so `table.sort` does not count as SORT.
+    let mut named = words.chain(args.iter().copied()).filter_map(find);
+    named.any(|spec| spec.version < OUTCOME_VERSION && spec.flags.contains("denyoom"))
 }
 
 #[cfg(test)]
@@ -555,6 +557,7 @@ mod tests {
             find(args[0]).expect("a command").needs_memory(&args)
         };
         assert!(needs_memory("return redis.call('SET',KEYS[1],1)"));
+        assert!(!needs_memory("table.sort(KEYS)"));
         assert!(!needs_memory("if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) end"));
     }
 
