@@ -45,4 +45,5 @@ mod together;
 mod transactions;
 mod transferring;
 mod upgrading;
+mod values;
 mod verifying;
