@@ -589,9 +589,11 @@ impl Member {
         let (keyspace, now_ms) = (&self.store.keyspace, self.log_ms());
         let stopwatch = &keyspace.limits().stopwatch;
         let started = request.spec.is_costly(args).then(|| stopwatch.read());
+        let timer = keyspace.statistics().start(request.spec);
         self.requests.run(request, self.options.max_reply_bytes, |reply| {
             keyspace.read(request.spec, args, now_ms, reply);
         });
+        request.stop_timer(timer, args, keyspace);
         self.reading_time += started.map_or(Duration::ZERO, |at| stopwatch.read().saturating_sub(at));
         self.requests.block_if_empty(request, args, keyspace);
     }

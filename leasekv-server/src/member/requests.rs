@@ -21,12 +21,14 @@ use ::log::info;
 
 use super::batch::Batch;
 use super::blocked::Blocked;
+use super::forwarding::NOBODY;
 use super::group::{Group, TriedReplies};
 use super::options::Options;
 use super::replies::{ConnectionId, Replies};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::reply::Shape;
+use crate::redis::statistics::Timer;
 use crate::redis::{Command, Error, Keyspace, Kind, Protocol, Reply, Spec, find, pack};
 use leasekv::consensus::{LogId, Time};
 
@@ -48,6 +50,18 @@ pub struct Request {
 impl Request {
     pub(super) fn is_write(&self) -> bool {
         self.spec.kind == Kind::Write
+    }
+
+    /// Records how long the request has run, unless the server itself has made it.
+    #[inline]
+    pub(super) fn stop_timer(&self, timer: Timer, args: &[&[u8]], keyspace: &Keyspace) {
+        if self.has_client() {
+            keyspace.statistics().stop(timer, self.spec, args, Some(self.connection.0));
+        }
+    }
+
+    pub(super) fn has_client(&self) -> bool {
+        !matches!(self.connection, ConnectionId(0) | NOBODY)
     }
 }
 

@@ -49,8 +49,10 @@ impl Member {
             trial.lacks_disk = self.lacks_disk;
             trial.disk_room = disk_room;
             for (request, args) in group.each(&group.writes) {
+                let timer = trial.keyspace().statistics().start(request.spec);
                 let run = |reply: &mut Reply| trial.request(request.spec, &args, reply);
                 (tried.replies).add(request.connection, request.protocol, run);
+                request.stop_timer(timer, &args, trial.keyspace());
                 if request.spec.may_block()
                     && let Some(wait) = trial.keyspace().blocking_request(request.spec, &args)
                 {

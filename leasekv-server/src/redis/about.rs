@@ -1,4 +1,4 @@
-//! The replies to COMMAND and its subcommands, which describe all commands.
+//! The replies to COMMAND and its subcommands, which describe all commands, and to each command's HELP.
 
 use super::errors::Error;
 use super::glob::matches;
@@ -6,7 +6,7 @@ use super::reply::Reply;
 use super::specs::SPECS;
 use super::table::{Command, Spec, find, look_up};
 
-/// Answers COMMAND or a subcommand such as COMMAND INFO. `spec` says which one was requested.
+/// Answers COMMAND or a subcommand such as COMMAND INFO, or any command's HELP. `spec` says which one was requested.
 pub fn answer_command(spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
     let names = args.get(2..).unwrap_or_default();
     match spec.command {
@@ -20,6 +20,7 @@ pub fn answer_command(spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
                 }
             }
         }
+        Command::Help => help(spec, reply),
         Command::CommandDocs => docs(names, reply),
         Command::CommandList => list(names, reply),
         Command::CommandGetkeys => match keys(names) {
@@ -33,6 +34,19 @@ pub fn answer_command(spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
             reply.array(commands().count());
             commands().for_each(|spec| info(spec, reply));
         }
+    }
+}
+
+/// Lists the subcommands that have the same command as `spec`, each with its syntax and its summary.
+fn help(spec: &Spec, reply: &mut Reply) {
+    let name = spec.name.trim_end_matches("|help");
+    let mut all: Vec<&Spec> = find(name.as_bytes()).into_iter().flat_map(Spec::subcommands).collect();
+    all.sort_by_key(|it| (it.command == Command::Help, it.name));
+    reply.array(1 + 2 * all.len());
+    reply.simple(&format!("{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:", name.to_uppercase()));
+    for it in all {
+        reply.simple(format!("{} {}", it.name[name.len() + 1..].to_uppercase(), it.syntax).trim_end());
+        reply.simple(&format!("    {}.", it.summary));
     }
 }
 

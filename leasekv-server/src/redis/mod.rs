@@ -11,7 +11,8 @@
 //! | [`transaction`] | the encoding of a transaction |
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
 //! | [`marks`] | the encoding of the places and replies of forwarded requests in the log |
-//! | [`about`] | the replies to COMMAND |
+//! | [`about`] | the replies to COMMAND and HELP |
+//! | [`statistics`] | the counts and durations of commands, and the slow log |
 //! | [`reply`], [`errors`] | the encoding of replies, and the errors |
 //! | [`request_limits`] | the limits for the time and the memory of one request |
 //! | [`mod@slot`] | the slots of Redis Cluster |
@@ -32,7 +33,7 @@ pub mod glob;
 mod inline;
 pub mod keyspace;
 pub mod marks;
-mod number;
+pub(crate) mod number;
 pub mod packed;
 pub mod parse;
 pub mod reply;
@@ -41,6 +42,7 @@ pub mod script;
 mod sketch;
 pub mod slot;
 mod specs;
+pub mod statistics;
 pub mod table;
 pub mod transaction;
 pub(crate) mod types;

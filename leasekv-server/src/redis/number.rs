@@ -1,7 +1,7 @@
 //! Decimal numbers in requests and values.
 
 /// Parses a signed decimal integer. Like Redis, it accepts no spaces, no plus sign and no leading zeros.
-pub(super) fn integer(text: &[u8]) -> Option<i64> {
+pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     let (is_negative, digits) = match text {
         [b'-', digits @ ..] => (true, digits),
         digits => (false, digits),

@@ -273,6 +273,11 @@ impl<'a> Reply<'a> {
         self.to.len()
     }
 
+    /// The bytes behind an earlier [position](Self::position).
+    pub(super) fn since(&self, position: usize) -> &[u8] {
+        self.to.get(position..).unwrap_or_default()
+    }
+
     /// The approximate size of all bulk strings and scores that this encoder has written. It is the same in RESP2 and
     /// RESP3.
     ///

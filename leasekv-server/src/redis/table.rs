@@ -185,6 +185,10 @@ pub struct Spec {
     /// The command's class: a read, a write, or a command about the connection or the server.
     pub kind: Kind,
     pub(super) handler: Handler,
+    /// The command's position in [`all`], under which its statistics are kept. Out of range for the server's own requests.
+    pub number: u16,
+    /// Whether it is in Redis' category `fast`.
+    pub(super) is_fast: bool,
     /// The first version of the [log format](super::keyspace::clock) that supports the command.
     pub version: u32,
     /// The number of words in a request, including the command's name. A negative value is a minimum.

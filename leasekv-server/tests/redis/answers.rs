@@ -387,6 +387,7 @@ pub(crate) fn compare_command_info() {
             client|getname client|id client|info client|list client|setname cluster|info cluster|keyslot cluster|myid \
             cluster|nodes cluster|shards cluster|slots evalsha evalsha_ro script|exists script|flush script|kill script|load command|count command|docs command|getkeys command|info command|list \
             config|get discard echo exec hello info multi ping psubscribe punsubscribe quit readonly readwrite role select shutdown \
+            client|kill client|help latency|latest latency|reset slowlog|get slowlog|len xinfo|help wait \
             subscribe time unsubscribe unwatch watch";
         for name in names.split_whitespace() {
             assert_same(&mut both, &parse_commands(&[&format!("COMMAND INFO {name} zqxj")]));

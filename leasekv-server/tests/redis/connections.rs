@@ -4,11 +4,10 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, STANDALONE};
 use crate::server::Redis;
 
-/// The requests to send to both servers. Each line uses a new connection, and `|` separates requests. Do not put `INFO`
-/// after a write on the same line: unlike Redis, our server answers `INFO` without waiting for the write.
+/// The requests to send to both servers. Each line uses a new connection, and `|` separates requests.
 const STREAMS: &str = "
     PING | PING a | PING a b | ECHO | ECHO a | ECHO a b
     AUTH | AUTH a | AUTH a b | AUTH default b | AUTH default a b | PING
@@ -61,8 +60,33 @@ const STREAMS: &str = "
     PUBSUB SHARDCHANNELS | PUBSUB SHARDCHANNELS a b | COMMAND GETKEYS SPUBLISH a b | COMMAND INFO ssubscribe sunsubscribe
     CONFIG SET notify-keyspace-events KEA | CONFIG GET notify-* | CONFIG SET notify-keyspace-events q | CONFIG GET notify-*
     CONFIG SET Notify-Keyspace-Events mEl$ | CONFIG GET notify-* | CONFIG SET notify-keyspace-events '' | CONFIG GET notify-*
+    CLIENT KILL | CLIENT KILL a | CLIENT KILL a b | CLIENT KILL ID | CLIENT KILL ID a | CLIENT KILL ID 0 | CLIENT KILL ID 1 ID
+    CLIENT KILL TYPE a | CLIENT KILL TYPE master | CLIENT KILL TYPE PUBSUB | CLIENT KILL USER a | CLIENT KILL SKIPME a
+    CLIENT KILL ADDR a | CLIENT KILL LADDR a | CLIENT KILL USER default TYPE normal | CLIENT KILL ID 999 SKIPME no | PING
+    SET a 1 | CLIENT KILL USER default SKIPME no | PING
+    MULTI | GET a | CLIENT KILL SKIPME no | EXEC | PING
+    WAIT | WAIT a 0 | WAIT 0 a | WAIT 0 -1 | WAIT 0 0 | WAIT -1 0 | SET a 1 | WAIT 0 0 | GET a | MULTI | WAIT 1 0 | EXEC
+    SLOWLOG | SLOWLOG a | SLOWLOG GET a | SLOWLOG GET -2 | SLOWLOG GET 1 2 | SLOWLOG LEN a | SLOWLOG HELP a | SLOWLOG GET 0
+    CONFIG GET slowlog-max-len | CONFIG GET slowlog-log-slower-than | CONFIG GET latency-monitor-threshold
+    CONFIG SET slowlog-max-len a | CONFIG SET slowlog-max-len -1 | CONFIG SET slowlog-log-slower-than -2
+    CONFIG SET slowlog-max-len 1 slowlog-max-len 2 | CONFIG SET slowlog-max-len 1 zqxj 2 | CONFIG GET slowlog-max-len
+    CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 3 | SLOWLOG RESET | SET a 1 | SLOWLOG LEN | GET a | SLOWLOG LEN
+    CONFIG SET slowlog-log-slower-than -1 | SLOWLOG RESET | GET a | SLOWLOG GET -1 | EVAL \"return redis.call('slowlog','len')\" 0
+    LATENCY | LATENCY a | LATENCY LATEST | LATENCY HISTORY a | LATENCY GRAPH a | LATENCY RESET | LATENCY RESET a b
+    CONFIG RESETSTAT | LATENCY HISTOGRAM get zqxj | LATENCY HISTORY | LATENCY DOCTOR a
     QUIT | PING
     PING | QUIT | PING";
+
+/// Requests whose effects on the statistics are compared.
+const COUNTED: &str = "
+    SET s 1 | HSET h f v | SADD set m | XADD x 1 f v | ZADD z 1 m | RPUSH l a b | GET s | GET none | GET h | MGET s none h s
+    EXISTS s none | TTL s | TTL none | TYPE none | STRLEN s | HGET h g | HGETALL none | SUNION set none | ZSCORE z m | LLEN none
+    LRANGE l 0 -1 | XINFO GROUPS x | XRANGE none - + | GETBIT none 0 | BITCOUNT s | PFCOUNT none | DBSIZE | KEYS zqxj | BLPOP l 0
+    zqxj | GET | CLIENT zqxj | CLIENT ID a | INCR h | SET a 1 EX x | PING | AUTH a | EXEC | SELECT 3 | GET s | XGROUP DESTROY y g
+    MULTI | INCR n | GET n | LPUSH n a | XINFO GROUPS x | TIME | SELECT 0 | EXEC | MULTI | GET s | EXEC | MULTI | GET | EXEC
+    WATCH s | UNWATCH | SCRIPT LOAD return | EVALSHA none 0 | SUBSCRIBE a | GET s
+    EVAL \"redis.call('incr','n') return redis.call('get','none')\" 0 | EVAL_RO \"return redis.call('get','s')\" 0
+    EVAL \"redis.pcall('incr','h')\" 0 | EVAL \"redis.call('incr','h')\" 0 | EVAL \"return redis.error_reply('MINE x')\" 0";
 
 /// Requests to servers with the password `secret`.
 const WITH_PASSWORD: &str = "
@@ -96,6 +120,30 @@ pub(crate) fn compare() {
     let (ours, theirs) = (Cluster::start(1, &[]), Redis::start());
     ours.leader();
     compare_streams(STREAMS, &ours, &theirs);
+}
+
+/// Runs [`COUNTED`], and returns the lines of `INFO` about it, without durations.
+fn counts(address: SocketAddr) -> Vec<String> {
+    answers(address, b"CONFIG RESETSTAT\r\n");
+    for line in COUNTED.lines() {
+        answers(address, format!("{}\r\n", line.trim().replace(" | ", "\r\n")).as_bytes());
+    }
+    let info = answers(address, b"INFO everything\r\n");
+    let names = ["cmdstat_", "errorstat_", "keyspace_", "total_error_replies"];
+    let lines = info.lines().filter(|line| names.iter().any(|name| line.starts_with(name)));
+    let mut lines: Vec<String> = lines.map(|it| it.split(',').filter(|it| !it.starts_with("usec")).collect()).collect();
+    lines.sort();
+    lines
+}
+
+pub(crate) fn compare_statistics() {
+    let theirs = counts(Redis::start().address());
+    let ours = Cluster::start(1, &[STANDALONE]);
+    ours.standalone_client(0).submit(&["DBSIZE"]);
+    for address in [ours.address(0), ours.standalone_address(0)] {
+        answers(address, b"FLUSHALL\r\n");
+        assert_eq!(counts(address), theirs, "Redis on the right");
+    }
 }
 
 pub(crate) fn compare_with_password() {

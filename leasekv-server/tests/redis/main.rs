@@ -70,6 +70,7 @@ fn main() {
         against_redis("scripts_are_answered_alike_in_resp2", || scripts::compare(Protocol::Resp2)),
         against_redis("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),
         against_redis("chosen_scripts_are_answered_alike", scripts::compare_handwritten),
+        against_redis("statistics_count_alike", connections::compare_statistics),
         against_redis("command_tells_the_same", answers::compare_command_info),
         against_redis("decimal_sums_are_the_same", answers::compare_sums),
         against_redis("values_have_the_same_limit", answers::compare_limits),

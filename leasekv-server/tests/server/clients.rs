@@ -1,4 +1,5 @@
 //! Tests that the server stays available when there are many clients, or when some clients use a lot of memory.
+//! Also tests `CLIENT KILL` and `WAIT`.
 
 use std::io::Read;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Cluster, Transport, wait_until, with_and_without_tls};
+use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
 
 #[test]
 fn ten_thousand_clients_are_served() {
@@ -126,3 +127,84 @@ with_and_without_tls!(
     a_client_that_never_reads_is_cut_off,
     a_half_closed_connection_still_gets_its_replies,
 );
+
+fn await_blocked(observer: &mut Client, count: usize) {
+    let line = format!("blocked_clients:{count}\r");
+    wait_until("clients are blocked", || observer.submit(&["INFO", "clients"]).text().contains(&line).then_some(()));
+}
+
+/// A field in the client's line of `CLIENT LIST`.
+fn field(client: &mut Client, name: &str) -> String {
+    let line = client.submit(&["CLIENT", "INFO"]).text();
+    line.split(' ').find_map(|it| it.strip_prefix(name)?.strip_prefix('=')).expect(name).to_owned()
+}
+
+#[test]
+fn blocked_clients_subscribers_and_the_caller_can_be_killed() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let follower = (cluster.leader() + 1) % 3;
+    let [mut killer, mut blocked, mut subscriber, mut idle] = [(); 4].map(|()| cluster.standalone_client(follower));
+    let mut operator = cluster.client(follower);
+    let (id, address) = (field(&mut blocked, "id"), field(&mut idle, "addr"));
+    blocked.send(&request(&["BLPOP", "jobs", "0"])).expect("it is open");
+    subscriber.submit(&["SUBSCRIBE", "news"]);
+    await_blocked(&mut operator, 1);
+
+    let pipeline = [&["CLIENT", "KILL", "ID", &id][..], &["CLIENT", "LIST", "ID", &id], &["RPUSH", "jobs", "a"]];
+    killer.send(&pipeline.map(request).concat()).expect("it is open");
+    assert_eq!([(); 3].map(|()| killer.read().expect("a reply").text()), ["1", "", "1"]);
+    assert!(blocked.is_closed());
+    assert_eq!(killer.submit(&["LPOP", "jobs"]), Value::bulk("a"));
+
+    assert_eq!(killer.submit(&["CLIENT", "KILL", "MAXAGE", "1000"]), Value::Integer(0));
+    assert_eq!(killer.submit(&["CLIENT", "KILL", "TYPE", "pubsub"]), Value::Integer(1));
+    assert_eq!(killer.submit(&["CLIENT", "KILL", &address]), Value::ok());
+    assert!(subscriber.is_closed() && idle.is_closed());
+
+    let port = cluster.standalone_address(follower).to_string();
+    assert_eq!(killer.submit(&["CLIENT", "KILL", "LADDR", &port, "SKIPME", "no"]), Value::Integer(1));
+    assert!(killer.is_closed());
+    assert_eq!(operator.submit(&["PING"]).text(), "PONG");
+}
+
+#[test]
+fn wait_counts_the_members_that_have_the_write() {
+    let mut cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let (follower, last) = ((leader + 1) % 3, (leader + 2) % 3);
+    let mut clients = [cluster.client(leader), cluster.standalone_client(leader), cluster.standalone_client(follower)];
+    let after_write = |client: &mut Client, wait: &[&str]| {
+        client.send(&[&["SET", "a", "1"], wait, &["PING"]].map(request).concat()).expect("it is open");
+        let [written, waited, last] = [(); 3].map(|()| client.read().expect("a reply"));
+        assert_eq!((written, last.text().as_str()), (Value::ok(), "PONG"));
+        waited
+    };
+    let both = |local, others| Value::List(vec![Value::Integer(local), Value::Integer(others)]);
+    for client in &mut clients {
+        assert_eq!(after_write(client, &["WAIT", "2", "0"]), Value::Integer(2));
+        assert_eq!(after_write(client, &["WAITAOF", "1", "2", "0"]), both(1, 2));
+        assert_eq!(client.submit(&["WAIT", "3", "20"]), Value::Integer(2));
+    }
+    let refusal = cluster.client(follower).submit(&["WAIT", "0", "0"]).text();
+    assert!(refusal.starts_with("ERR WAIT cannot be used with replica instances"), "{refusal}");
+
+    cluster.signal(last, rustix::process::Signal::STOP);
+    for client in &mut clients {
+        assert_eq!(after_write(client, &["WAIT", "2", "50"]), Value::Integer(1));
+        client.send(&request(&["WAIT", "2", "0"])).expect("it is open");
+    }
+    let (mut observer, mut leaving) = (cluster.client(leader), cluster.client(leader));
+    leaving.send(&request(&["WAIT", "9", "0"])).expect("it is open");
+    await_blocked(&mut observer, 3);
+    drop(leaving);
+    await_blocked(&mut observer, 2);
+    cluster.signal(last, rustix::process::Signal::CONT);
+    for client in &mut clients {
+        assert_eq!(client.read().expect("a reply"), Value::Integer(2));
+    }
+
+    clients[2].send(&request(&["WAIT", "9", "0"])).expect("it is open");
+    await_blocked(&mut cluster.client(follower), 1);
+    assert!(cluster.terminate(follower).success());
+    assert!(matches!(clients[2].read(), Ok(Value::Integer(1 | 2))), "a stop ends the wait");
+}

@@ -24,6 +24,7 @@ const MAX_BYTES: usize = 128 << 20;
 /// An accepted parcel, or the part of it that is not in the log yet.
 #[derive(Debug)]
 struct Accepted {
+    from: Id,
     next: Ticket,
     items: VecDeque<Item>,
     writes: Vec<u8>,
@@ -50,6 +51,8 @@ pub(in crate::member) struct Inbox {
     announced: Index,
     /// Whether the parcels had the last entry that had no room for both them and the leader's other requests.
     had_turn: bool,
+    /// The contents of the next [`Message::Durations`](super::Message::Durations) for each member.
+    pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
 }
 
 impl Inbox {
@@ -84,7 +87,7 @@ impl Inbox {
         self.accepted.insert(run, first + items.len() as u64);
         self.bytes += load.bytes;
         let next = Ticket { run, number: first };
-        self.parcels.push_back(Accepted { next, items: items.into(), writes, logged: 0, load });
+        self.parcels.push_back(Accepted { from, next, items: items.into(), writes, logged: 0, load });
     }
 
     /// Records a message from `member`. Returns whether the member may have missed a commit.
@@ -143,7 +146,16 @@ impl Inbox {
                 Some(protocol) => {
                     let (args, rest) = unpack(&parcel.writes[parcel.logged..]).expect("the parcel was checked");
                     let spec = spec_of(&args).expect("the parcel was checked");
+                    let started = trial.keyspace().statistics().now();
                     trial.forwarded(parcel.next, spec, &args, protocol);
+                    let took = trial.keyspace().statistics().now().saturating_sub(started);
+                    if !took.is_zero() {
+                        self.durations.entry(parcel.from).or_default().push((
+                            parcel.next.run,
+                            parcel.next.number,
+                            took,
+                        ));
+                    }
                     parcel.logged = parcel.writes.len() - rest.len();
                 }
             }

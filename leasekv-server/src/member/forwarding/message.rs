@@ -1,11 +1,14 @@
 //! The messages between a member that serves clients and the leader. They are sent only from log version 5 on.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::claims::Claim;
 use crate::redis::Protocol;
 use crate::redis::channels::Topic;
-use leasekv::consensus::{LogId, Term, bytes};
+use leasekv::consensus::{Index, LogId, Term, bytes};
+use leasekv::id::Id;
 
 /// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +31,12 @@ pub enum Message {
     Release { position: u64 },
     /// To all members: numbers of subscribers at the sender. A whole list replaces all earlier numbers.
     Subscribers { is_whole: bool, counts: Vec<(usize, Topic)> },
+    /// From the leader: how long it has taken to try requests, each named by its run and its number.
+    Durations(Vec<(u64, u64, Duration)>),
+    /// To the leader: how much of the log do the members have?
+    Survey,
+    /// From the leader: the last committed entry that each member has on its disk.
+    Copies(Vec<(Id, Index)>),
 }
 
 /// Consecutive requests of one run.

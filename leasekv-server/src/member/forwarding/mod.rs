@@ -21,10 +21,12 @@
 //! | `inbox` | the requests that the leader has received |
 //! | `claims` | lets blocked clients at different members take turns |
 //! | `subscribers` | tells the other members how many clients are subscribed here |
+//! | `copies` | tells how many members have an entry on their disks |
 //! | `availability` | decides when a member takes clients, and when it gives up on them |
 
 mod availability;
 mod claims;
+mod copies;
 mod inbox;
 mod message;
 mod origin;
@@ -103,6 +105,8 @@ pub(super) struct Forwarding {
     has_excuse: bool,
     /// Whether a snapshot has been installed since the driver last asked.
     has_skipped: bool,
+    /// The last answer to a [`Message::Survey`].
+    copies: Vec<(Id, Index)>,
 }
 
 impl Forwarding {
@@ -120,6 +124,7 @@ impl Forwarding {
             applied: Index::ZERO,
             has_excuse: false,
             has_skipped: false,
+            copies: Vec::new(),
         }
     }
 
@@ -187,6 +192,9 @@ impl Member {
                 *reported = commit.max(*reported);
             }
             Message::Committed(commit) => *reported = commit.max(*reported),
+            Message::Durations(all) => origin.note_durations(&all),
+            Message::Survey => self.report_copies(from),
+            Message::Copies(copies) => self.forwarding.copies = copies,
             Message::Claim { position, claim } => self.requests.blocked.claims.add((from, position), claim),
             Message::Release { position } => self.requests.blocked.claims.remove((from, position)),
             Message::Subscribers { is_whole, counts } => {
@@ -344,6 +352,9 @@ impl Member {
 
     /// The last part of a turn.
     pub(super) fn finish_forwarding(&mut self) {
+        for (member, durations) in std::mem::take(&mut self.forwarding.inbox.durations) {
+            self.send(member, Message::Durations(durations));
+        }
         let (now, own, commit) = (self.consensus.now(), self.id(), self.last_committed());
         let has_switched = self.version() >= OUTCOME_VERSION;
         let Forwarding { inbox, outbox, informed, .. } = &mut self.forwarding;

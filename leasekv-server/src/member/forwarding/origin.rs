@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::time::Duration;
 
 use ::log::error;
 use siphasher::sip::SipHasher13;
@@ -39,6 +40,8 @@ struct Pending {
     serial: u64,
     /// For a read outside the log: the index to apply before it, and the time at which it runs.
     point: Option<(Index, u64)>,
+    /// How long the leader has taken to try the request, if it has told.
+    took: Option<Duration>,
 }
 
 impl Pending {
@@ -181,7 +184,7 @@ impl Origin {
     fn pending(&mut self, request: Request, args: Vec<u8>, role: Role) -> Pending {
         self.bytes += args.len();
         self.next_serial += 1;
-        Pending { request, args, role, serial: self.next_serial - 1, point: None }
+        Pending { request, args, role, serial: self.next_serial - 1, point: None, took: None }
     }
 
     /// Begins a new run if `term` is a later one, and no request of the last run can still commit. That is so once an
@@ -250,6 +253,16 @@ impl Origin {
         }
     }
 
+    /// Records how long the leader has taken to try requests, each named by its run and its number.
+    pub(super) fn note_durations(&mut self, durations: &[(u64, u64, Duration)]) {
+        for &(id, number, took) in durations {
+            let position = self.run.filter(|run| run.id == id).and_then(|run| number.checked_sub(run.first));
+            if let Some(pending) = position.and_then(|it| self.queue.get_mut(usize::try_from(it).ok()?)) {
+                pending.took = Some(took);
+            }
+        }
+    }
+
     /// Returns a question if reads have arrived since the last one. With `repeats`, also if that one is unanswered.
     pub(super) fn question(&mut self, repeats: bool) -> Option<Message> {
         self.reads.back().filter(|last| last.point.is_none() && (repeats || last.serial >= self.asked))?;
@@ -309,7 +322,9 @@ impl Origin {
         if self.finish(read) {
             let (request, args) = (&read.request, read.args());
             let now_ms = read.point.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
+            let timer = keyspace.statistics().start(request.spec);
             out.requests.run(request, out.max_bytes, |reply| keyspace.read(request.spec, &args, now_ms, reply));
+            request.stop_timer(timer, &args, keyspace);
             out.requests.block_if_empty(request, &args, keyspace);
         }
     }
@@ -337,6 +352,10 @@ impl Origin {
             }
             Some(Mark::Reply(ticket, bytes)) if self.is_next(ticket, 1, out) => {
                 let write = self.take_first(keyspace, out);
+                if let Some(took) = write.took.filter(|_| write.request.has_client()) {
+                    let Request { spec, connection, .. } = write.request;
+                    keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
+                }
                 if self.finish(&write) {
                     out.requests.run(&write.request, out.max_bytes, |reply| reply.encoded(bytes));
                     out.block_if_empty(&write, keyspace);
@@ -348,7 +367,9 @@ impl Origin {
                 self.placed -= 1;
                 let write = self.take_first(keyspace, out);
                 self.finish(&write);
+                let timer = keyspace.statistics().start(write.request.spec);
                 out.requests.run(&write.request, out.max_bytes, |reply| run_write(keyspace, spec, args, reply));
+                write.request.stop_timer(timer, args, keyspace);
                 out.block_if_empty(&write, keyspace);
             }
         }

@@ -15,6 +15,7 @@ use super::journal::{Journal, Patch};
 use super::watched::Watched;
 use crate::redis::errors::Error;
 use crate::redis::script::budget::BYTES_PER_STEP;
+use crate::redis::statistics::Counter;
 use crate::redis::types::CollectionType;
 use crate::trie::{Position, Trie};
 
@@ -57,6 +58,10 @@ pub(crate) struct Items {
     pub(super) visit_steps: AtomicUsize,
     /// How often an item has become smaller or was removed.
     pub(super) shrinks: u64,
+    /// How often [`get`](Self::get) has found nothing.
+    pub(super) missed: Counter,
+    /// The number of keys that were removed because they had expired. Trials do not count, because they are undone.
+    pub(super) expired: u64,
     /// The replicated setting for notifications. It is the same in all databases.
     pub(super) event_setting: Setting,
     /// The events of the present write that the setting asks for.
@@ -89,6 +94,8 @@ impl Items {
             random_counter: AtomicU64::new(0),
             visit_steps: AtomicUsize::new(0),
             shrinks: 0,
+            missed: Counter::default(),
+            expired: 0,
             event_setting: Setting::default(),
             events: Vec::new(),
             journals: Vec::new(),
@@ -159,8 +166,11 @@ impl Items {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Item> {
-        let item = self.at(&self.locate(key))?;
-        self.is_alive(item).then_some(item)
+        let item = self.at(&self.locate(key)).filter(|item| self.is_alive(item));
+        if item.is_none() {
+            self.missed.add(1);
+        }
+        item
     }
 
     pub(super) fn is_alive(&self, item: &Item) -> bool {
@@ -172,6 +182,7 @@ impl Items {
         let position = self.locate(key);
         match self.at(&position) {
             Some(item) if !self.is_alive(item) => {
+                self.expired += u64::from(self.journals.is_empty());
                 self.remove_as(position, Class::Expired, "expired");
                 self.locate(key)
             }
@@ -303,6 +314,7 @@ impl Items {
             if expiry_ms > self.clock.ms {
                 break;
             }
+            self.expired += u64::from(self.journals.is_empty());
             let position = self.locate_by_expiry(expiry_ms, hash).expect("every expiry time belongs to a key");
             self.remove_as(position, Class::Expired, "expired");
         }

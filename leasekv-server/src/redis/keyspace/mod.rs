@@ -14,6 +14,7 @@
 //! | `tables`, `combining`, `sorting`, `arguments` | commands and arguments that several types share |
 //! | [`waiting`] | the keys and timeouts of blocking requests |
 //! | `sizes` | estimates of the length of values and replies, and statistics |
+//! | `counting` | counts hits, misses and expired keys |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
 //! | `old_scripts` | runs scripts as log versions up to 4 do |
 //! | `known_scripts` | the scripts that all members know |
@@ -31,6 +32,7 @@ pub(super) mod bitmaps;
 pub mod clock;
 pub(super) mod combining;
 mod copying;
+mod counting;
 mod databases;
 pub mod events;
 pub(super) mod expiry;
@@ -90,6 +92,7 @@ use super::errors::Error;
 use super::reply::{Protocol, Reply};
 use super::request_limits::{Guard, RequestLimits};
 use super::script::cache::ScriptCache;
+use super::statistics::Statistics;
 use super::table::{Command, Handler, Kind, Spec, look_up};
 
 /// Each time a log entry sets the clock, at most this many expired keys are removed from each database.
@@ -132,6 +135,10 @@ pub struct Keyspace {
     script_cache: Mutex<ScriptCache>,
     /// This member's subscribers. They are not replicated.
     channels: Mutex<Channels>,
+    /// This member's statistics. They are not replicated.
+    statistics: Arc<Statistics>,
+    /// The number of keys that have expired in the keyspaces which this one has replaced.
+    expired_before: u64,
 }
 
 impl Keyspace {
@@ -149,6 +156,8 @@ impl Keyspace {
             limits: Arc::default(),
             script_cache: Mutex::default(),
             channels: Mutex::default(),
+            statistics: Arc::default(),
+            expired_before: 0,
         }
     }
 
@@ -313,7 +322,8 @@ impl Keyspace {
                     reply.null_array();
                     return Ok(());
                 }
-                transactions::run(args, reply, |spec, args, reply| self.write_as_logged(spec, args, reply))
+                let statistics = Arc::clone(&self.statistics);
+                transactions::run(args, &statistics, reply, |spec, args, reply| self.write_as_logged(spec, args, reply))
             }
             Command::Eval => self.eval(database, args, reply),
             Command::Evalsha => Err(NO_SCRIPT),
@@ -407,12 +417,17 @@ impl Keyspace {
         let outcome = |reply: &mut Reply| {
             spec.check_arity(args)?;
             let spec = if spec.command == Command::Container { look_up(args)? } else { spec };
+            let missed = items.missed.get();
             if let Handler::Read(run) = spec.handler {
-                return run(items, args, reply);
+                let outcome = run(items, args, reply);
+                self.count_lookups(items, spec, args, missed);
+                return outcome;
             }
             match spec.command {
                 Command::Ttl | Command::Pttl | Command::Expiretime | Command::Pexpiretime => {
-                    expiry::ttl(items, spec, args, now_ms, reply)
+                    expiry::ttl(items, spec, args, now_ms, reply)?;
+                    self.count_lookups(items, spec, args, missed);
+                    Ok(())
                 }
                 Command::Randomkey => {
                     let number = self.randomkey_counter.fetch_add(1, Ordering::Relaxed);
@@ -420,7 +435,7 @@ impl Keyspace {
                     let random = SipHasher13::new().hash(numbers.as_flattened());
                     scans::random_key(items, random, reply)
                 }
-                Command::Exec => transactions::run(args, reply, |spec, args, reply| {
+                Command::Exec => transactions::run(args, &self.statistics, reply, |spec, args, reply| {
                     self.run_read(spec, args, now_ms, reply);
                 }),
                 Command::Script => self.answer_script(args, reply),
@@ -515,10 +530,12 @@ impl Keyspace {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Moves the unreplicated state (limits, script cache and subscribers) over from `before`, the keyspace that this one
+    /// Moves the unreplicated state (limits, script cache, subscribers and statistics) over from `before`, the keyspace that this one
     /// replaces.
     pub fn take_local_state(&mut self, before: &mut Keyspace) {
         std::mem::swap(&mut self.limits, &mut before.limits);
+        std::mem::swap(&mut self.statistics, &mut before.statistics);
+        self.expired_before = before.expired_keys();
         std::mem::swap(&mut self.channels, &mut before.channels);
         std::mem::swap(&mut self.script_cache, &mut before.script_cache);
     }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::Keyspace;
 use super::limits::Outcome;
-use crate::redis::REDIS_VERSION;
 use crate::redis::database::{self, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
 use crate::redis::script::{self, Failure, Runner, Script};
 use crate::redis::table::{Command, Spec, look_up};
+use crate::redis::{REDIS_VERSION, answer_command};
 
 /// The error for an `EVALSHA` with an unknown SHA-1. The client then sends the script's source.
 pub(super) const NO_SCRIPT: Error = Error::constant("NOSCRIPT No matching script. Please use EVAL.");
@@ -60,11 +60,18 @@ struct Run<'h> {
     database: usize,
     /// `None` only while a command has it.
     guard: Option<Guard>,
+    /// The error of the last command. It is not counted yet, because it may become the script's reply.
+    error: Option<Vec<u8>>,
 }
 
 impl Runner for Run<'_> {
     fn call(&mut self, spec: &'static Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
+        let statistics = &self.host.keyspace().statistics;
+        self.error.take().inspect(|text| statistics.note_error(text));
+        let (timer, start) = (statistics.start(spec), reply.position());
         match spec.command {
+            Command::Help => answer_command(spec, args, reply),
+            Command::Slowlog => statistics.slow_log().answer(spec, args, reply),
             Command::Select => match database::parse_number(args[1]) {
                 Ok(database) => {
                     self.database = database;
@@ -83,6 +90,10 @@ impl Runner for Run<'_> {
                 self.guard = reply.guard.take();
             }
         }
+        let statistics = &self.host.keyspace().statistics;
+        statistics.stop(timer, spec, args, None);
+        self.error = reply.since(start).strip_prefix(b"-").map(<[u8]>::to_vec);
+        statistics.note_script_call(spec, self.error.is_some());
     }
 
     fn allowance(&mut self, _: usize) -> Option<usize> {
@@ -104,9 +115,12 @@ pub(super) fn run_script(
     let unix_ms = host.keyspace().clock().to_unix_ms(host.now_ms());
     let guard = reply.guard.take();
     let guard = Some(guard.unwrap_or_else(|| Guard::new(&host.keyspace().limits)));
-    let mut run = Run { host, database, guard };
+    let mut run = Run { host, database, guard, error: None };
     let (script, start) = (Script { sha1, text }, reply.position());
     let result = script::run(script, args, is_readonly, unix_ms, &mut run, reply);
+    if let Some(text) = run.error.filter(|_| result.is_ok() && !reply.since(start).starts_with(b"-")) {
+        run.host.keyspace().statistics.note_error(&text);
+    }
     let guard = run.guard.expect("every command hands the guard back");
     let is_out_of_memory = matches!(result, Err(Failure::OutOfMemory));
     let checked = (guard.check(Limit::WorkingMemory, is_out_of_memory))

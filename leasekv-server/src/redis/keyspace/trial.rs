@@ -314,7 +314,8 @@ impl Trial<'_> {
             reply.null_array();
             return Ok(());
         }
-        transactions::run(args, reply, |spec, args, reply| self.run(spec, args, reply))
+        let statistics = self.keyspace.statistics.clone();
+        transactions::run(args, &statistics, reply, |spec, args, reply| self.run(spec, args, reply))
     }
 
     fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {

@@ -190,7 +190,7 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
     let is_allowed = match spec.kind {
         Kind::Connection => match spec.command {
             Command::Ping | Command::Echo | Command::Time => true,
-            Command::Select | Command::Info => !host.is_frozen(),
+            Command::Select | Command::Info | Command::Help | Command::Slowlog => !host.is_frozen(),
             _ => false,
         },
         Kind::Read | Kind::Write => spec.command != Command::Once && !spec.flags.contains("noscript"),

@@ -10,6 +10,9 @@ use super::table::Command::*;
 use super::table::Kind::{Connection, Read, Write};
 use super::table::{Command, Handler, Kind, Spec};
 
+/// The [number](Spec::number) of a command that is not in the table.
+pub(super) const UNCOUNTED: u16 = u16::MAX;
+
 /// A template for the `Spec` of a command without a handler function. The keyspace or the server runs such a command in
 /// a `match` on `Command`.
 const fn special(command: Command, kind: Kind) -> Spec {
@@ -36,6 +39,8 @@ const EXEC: Spec = Spec {
     command: Exec,
     kind: Connection,
     handler: Handler::Special,
+    number: UNCOUNTED,
+    is_fast: false,
     version: 2,
     arity: 1,
     flags: "noscript loading stale skip_slowlog",
@@ -55,6 +60,8 @@ const WATCH: Spec = Spec {
     command: Watch,
     kind: Connection,
     handler: Handler::Special,
+    number: UNCOUNTED,
+    is_fast: true,
     version: 2,
     arity: -2,
     flags: "noscript loading stale fast allow_busy",
@@ -70,15 +77,19 @@ const WATCH: Spec = Spec {
 
 /// The internal form of `WATCH`, which goes through the Raft log like a write: `watch KEY ... ID`. The ID is random,
 /// and lets the client's transaction refer to this watch later.
-pub static WATCH_WRITE: Spec = Spec { kind: Write, arity: -3, keys: (1, -2, 1), ..WATCH };
+pub static WATCH_WRITE: Spec = Spec { kind: Write, arity: -3, keys: (1, -2, 1), ..named("watch") };
 
 /// A [transaction](super::transaction) with writes or watched keys.
-pub static EXEC_WRITES: Spec = Spec { kind: Write, arity: -2, ..EXEC };
+pub static EXEC_WRITES: Spec = Spec { kind: Write, arity: -2, ..named("exec") };
 /// A [transaction](super::transaction) that only reads.
-pub static EXEC_READS: Spec = Spec { kind: Read, arity: 2, ..EXEC };
+pub static EXEC_READS: Spec = Spec { kind: Read, arity: 2, ..named("exec") };
+
+/// The read with which the server makes a client wait until its member is up to date.
+pub static CATCH_UP: Spec = Spec { number: UNCOUNTED, ..named("exists") };
 
 /// `SCRIPT` with its subcommand, as the leader handles it: in the order of the connection's reads and writes.
-pub static SCRIPT_READ: Spec = Spec { name: "script", arity: -2, version: FIRST_VERSION, ..special(Script, Read) };
+pub static SCRIPT_READ: Spec =
+    Spec { name: "script", number: named("script").number, arity: -2, version: FIRST_VERSION, ..special(Script, Read) };
 
 /// A template for a write that only the server can put into the log. It is not in [`SPECS`], so no client or script can
 /// name it.
@@ -99,12 +110,40 @@ pub(super) static MARK_PLACE: Spec = internal("!place", Plain, 3);
 pub(super) static MARK_REPLY: Spec = internal("!reply", Plain, 3);
 
 /// All commands and subcommands. Subcommands have names such as `client|list`.
-pub(super) static SPECS: &[Spec] = &{
+pub(super) static SPECS: &[Spec] = ALL;
+
+const ALL: &[Spec] = &{
     let mut all = [EXEC; data::SPECS.len() + channels::SPECS.len() + server::SPECS.len()];
     let (first, rest) = all.split_at_mut(data::SPECS.len());
     let (second, third) = rest.split_at_mut(channels::SPECS.len());
     first.copy_from_slice(data::SPECS);
     second.copy_from_slice(channels::SPECS);
     third.copy_from_slice(server::SPECS);
+    let mut number = 0;
+    while number < all.len() {
+        all[number].number = number as u16;
+        all[number].is_fast = contains(all[number].categories, "fast");
+        number += 1;
+    }
     all
 };
+
+/// The command of this name, which must exist.
+const fn named(name: &str) -> Spec {
+    let mut number = 0;
+    while ALL[number].name.len() != name.len() || !contains(ALL[number].name, name) {
+        number += 1;
+    }
+    ALL[number]
+}
+
+const fn contains(text: &str, word: &str) -> bool {
+    let mut rest = text.as_bytes();
+    while let Some((start, _)) = rest.split_at_checked(word.len()) {
+        if start.eq_ignore_ascii_case(word.as_bytes()) {
+            return true;
+        }
+        rest = rest.split_at(1).1;
+    }
+    false
+}

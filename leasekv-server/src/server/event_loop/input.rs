@@ -20,7 +20,9 @@ pub(super) fn unblock_if_closed(connection: &Connection, node: &mut Node) {
 /// Whether to read from a paused connection anyway. If a blocked client disconnects, the end of its connection arrives
 /// only behind all that it has sent. The bytes count towards `--max-buffers`.
 pub(super) fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
-    !connection.is_drained && connection.is_blocking() && node.member.is_blocked(member::ConnectionId(connection.id))
+    let is_blocked = || connection.is_blocking() && node.member.is_blocked(member::ConnectionId(connection.id));
+    let awaits_copies = || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0);
+    !connection.is_drained && (is_blocked() || awaits_copies())
 }
 
 impl Server {
@@ -30,7 +32,19 @@ impl Server {
             return;
         };
         connection.is_ready = false;
-        if let Err(reason) = self.read_from(&mut connection) {
+        let read = self.read_from(&mut connection);
+        if let Remote::Client(client) = &mut connection.remote {
+            if client.wait.is_some() {
+                self.waiters.ids.insert(connection.id);
+            }
+            while let Some(id) = client.killed.pop_first() {
+                connection.is_closing |= id == connection.id;
+                if self.shared.connections.by_id(id).is_some() {
+                    self.cut_off(Connections::index_of(id));
+                }
+            }
+        }
+        if let Err(reason) = read {
             return self.close(&connection, &reason);
         }
         unblock_if_closed(&connection, &mut self.shared.node);

@@ -66,12 +66,13 @@ impl Server {
     }
 
     fn add_connection(&mut self, mut socket: TcpStream, from: SocketAddr, listener: Token) -> Result<(), String> {
-        let Shared { settings, node, connections, .. } = &mut self.shared;
+        let Shared { settings, node, connections, metrics, .. } = &mut self.shared;
         let allowed = settings.max_clients + node.peers.ids().count() + 1;
         let count = connections.count();
         if count >= (allowed + SPARE_CONNECTIONS).min(Connections::MAX) {
             // Write errors are ignored: the client may have disconnected.
             let _ = socket.write(greeting::TOO_MANY);
+            metrics.rejected_connections += 1;
             return Err("too many connections".to_owned());
         }
         let set_up = socket.set_nodelay(true);

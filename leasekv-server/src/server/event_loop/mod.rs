@@ -18,9 +18,11 @@
 //! | `input` | reads from connections |
 //! | `members` | serves the connections of other members |
 //! | `output` | sends replies, and closes connections |
+//! | `copies` | answers `WAIT` and `WAITAOF` |
 //! | `clients` | resumes paused clients, and disconnects clients |
 
 mod clients;
+mod copies;
 mod input;
 mod listening;
 mod members;
@@ -122,6 +124,7 @@ struct Server {
     dirty: Vec<usize>,
     /// The indices of connections from which reading is suspended.
     paused: Vec<usize>,
+    waiters: copies::Waiters,
     next_tick: Time,
     /// The shutdown deadline. `None` until a shutdown is requested.
     shutdown_deadline: Option<Time>,
@@ -207,6 +210,7 @@ impl Server {
             ready: Vec::new(),
             dirty: Vec::new(),
             paused: Vec::new(),
+            waiters: copies::Waiters::default(),
             shutdown_deadline: None,
         })
     }
@@ -214,6 +218,8 @@ impl Server {
     fn run(&mut self) -> Result<(), Failure> {
         let mut events = Events::with_capacity(1_024);
         let mut was_long = false;
+        // What has happened while the log was replayed does not count.
+        self.shared.metrics.reset_all(&self.shared.node, &self.shared.connections);
         self.update_standalone();
         loop {
             self.keep_alive.end_turn();
@@ -237,6 +243,7 @@ impl Server {
                 // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
                 self.disconnect(removed, "the member was removed", |_| true);
             }
+            self.survey_copies();
             self.shared.node.send_messages_shared(&self.links);
             lock(&self.links).ping(&self.shared.node);
             // Start replicating and saving new log entries before replying to clients, so that the entries commit
@@ -246,6 +253,7 @@ impl Server {
             self.keep_alive.while_storing(|| self.shared.node.store());
             let is_replaced = self.shared.node.take_replaced();
             self.answer(is_replaced);
+            self.answer_waiters();
             if is_replaced {
                 self.disconnect_leader_clients();
             }
@@ -302,6 +310,7 @@ impl Server {
                     Some(self.shared.node.member.deadline()),
                     self.shared.node.peers.deadline(now),
                     lock(&self.links).deadline(),
+                    self.waiters.deadline,
                 ];
                 let next = deadlines.into_iter().flatten().fold(self.next_tick, Time::min);
                 next.since(now)
@@ -376,6 +385,7 @@ impl Server {
             return;
         }
         self.next_tick = now + TICK;
+        self.shared.metrics.note_tick(&self.shared.connections, now);
         if self.shared.node.is_cut_off(now) {
             self.disconnect_stranded_clients(now);
         }

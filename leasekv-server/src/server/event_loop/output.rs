@@ -1,14 +1,17 @@
 //! Sends replies, and closes connections.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use log::{debug, info};
 
 use super::Server;
 use crate::member::{ConnectionId, Outgoing};
 use crate::server::session::Shared;
-use crate::server::session::commands::{export, transactions};
+use crate::server::session::commands::{export, latency, transactions};
 use crate::server::session::connections::{Connection, Remote, mark_dirty};
+use crate::server::session::delays::Event;
 
 impl Server {
     /// Copies finished replies to the clients' output buffers.
@@ -22,6 +25,8 @@ impl Server {
         for duration in node.directory.sync_latencies.drain(..) {
             metrics.note_sync(duration);
         }
+        let (statistics, applied) = (Arc::clone(node.member.keyspace().statistics()), node.member.stats().applied);
+        let mut longest_write = Duration::ZERO;
         node.member.drain_outgoing(|to, outgoing| {
             let Some(connection) = connections.by_id(to.0) else {
                 return;
@@ -39,10 +44,14 @@ impl Server {
             };
             match reply.filter(|bytes| fits(bytes)) {
                 Some(bytes) => {
-                    if let Some(request) = client.answer_with(bytes, &mut connection.output)
-                        && request.blocking_bytes.is_none()
-                    {
-                        metrics.note_answer(request.is_write, now.since(request.at));
+                    client.next_command().inspect(|number| statistics.note_reply(*number, &bytes));
+                    if let Some(request) = client.answer_with(bytes, &mut connection.output) {
+                        let latency = request.blocking_bytes.is_none().then(|| now.since(request.at));
+                        latency.inspect(|it| metrics.note_answer(request.is_write, *it));
+                        if request.is_write {
+                            client.written = applied;
+                            longest_write = longest_write.max(latency.unwrap_or_default());
+                        }
                     }
                 }
                 None => {
@@ -52,6 +61,12 @@ impl Server {
             }
             mark_dirty(connection, &mut self.dirty);
         });
+        let [fast, other] = statistics.take_longest();
+        for (event, delay) in [(Event::FastCommand, fast), (Event::Command, other), (Event::Commit, longest_write)] {
+            metrics.note_delay(event, delay);
+        }
+        metrics.peak_bytes.set(metrics.peak_bytes.get().max(node.member.keyspace().key_bytes()));
+        latency::complete_slow_log(&statistics, connections, None);
     }
 
     /// Sends the output of the dirty connections. The replies `QUEUED` wait until their transaction is in the log,
@@ -79,7 +94,12 @@ impl Server {
         connection.is_dirty = false;
         let before = connection.output.len();
         let sent = loop {
-            match connection.output.send(&mut connection.stream) {
+            let unsent = connection.output.len();
+            let sent = connection.output.send(&mut connection.stream);
+            if connection.client().is_some() {
+                self.shared.metrics.output_bytes += (unsent - connection.output.len()) as u64;
+            }
+            match sent {
                 Ok(true) if connection.write_refusals() => {}
                 sent => break sent,
             }

@@ -4,7 +4,7 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use log::warn;
 use rustix::net::sockopt;
@@ -56,6 +56,22 @@ pub fn resident_bytes() -> Option<u64> {
     let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = size.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes << 10)
+}
+
+/// The processor time of the process or the calling thread, in user mode and in the kernel. `None` if the system does not
+/// tell, as only Linux does.
+pub fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
+    const TICK: Duration = Duration::from_millis(10);
+    let status = std::fs::read_to_string(if of_thread { "/proc/thread-self/stat" } else { "/proc/self/stat" }).ok()?;
+    // The fields follow the program's name, which may have spaces.
+    let mut fields = status.rsplit_once(") ")?.1.split(' ').skip(11);
+    let mut next = || Some(TICK.mul_f64(fields.next()?.parse::<u64>().ok()? as f64));
+    Some([next()?, next()?])
+}
+
+/// This machine's time of day, since 1970.
+pub fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// The memory that this process may use, in bytes: the least of its resource limits and of those of its control groups.

@@ -110,6 +110,7 @@ impl Node {
             stopwatch: Stopwatch::new(move || started.elapsed()),
             outcome_bytes: settings.max_outcome_bytes,
         });
+        member.keyspace().statistics().set_stopwatch(Stopwatch::new(move || clock.now().since_epoch()));
         member.observer = directory.marker.take().map(|it| Box::new(it) as _);
         let version = match settings.holds_version {
             true => FIRST_VERSION,

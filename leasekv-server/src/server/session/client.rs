@@ -1,18 +1,20 @@
 //! The state of a client's connection: its settings, and the requests that have no reply yet.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::net::SocketAddr;
 
 use super::commands::channels::Subscriptions;
 use super::commands::transactions::Transaction;
+use super::commands::wait::Wait;
 use crate::redis::reply::Shape;
 use crate::redis::{Error, Parser, Protocol, Reply};
 use crate::server::backup::requests::Export;
 use crate::server::process::stream::Output;
-use leasekv::consensus::Time;
+use leasekv::consensus::{Index, Time};
 
 /// The reply to a request that was refused because the clients' unread replies take too much memory.
-const NO_ROOM: Error = Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
+pub(super) const NO_ROOM: Error = Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
 /// The maximum number of `NO_ROOM` errors that are added to a connection's output buffer at once. Further errors follow
 /// when the buffer is empty again.
 const REFUSED_AT_ONCE: usize = 10_000;
@@ -63,14 +65,26 @@ pub struct Client {
     pub library: (String, String),
     /// The name and the time of the last command.
     pub last_command: (&'static str, Time),
+    /// The address to which the client has connected.
+    pub local_address: Option<SocketAddr>,
+    /// A log index that is not below that of the client's last answered write.
+    pub written: Index,
+    /// Its unanswered `WAIT` or `WAITAOF`.
+    pub wait: Option<Wait>,
+    /// The IDs of the connections that its `CLIENT KILL` has named, until they are closed.
+    pub killed: BTreeSet<u64>,
+    /// The [number](crate::redis::Spec::number) of the command that is being served.
+    pub(super) command: u16,
+    /// The last error that was passed to [`reply`](Self::reply), encoded, until it is counted. Otherwise empty.
+    pub(super) error: Vec<u8>,
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
     /// The unanswered requests, oldest first, each with the number of bytes in `held_replies` to send right after its
-    /// reply.
+    /// reply, and the number of its command.
     ///
     /// Replies must be sent in order. In the pipeline `SET`, `PING`, the reply `+PONG\r\n` is ready first but must
-    /// wait, so the queue holds `(SET, 7)`.
-    pending: VecDeque<(PendingRequest, usize)>,
+    /// wait, so the queue holds `(SET, 7, _)`.
+    pending: VecDeque<(PendingRequest, usize, u16)>,
     /// The estimated total size of the replies to all unanswered requests.
     expected_bytes: usize,
     /// An upper bound on the size of any unanswered write. Used to estimate reply sizes, because a pipelined read may
@@ -153,6 +167,12 @@ impl Client {
             name: String::new(),
             library: Default::default(),
             last_command: ("", now),
+            local_address: None,
+            written: Index::ZERO,
+            wait: None,
+            killed: BTreeSet::new(),
+            command: u16::MAX,
+            error: Vec::new(),
             export: None,
             pending: VecDeque::new(),
             expected_bytes: 0,
@@ -173,6 +193,11 @@ impl Client {
         Some(self.pending.front()?.0.at)
     }
 
+    /// The [number](crate::redis::Spec::number) of the command that is to be answered next.
+    pub fn next_command(&self) -> Option<u16> {
+        Some(self.pending.front()?.2)
+    }
+
     /// If the client is waiting in a blocking request such as `BLPOP`, returns that request's size in bytes.
     pub fn blocking_bytes(&self) -> Option<usize> {
         self.pending.back()?.0.blocking_bytes
@@ -190,13 +215,13 @@ impl Client {
 
     /// Whether every request has been answered. The replies may still be in the connection's output buffer.
     pub fn is_answered(&self) -> bool {
-        self.pending.is_empty() && self.refused == 0
+        self.pending.is_empty() && self.refused == 0 && self.wait.is_none()
     }
 
     /// The memory for this client's pending replies, in bytes. It includes the queue of unanswered requests, an
     /// estimate for their replies, and any replies that are ready but must wait their turn.
     pub fn held_bytes(&self) -> usize {
-        let queue = self.pending.len() * size_of::<(PendingRequest, usize)>();
+        let queue = self.pending.len() * size_of::<(PendingRequest, usize, u16)>();
         queue + self.expected_bytes + self.held_replies.len() - self.held_offset
     }
 
@@ -215,17 +240,21 @@ impl Client {
     pub fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
         self.longest_write.add(if request.is_write { request_bytes } else { 0 });
         self.expected_bytes += request.reply_bytes;
-        self.pending.push_back((request, 0));
+        self.pending.push_back((request, 0, self.command));
     }
 
     /// Replies to the client's newest request. The reply is held back until all earlier requests have been answered.
     pub fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
-        let Some((_, following)) = self.pending.back_mut() else {
-            return write(&mut Reply::new(self.protocol, output.buffer_mut()));
-        };
-        let before = self.held_replies.len();
-        write(&mut Reply::new(self.protocol, &mut self.held_replies));
-        *following += self.held_replies.len() - before;
+        let buffer = if self.pending.is_empty() { output.buffer_mut() } else { &mut self.held_replies };
+        let before = buffer.len();
+        write(&mut Reply::new(self.protocol, buffer));
+        let written = &buffer[before..];
+        if written.starts_with(b"-") {
+            self.error = written.to_vec();
+        }
+        if let Some((_, following, _)) = self.pending.back_mut() {
+            *following += written.len();
+        }
     }
 
     /// Calls `run`, whose replies are not held back behind unanswered requests. They must go to a separate buffer.
@@ -252,7 +281,7 @@ impl Client {
 
     /// Like [`answer`](Self::answer), but may take over the reply's buffer.
     pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
-        let (request, following) = self.pending.pop_front()?;
+        let (request, following, _) = self.pending.pop_front()?;
         self.must_drain &= !self.pending.is_empty();
         if self.pending.is_empty()
             && let Some(database) = self.next_database.take()
@@ -304,6 +333,7 @@ impl Client {
     /// Drops all unanswered requests, because the connection is about to be closed.
     pub fn drop_pending(&mut self) {
         self.pending.clear();
+        self.wait = None;
         self.expected_bytes = 0;
         self.longest_write = QueueMax::default();
         self.held_replies.clear();

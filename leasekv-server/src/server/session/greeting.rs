@@ -32,10 +32,12 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         if let Remote::Unknown { is_over_limit: true } = connection.remote {
             connection.output.buffer_mut().extend_from_slice(TOO_MANY);
             connection.is_closing = true;
+            shared.metrics.rejected_connections += 1;
             return Ok(bytes.len());
         }
         let mut client = Client::new(shared.settings.client_passwords(connection.is_standalone).is_empty(), now);
         client.is_standalone = connection.is_standalone;
+        client.local_address = connection.stream.socket().local_addr().ok();
         if client.is_standalone {
             shared.node.member.open_standalone(ConnectionId(connection.id));
         }

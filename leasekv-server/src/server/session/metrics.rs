@@ -1,6 +1,6 @@
 //! Counters and durations for `/metrics` and `INFO`.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
@@ -11,10 +11,12 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use super::connections::Connections;
+use super::delays::{Delays, Event};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::links::Links;
 use crate::server::process::machine;
 use crate::server::process::node::Node;
+use leasekv::consensus::Time;
 use leasekv::id::Id;
 
 /// A gauge with a value for each member.
@@ -25,6 +27,21 @@ type ByMember = Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>;
 pub struct Statistics {
     pub connections: u64,
     pub commands: u64,
+    pub rejected_connections: u64,
+    pub input_bytes: u64,
+    pub output_bytes: u64,
+}
+
+impl Statistics {
+    fn since(self, earlier: Statistics) -> Statistics {
+        Statistics {
+            connections: self.connections - earlier.connections,
+            commands: self.commands - earlier.commands,
+            rejected_connections: self.rejected_connections - earlier.rejected_connections,
+            input_bytes: self.input_bytes - earlier.input_bytes,
+            output_bytes: self.output_bytes - earlier.output_bytes,
+        }
+    }
 }
 
 /// How far a follower is behind its leader.
@@ -62,6 +79,20 @@ pub fn voters_and_learners(node: &Node) -> (usize, usize) {
 pub struct Metrics {
     /// The number of requests from clients.
     pub commands: u64,
+    /// The connections that were refused because there were too many.
+    pub rejected_connections: u64,
+    /// The bytes of the clients' requests, and of the replies and messages to them.
+    pub input_bytes: u64,
+    pub output_bytes: u64,
+    /// A random name for this process.
+    pub run_id: [u8; 20],
+    pub delays: RefCell<Delays>,
+    /// The most memory that the keys have had at the end of a turn, in bytes.
+    pub peak_bytes: Cell<usize>,
+    /// The keyspace's count of expired keys at the start, or at the last `CONFIG RESETSTAT`.
+    expired_at_reset: Cell<u64>,
+    /// The counters at the last two [ticks](Self::note_tick), the earlier one first.
+    at_ticks: [(Time, Statistics); 2],
     /// The counters at the last `CONFIG RESETSTAT`. The counters themselves never fall, as Prometheus expects.
     at_reset: Cell<Statistics>,
     /// Seconds from the arrival of a write to its reply.
@@ -76,23 +107,68 @@ impl Default for Metrics {
     fn default() -> Metrics {
         // The buckets range from 50 µs to 13 s.
         let histogram = || Histogram::new(exponential_buckets(50e-6, 2.0, 19));
-        Metrics { commands: 0, at_reset: Cell::default(), writes: histogram(), reads: histogram(), syncs: histogram() }
+        Metrics {
+            commands: 0,
+            rejected_connections: 0,
+            input_bytes: 0,
+            output_bytes: 0,
+            run_id: rand::random(),
+            delays: RefCell::default(),
+            peak_bytes: Cell::new(0),
+            expired_at_reset: Cell::new(0),
+            at_ticks: [(Time::ZERO, Statistics::default()); 2],
+            at_reset: Cell::default(),
+            writes: histogram(),
+            reads: histogram(),
+            syncs: histogram(),
+        }
     }
 }
 
 impl Metrics {
     /// The counters since the start, or since they were reset.
     pub fn statistics(&self, connections: &Connections) -> Statistics {
-        let at_reset = self.at_reset.get();
-        Statistics {
-            connections: connections.total - at_reset.connections,
-            commands: self.commands - at_reset.commands,
-        }
+        self.totals(connections).since(self.at_reset.get())
+    }
+
+    fn totals(&self, connections: &Connections) -> Statistics {
+        let Metrics { commands, rejected_connections, input_bytes, output_bytes, .. } = *self;
+        Statistics { connections: connections.total, commands, rejected_connections, input_bytes, output_bytes }
+    }
+
+    /// Call this about once a second.
+    pub fn note_tick(&mut self, connections: &Connections, now: Time) {
+        self.at_ticks = [self.at_ticks[1], (now, self.totals(connections))];
+    }
+
+    /// The growth of the counters in the last one or two seconds, and that time.
+    pub fn recent(&self, connections: &Connections, now: Time) -> (Statistics, Duration) {
+        let (at, totals) = self.at_ticks[0];
+        (self.totals(connections).since(totals), now.since(at))
+    }
+
+    /// The keys that have expired since the start, or since the reset.
+    pub fn expired_keys(&self, node: &Node) -> u64 {
+        node.member.keyspace().expired_keys() - self.expired_at_reset.get()
+    }
+
+    /// Records a delay for `LATENCY`.
+    pub fn note_delay(&self, event: Event, delay: Duration) {
+        self.delays.borrow_mut().note(event, delay, || machine::unix_time().as_secs());
+    }
+
+    /// Runs `CONFIG RESETSTAT`.
+    pub fn reset_all(&self, node: &Node, connections: &Connections) {
+        let keyspace = node.member.keyspace();
+        self.reset_statistics(connections);
+        self.expired_at_reset.set(keyspace.expired_keys());
+        self.peak_bytes.set(keyspace.key_bytes());
+        keyspace.statistics().reset();
     }
 
     /// Lets the [`statistics`](Self::statistics) begin at zero again.
     pub fn reset_statistics(&self, connections: &Connections) {
-        self.at_reset.set(Statistics { connections: connections.total, commands: self.commands });
+        self.at_reset.set(self.totals(connections));
     }
 
     /// Records the time from a request to its reply.
@@ -107,6 +183,7 @@ impl Metrics {
     /// Records how long a disk write took to become durable.
     pub fn note_sync(&self, latency: Duration) {
         self.syncs.observe(latency.as_secs_f64());
+        self.note_delay(Event::Sync, latency);
     }
 
     /// Returns all metrics in the text format of Prometheus.

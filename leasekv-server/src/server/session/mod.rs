@@ -7,17 +7,20 @@
 //! | [`client`] | the state of a client's connection |
 //! | [`serving`] | admits a client's requests, and passes them on |
 //! | [`commands`] | commands about connections, the server and the cluster |
+//! | [`delays`] | the events that have taken long |
 //! | [`metrics`] | counters and durations |
 //! | [`http`] | serves metrics and health checks |
 
 pub mod client;
 pub mod commands;
 pub mod connections;
+pub mod delays;
 pub mod greeting;
 pub mod http;
 pub mod metrics;
 pub mod serving;
 
+use crate::redis::statistics::Statistics;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
 use connections::Connections;
@@ -35,4 +38,11 @@ pub struct Shared {
     pub connections: Connections,
     /// Whether a signal or the command `SHUTDOWN` has requested a stop.
     pub is_shutdown_requested: bool,
+}
+
+impl Shared {
+    /// This member's statistics of commands.
+    pub fn statistics(&self) -> &Statistics {
+        self.node.member.keyspace().statistics()
+    }
 }

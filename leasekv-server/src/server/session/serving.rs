@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use super::Shared;
-use super::client::{Client, PendingRequest};
+use super::client::{Client, NO_ROOM, PendingRequest};
 use super::commands::{self, channels, config, databases, scripts, standalone, transactions};
 use super::connections::{Connection, Remote};
 use crate::member::forwarding::Availability;
 use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
-use crate::redis::transaction::{SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
+use crate::redis::transaction::{CATCH_UP, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
 
@@ -68,6 +68,8 @@ fn admit(
     if client.blocking_bytes().is_some()
         || client.next_database.is_some()
         || client.must_drain
+        || client.wait.is_some()
+        || !client.killed.is_empty()
         || client.is_standalone && shared.node.member.availability() != Availability::Open
         || client.is_readonly && shared.node.is_catching_up(now)
     {
@@ -136,6 +138,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         match parser.next(bytes, &mut at, &limits) {
             Ok(Some(args)) if admission == Admission::Refuse => {
                 transactions::note_refusal(client, args[0]);
+                shared.statistics().note_rejected(&args, NO_ROOM.text());
                 client.refuse();
             }
             Ok(Some(args)) => {
@@ -163,10 +166,17 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                     at = start;
                     continue;
                 }
-                is_closing = request(caller, &args, shared, now);
+                match request(caller, &args, shared, now) {
+                    Next::Repeat => (at, client.must_drain) = (start, true),
+                    next => {
+                        shared.metrics.commands += 1;
+                        is_closing = next == Next::Close;
+                    }
+                }
             }
             Ok(None) => break,
             Err(error) => {
+                shared.statistics().note_error(error.text());
                 match client.is_refused() {
                     true => client.refuse(),
                     false => client.reply(output, |reply| reply.error(&error)),
@@ -176,6 +186,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         }
     }
     client.parser = parser;
+    shared.metrics.input_bytes += at as u64;
     // Disconnect a client that keeps ignoring `MOVED`. Do so after the loop, so that every request in its pipeline
     // still gets a reply.
     let since = client.redirected_since;
@@ -203,55 +214,94 @@ fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<
     (bytes > member::SHORT_REPLY_BYTES).then_some(bytes)
 }
 
-/// Processes a request. Returns whether the connection ends after it.
-fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared, now: Time) -> bool {
+/// What follows from a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Next {
+    Continue,
+    /// The connection ends after the reply.
+    Close,
+    /// It was not run, and must be read again when the earlier requests are answered.
+    Repeat,
+}
+
+fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared, now: Time) -> Next {
     if let Some(text) = scripts::cached_source(args, &caller, shared) {
         return request(caller, &scripts::with_source(args, &text), shared, now);
     }
-    shared.metrics.commands += 1;
-    let (client, output) = (&mut *caller.client, &mut *caller.output);
+    let client = &mut *caller.client;
     let spec = match redis::look_up(args).and_then(|spec| standalone::check(client, spec, args)) {
-        Ok(spec) if client.transaction.is_none() || transactions::is_never_queued(spec.command) => spec,
-        Ok(spec) => {
-            client.last_command = (spec.name, now);
-            let queued = transactions::queue(client, spec, args, shared, now);
-            client.reply(output, |reply| match queued {
-                Ok(()) => reply.simple("QUEUED"),
-                Err(error) => reply.error(&error),
-            });
-            return false;
-        }
+        Ok(spec) => spec,
         Err(error) => {
-            let member = &mut shared.node.member;
-            let error = transactions::abort(caller.client, args[0], error, member, now);
-            caller.reply(|reply| reply.error(&error));
-            return false;
+            let error = transactions::abort(client, args[0], error, &mut shared.node.member, now);
+            return reject(&mut caller, args, &error, shared);
         }
     };
-    client.last_command = (spec.name, now);
+    (client.last_command, client.command) = ((spec.name, now), spec.number);
+    if client.transaction.is_some() && !transactions::is_never_queued(spec.command) {
+        match transactions::queue(client, spec, args, shared, now) {
+            Ok(()) => caller.reply(|reply| reply.simple("QUEUED")),
+            Err(error) => return reject(&mut caller, args, &error, shared),
+        }
+        return Next::Continue;
+    }
     let needs_no_password = matches!(spec.command, Command::Auth | Command::Hello | Command::Quit | Command::Reset);
     if !client.is_authenticated && !needs_no_password {
-        client.reply(output, |reply| reply.error(&Error::NO_AUTH));
-        return false;
+        return reject(&mut caller, args, &Error::NO_AUTH, shared);
     }
     if let Some(error) = channels::refusal(client, spec) {
-        client.reply(output, |reply| reply.error(&error));
-        return false;
+        return reject(&mut caller, args, &error, shared);
     }
+    let (waiting, mut next) = (client.waiting(), Next::Continue);
     let submitted = match (spec.kind, spec.command) {
+        (Kind::Read | Kind::Write, _) => submit(&mut caller, spec, args, shared, now),
         (_, Command::Exec) => exec(&mut caller, shared, now),
         (_, Command::Watch) => watch(&mut caller, spec, args, shared, now),
         _ if scripts::is_for_member(spec, &caller, shared) => submit(&mut caller, &SCRIPT_READ, args, shared, now),
-        (Kind::Connection, _) => match config::new_event_setting(spec, args) {
+        (_, command) if waiting > 0 && follows_earlier_requests(command) => return Next::Repeat,
+        _ => match config::new_event_setting(spec, args) {
             Some(letters) => set_events(&mut caller, args, letters, shared, now),
-            None => return commands::run(caller, spec, args, shared, now),
+            None => {
+                next = run_own(&mut caller, spec, args, shared, now);
+                Ok(())
+            }
         },
-        _ => submit(&mut caller, spec, args, shared, now),
     };
     if let Err(error) = submitted {
         caller.reply(|reply| reply.error(&error));
     }
-    false
+    // A submitted request is counted with its reply.
+    if caller.client.waiting() == waiting {
+        shared.statistics().note_reply(spec.number, &std::mem::take(&mut caller.client.error));
+    }
+    next
+}
+
+/// Whether this command about the server must see the effects of its connection's earlier reads and writes.
+fn follows_earlier_requests(command: Command) -> bool {
+    use Command::{ClientKill, ConfigResetstat, ConfigSet, Info, Latency, Slowlog};
+    matches!(command, ClientKill | ConfigResetstat | ConfigSet | Info | Latency | Slowlog)
+}
+
+/// Replies to a request that is not run.
+fn reject(caller: &mut commands::Caller<'_>, args: &[&[u8]], error: &Error, shared: &Shared) -> Next {
+    caller.reply(|reply| reply.error(error));
+    caller.client.error = Vec::new();
+    shared.statistics().note_rejected(args, error.text());
+    Next::Continue
+}
+
+/// Runs a command that the server answers itself.
+fn run_own(caller: &mut commands::Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared, now: Time) -> Next {
+    let timer = shared.statistics().start(spec);
+    let ends = commands::run(
+        commands::Caller { client: caller.client, output: caller.output, ..*caller },
+        spec,
+        args,
+        shared,
+        now,
+    );
+    shared.statistics().stop(timer, spec, args, Some(caller.connection_id));
+    if ends { Next::Close } else { Next::Continue }
 }
 
 /// Runs a `CONFIG SET` that has these `letters` for `notify-keyspace-events`, which is a write.
@@ -262,7 +312,7 @@ fn set_events(
     shared: &mut Shared,
     now: Time,
 ) -> Result<(), Error> {
-    config::check_set(&args[2..], caller.client.is_standalone, shared)?;
+    config::set(&args[2..], caller.client.is_standalone, shared)?;
     submit(caller, &SET_EVENTS, &[SET_EVENTS.name.as_bytes(), letters], shared, now)?;
     // A `CONFIG GET` behind it would not wait by itself.
     caller.client.must_drain = true;
@@ -271,8 +321,8 @@ fn set_events(
 
 /// Holds a client back until this member has applied all that was committed before now. Returns whether it does.
 fn catch_up(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> bool {
-    let read: [&[u8]; 2] = [b"exists", b""];
-    let is_waiting = redis::look_up(&read).and_then(|spec| submit(caller, spec, &read, shared, now)).is_ok();
+    caller.client.command = CATCH_UP.number;
+    let is_waiting = submit(caller, &CATCH_UP, &[b"exists", b""], shared, now).is_ok();
     (caller.client.must_drain, caller.client.is_catching_up) = (is_waiting, is_waiting);
     is_waiting
 }

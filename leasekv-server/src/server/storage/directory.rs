@@ -186,6 +186,16 @@ impl Directory {
         }
     }
 
+    /// The approximate size of the snapshot and the log on disk.
+    pub fn stored_bytes(&self) -> usize {
+        self.stored_bytes
+    }
+
+    /// Whether a snapshot is being written.
+    pub fn is_compacting(&self) -> bool {
+        self.writer.progress().is_compacting
+    }
+
     /// The number of writes that are not durable yet.
     pub fn unsynced(&self) -> usize {
         self.in_flight.len()

@@ -1,7 +1,10 @@
 //! `CONFIG GET` and `CONFIG SET`: settings under their Redis names.
 
+use std::time::Duration;
+
 use super::{databases, standalone};
 use crate::redis::keyspace::events;
+use crate::redis::number::integer;
 use crate::redis::{self, Command, Error, Reply, Spec};
 use crate::server::session::Shared;
 
@@ -24,16 +27,63 @@ const ENCODINGS: [(&str, &str); 14] = [
     ("stream-node-max-entries", "100"),
 ];
 
-/// Validates a `CONFIG SET` request. The command cannot change anything on this server, so each new value must equal
-/// the current one. Settings that the server ignores ([`ENCODINGS`]) may have any value. The caller must put a
-/// [`new_event_setting`] into the log.
-pub(crate) fn check_set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {
+/// A setting of this member that `CONFIG SET` can change, until the process ends.
+struct Number {
+    name: &'static str,
+    min: i64,
+    get: fn(&Shared) -> i64,
+    set: fn(&Shared, i64),
+}
+
+static NUMBERS: [Number; 3] = [
+    Number {
+        name: "latency-monitor-threshold",
+        min: 0,
+        get: |shared| shared.metrics.delays.borrow().threshold_ms.cast_signed(),
+        set: |shared, ms| shared.metrics.delays.borrow_mut().threshold_ms = ms.cast_unsigned(),
+    },
+    Number {
+        name: "slowlog-log-slower-than",
+        min: -1,
+        get: |shared| shared.statistics().slow_log().threshold().map_or(-1, |it| it.as_micros() as i64),
+        set: |shared, micros| shared.statistics().set_slow_threshold(micros.try_into().ok().map(Duration::from_micros)),
+    },
+    Number {
+        name: "slowlog-max-len",
+        min: 0,
+        get: |shared| shared.statistics().slow_log().max_len() as i64,
+        set: |shared, count| shared.statistics().slow_log().set_max_len(count.try_into().unwrap_or(usize::MAX)),
+    },
+];
+
+impl Number {
+    fn parse(&self, value: &[u8], is_repeated: bool) -> Result<i64, Error> {
+        let problem = match integer(value) {
+            _ if is_repeated => "duplicate parameter".to_owned(),
+            Some(number) if number >= self.min => return Ok(number),
+            Some(_) => format!("argument must be between {} and {} inclusive", self.min, i64::MAX),
+            None => "argument couldn't be parsed into an integer".to_owned(),
+        };
+        Err(Error::new(format!("ERR CONFIG SET failed (possibly related to argument '{}') - {problem}", self.name)))
+    }
+}
+
+/// Runs `CONFIG SET`, which changes all settings or none. Only [`NUMBERS`] can change here, and the caller must put a
+/// [`new_event_setting`] into the log. Settings that the server ignores ([`ENCODINGS`]) may have any value. For all
+/// others, the new value must equal the current one.
+pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Result<(), Error> {
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);
     };
     let all = parameters(is_standalone, shared);
+    let mut changes: Vec<(&Number, i64)> = Vec::new();
     for [name, value] in pairs {
         let is_named = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
+        if let Some(number) = NUMBERS.iter().find(|it| is_named(it.name)) {
+            let is_repeated = changes.iter().any(|(it, _)| it.name == number.name);
+            changes.push((number, number.parse(value, is_repeated)?));
+            continue;
+        }
         let problem = match all.iter().find(|(other, _)| is_named(other)) {
             _ if ENCODINGS.iter().any(|(other, _)| is_named(other)) => continue,
             Some((events::SETTING_NAME, _)) => {
@@ -50,6 +100,7 @@ pub(crate) fn check_set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -
         };
         return Err(Error::from_template(problem, &[name]));
     }
+    changes.into_iter().for_each(|(number, value)| (number.set)(shared, value));
     Ok(())
 }
 
@@ -64,6 +115,7 @@ pub(crate) fn new_event_setting<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'
 pub(super) fn get(patterns: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
     let mut all = parameters(is_standalone, shared);
     all.extend(ENCODINGS.map(|(name, value)| (name, value.to_owned())));
+    all.extend(NUMBERS.iter().map(|it| (it.name, (it.get)(shared).to_string())));
     all.retain(|(name, _)| {
         let mut patterns = patterns.iter().map(|pattern| pattern.to_ascii_lowercase());
         patterns.any(|pattern| redis::glob::matches(&pattern, name.as_bytes()))
@@ -87,6 +139,8 @@ fn parameters(is_standalone: bool, shared: &Shared) -> Vec<(&'static str, String
         ("cluster-enabled", text(if is_standalone { "no" } else { "yes" })),
         ("databases", databases::count(shared).to_string()),
         ("dir", settings.data.display().to_string()),
+        ("latency-tracking", text("yes")),
+        ("latency-tracking-info-percentiles", text("50 99 99.9")),
         ("maxclients", settings.max_clients.to_string()),
         ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
         ("maxmemory-policy", text("noeviction")),

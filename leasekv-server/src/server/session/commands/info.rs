@@ -1,111 +1,199 @@
-//! The `INFO` command. It reports the standard Redis fields that clients rely on, plus some that only leasekv has.
+//! The `INFO` command. It reports those fields of Redis that have a true value here, plus some that only leasekv has.
 
-use std::fmt::Write;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::fmt::{Display, Write};
 
-use super::{REDIS_VERSION, standalone};
-use crate::redis;
+use super::{REDIS_VERSION, cluster, standalone};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::machine;
 use crate::server::session::{Shared, metrics};
 use leasekv::consensus::RoleName;
 use leasekv::disk::header::LATEST_FORMAT;
 
-/// The label of each database's line in the output of `INFO`.
-const DATABASES: [&str; redis::database::DATABASES] = [
-    "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12", "db13", "db14",
-    "db15",
-];
+/// The sections that `INFO` and `INFO default` leave out.
+const EXTRA: [&str; 2] = ["Commandstats", "Latencystats"];
 
-/// Builds the reply to `INFO [section ...]`. Without arguments, all sections are included.
+/// The reply so far.
+#[derive(Debug, Default)]
+struct Lines(String);
+
+impl Lines {
+    fn add(&mut self, name: impl Display, value: impl Display) {
+        write!(self.0, "{name}:{value}\r\n").expect("a string takes anything");
+    }
+
+    /// Adds a size, and the same for people.
+    fn add_bytes(&mut self, name: &str, bytes: u64) {
+        self.add(name, bytes);
+        let human = match bytes.max(1).ilog(1_024) {
+            0 => format!("{bytes}B"),
+            power => {
+                format!("{:.2}{}", bytes as f64 / 1_024_u64.pow(power) as f64, char::from(b" KMGTPE"[power as usize]))
+            }
+        };
+        self.add(format_args!("{name}_human"), human);
+    }
+}
+
+/// Builds the reply to `INFO [section ...]`.
 pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, shared: &Shared) -> String {
-    const ALL: [&str; 3] = ["all", "default", "everything"];
-    let wanted: Vec<String> = args[1..].iter().map(|arg| super::text(arg).to_lowercase()).collect();
-    let wants_all = wanted.is_empty() || wanted.iter().any(|section| ALL.contains(&section.as_str()));
-    let mut text = String::new();
-    for (name, lines) in sections(mode, is_standalone, shared) {
-        if !wants_all && !wanted.iter().any(|section| *section == name.to_lowercase()) {
-            continue;
-        }
-        if !text.is_empty() {
-            text += "\r\n";
-        }
-        write!(text, "# {name}\r\n").expect("a string takes anything");
-        for (name, value) in lines {
-            write!(text, "{name}:{value}\r\n").expect("a string takes anything");
+    let sections: [(&str, &dyn Fn(&mut Lines)); 13] = [
+        ("Server", &|to| server(mode, is_standalone, shared, to)),
+        ("Clients", &|to| clients(shared, to)),
+        ("Memory", &|to| memory(shared, to)),
+        ("Persistence", &|to| persistence(shared, to)),
+        ("Stats", &|to| stats(shared, to)),
+        ("Replication", &|to| replication(is_standalone, shared, to)),
+        ("CPU", &processor),
+        ("Modules", &|_| ()),
+        ("Commandstats", &|to| commands(shared, to)),
+        ("Errorstats", &|to| errors(shared, to)),
+        ("Latencystats", &|to| percentiles(shared, to)),
+        ("Cluster", &|to| to.add("cluster_enabled", u8::from(!is_standalone))),
+        ("Keyspace", &|to| keyspace(shared, to)),
+    ];
+    let names = |name: &str| args[1..].iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+    let (wants_all, wants_default) = (names("all") || names("everything"), args.len() == 1 || names("default"));
+    let mut lines = Lines::default();
+    for (name, write) in sections {
+        if wants_all || wants_default && !EXTRA.contains(&name) || names(name) {
+            let gap = if lines.0.is_empty() { "" } else { "\r\n" };
+            lines.0 += &format!("{gap}# {name}\r\n");
+            write(&mut lines);
         }
     }
-    text
+    lines.0
 }
 
-type Lines = Vec<(&'static str, String)>;
-
-fn sections(mode: &str, is_standalone: bool, shared: &Shared) -> [(&'static str, Lines); 8] {
-    let (settings, node) = (&shared.settings, &shared.node);
-    let (member, connections) = (&node.member, &shared.connections);
-    let text = str::to_owned;
-    let server = vec![
-        ("redis_version", text(REDIS_VERSION)),
-        ("leasekv_version", text(env!("CARGO_PKG_VERSION"))),
-        ("redis_mode", text(mode)),
-        ("os", text(std::env::consts::OS)),
-        ("arch_bits", usize::BITS.to_string()),
-        ("process_id", std::process::id().to_string()),
-        ("tcp_port", standalone::address(is_standalone, shared).port().to_string()),
-        ("uptime_in_seconds", node.now().since_epoch().as_secs().to_string()),
-    ];
-    let numbers = member.stats();
-    let clients = vec![
-        ("connected_clients", connections.clients.to_string()),
-        ("maxclients", settings.max_clients.to_string()),
-        ("blocked_clients", numbers.blocked.to_string()),
-        ("requests_waiting", numbers.waiting.to_string()),
-        ("requests_held", numbers.held.to_string()),
-    ];
-    let keyspace = member.keyspace();
-    let memory = vec![
-        ("used_memory", keyspace.key_bytes().to_string()),
-        ("used_memory_rss", machine::resident_bytes().unwrap_or(0).to_string()),
-        ("maxmemory_policy", text("noeviction")),
-        ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
-    ];
-    let space = &node.directory.space;
-    let persistence = vec![
-        ("loading", "0".to_owned()),
-        ("aof_enabled", "1".to_owned()),
-        ("aof_pending_bio_fsync", node.directory.unsynced().to_string()),
-        ("disk_free_bytes", space.free_bytes().to_string()),
-        ("disk_needed_bytes", space.needed_bytes().to_string()),
-        ("disk_short", u8::from(node.directory.is_low_on_space).to_string()),
-        ("data_format", member.disk_format().to_string()),
-        ("latest_data_format", LATEST_FORMAT.to_string()),
-        ("log_version", member.version().to_string()),
-        ("latest_log_version", LATEST_VERSION.to_string()),
-    ];
-    let counted = shared.metrics.statistics(connections);
-    let stats = vec![
-        ("total_connections_received", counted.connections.to_string()),
-        ("total_commands_processed", counted.commands.to_string()),
-    ];
-    let day = SystemTime::now().duration_since(UNIX_EPOCH);
-    let day_ms = u64::try_from(day.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
-    let keys = keyspace.stats(day_ms).map(|counts| {
-        let text = format!("keys={},expires={},avg_ttl={}", counts.keys, counts.expiring_keys, counts.ttl_ms);
-        (DATABASES[counts.database], text)
-    });
-    [
-        ("Server", server),
-        ("Clients", clients),
-        ("Memory", memory),
-        ("Persistence", persistence),
-        ("Stats", stats),
-        ("Replication", replication(is_standalone, shared)),
-        ("Cluster", vec![("cluster_enabled", u8::from(!is_standalone).to_string())]),
-        ("Keyspace", keys.collect()),
-    ]
+fn server(mode: &str, is_standalone: bool, shared: &Shared, to: &mut Lines) {
+    let uptime = shared.node.now().since_epoch().as_secs();
+    to.add("redis_version", REDIS_VERSION);
+    to.add("leasekv_version", env!("CARGO_PKG_VERSION"));
+    to.add("redis_mode", mode);
+    to.add("os", std::env::consts::OS);
+    to.add("arch_bits", usize::BITS);
+    to.add("process_id", std::process::id());
+    to.add("run_id", shared.metrics.run_id.map(|byte| format!("{byte:02x}")).concat());
+    to.add("tcp_port", standalone::address(is_standalone, shared).port());
+    to.add("server_time_usec", machine::unix_time().as_micros());
+    to.add("uptime_in_seconds", uptime);
+    to.add("uptime_in_days", uptime / 86_400);
 }
 
-fn replication(is_standalone: bool, shared: &Shared) -> Lines {
+fn clients(shared: &Shared, to: &mut Lines) {
+    let numbers = shared.node.member.stats();
+    let in_wait = shared.connections.iter().filter(|it| it.client().is_some_and(|client| client.wait.is_some()));
+    to.add("connected_clients", shared.connections.clients);
+    to.add("maxclients", shared.settings.max_clients);
+    to.add("blocked_clients", numbers.blocked + in_wait.count());
+    to.add("tracking_clients", 0);
+    to.add("requests_waiting", numbers.waiting);
+    to.add("requests_held", numbers.held);
+}
+
+fn memory(shared: &Shared, to: &mut Lines) {
+    let used = shared.node.member.keyspace().key_bytes();
+    to.add_bytes("used_memory", used as u64);
+    to.add_bytes("used_memory_rss", machine::resident_bytes().unwrap_or(0));
+    to.add_bytes("used_memory_peak", shared.metrics.peak_bytes.get().max(used) as u64);
+    to.add("used_memory_dataset", used);
+    to.add_bytes("maxmemory", shared.settings.max_memory.unwrap_or(0) as u64);
+    to.add("maxmemory_policy", "noeviction");
+    to.add("mem_clients_normal", shared.connections.buffer_usage.bytes());
+}
+
+fn persistence(shared: &Shared, to: &mut Lines) {
+    let (member, directory) = (&shared.node.member, &shared.node.directory);
+    to.add("loading", 0);
+    to.add("async_loading", 0);
+    to.add("rdb_bgsave_in_progress", 0);
+    to.add("aof_enabled", 1);
+    to.add("aof_rewrite_in_progress", u8::from(directory.is_compacting()));
+    // A failed write ends the process.
+    to.add("aof_last_bgrewrite_status", "ok");
+    to.add("aof_last_write_status", "ok");
+    to.add("aof_current_size", directory.stored_bytes());
+    to.add("aof_pending_bio_fsync", directory.unsynced());
+    to.add("disk_free_bytes", directory.space.free_bytes());
+    to.add("disk_needed_bytes", directory.space.needed_bytes());
+    to.add("disk_short", u8::from(directory.is_low_on_space));
+    to.add("data_format", member.disk_format());
+    to.add("latest_data_format", LATEST_FORMAT);
+    to.add("log_version", member.version());
+    to.add("latest_log_version", LATEST_VERSION);
+}
+
+fn stats(shared: &Shared, to: &mut Lines) {
+    let Shared { metrics, connections, node, .. } = shared;
+    let (counted, (recent, time)) = (metrics.statistics(connections), metrics.recent(connections, node.now()));
+    let rate = |count: u64| count as f64 / time.as_secs_f64().max(1e-3);
+    let (statistics, channels) = (shared.statistics(), node.member.keyspace().channels());
+    to.add("total_connections_received", counted.connections);
+    to.add("total_commands_processed", counted.commands);
+    to.add("instantaneous_ops_per_sec", rate(recent.commands) as u64);
+    to.add("total_net_input_bytes", counted.input_bytes);
+    to.add("total_net_output_bytes", counted.output_bytes);
+    to.add("instantaneous_input_kbps", format_args!("{:.2}", rate(recent.input_bytes) / 1_024.0));
+    to.add("instantaneous_output_kbps", format_args!("{:.2}", rate(recent.output_bytes) / 1_024.0));
+    to.add("rejected_connections", counted.rejected_connections);
+    to.add("expired_keys", metrics.expired_keys(node));
+    to.add("evicted_keys", 0);
+    to.add("keyspace_hits", statistics.hits.get());
+    to.add("keyspace_misses", statistics.misses.get());
+    to.add("pubsub_channels", channels.by_name.len());
+    to.add("pubsub_patterns", channels.by_pattern.len());
+    to.add("pubsubshard_channels", channels.by_shard_name.len());
+    to.add("latest_fork_usec", 0);
+    to.add("total_forks", 0);
+    to.add("total_error_replies", statistics.errors.get());
+}
+
+fn processor(to: &mut Lines) {
+    for (suffix, of_thread) in [("", false), ("_main_thread", true)] {
+        if let Some([user, system]) = machine::processor_times(of_thread) {
+            to.add(format_args!("used_cpu_sys{suffix}"), format_args!("{:.6}", system.as_secs_f64()));
+            to.add(format_args!("used_cpu_user{suffix}"), format_args!("{:.6}", user.as_secs_f64()));
+        }
+    }
+    to.add("used_cpu_sys_children", "0.000000");
+    to.add("used_cpu_user_children", "0.000000");
+}
+
+fn commands(shared: &Shared, to: &mut Lines) {
+    for (spec, usage) in shared.statistics().commands() {
+        let (calls, rejected, failed) = (usage.calls.get(), usage.rejected.get(), usage.failed.get());
+        let total = usage.durations().total();
+        let (micros, mean) = (total.as_micros(), total.as_secs_f64() * 1e6 / calls.max(1) as f64);
+        to.add(
+            format_args!("cmdstat_{}", spec.name),
+            format_args!(
+                "calls={calls},usec={micros},usec_per_call={mean:.2},rejected_calls={rejected},failed_calls={failed}"
+            ),
+        );
+    }
+}
+
+fn errors(shared: &Shared, to: &mut Lines) {
+    for (code, count) in &*shared.statistics().errors_by_code() {
+        to.add(format_args!("errorstat_{code}"), format_args!("count={count}"));
+    }
+}
+
+fn percentiles(shared: &Shared, to: &mut Lines) {
+    let all = shared.statistics().commands().map(|(spec, usage)| (spec.name, usage.durations()));
+    for (name, durations) in all.filter(|(_, durations)| durations.count() > 0) {
+        let values = [50.0, 99.0, 99.9].map(|it| format!("p{it}={:.3}", durations.percentile(it).as_secs_f64() * 1e6));
+        to.add(format_args!("latency_percentiles_usec_{name}"), values.join(","));
+    }
+}
+
+fn keyspace(shared: &Shared, to: &mut Lines) {
+    let unix_ms = u64::try_from(machine::unix_time().as_millis()).unwrap_or(u64::MAX);
+    for database in shared.node.member.keyspace().stats(unix_ms) {
+        to.0 += &format!("{database}\r\n");
+    }
+}
+
+fn replication(is_standalone: bool, shared: &Shared, to: &mut Lines) {
     let node = &shared.node;
     let consensus = node.member.consensus();
     let leads = node.leads() || is_standalone;
@@ -119,50 +207,51 @@ fn replication(is_standalone: bool, shared: &Shared) -> Lines {
     let known = node.claimed_leader().map_or("-".to_owned(), |id| id.to_string());
     let lease = consensus.lease_left().map_or(0, |left| left.as_millis());
     let age = node.staleness().map_or("-1".to_owned(), |age| age.as_millis().to_string());
-    let mut lines = vec![("role", (if leads { "master" } else { "slave" }).to_owned())];
+    let (log, lags) = (consensus.log(), metrics::follower_lags(node));
+    to.add("role", if leads { "master" } else { "slave" });
     if leads {
-        let peers = consensus.members().peers();
-        let reached = peers.iter().filter(|&&peer| node.is_reachable(peer) && !is_standalone);
-        lines.push(("connected_slaves", reached.count().to_string()));
+        let reached = || lags.iter().filter(|lag| node.is_reachable(lag.member) && !is_standalone);
+        to.add("connected_slaves", reached().count());
+        for (number, lag) in reached().enumerate() {
+            let cluster::NodeInfo { host, port, .. } = cluster::node_info(node, lag.member);
+            let (offset, seconds) = (log.commit_index().0 - lag.entries, lag.time.as_secs());
+            to.add(
+                format_args!("slave{number}"),
+                format_args!("ip={host},port={port},state=online,offset={offset},lag={seconds}"),
+            );
+        }
     } else {
-        let master = node.address(node.leader());
-        let master = master.and_then(|address| address.rsplit_once(':'));
-        let (host, port) = master.unwrap_or(("", "0"));
-        let link = if node.claimed_leader().is_some() { "up" } else { "down" };
-        lines.extend([
-            ("master_host", host.replace(['[', ']'], "")),
-            ("master_port", port.to_owned()),
-            ("master_link_status", link.to_owned()),
-        ]);
+        let master = cluster::node_info(node, node.leader());
+        to.add("master_host", master.host);
+        to.add("master_port", master.port);
+        to.add("master_link_status", if node.claimed_leader().is_some() { "up" } else { "down" });
+        if let Some(ago) = consensus.leader_heard_ago() {
+            to.add("master_last_io_seconds_ago", ago.as_secs());
+        }
+        to.add("slave_repl_offset", node.member.stats().applied);
+        to.add("slave_read_only", 1);
+        to.add("connected_slaves", 0);
     }
-    lines.extend([
-        ("member", node.identity.id.to_string()),
-        ("leader", known),
-        ("raft_role", raft_role.to_owned()),
-        ("term", consensus.term().to_string()),
-        ("lease_ms", lease.to_string()),
-        ("last_index", consensus.log().last_index().to_string()),
-        ("commit_index", consensus.log().commit_index().to_string()),
-        ("applied_index", node.member.stats().applied.to_string()),
-        ("state_age_ms", age),
-        ("master_repl_offset", consensus.log().commit_index().to_string()),
-    ]);
     let (voters, learners) = metrics::voters_and_learners(node);
-    lines.extend([
-        ("ready", u8::from(node.problem().is_none()).to_string()),
-        ("voters", voters.to_string()),
-        ("learners", learners.to_string()),
-    ]);
-    let lags = metrics::follower_lags(node);
+    to.add("member", node.identity.id);
+    to.add("leader", known);
+    to.add("raft_role", raft_role);
+    to.add("term", consensus.term());
+    to.add("lease_ms", lease);
+    to.add("last_index", log.last_index());
+    to.add("commit_index", log.commit_index());
+    to.add("applied_index", node.member.stats().applied);
+    to.add("state_age_ms", age);
+    to.add("master_repl_offset", log.commit_index());
+    to.add("ready", u8::from(node.problem().is_none()));
+    to.add("voters", voters);
+    to.add("learners", learners);
     if !lags.is_empty() {
         let list = |value: fn(&metrics::Lag) -> u128| {
             let pairs = lags.iter().map(|lag| format!("{}={}", lag.member, value(lag)));
             pairs.collect::<Vec<_>>().join(",")
         };
-        lines.extend([
-            ("follower_lag_entries", list(|lag| lag.entries.into())),
-            ("follower_lag_ms", list(|lag| lag.time.as_millis())),
-        ]);
+        to.add("follower_lag_entries", list(|lag| lag.entries.into()));
+        to.add("follower_lag_ms", list(|lag| lag.time.as_millis()));
     }
-    lines
 }

@@ -8,19 +8,22 @@ pub(super) mod config;
 pub mod databases;
 pub mod export;
 mod info;
+mod kill;
+pub(crate) mod latency;
 pub(crate) mod members;
 mod own;
 pub mod scripts;
 mod sentinel;
 pub(crate) mod standalone;
 pub mod transactions;
+pub mod wait;
 
 use std::net::SocketAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Shared;
 use super::client::Client;
 use crate::redis::{self, Command, Error, Protocol, REDIS_VERSION, Reply, Spec};
+use crate::server::process::machine;
 use crate::server::process::stream::Output;
 use leasekv::consensus::Time;
 
@@ -56,6 +59,7 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
         }
         Command::LeasekvMember => members::run(&mut caller, args, shared),
         Command::LeasekvDump => export::run(&mut caller, args, shared),
+        Command::Wait | Command::Waitaof => wait::begin(caller.client, spec, args, shared, now),
         _ => answer(&mut caller, spec, args, shared, now),
     };
     match answered {
@@ -97,6 +101,12 @@ fn answer(
         Command::Readonly => caller.client.is_readonly = true,
         Command::Readwrite => caller.client.is_readonly = false,
         Command::ClientList => return own::list(caller, args, shared, now),
+        Command::ClientKill => return kill::run(caller, args, shared, now),
+        Command::Wait | Command::Waitaof => return wait::answer(caller, spec, args, shared, now),
+        Command::Slowlog => {
+            latency::slow_log(caller, spec, args, shared);
+            return Ok(());
+        }
         Command::ClientId | Command::ClientGetname | Command::ClientInfo => {
             own::describe_client(caller, spec.command, now);
             return Ok(());
@@ -114,8 +124,8 @@ fn answer(
             scripts::answer(caller, args, shared);
             return Ok(());
         }
-        Command::ConfigResetstat => shared.metrics.reset_statistics(&shared.connections),
-        Command::ConfigSet => config::check_set(&args[2..], caller.client.is_standalone, shared)?,
+        Command::ConfigResetstat => shared.metrics.reset_all(&shared.node, &shared.connections),
+        Command::ConfigSet => config::set(&args[2..], caller.client.is_standalone, shared)?,
         Command::Shutdown => check_shutdown(&args[1..], shared)?,
         Command::SentinelMaster | Command::SentinelReplicas | Command::SentinelSlaves
         | Command::SentinelSentinels => sentinel::check_name(args[2])?,
@@ -144,6 +154,7 @@ fn answer(
         // As in Redis, the connection is closed without a reply.
         Command::Shutdown => {}
         Command::Info => reply.verbatim(&info::text(args, mode, is_standalone, shared)),
+        Command::Latency => latency::answer(spec, args, shared, reply),
         Command::ConfigGet => config::get(&args[2..], is_standalone, shared, reply),
         Command::ClusterSlots => cluster::slots(shared, reply),
         Command::ClusterShards => cluster::shards(shared, reply),
@@ -170,8 +181,7 @@ fn answer(
 
 /// Replies with this machine's time of day: the seconds since 1970, and the microseconds of the present second.
 fn reply_time(reply: &mut Reply<'_>) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.unwrap_or_default();
+    let now = machine::unix_time();
     reply.array(2);
     reply.bulk(now.as_secs().to_string().as_bytes());
     reply.bulk(now.subsec_micros().to_string().as_bytes());

@@ -12,7 +12,7 @@ use crate::server::session::connections::BufferUsage;
 use leasekv::consensus::Time;
 
 /// The name of the only user.
-const USER: &[u8] = b"default";
+pub(super) const USER: &[u8] = b"default";
 
 pub(super) fn auth(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let (user, password) = match args {
@@ -187,17 +187,7 @@ fn filter(words: &[&[u8]]) -> Result<impl Fn(u64, &Client) -> bool, Error> {
     let first = words.first().map(|word| word.to_ascii_lowercase());
     let (is_of_type, numbers): (fn(&Client) -> bool, _) = match (first.as_deref(), words) {
         (None, _) => (|_| true, None),
-        (Some(b"type"), [_, kind]) => match kind.to_ascii_lowercase().as_slice() {
-            b"normal" => (|client| client.subscriptions.count() == 0, None),
-            b"pubsub" => (|client| client.subscriptions.count() > 0, None),
-            // No client has one of these three types. Unlike Redis, this server does not count replication links as
-            // clients.
-            b"master" | b"replica" | b"slave" => (|_| false, None),
-            _ => {
-                let kind = text(kind);
-                return Err(Error::new(format!("ERR Unknown client type '{kind}'")));
-            }
-        },
+        (Some(b"type"), [_, kind]) => (client_type(kind)?, None),
         (Some(b"id"), [_, ids @ ..]) if !ids.is_empty() => {
             let number = |id: &&[u8]| text(id).parse::<i64>().ok();
             let numbers: Option<BTreeSet<i64>> = ids.iter().map(number).collect();
@@ -212,6 +202,17 @@ fn filter(words: &[&[u8]]) -> Result<impl Fn(u64, &Client) -> bool, Error> {
     })
 }
 
+/// Returns the test for the clients of a type.
+pub(super) fn client_type(name: &[u8]) -> Result<fn(&Client) -> bool, Error> {
+    match name.to_ascii_lowercase().as_slice() {
+        b"normal" => Ok(|client| client.subscriptions.count() == 0),
+        b"pubsub" => Ok(|client| client.subscriptions.count() > 0),
+        // No client has one of these three types. Unlike Redis, this server does not count replication links as clients.
+        b"master" | b"replica" | b"slave" => Ok(|_| false),
+        _ => Err(Error::from_template("ERR Unknown client type '%'", &[name])),
+    }
+}
+
 fn own_line(caller: &mut Caller<'_>, now: Time) -> String {
     let held = BufferUsage { requests: 0, replies: caller.output.len() + caller.client.held_bytes() };
     let (number, from, since) = (caller.connection_id, caller.from, caller.since);
@@ -223,23 +224,25 @@ fn line(connection_id: u64, from: SocketAddr, since: Time, held: BufferUsage, cl
     let (age, idle) = (now.since(since).as_secs(), now.since(last_at).as_secs());
     let (channels, patterns) = (&client.subscriptions.channels, &client.subscriptions.patterns);
     let flags = match client.subscriptions.count() {
-        0 if client.blocking_bytes().is_some() => "b",
+        0 if client.blocking_bytes().is_some() || client.wait.is_some() => "b",
         0 if client.is_readonly => "r",
         0 => "N",
         _ => "P",
     };
     let protocol = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
+    let local = client.local_address.map(|it| it.to_string()).unwrap_or_default();
     let (name, (library, version)) = (&client.name, &client.library);
     let BufferUsage { requests, replies } = held;
     let queued = client.transaction.as_ref();
     let queued = queued.map_or(-1, |transaction| transaction.count().cast_signed());
     format!(
-        "id={connection_id} addr={from} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub=0 multi={queued} \
+        "id={connection_id} addr={from} laddr={local} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub={} multi={queued} \
          qbuf={requests} omem={replies} tot-mem={} events=r cmd={command} user=default redir=-1 resp={protocol} \
          lib-name={library} lib-ver={version}\n",
         client.database,
         channels.len(),
         patterns.len(),
+        client.subscriptions.shard_channels.len(),
         held.bytes()
     )
 }

@@ -113,6 +113,7 @@ impl Transaction {
             let mut output = Output::with_idle_capacity(0);
             let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);
             let mut event_setting = config::new_event_setting(spec, &args);
+            let timer = shared.statistics().start(spec);
             caller.client.out_of_turn(|client| {
                 let output = &mut output;
                 let mut inner = Caller { connection_id, from, since, client, output };
@@ -121,6 +122,8 @@ impl Transaction {
                     event_setting = None;
                 }
             });
+            shared.statistics().stop(timer, spec, &args, None);
+            shared.statistics().note_reply(spec.number, &take(&mut caller.client.error));
             match event_setting {
                 Some(letters) => pack(&[SET_EVENTS.name.as_bytes(), letters], &mut self.packed),
                 None => pack(&[b"echo", b"", output.buffer_mut()], &mut self.packed),

@@ -1,0 +1,152 @@
+//! The latest requests that have taken long, and the replies to `SLOWLOG`.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::redis::database::split_prefix;
+use crate::redis::errors::Error;
+use crate::redis::number::integer;
+use crate::redis::reply::Reply;
+use crate::redis::table::{Command, Spec};
+use crate::redis::transaction::commands;
+
+/// An entry has at most this many words of a request, and this many bytes of each word, as in Redis.
+const MAX_WORDS: usize = 32;
+const MAX_WORD_BYTES: usize = 128;
+/// The most entries, whatever `slowlog-max-len` says. They take up to 60 MB.
+const MAX_ENTRIES: usize = 10_000;
+/// Redis' settings whose values are secrets. This server refuses them, but a client may send them all the same.
+const SECRET_SETTINGS: [&str; 5] =
+    ["requirepass", "masterauth", "masteruser", "tls-key-file-pass", "tls-client-key-file-pass"];
+
+/// What only the server knows about an entry.
+#[derive(Clone, Debug, Default)]
+pub struct Sender {
+    pub unix_seconds: u64,
+    pub address: String,
+    pub name: String,
+}
+
+#[derive(Debug)]
+struct Entry {
+    id: i64,
+    duration: Duration,
+    words: Vec<Vec<u8>>,
+    connection: u64,
+    sender: Option<Sender>,
+}
+
+#[derive(Debug)]
+pub struct SlowLog {
+    /// The newest entry first.
+    entries: VecDeque<Entry>,
+    next_id: i64,
+    pub(super) threshold: Option<Duration>,
+    max_len: usize,
+}
+
+impl Default for SlowLog {
+    fn default() -> SlowLog {
+        SlowLog { entries: VecDeque::new(), next_id: 0, threshold: Some(Duration::from_millis(10)), max_len: 128 }
+    }
+}
+
+impl SlowLog {
+    /// The least duration of a new entry; `None` if the log is off.
+    pub fn threshold(&self) -> Option<Duration> {
+        self.threshold
+    }
+
+    pub fn max_len(&self) -> usize {
+        self.max_len
+    }
+
+    pub fn set_max_len(&mut self, max_len: usize) {
+        self.max_len = max_len;
+        self.entries.truncate(max_len);
+    }
+
+    pub(super) fn add(&mut self, duration: Duration, spec: &Spec, args: &[&[u8]], connection: u64) {
+        let words = words(spec, args);
+        self.entries.push_front(Entry { id: self.next_id, duration, words, connection, sender: None });
+        self.entries.truncate(self.max_len.min(MAX_ENTRIES));
+        self.next_id += 1;
+    }
+
+    /// Completes the new entries. `describe` gets the ID of a connection.
+    pub fn add_senders(&mut self, describe: impl Fn(u64) -> Sender) {
+        for entry in self.entries.iter_mut().take_while(|entry| entry.sender.is_none()) {
+            entry.sender = Some(describe(entry.connection));
+        }
+    }
+
+    /// Answers a subcommand of `SLOWLOG`.
+    pub fn answer(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        match (spec.name, &args[2..]) {
+            ("slowlog|len", _) => reply.count(self.entries.len()),
+            ("slowlog|reset", _) => {
+                self.entries = VecDeque::new();
+                reply.ok();
+            }
+            (_, []) => self.list(10, reply),
+            (_, [count]) => match integer(count) {
+                Some(count @ -1..) => self.list(usize::try_from(count).unwrap_or(usize::MAX), reply),
+                _ => reply.error(&Error::constant("ERR count should be greater than or equal to -1")),
+            },
+            _ => reply.error(&Error::wrong_subcommand(args)),
+        }
+    }
+
+    fn list(&self, count: usize, reply: &mut Reply) {
+        reply.array(count.min(self.entries.len()));
+        for entry in self.entries.iter().take(count) {
+            let sender = entry.sender.clone().unwrap_or_default();
+            reply.array(6);
+            reply.integer(entry.id);
+            reply.integer(sender.unix_seconds.cast_signed());
+            reply.integer(i64::try_from(entry.duration.as_micros()).unwrap_or(i64::MAX));
+            reply.array(entry.words.len());
+            entry.words.iter().for_each(|word| reply.bulk(word));
+            reply.bulk(sender.address.as_bytes());
+            reply.bulk(sender.name.as_bytes());
+        }
+    }
+}
+
+/// The words to show for a request. For a transaction, these are `exec` and the words of its commands.
+fn words(spec: &Spec, args: &[&[u8]]) -> Vec<Vec<u8>> {
+    match spec.command {
+        Command::Exec => {
+            // Leave out the commands that the server has replaced by their replies.
+            let sent = commands(args).filter(|(spec, args)| spec.command != Command::Echo || args.len() == 2);
+            let inner = sent.flat_map(|(_, args)| split_prefix(&args).1.to_vec());
+            shortened(args[..1].iter().copied().chain(inner))
+        }
+        // The last word is the watch's ID.
+        Command::Watch => shortened(args[..args.len() - 1].iter().copied()),
+        _ => shortened((0..args.len()).map(|at| if is_secret(spec, args, at) { b"(redacted)" } else { args[at] })),
+    }
+}
+
+fn is_secret(spec: &Spec, args: &[&[u8]], at: usize) -> bool {
+    let follows =
+        |distance: usize, word: &str| at > distance && args[at - distance].eq_ignore_ascii_case(word.as_bytes());
+    match spec.command {
+        Command::Auth => at > 0,
+        Command::Hello => follows(1, "auth") || follows(2, "auth"),
+        Command::ConfigSet => SECRET_SETTINGS.iter().any(|name| follows(1, name)),
+        _ => false,
+    }
+}
+
+fn shortened<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
+    let cut = |word: &[u8]| match word.len().saturating_sub(MAX_WORD_BYTES) {
+        0 => word.to_vec(),
+        more => [&word[..MAX_WORD_BYTES], format!("... ({more} more bytes)").as_bytes()].concat(),
+    };
+    let mut kept: Vec<_> = words.by_ref().take(MAX_WORDS).map(cut).collect();
+    if let more @ 1.. = words.count() {
+        kept[MAX_WORDS - 1] = format!("... ({} more arguments)", more + 1).into_bytes();
+    }
+    kept
+}

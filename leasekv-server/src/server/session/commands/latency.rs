@@ -1,0 +1,130 @@
+//! `SLOWLOG` and `LATENCY`.
+
+use std::fmt::Write;
+
+use super::Caller;
+use crate::redis::statistics::{Sender, Statistics};
+use crate::redis::{Error, Reply, Spec};
+use crate::server::process::machine::unix_time;
+use crate::server::session::Shared;
+use crate::server::session::connections::Connections;
+use crate::server::session::delays::{Delays, Event, History};
+
+/// The length of the longest bar in `LATENCY GRAPH`.
+const BAR_COLUMNS: u64 = 60;
+
+/// Adds the time and the client to the new entries of the slow log. `caller` is not in `connections` while it is served.
+pub(crate) fn complete_slow_log(statistics: &Statistics, connections: &Connections, caller: Option<&Caller<'_>>) {
+    statistics.slow_log().add_senders(|id| {
+        let own = caller.filter(|it| it.connection_id == id).map(|it| (it.from, &*it.client));
+        let other = connections.get(Connections::index_of(id)).filter(|it| it.id == id);
+        let found = own.or(other.and_then(|it| Some((it.from, it.client()?))));
+        let (address, name) = found.map(|(from, client)| (from.to_string(), client.name.clone())).unwrap_or_default();
+        Sender { unix_seconds: unix_time().as_secs(), address, name }
+    });
+}
+
+pub(super) fn slow_log(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) {
+    complete_slow_log(shared.statistics(), &shared.connections, Some(caller));
+    caller.reply(|reply| shared.statistics().slow_log().answer(spec, args, reply));
+}
+
+/// Answers a subcommand of `LATENCY`.
+pub(super) fn answer(spec: &Spec, args: &[&[u8]], shared: &Shared, reply: &mut Reply<'_>) {
+    let (mut delays, names) = (shared.metrics.delays.borrow_mut(), &args[2..]);
+    let is_named = |event: &Event| names.iter().any(|name| name.eq_ignore_ascii_case(event.name().as_bytes()));
+    let named = delays.events.iter().find(|(event, _)| is_named(event));
+    match spec.name {
+        "latency|latest" => {
+            reply.array(delays.events.len());
+            for (event, history) in &delays.events {
+                let last = history.samples.back().copied().unwrap_or_default();
+                reply.array(4);
+                reply.bulk(event.name().as_bytes());
+                [last.unix_seconds, last.ms, history.max_ms].iter().for_each(|it| reply.integer(it.cast_signed()));
+            }
+        }
+        "latency|history" => {
+            reply.array(named.map_or(0, |(_, history)| history.samples.len()));
+            for sample in named.iter().flat_map(|(_, history)| &history.samples) {
+                reply.array(2);
+                reply.integer(sample.unix_seconds.cast_signed());
+                reply.integer(sample.ms.cast_signed());
+            }
+        }
+        "latency|graph" => match named {
+            Some((event, history)) => reply.verbatim(&graph(*event, history)),
+            None => reply.error(&Error::from_template("ERR No samples available for event '%'", names)),
+        },
+        "latency|reset" => {
+            let before = delays.events.len();
+            delays.events.retain(|event, _| !names.is_empty() && !is_named(event));
+            reply.count(before - delays.events.len());
+        }
+        "latency|doctor" => reply.verbatim(&report(&delays)),
+        _ => histograms(names, shared.statistics(), reply),
+    }
+}
+
+/// Replies with the histograms of these commands and their subcommands, or of all if there are no names.
+fn histograms(names: &[&[u8]], statistics: &Statistics, reply: &mut Reply<'_>) {
+    let is_wanted = |spec: &Spec| {
+        let own = [spec.name, spec.name.split('|').next().unwrap_or_default()];
+        names.is_empty() || names.iter().any(|name| own.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes())))
+    };
+    let all = statistics.commands().map(|(spec, usage)| (spec, usage.durations()));
+    let all: Vec<_> = all.filter(|(spec, histogram)| histogram.count() > 0 && is_wanted(spec)).collect();
+    reply.map(all.len());
+    for (spec, histogram) in all {
+        reply.bulk(spec.name.as_bytes());
+        reply.map(2);
+        reply.bulk(b"calls");
+        reply.integer(histogram.count().cast_signed());
+        reply.bulk(b"histogram_usec");
+        let bounds = histogram.by_doublings();
+        reply.map(bounds.len());
+        for (micros, count) in bounds {
+            reply.integer(micros.cast_signed());
+            reply.integer(count.cast_signed());
+        }
+    }
+}
+
+/// A line for each sample, under the same heading as in Redis.
+fn graph(event: Event, history: &History) -> String {
+    let lengths = || history.samples.iter().map(|sample| sample.ms);
+    let (high, low) = (lengths().max().unwrap_or(1), lengths().min().unwrap_or(1));
+    let (name, max, now) = (event.name(), history.max_ms, unix_time().as_secs());
+    let mut text = format!("{name} - high {high} ms, low {low} ms (all time high {max} ms)\n{}\n", "-".repeat(80));
+    for sample in &history.samples {
+        let bar = "#".repeat((sample.ms * BAR_COLUMNS).div_ceil(high) as usize);
+        let age = now.saturating_sub(sample.unix_seconds);
+        writeln!(text, "{age:>6} s ago {:>5} ms {bar}", sample.ms).expect("a string takes anything");
+    }
+    text
+}
+
+fn report(delays: &Delays) -> String {
+    let mut text = match (delays.threshold_ms, delays.events.is_empty()) {
+        (0, _) => {
+            "The latency monitor is off. CONFIG SET latency-monitor-threshold MILLISECONDS turns it on.\n".to_owned()
+        }
+        (ms, true) => format!("Nothing has taken {ms} ms or longer at this member.\n"),
+        (ms, false) => format!("These events have taken {ms} ms or longer at this member.\n"),
+    };
+    for (event, History { samples, max_ms }) in &delays.events {
+        let advice = match event {
+            Event::Sync => "Every write waits for a sync. Use a local SSD that no other program keeps busy.",
+            Event::Command => "All clients wait while a command runs. SLOWLOG GET shows the requests.",
+            Event::Commit => "Writes have waited for a quorum's disks, the network, a long command or an election.",
+            Event::FastCommand => {
+                "Unless their values are large, the process has lacked a processor or was swapped out."
+            }
+        };
+        let (name, count) = (event.name(), samples.len() as u64);
+        let mean = samples.iter().map(|sample| sample.ms).sum::<u64>() / count.max(1);
+        writeln!(text, "\n{name}: {count} latency spikes (average {mean} ms, longest ever {max_ms} ms).\n{advice}")
+            .expect("a string takes anything");
+    }
+    text
+}
