@@ -321,6 +321,9 @@ fn write_errors(text: &mut String, report: &Report, indent: &str, quote: bool, p
         report.evidence.deaths.contains(error) || report.causes.iter().any(|it| it.text == **error) || incorrect(error)
     };
     for error in report.verdict.errors.iter().filter(|error| !is_shown(error)) {
+        // The list that such a heading announces is among the causes.
+        let error =
+            error.strip_suffix("or values:").map_or_else(|| error.clone(), |it| format!("{it}or values in all"));
         let error = error.replace('\n', &format!("\n{indent}"));
         writeln!(text, "{indent}{}", paint.apply(Style::new().red(), &error))?;
     }

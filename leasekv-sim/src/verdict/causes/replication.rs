@@ -118,12 +118,8 @@ pub(super) fn why_storm(reading: &Reading<'_>) -> Option<String> {
     gaps.sort_unstable();
     let gap = gaps[gaps.len() / 2];
     let repeated = sent.windows(2).filter(|it| it[0].text == it[1].text).count();
-    let seen = format!(
-        "from {} on, {leader} sent {follower} `{}` every {}",
-        seconds(first.time),
-        last.kind,
-        milliseconds(gap)
-    );
+    let every = if gap < Duration::from_millis(1) { format!("{} µs", gap.as_micros()) } else { milliseconds(gap) };
+    let seen = format!("from {} on, {leader} sent {follower} `{}` every {every}", seconds(first.time), last.kind);
     Some(match 2 * repeated > sent.len() {
         true if gap < AT_ONCE => format!(
             "{seen}, mostly the same message: send heartbeats by a timer, and answer a reply only if entries are missing"
