@@ -18,6 +18,8 @@ use leasekv_server::server::config::settings::{
 };
 use leasekv_server::server::event_loop;
 use leasekv_server::server::storage::replay::marker;
+use leasekv_server::server::tools::import::origin::Origin;
+use leasekv_server::server::tools::import::{self, Destination};
 use leasekv_server::server::tools::{dump, members, remote};
 
 fn main() -> ExitCode {
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
         Ok(Invocation::Print(text)) => print(&text),
         Ok(Invocation::Server(arguments)) => server(arguments),
         Ok(Invocation::Member(arguments)) => member(arguments).unwrap_or_else(|problem| complain(&problem, 2)),
+        Ok(Invocation::Import(arguments)) => import(arguments).unwrap_or_else(|problem| complain(&problem, 2)),
         Ok(Invocation::WriteManuals(directory)) => match manuals::write(&directory) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => complain(&format!("cannot write the manuals to {directory:?}: {error}"), 2),
@@ -159,16 +162,8 @@ fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
         return Err("--force works only with `member recover`".to_owned());
     } else {
         let (request, settings) = (member_request(&command)?, settings(Purpose::Client)?);
-        let at = match found.get("at") {
-            Some(at) => read_addresses(at).ok_or(format!("--at {at:?}: expected {ADDRESSES}"))?,
-            None => vec![remote::own_address(settings.listen).to_string()],
-        };
-        let seconds = found.get("timeout").map_or("600", String::as_str);
-        let timeout = seconds.parse::<u32>().ok().filter(|seconds| *seconds > 0);
-        let timeout =
-            timeout.ok_or(format!("--timeout {seconds:?}: expected a whole number of seconds, at least 1"))?;
+        let (at, timeout) = (read_at(&found, &settings)?, read_timeout(&found, "600")?);
         let report = |reason: &str| drop(writeln!(std::io::stderr(), "waiting: {reason}"));
-        let timeout = Duration::from_secs(timeout.into());
         if command == ["verify"] {
             return Ok(match members::verifying::verify(at, &settings, timeout, report) {
                 Ok(verdict) => {
@@ -181,6 +176,37 @@ fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
         members::asking::submit(at, &request, &settings, timeout, report)
     };
     Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
+}
+
+/// Runs `leasekv-server import`. An error means that the arguments cannot be used.
+fn import(mut arguments: Arguments) -> Result<ExitCode, String> {
+    read_config_file(&mut arguments)?;
+    let Arguments { given, own: found, operands } = arguments;
+    let origin = Origin::read(&operands[0], &found)?;
+    let settings = read_settings(given, &found, Purpose::Client)?;
+    let destination = Destination { at: read_at(&found, &settings)?, timeout: read_timeout(&found, "120")?, settings };
+    let done = match origin {
+        Some(origin) => import::from_server(&origin, &destination),
+        None => import::from_file(&operands[0], &destination),
+    };
+    Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
+}
+
+/// Returns the addresses in `--at`, or else that of the server at `--listen`.
+fn read_at(found: &BTreeMap<&str, String>, settings: &Settings) -> Result<Vec<String>, String> {
+    match found.get("at") {
+        // A URL is not shown, because it may contain a password.
+        Some(at) if at.contains("://") => Err(format!("--at: expected {ADDRESSES}, not a URL")),
+        Some(at) => read_addresses(at).ok_or(format!("--at {at:?}: expected {ADDRESSES}")),
+        None => Ok(vec![remote::own_address(settings.listen).to_string()]),
+    }
+}
+
+fn read_timeout(found: &BTreeMap<&str, String>, default: &str) -> Result<Duration, String> {
+    let seconds = found.get("timeout").map_or(default, String::as_str);
+    let timeout = seconds.parse::<u32>().ok().filter(|seconds| *seconds > 0);
+    let timeout = timeout.ok_or(format!("--timeout {seconds:?}: expected a whole number of seconds, at least 1"))?;
+    Ok(Duration::from_secs(timeout.into()))
 }
 
 /// Validates the arguments of `leasekv-server member`, and turns them into a request for the server.

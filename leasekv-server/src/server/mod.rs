@@ -13,7 +13,7 @@
 //! | [`backup`] | the format of backups |
 //! | [`process`] | the process and its network: the member, its clocks, TLS, and the links to the other members |
 //! | [`session`] | a client's session: its connection, its requests and their commands |
-//! | [`tools`] | the operator's tools: `--dump`, `--join` and `member` |
+//! | [`tools`] | the operator's tools: `--dump`, `--join`, `member` and `import` |
 //! | [`event_loop`] | the loop that drives all of these |
 
 pub mod backup;

@@ -144,6 +144,11 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
+    /// The SHA-256 of all bytes that were read, in hexadecimal digits.
+    pub(crate) fn checksum(&self) -> String {
+        self.tally.checksum()
+    }
+
     fn counted(&mut self, words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         self.tally.add_request(&words[0]);
         words
@@ -212,12 +217,14 @@ impl<R: BufRead> Reader<R> {
 fn describe(start: &[u8]) -> &'static str {
     match start {
         [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [0xfd, b'7', b'z', ..] | [b'B', b'Z', b'h', ..] => {
-            "it is compressed. Unpack it into --check-backup -"
+            "it is compressed. Unpack it into --check-backup - or import -"
         }
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..] => {
             "it was saved as text, with a byte order mark. Copy the original again, as a binary file"
         }
-        _ if start.starts_with(b"REDIS") || start.starts_with(b"VALKEY") => "it is an RDB file",
+        _ if start.starts_with(b"REDIS") || start.starts_with(b"VALKEY") => {
+            "it is an RDB file. Let a Redis load it, and import from that server: see migrating.md in the manual"
+        }
         _ => "it does not begin with a request",
     }
 }

@@ -174,7 +174,7 @@ fn write_elements(
     Ok(())
 }
 
-pub(super) fn request(words: &[&[u8]], to: &mut impl Write) -> io::Result<()> {
+pub(crate) fn request(words: &[&[u8]], to: &mut impl Write) -> io::Result<()> {
     write!(to, "*{}\r\n", words.len())?;
     for word in words {
         write!(to, "${}\r\n", word.len())?;

@@ -35,12 +35,14 @@ impl Tally {
         self.keys += u64::from(matches!(command, b"SET" | b"DEL"));
     }
 
+    /// The checksum, in hexadecimal digits.
+    pub(super) fn checksum(&self) -> String {
+        self.digest.clone().finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     /// The text of the last request.
     pub(super) fn end(&self) -> String {
-        let digest = self.digest.clone().finish();
-        let digits = digest.as_ref().iter().map(|byte| format!("{byte:02x}"));
-        let (keys, digits) = (self.keys, digits.collect::<String>());
-        format!("leasekv backup ends: keys={keys} sha256={digits}")
+        format!("leasekv backup ends: keys={} sha256={}", self.keys, self.checksum())
     }
 }
 

@@ -20,6 +20,7 @@ leasekv-server --data DIR [OPTIONS]
        leasekv-server --config FILE --dump [--skip-entry INDEX]...
        leasekv-server --check-backup FILE
        leasekv-server member COMMAND [OPTIONS]
+       leasekv-server import URL|FILE [OPTIONS]
        leasekv-server cluster [OPTIONS]";
 
 const NOTES: &str = "\
@@ -28,6 +29,7 @@ Examples:
   leasekv-server --id 1 --listen 127.0.0.1:7001 --data /var/lib/leasekv \\
       --peers 2=127.0.0.1:7002,3=127.0.0.1:7003
   leasekv-server member --help
+  leasekv-server import --help
 
 Config file:
   One option per line, without the dashes: listen = 127.0.0.1:7001
@@ -59,6 +61,26 @@ Examples:
 Exit status:
   0 done
   1 refused, not finished, or the members' keys differ
+  2 an option or a file cannot be used";
+
+const IMPORT_NOTES: &str = "\
+Sources:
+  redis://[[USER]:PASSWORD@]HOST[:PORT]  a running Redis or Valkey
+  rediss://...                           the same with TLS
+  FILE                                   a backup from --dump; - is the standard input
+  The manual's migrating.md leads through a move, also from a dump.rdb.
+
+Examples:
+  leasekv-server import redis://10.0.0.9:6379 --at 10.0.0.1:7001
+  leasekv-server import backup.resp --config /etc/leasekv/server.conf
+
+Environment:
+  LEASEKV_SOURCE_PASSWORD  the source's password, unless the URL or a file has one
+  LEASEKV_PASSWORD         the cluster's password, unless --password-file is given
+
+Exit status:
+  0 all keys were imported
+  1 refused or not finished, keys were not carried over, or the sides differ
   2 an option or a file cannot be used";
 
 /// The headings in the server's `--help`, with their options.
@@ -108,6 +130,25 @@ const MEMBER_OPTIONS: &[OptionSpec] = &[
 /// The options of a server that `member --help` lists.
 const SHARED_WITH_MEMBER: [&str; 3] = ["data", "password-file", "tls-ca"];
 
+/// The options of `import`, in addition to those of a server.
+#[rustfmt::skip]
+const IMPORT_OPTIONS: &[OptionSpec] = &[
+    option("at", "HOST:PORT,...", "Any members of the cluster that gets the keys [default: the server at --listen]"),
+    option("config", "FILE", "A server's config file, for its address, password and TLS files"),
+    option("timeout", "SECONDS", "Give up when either side is unavailable for this time [default: 120]"),
+    option("database", "N", "Copy only this database; the cluster's other databases may have keys"),
+    option("source-password-file", "FILE", "Read the source's password from this file"),
+    option("source-ca", "FILE", "The authorities of the source's certificate, or that certificate [default: the system's authorities]"),
+    option("source-cert", "FILE", "A client certificate for the source"),
+    option("source-key", "FILE", "The key of --source-cert"),
+];
+
+/// The options of a server that `import --help` lists.
+const SHARED_WITH_IMPORT: [&str; 2] = ["password-file", "tls-ca"];
+
+/// The ID of the operand of `import`.
+const SOURCE: &str = "URL|FILE";
+
 /// The options of `cluster`. It also accepts those of a server, and ignores them.
 #[rustfmt::skip]
 const CLUSTER_OPTIONS: &[OptionSpec] = &[
@@ -130,6 +171,8 @@ pub enum Invocation {
     /// Run a server, `--dump` or `--check-backup`.
     Server(Arguments),
     Member(Arguments),
+    /// Run `import`. There is exactly one operand.
+    Import(Arguments),
 }
 
 /// The contents of a command line.
@@ -139,7 +182,7 @@ pub struct Arguments {
     pub given: GivenOptions,
     /// The other options, by name. A flag has the value `yes`. The values of `--skip-entry` are joined with commas.
     pub own: BTreeMap<&'static str, String>,
-    /// The command of `member`, and its operands.
+    /// The command of `member` and its operands, or the source of `import`.
     pub operands: Vec<String>,
 }
 
@@ -157,6 +200,9 @@ pub(super) enum Scope {
 /// A message of one line, if an option is unknown, is given twice, or lacks its value.
 pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
     let is_member = arguments.first().is_some_and(|first| first == "member");
+    if arguments.first().is_some_and(|first| first == "import") {
+        return parse_import(&arguments[1..]);
+    }
     if asks_for_help(arguments) {
         return Ok(Invocation::Print(help(if is_member { member } else { program }(Scope::Documented))));
     }
@@ -196,6 +242,20 @@ fn parse_member(arguments: &[String]) -> Result<Arguments, String> {
         parsed.operands.push(operand.clone());
     }
     Ok(parsed)
+}
+
+fn parse_import(arguments: &[String]) -> Result<Invocation, String> {
+    if asks_for_help(arguments) {
+        return Ok(Invocation::Print(help(import(Scope::Documented))));
+    }
+    let matches = matches(import(Scope::Accepted), arguments)?;
+    let mut parsed = Arguments::default().with(&matches, IMPORT_OPTIONS)?;
+    parsed.operands.extend(matches.get_many::<String>(SOURCE).into_iter().flatten().cloned());
+    match parsed.operands.len() {
+        1 => Ok(Invocation::Import(parsed)),
+        // The operands are not shown, because they may contain a password.
+        _ => Err("import needs one source, a redis:// URL or the file of a backup; see import --help".to_owned()),
+    }
 }
 
 /// Whether the arguments ask for help. That holds anywhere on the line, even after an invalid argument or in the place
@@ -245,9 +305,9 @@ impl Arguments {
     }
 }
 
-/// The whole program, with `member` and `cluster`.
+/// The whole program, with `member`, `import` and `cluster`.
 pub(super) fn program(scope: Scope) -> Command {
-    server(scope).subcommands([member(scope), cluster(scope)]).args_conflicts_with_subcommands(true)
+    server(scope).subcommands([member(scope), import(scope), cluster(scope)]).args_conflicts_with_subcommands(true)
 }
 
 fn server(scope: Scope) -> Command {
@@ -286,6 +346,17 @@ fn member(scope: Scope) -> Command {
         .after_help(MEMBER_NOTES)
         .args(&options)
         .subcommands(commands)
+}
+
+fn import(scope: Scope) -> Command {
+    let is_listed = |name: &str| SHARED_WITH_IMPORT.contains(&name) || IMPORT_OPTIONS.iter().any(|it| it.name == name);
+    let source = Arg::new(SOURCE).value_hint(ValueHint::FilePath).help("The source of the keys");
+    command("import")
+        .about("Copy the keys of a running Redis, or of a backup, into an empty cluster; repeat it to continue after a failure")
+        .override_usage(format!("{PROGRAM} import {SOURCE} [OPTIONS]"))
+        .after_help(IMPORT_NOTES)
+        .arg(if scope == Scope::Accepted { source.action(ArgAction::Append) } else { source.required(true) })
+        .args(arguments(IMPORT_OPTIONS).filter(|it| scope == Scope::Accepted || is_listed(it.get_id().as_str())))
 }
 
 fn cluster(scope: Scope) -> Command {

@@ -14,7 +14,7 @@ const FILES: &str = "\
 Files:
   /etc/leasekv/server.conf       the options of the systemd unit leasekv
   /var/lib/leasekv               its data
-  /usr/share/doc/leasekv-server  monitoring, updates, backups, members";
+  /usr/share/doc/leasekv-server  monitoring, updates, backups, members, migrating";
 
 /// Writes the man page and the completions for bash, zsh and fish. `share` has the layout of Debian's `/usr/share`.
 ///
@@ -47,7 +47,7 @@ fn completions(shell: Shell, name: &str) -> Vec<u8> {
     script
 }
 
-/// One page for the whole program, with a section for `member` and one for `cluster`.
+/// One page for the whole program, with a section for each of `member`, `import` and `cluster`.
 fn man_page() -> io::Result<Vec<u8>> {
     let program = command_line::program(Scope::Documented);
     let mut page = Vec::new();

@@ -308,9 +308,52 @@ pub fn connect_blocking(
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(known))
         .with_no_client_auth();
-    let connection = ClientConnection::new(Arc::new(config), server_name(address)?);
+    connect_with(Arc::new(config), socket, address)
+}
+
+/// Opens a TLS connection to the server at `address` ("host:port").
+pub(crate) fn connect_with(
+    config: Arc<ClientConfig>,
+    socket: std::net::TcpStream,
+    address: &str,
+) -> Result<StreamOwned<ClientConnection, std::net::TcpStream>, String> {
+    let connection = ClientConnection::new(config, server_name(address)?);
     let connection = connection.map_err(|error| error.to_string())?;
     Ok(StreamOwned::new(connection, socket))
+}
+
+/// Makes the configuration for connections to a server that is not a member.
+///
+/// - `trusted`: a file with the server's authorities, or with its own certificate. Without it, the system's
+///   authorities are trusted.
+/// - `identity`: the files with a client certificate and its key.
+pub(crate) fn foreign_config(
+    trusted: Option<&Path>,
+    identity: Option<(&Path, &Path)>,
+) -> Result<Arc<ClientConfig>, String> {
+    let provider = provider();
+    let config = ClientConfig::builder_with_provider(Arc::clone(&provider));
+    let config = config.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let config = match trusted {
+        Some(path) => {
+            let signed = WebPkiServerVerifier::builder_with_provider(Arc::new(authorities(path)?), provider.clone());
+            config.dangerous().with_custom_certificate_verifier(Arc::new(OwnOrSignedVerifier {
+                own: certificates(path)?.swap_remove(0),
+                signed: Some(signed.build().map_err(|error| problem(path, error))?),
+                algorithms: provider.signature_verification_algorithms,
+            }))
+        }
+        None => {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            config.with_root_certificates(roots)
+        }
+    };
+    let Some((chain, key)) = identity else {
+        return Ok(Arc::new(config.with_no_client_auth()));
+    };
+    let key = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| problem(key, error))?;
+    config.with_client_auth_cert(certificates(chain)?, key).map(Arc::new).map_err(|error| problem(chain, error))
 }
 
 /// A certificate verifier that accepts:

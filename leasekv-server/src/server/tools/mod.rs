@@ -5,7 +5,9 @@
 //! | [`remote`] | a blocking connection to a server |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
 //! | [`members`] | `member`, `--join` and `--members`: lists, changes and compares the members |
+//! | [`import`] | `import`: copies the keys of a Redis or of a backup into a cluster |
 
 pub mod dump;
+pub mod import;
 pub mod members;
 pub mod remote;

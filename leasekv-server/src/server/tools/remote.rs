@@ -1,4 +1,4 @@
-//! A blocking connection to a server, for `--dump`, `--join` and `leasekv-server member`.
+//! A blocking connection to a server, for `--dump`, `--join`, `member` and `import`.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
@@ -84,7 +84,7 @@ pub fn own_address(mut listen: SocketAddr) -> SocketAddr {
 }
 
 /// Resolves an address of the form "host:port".
-fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
+pub(super) fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     let (host, port) = address.rsplit_once(':').ok_or("it has no port")?;
     let host = host.trim_matches(['[', ']']);
     let port = port.parse::<u16>().map_err(|error| error.to_string())?;
@@ -92,7 +92,16 @@ fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     Ok(found.map_err(|error| error.to_string())?.collect())
 }
 
-trait Wire: Read + Write {}
+/// Connects to `address`. `timeout` holds for connecting, and for each read or write.
+pub(super) fn open_socket(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect_timeout(&address, timeout)?;
+    socket.set_read_timeout(Some(timeout))?;
+    socket.set_write_timeout(Some(timeout))?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+pub(super) trait Wire: Read + Write {}
 
 impl<T: Read + Write> Wire for T {}
 
@@ -137,10 +146,7 @@ impl Server {
         settings: &Settings,
         timeout: Duration,
     ) -> Result<Server, RequestError> {
-        let socket = TcpStream::connect_timeout(&address, timeout)?;
-        socket.set_read_timeout(Some(timeout))?;
-        socket.set_write_timeout(Some(timeout))?;
-        socket.set_nodelay(true)?;
+        let socket = open_socket(address, timeout)?;
         let wire: Box<dyn Wire> = match &settings.tls {
             Some(files) => Box::new(tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?),
             None => Box::new(socket),
@@ -164,6 +170,11 @@ impl Server {
             }
             reply => reply.map(|_| server),
         }
+    }
+
+    /// Gives up the connection. All replies must have been read.
+    pub(super) fn into_wire(self) -> Box<dyn Wire> {
+        self.wire.into_inner()
     }
 
     /// Sends a request, and returns its reply, which must be a single line or a short bulk string.

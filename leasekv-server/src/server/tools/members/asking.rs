@@ -25,7 +25,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The minimum interval between two progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of member addresses that are remembered for retries.
-const MAX_ADDRESSES: usize = 64;
+pub(crate) const MAX_ADDRESSES: usize = 64;
 /// The beginning of the error for a request that was not done in time. The reason follows.
 pub(super) const TIMED_OUT: &str = "timed out, and it is safe to try again: ";
 
@@ -211,7 +211,7 @@ impl<'s> Cluster<'s> {
 }
 
 /// Turns a server's error into a message for the operator.
-pub(super) fn explained(error: &str, address: &str) -> String {
+pub(crate) fn explained(error: &str, address: &str) -> String {
     match ErrorReply::parse(error) {
         ErrorReply::UnknownCommand => {
             format!("the server at {address} runs an older release, or is not a leasekv-server")

@@ -1,0 +1,102 @@
+//! `leasekv-server import`: copies the keys of a running Redis, or those in a backup, into an empty cluster.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `url` | parses the URL of a source |
+//! | [`origin`] | reads the options for a source |
+//! | `report` | prints the progress, and names the keys that are lost or differ |
+//! | `connection` | sends pipelines, and reads replies in bounded memory |
+//! | `link` | connects again after a failure |
+//! | `reading` | the requests that read a value in parts, and their replies; no I/O |
+//! | `source` | the Redis that is copied |
+//! | `target` | the connection to the cluster's leader |
+//! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
+//! | `copying` | turns the parts of values into writes |
+//! | `comparing` | compares both sides |
+//! | `restoring` | checks and restores a backup |
+
+mod comparing;
+mod connection;
+mod copying;
+mod link;
+pub mod origin;
+mod reading;
+mod report;
+mod restoring;
+mod source;
+mod target;
+mod url;
+mod writer;
+
+use std::time::Duration;
+
+use crate::redis::database::DATABASES;
+use crate::server::config::settings::Settings;
+use origin::Origin;
+use report::{Report, counted};
+use source::Source;
+use writer::{MARKER, Writer};
+
+/// The cluster that gets the keys.
+#[derive(Debug)]
+pub struct Destination {
+    /// The addresses of any of its members.
+    pub at: Vec<String>,
+    /// Its password and its TLS files.
+    pub settings: Settings,
+    /// How long either side may be unavailable.
+    pub timeout: Duration,
+}
+
+/// Restores the backup in `file`; `-` is the standard input. Returns a summary. Progress goes to stderr.
+///
+/// # Errors
+///
+/// An error message: the backup is not whole, the target has other data or fails, or a key was not restored.
+pub fn from_file(file: &str, destination: &Destination) -> Result<String, String> {
+    let report = Report::new();
+    let backup = restoring::Backup::check(file, &report)?;
+    let mut writer = Writer::begin(destination, backup.name(), 0..DATABASES, &report)?;
+    let restored = backup.restore(&mut writer, &report).and_then(|keys| {
+        report.verdict()?;
+        writer.finish()?;
+        Ok(format!("restored {}\n", counted(keys, "key")))
+    });
+    restored.map_err(unfinished)
+}
+
+/// Copies the keys of a running server, and compares both sides. Returns a summary. Progress goes to stderr.
+///
+/// # Errors
+///
+/// An error message: a side fails, the target has other data, a key was not carried over, or the sides differ.
+pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
+    let report = Report::new();
+    let mut source = Source::open(origin, destination.timeout, &report)?;
+    let scope = origin.database.map_or(0..DATABASES, |only| only..only + 1);
+    let mut writer = Writer::begin(destination, origin.name(), scope.clone(), &report)?;
+    let mut run = || {
+        if writer.is_continuing() {
+            report.begin("checked for deletions", Some(writer.settled_target()?.count(scope.clone())?));
+            comparing::find_surplus(&mut source, &mut writer, scope.clone(), &report, |writer, database, key, _| {
+                report.removed(database, key);
+                writer.write(database, key, &[b"DEL", key])
+            })?;
+            report.end();
+        }
+        copying::copy_all(&mut source, &mut writer, &report)?;
+        comparing::compare_all(&mut source, &mut writer, scope.clone(), &report)?;
+        report.verdict()?;
+        writer.finish()?;
+        let keys = writer.settled_target()?.count(scope.clone())?;
+        Ok(format!("imported {}; both sides are equal\n", counted(keys, "key")))
+    };
+    run().map_err(unfinished)
+}
+
+fn unfinished(problem: String) -> String {
+    format!(
+        "{problem}\nThe import is not finished. Run the same command again to continue it. To use the target as it is, \
+         delete the key {MARKER} in its database 0"
+    )
+}

@@ -1,0 +1,252 @@
+//! Compares the source with the target, part by part.
+//!
+//! For each part that the source returns, the target gets the same request. Sets and hashes have no common order, so
+//! there the lengths are compared, and each element is looked up.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::connection::{Requests, Value, now_ms};
+use super::link::{Arrival, Scan};
+use super::reading::{Key, Kind, Part, Query, Step};
+use super::report::Report;
+use super::source::{Database, Event, Source, total_keys};
+use super::writer::{MARKER, Writer};
+use crate::redis::database::DATABASES;
+
+/// How much two lifetimes or delivery times may differ. Clocks drift, and a failover prolongs lifetimes.
+const TOLERANCE_MS: u64 = 2_000;
+/// A key that expires within this time may have expired on one side already.
+const EXPIRY_MARGIN_MS: i64 = 250;
+/// The checks are sent when they and their expected replies have this size.
+const PIPELINE_BYTES: usize = 1 << 20;
+
+/// How a key differs.
+pub(super) struct Difference {
+    how: &'static str,
+    /// When the key expires at the source.
+    end_ms: Option<i64>,
+}
+
+type Differences = BTreeMap<Vec<u8>, Difference>;
+
+/// Compares all keys in both directions, and names those that differ.
+pub(super) fn compare_all(
+    source: &mut Source,
+    writer: &mut Writer,
+    scope: Range<usize>,
+    report: &Report,
+) -> Result<(), String> {
+    let databases = source.databases()?;
+    report.begin("compared", total_keys(&databases));
+    for database in databases {
+        let mut scan = Scan::new(database.number);
+        while let Some(mut names) = source.link.next_keys(&mut scan)? {
+            names.retain(|name| !report.is_lost(database.number, name));
+            let count = names.len();
+            for (name, Difference { how, end_ms }) in differences(source, writer, database, names)? {
+                if end_ms.is_none_or(|end_ms| end_ms > now_ms() + EXPIRY_MARGIN_MS) {
+                    report.differs(database.number, &name, how);
+                }
+            }
+            report.advance(count, 0);
+        }
+    }
+    report.end();
+    report.begin("looked for surplus among", Some(writer.settled_target()?.count(scope.clone())?));
+    find_surplus(source, writer, scope, report, |_, database, name, is_expiring| {
+        if !is_expiring {
+            report.differs(database, name, "only the target has it");
+        }
+        Ok(())
+    })?;
+    report.end();
+    Ok(())
+}
+
+/// Calls `found` for each key that only the target has, with its database and whether it is about to expire.
+pub(super) fn find_surplus(
+    source: &mut Source,
+    writer: &mut Writer,
+    scope: Range<usize>,
+    report: &Report,
+    mut found: impl FnMut(&mut Writer, usize, &[u8], bool) -> Result<(), String>,
+) -> Result<(), String> {
+    let at_source = source.databases()?;
+    for database in scope {
+        let mut scan = Scan::new(database);
+        while let Some(mut names) = writer.settled_target()?.next_keys(&mut scan)? {
+            names.retain(|name| (database, &name[..]) != (0, MARKER.as_bytes()));
+            report.advance(names.len(), 0);
+            let mut is_missing = vec![true; names.len()];
+            if at_source.iter().any(|it| it.number == database) {
+                source.link.ask(database, &for_each(b"TYPE", &names), |index, reply, _| {
+                    is_missing[index] = reply.bytes() == b"none";
+                    Ok(())
+                })?;
+            }
+            let missing: Vec<_> =
+                names.into_iter().zip(is_missing).filter_map(|(name, it)| it.then_some(name)).collect();
+            let mut lifetimes = Vec::new();
+            writer.settled_target()?.ask(database, &for_each(b"PTTL", &missing), |_, reply, _| {
+                lifetimes.push(reply.integer().unwrap_or(-1));
+                Ok(())
+            })?;
+            for (name, ms) in missing.iter().zip(lifetimes).filter(|(_, ms)| *ms != -2) {
+                found(writer, database, name, (0..=TOLERANCE_MS as i64).contains(&ms))?;
+            }
+        }
+    }
+    writer.drain()
+}
+
+fn for_each(command: &[u8], names: &[Vec<u8>]) -> Requests {
+    let mut requests = Requests::default();
+    names.iter().for_each(|name| requests.push(&[command, name]));
+    requests
+}
+
+/// Returns those of the source's keys `names` that the target lacks, or has with other contents.
+pub(super) fn differences(
+    source: &mut Source,
+    writer: &mut Writer,
+    database: Database,
+    names: Vec<Vec<u8>>,
+) -> Result<Differences, String> {
+    let mut checks = Checks { database: database.number, ..Checks::default() };
+    source.read(database, names, true, |event| {
+        checks.add(event, writer);
+        match checks.expected_bytes + checks.requests.from(0).len() >= PIPELINE_BYTES {
+            true => checks.run(writer),
+            false => Ok(()),
+        }
+    })?;
+    checks.run(writer)?;
+    Ok(checks.found)
+}
+
+/// What the target must reply.
+enum Expected {
+    Kind,
+    Lifetime,
+    Part(Query, Part),
+    Reply(Value),
+}
+
+/// Requests for the target, and their expected replies.
+#[derive(Default)]
+struct Checks {
+    database: usize,
+    requests: Requests,
+    expected: Vec<(Rc<Key>, Expected)>,
+    expected_bytes: usize,
+    found: Differences,
+}
+
+impl Checks {
+    fn add(&mut self, event: Event, writer: &Writer) {
+        match event {
+            Event::Begin(key) if self.database >= DATABASES || !writer.fits_key(&key.name) => {
+                note(&mut self.found, &key.name, key.end_ms, "only the source has it");
+            }
+            Event::Begin(key) => {
+                self.ask(key, &[b"TYPE", &key.name], Expected::Kind, writer);
+                self.ask(key, &[b"PEXPIRETIME", &key.name], Expected::Lifetime, writer);
+            }
+            Event::Part(key, ..) if self.found.contains_key(&key.name) => {}
+            Event::Part(key, query, part) => self.add_part(key, query, part, writer),
+            Event::End(_) => {}
+            Event::Failed { name, end_ms, .. } => note(&mut self.found, name, end_ms, "it has changed at the source"),
+        }
+    }
+
+    fn add_part(&mut self, key: &Rc<Key>, query: &Query, part: Part, writer: &Writer) {
+        self.expected_bytes += part.bytes();
+        let (command, width, mut words): (&[u8], _, _) = match (&query.step, &part) {
+            (Step::Set { .. }, Part::Words(words)) => (b"SMISMEMBER", 1, &words[..]),
+            (Step::Hash { .. }, Part::Words(words)) => (b"HMGET", 2, &words[..]),
+            _ => {
+                query.encode(key, &mut self.requests);
+                return self.expected.push((Rc::clone(key), Expected::Part(query.clone(), part)));
+            }
+        };
+        while !words.is_empty() {
+            let some = writer.take_some(&key.name, &mut words, width);
+            let names = some.iter().step_by(width).map(Vec::as_slice);
+            let replies = some.chunks(width).map(|it| it.get(1).cloned().map_or(Value::Integer(1), Value::Text));
+            let request: Vec<_> = [command, &key.name].into_iter().chain(names).collect();
+            self.ask(key, &request, Expected::Reply(Value::List(replies.collect())), writer);
+        }
+    }
+
+    fn ask(&mut self, key: &Rc<Key>, words: &[&[u8]], expected: Expected, writer: &Writer) {
+        if !writer.fits(words) {
+            return note(&mut self.found, &key.name, key.end_ms, "its value is another");
+        }
+        self.requests.push(words);
+        self.expected.push((Rc::clone(key), expected));
+    }
+
+    fn run(&mut self, writer: &mut Writer) -> Result<(), String> {
+        let (requests, expected) = (std::mem::take(&mut self.requests), std::mem::take(&mut self.expected));
+        self.expected_bytes = 0;
+        writer.settled_target()?.ask(self.database, &requests, |index, reply, arrival| {
+            let (key, expected) = &expected[index];
+            if let Some(how) = mismatch(key, expected, reply, arrival) {
+                note(&mut self.found, &key.name, key.end_ms, how);
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Keeps the first difference of a key.
+fn note(found: &mut Differences, name: &[u8], end_ms: Option<i64>, how: &'static str) {
+    found.entry(name.to_vec()).or_insert(Difference { how, end_ms });
+}
+
+fn mismatch(key: &Key, expected: &Expected, reply: Value, arrival: Arrival) -> Option<&'static str> {
+    let (is_equal, how) = match expected {
+        Expected::Kind if reply.bytes() == b"none" => (false, "only the source has it"),
+        Expected::Kind => (Kind::parse(reply.bytes()) == Some(key.kind), "its type is another"),
+        Expected::Lifetime => {
+            let end_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_sub(arrival.clock_offset_ms));
+            (key.end_ms.zip(end_ms).map_or(key.end_ms == end_ms, |(a, b)| are_near(a, b)), "its lifetime is another")
+        }
+        Expected::Reply(expected) => (*expected == reply, "its value is another"),
+        Expected::Part(query, part) => (
+            query.decode(reply, arrival).is_ok_and(|(other, _)| are_equal(&query.step, part, &other)),
+            match query.step {
+                Step::Groups | Step::Consumers { .. } | Step::Pending { .. } => "its consumer groups are others",
+                _ => "its value is another",
+            },
+        ),
+    };
+    (!is_equal).then_some(how)
+}
+
+fn are_near(a_ms: i64, b_ms: i64) -> bool {
+    a_ms.abs_diff(b_ms) <= TOLERANCE_MS
+}
+
+fn are_equal(step: &Step, a: &Part, b: &Part) -> bool {
+    match (step, a, b) {
+        // Each version of Redis prints scores in its own way.
+        (Step::SortedSet(_), Part::Words(a), Part::Words(b)) => {
+            let score = |text: &[u8]| str::from_utf8(text).ok()?.parse::<f64>().ok();
+            let is_same = |(at, (a, b)): (usize, (&Vec<u8>, &Vec<u8>))| {
+                a == b || at % 2 == 1 && score(a).is_some_and(|a| Some(a) == score(b))
+            };
+            a.len() == b.len() && a.iter().zip(b).enumerate().all(is_same)
+        }
+        (_, Part::Pending(a), Part::Pending(b)) => {
+            a.len() == b.len()
+                && a.iter().zip(b).all(|(a, b)| {
+                    (a.id, &a.consumer, a.deliveries) == (b.id, &b.consumer, b.deliveries)
+                        && are_near(a.delivered_ms, b.delivered_ms)
+                })
+        }
+        _ => a == b,
+    }
+}

@@ -1,0 +1,292 @@
+//! A connection that sends pipelines of requests, and reads RESP2 replies of any size in bounded memory.
+
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::sync::LazyLock;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use super::report::MAX_SHOWN_BYTES;
+use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::server::backup::requests::request;
+use crate::server::tools::remote::{ErrorReply, RequestError, Wire};
+
+/// The most memory for one reply. A field and a value of the greatest length fit.
+const MAX_REPLY_BYTES: usize = 3 * MAX_VALUE_BYTES;
+const MAX_LINE_BYTES: u64 = 64 << 10;
+const MAX_DEPTH: usize = 8;
+
+/// Returns the time on the import's own clock, in milliseconds. It starts at the Unix time, and never jumps.
+pub(super) fn now_ms() -> i64 {
+    static START: LazyLock<(Instant, SystemTime)> = LazyLock::new(|| (Instant::now(), SystemTime::now()));
+    (START.1.duration_since(UNIX_EPOCH).unwrap_or_default() + START.0.elapsed()).as_millis() as i64
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Value {
+    Null,
+    Integer(i64),
+    Text(Vec<u8>),
+    Error(String),
+    List(Vec<Value>),
+    /// The beginning of a string that is too long to be stored.
+    LongText(Vec<u8>),
+    /// A reply that was skipped, because it would take more than [`MAX_REPLY_BYTES`].
+    LongReply,
+}
+
+impl Value {
+    pub(super) fn integer(&self) -> Option<i64> {
+        match self {
+            Value::Integer(number) => Some(*number),
+            Value::Text(text) => str::from_utf8(text).ok()?.parse().ok(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        if let Value::Text(text) = self { text } else { &[] }
+    }
+
+    pub(super) fn items(&self) -> &[Value] {
+        if let Value::List(items) = self { items } else { &[] }
+    }
+
+    /// Looks up a name in a list of names and values.
+    pub(super) fn field(&self, name: &str) -> Option<&Value> {
+        let (pairs, _) = self.items().as_chunks();
+        pairs.iter().find(|[other, _]| other.bytes() == name.as_bytes()).map(|[_, value]| value)
+    }
+
+    /// The names and values in a reply to `INFO`.
+    pub(super) fn info_lines(&self) -> impl Iterator<Item = (&str, &str)> {
+        let lines = self.bytes().split(|byte| *byte == b'\n');
+        lines.filter_map(|line| str::from_utf8(line).ok()?.trim_end().split_once(':'))
+    }
+
+    pub(super) fn info(&self, name: &str) -> Option<&str> {
+        self.info_lines().find(|line| line.0 == name).map(|line| line.1)
+    }
+
+    /// Describes a reply that was not expected.
+    pub(super) fn problem(&self) -> String {
+        if let Value::Error(error) = self { error.clone() } else { "an unexpected reply".to_owned() }
+    }
+}
+
+/// The reason why a server cannot be used now.
+#[derive(Debug)]
+pub(super) enum Trouble {
+    /// A new connection may help.
+    Passing(String),
+    /// The keys are at this address.
+    Moved(String),
+    /// The import must end with this message.
+    Lasting(String),
+}
+
+impl Trouble {
+    /// The trouble that an error reply stands for. `None` if the error concerns only its request.
+    pub(super) fn of(error: &str) -> Option<Trouble> {
+        match (ErrorReply::parse(error), error.split(' ').next()) {
+            (ErrorReply::Moved(address), _) => Some(Trouble::Moved(address.to_owned())),
+            (_, Some("LOADING" | "BUSY" | "MASTERDOWN" | "CLUSTERDOWN" | "TRYAGAIN" | "ASK" | "NOAUTH")) => {
+                Some(Trouble::Passing(error.to_owned()))
+            }
+            (ErrorReply::Refused(reason), _) if reason.starts_with("max number of clients") => {
+                Some(Trouble::Passing(error.to_owned()))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl From<io::Error> for Trouble {
+    fn from(error: io::Error) -> Trouble {
+        Trouble::Passing(match error.kind() {
+            ErrorKind::UnexpectedEof => "it has closed the connection".to_owned(),
+            _ => RequestError::from(error).to_string(),
+        })
+    }
+}
+
+/// Encoded requests.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    bytes: Vec<u8>,
+    starts: Vec<usize>,
+}
+
+impl Requests {
+    pub(super) fn push(&mut self, words: &[&[u8]]) {
+        self.starts.push(self.bytes.len());
+        request(words, &mut self.bytes).expect("memory takes anything");
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    /// The bytes of the requests from the one with the index `first` on.
+    pub(super) fn from(&self, first: usize) -> &[u8] {
+        &self.bytes[self.starts.get(first).copied().unwrap_or(self.bytes.len())..]
+    }
+
+    pub(super) fn get(&self, index: usize) -> &[u8] {
+        let rest = self.from(index);
+        &rest[..rest.len() - self.from(index + 1).len()]
+    }
+}
+
+pub(super) struct Connection {
+    wire: BufReader<Box<dyn Wire>>,
+    /// The selected database.
+    pub database: usize,
+    /// How far the server's clock is ahead of [`now_ms`]; `None` if it does not tell.
+    pub clock_offset_ms: Option<i64>,
+    /// The memory that the last reply takes, including the parts that were skipped.
+    pub reply_bytes: usize,
+    line: Vec<u8>,
+}
+
+impl Connection {
+    pub(super) fn new(wire: Box<dyn Wire>) -> Connection {
+        let wire = BufReader::with_capacity(1 << 16, wire);
+        Connection { wire, database: 0, clock_offset_ms: None, reply_bytes: 0, line: Vec::new() }
+    }
+
+    pub(super) fn send(&mut self, bytes: &[u8]) -> Result<(), Trouble> {
+        let wire = self.wire.get_mut();
+        Ok(wire.write_all(bytes).and_then(|()| wire.flush())?)
+    }
+
+    /// Sends one request, and reads its reply.
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Value, Trouble> {
+        let mut requests = Requests::default();
+        requests.push(words);
+        self.send(requests.from(0))?;
+        self.reply()
+    }
+
+    /// Reads the next reply. An error reply is a [`Value`], unless it stands for [`Trouble`].
+    pub(super) fn reply(&mut self) -> Result<Value, Trouble> {
+        self.reply_bytes = 0;
+        match self.read_value(0)? {
+            Value::Error(error) => Trouble::of(&error).map_or(Ok(Value::Error(error)), Err),
+            _ if self.reply_bytes > MAX_REPLY_BYTES => Ok(Value::LongReply),
+            value => Ok(value),
+        }
+    }
+
+    /// Selects a database, and returns the server's error if it refuses.
+    pub(super) fn select(&mut self, database: usize) -> Result<Option<String>, Trouble> {
+        if self.database != database
+            && let Value::Error(error) = self.call(&[b"SELECT", database.to_string().as_bytes()])?
+        {
+            return Ok(Some(error));
+        }
+        self.database = database;
+        Ok(None)
+    }
+
+    /// Sets [`clock_offset_ms`](Self::clock_offset_ms) from the quickest of some requests for the time. A difference
+    /// that is too small to be measured counts as none, so that times are copied exactly between equal clocks.
+    pub(super) fn compare_clocks(&mut self) -> Result<(), Trouble> {
+        let mut samples = Vec::new();
+        for _ in 0..3 {
+            let (before, time, after) = (now_ms(), self.call(&[b"TIME"])?, now_ms());
+            let [Value::Text(_), Value::Text(_)] = time.items() else { return Ok(()) };
+            let [seconds, micros] = [0, 1].map(|at| time.items()[at].integer().unwrap_or(0).clamp(0, 1 << 40));
+            let ms = seconds * 1_000 + micros / 1_000;
+            let is_same = (before - 1..=after + 1).contains(&ms);
+            samples.push((after - before, if is_same { 0 } else { ms - before.midpoint(after) }));
+        }
+        self.clock_offset_ms = samples.into_iter().min().map(|(_, offset)| offset);
+        Ok(())
+    }
+
+    fn read_value(&mut self, depth: usize) -> io::Result<Value> {
+        let invalid = || io::Error::new(ErrorKind::InvalidData, "its reply is not in Redis' protocol");
+        self.line.clear();
+        if (&mut self.wire).take(MAX_LINE_BYTES).read_until(b'\n', &mut self.line)? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        let [mark, text @ .., b'\r', b'\n'] = &self.line[..] else {
+            let is_cut = self.line.last() != Some(&b'\n') && self.line.first().is_some_and(|it| b"+-:$*".contains(it));
+            return Err(if is_cut { ErrorKind::UnexpectedEof.into() } else { invalid() });
+        };
+        self.reply_bytes = self.reply_bytes.saturating_add(size_of::<Value>() + text.len());
+        let number = str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok());
+        Ok(match (mark, number) {
+            (b'+', _) => Value::Text(text.to_vec()),
+            (b'-', _) => Value::Error(String::from_utf8_lossy(text).into_owned()),
+            (b':', Some(number)) => Value::Integer(number),
+            (b'$' | b'*', Some(-1)) => Value::Null,
+            (b'$', Some(length @ 0..)) => self.read_text(length as u64)?,
+            (b'*', Some(count @ 0..)) if depth < MAX_DEPTH => {
+                let mut items = Vec::with_capacity(count.min(1_024) as usize);
+                for _ in 0..count {
+                    let item = self.read_value(depth + 1)?;
+                    if self.reply_bytes <= MAX_REPLY_BYTES {
+                        items.push(item);
+                    }
+                }
+                Value::List(items)
+            }
+            _ => return Err(invalid()),
+        })
+    }
+
+    fn read_text(&mut self, length: u64) -> io::Result<Value> {
+        let is_long = length > MAX_VALUE_BYTES as u64;
+        let mut text = vec![0; if is_long { MAX_SHOWN_BYTES + 1 } else { length as usize }];
+        self.wire.read_exact(&mut text)?;
+        self.reply_bytes = self.reply_bytes.saturating_add(text.len());
+        if is_long {
+            io::copy(&mut (&mut self.wire).take(length - text.len() as u64), &mut io::sink())?;
+        }
+        self.wire.read_exact(&mut [0; 2])?;
+        Ok(if is_long { Value::LongText(text) } else { Value::Text(text) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    const REPLY: &[u8] = b"*5\r\n+OK\r\n:-7\r\n$-1\r\n$4\r\n\r\n\0*\r\n*1\r\n-ERR no\r\n";
+
+    fn receiving(bytes: &[u8]) -> Connection {
+        Connection::new(Box::new(io::Cursor::new(bytes.to_vec())))
+    }
+
+    #[test]
+    fn a_cut_reply_is_trouble_and_a_changed_one_never_panics() {
+        let (text, error) = (|bytes: &[u8]| Value::Text(bytes.to_vec()), Value::Error("ERR no".to_owned()));
+        let items = vec![text(b"OK"), Value::Integer(-7), Value::Null, text(b"\r\n\0*"), Value::List(vec![error])];
+        assert_eq!(receiving(REPLY).reply().expect("it is whole"), Value::List(items));
+        for end in 0..REPLY.len() {
+            assert!(receiving(&REPLY[..end]).reply().is_err(), "{end}");
+        }
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..2_000 {
+            let mut changed = REPLY.to_vec();
+            let digit = vec![b"9*$-\r\n"[random.random_range(0..6)]; random.random_range(1..20)];
+            let at = random.random_range(0..REPLY.len());
+            changed.splice(at..at, digit);
+            let _ = receiving(&changed).reply();
+        }
+        assert!(receiving(&b"*1\r\n".repeat(100_000)).reply().is_err());
+    }
+
+    #[test]
+    fn what_is_too_long_is_skipped() {
+        let text = |length: usize| [format!("${length}\r\n").as_bytes(), &vec![b'x'; length], b"\r\n"].concat();
+        let replies = [text(MAX_VALUE_BYTES + 1), b"*4\r\n".to_vec(), text(MAX_VALUE_BYTES).repeat(4), text(1)];
+        let mut connection = receiving(&replies.concat());
+        assert!(matches!(connection.reply(), Ok(Value::LongText(_))));
+        assert!(matches!(connection.reply(), Ok(Value::LongReply)));
+        assert_eq!(connection.reply().expect("it is whole").bytes(), b"x");
+    }
+}

@@ -1,0 +1,116 @@
+//! Copies the source's keys: turns the parts of their values into writes.
+
+use super::comparing;
+use super::link::Scan;
+use super::reading::{Failure, Key, Kind, Part, Pending, Step};
+use super::report::Report;
+use super::source::{Event, Source, total_keys};
+use super::writer::Writer;
+use crate::redis::keyspace::MAX_VALUE_BYTES;
+
+/// Copies all keys. An import that is continued leaves out those that are equal already.
+pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), String> {
+    let databases = source.databases()?;
+    report.begin("copied", total_keys(&databases));
+    for database in databases {
+        let mut scan = Scan::new(database.number);
+        while let Some(mut names) = source.link.next_keys(&mut scan)? {
+            let count = names.len();
+            if writer.is_continuing() {
+                names = comparing::differences(source, writer, database, names)?.into_keys().collect();
+            }
+            source.read(database, names, false, |event| copy(event, database.number, writer))?;
+            report.advance(count, 0);
+        }
+    }
+    writer.drain()?;
+    report.end();
+    Ok(())
+}
+
+/// The first write for each key replaces it, because a scan may return a key twice.
+fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), String> {
+    match event {
+        Event::Begin(key) if key.kind == Kind::String => Ok(()),
+        Event::Begin(key) => {
+            let name = &key.name[..];
+            writer.write(database, name, &[b"DEL", name])?;
+            if key.kind == Kind::Stream {
+                writer.write(database, name, &[b"XADD", name, b"0-1", b"", b""])?;
+                clear_stream(name, database, writer)?;
+            }
+            Ok(())
+        }
+        Event::Part(key, query, part) => copy_part(key, &query.step, part, database, writer),
+        // The lifetime comes last. Otherwise the key could expire in between, and its later parts would stay for ever.
+        Event::End(key) => match key.end_ms {
+            Some(end_ms) => writer.write_with_time(database, &key.name, &[b"PEXPIREAT", &key.name], end_ms),
+            None => Ok(()),
+        },
+        Event::Failed { name, failure: Failure::Gone, .. } => writer.write(database, name, &[b"DEL", name]),
+        Event::Failed { name, failure: Failure::Unfit(reason), .. } => writer.give_up(database, name, &reason),
+    }
+}
+
+fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut Writer) -> Result<(), String> {
+    let name = &key.name[..];
+    let mut write = |words: &[&[u8]]| writer.write(database, name, words);
+    match (step, part) {
+        (Step::String(from), Part::String(text)) if from + text.len() > MAX_VALUE_BYTES => {
+            writer.give_up(database, name, "its value has more than 16 MiB")
+        }
+        (Step::String(0), Part::String(text)) => writer.add_text(database, [b"SET", name], &text),
+        (_, Part::String(text)) => writer.add_text(database, [b"APPEND", name], &text),
+        (Step::List(_), Part::Words(words)) => writer.add(database, [b"RPUSH", name], &words, 1),
+        (Step::Set { .. }, Part::Words(words)) => writer.add(database, [b"SADD", name], &words, 1),
+        (Step::Hash { .. }, Part::Words(words)) => writer.add(database, [b"HSET", name], &words, 2),
+        (Step::SortedSet(_), Part::Words(mut words)) => {
+            words.chunks_mut(2).for_each(<[_]>::reverse);
+            writer.add(database, [b"ZADD", name], &words, 2)
+        }
+        (_, Part::Groups(groups)) => groups.iter().try_for_each(|group| {
+            let read = group.read.unwrap_or(-1).to_string();
+            write(&[b"XGROUP", b"CREATE", name, &group.name, &group.last_id.text(), b"ENTRIESREAD", read.as_bytes()])
+        }),
+        (Step::Consumers { group }, Part::Words(consumers)) => {
+            consumers.iter().try_for_each(|consumer| write(&[b"XGROUP", b"CREATECONSUMER", name, group, consumer]))
+        }
+        (Step::Pending { group, .. }, Part::Pending(all)) => copy_pending(name, group, &all, database, writer),
+        (_, Part::Entries(entries)) => entries.iter().try_for_each(|(id, fields)| {
+            let (id, fields) = (id.text(), fields.iter().map(Vec::as_slice));
+            write(&[b"XADD", name, &id].into_iter().chain(fields).collect::<Vec<_>>())
+        }),
+        (_, Part::Counters(it)) => {
+            let (last_id, added, deleted) = (it.last_id.text(), it.added.to_string(), it.max_deleted.text());
+            write(&[b"XSETID", name, &last_id, b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", &deleted])
+        }
+        (_, Part::Words(_) | Part::Length(_) | Part::Pending(_)) => Ok(()),
+    }
+}
+
+/// Makes entries pending in a stream that has no entries yet.
+///
+/// `XCLAIM` ignores an ID that is not in the stream, but the source may have deleted a pending entry. So each ID gets
+/// a placeholder for the moment of its claim.
+fn copy_pending(
+    name: &[u8],
+    group: &[u8],
+    all: &[Pending],
+    database: usize,
+    writer: &mut Writer,
+) -> Result<(), String> {
+    for pending in all {
+        let (id, count) = (pending.id.text(), pending.deliveries.to_string());
+        writer.write(database, name, &[b"XADD", name, &id, b"", b""])?;
+        let claim: [&[u8]; 6] = [b"XCLAIM", name, group, &pending.consumer, b"0", &id];
+        let options: [&[u8]; 5] = [b"FORCE", b"JUSTID", b"RETRYCOUNT", count.as_bytes(), b"TIME"];
+        writer.write_with_time(database, name, &[&claim[..], &options].concat(), pending.delivered_ms)?;
+    }
+    clear_stream(name, database, writer)
+}
+
+/// Removes a stream's placeholders, so that it accepts any ID again. Its groups stay as they are.
+fn clear_stream(name: &[u8], database: usize, writer: &mut Writer) -> Result<(), String> {
+    writer.write(database, name, &[b"XTRIM", name, b"MAXLEN", b"0"])?;
+    writer.write(database, name, &[b"XSETID", name, b"0-0"])
+}

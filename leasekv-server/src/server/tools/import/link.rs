@@ -1,0 +1,178 @@
+//! A connection to one side of an import, which is replaced when it fails.
+
+use std::time::{Duration, Instant};
+
+use super::connection::{Connection, Requests, Trouble, Value, now_ms};
+use super::report::Report;
+
+/// The pause before a new connection.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The minimum interval between two reports of trouble.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of keys that a `SCAN` asks for.
+const KEYS_PER_SCAN: usize = 1_000;
+
+/// Opens the connections to one side.
+pub(super) trait Dialer {
+    /// Names the side in messages.
+    fn name(&self) -> String;
+
+    fn dial(&mut self) -> Result<Connection, Trouble>;
+
+    /// Follows a redirect with the next connection, or fails with a message.
+    fn redirect(&mut self, address: String) -> Result<(), String>;
+}
+
+/// The circumstances of a reply.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    /// When the first reply of its pipeline has arrived.
+    pub at_ms: i64,
+    /// How far the server's clock is ahead of ours.
+    pub clock_offset_ms: i64,
+    pub bytes: usize,
+}
+
+pub(super) struct Link<'a, D> {
+    pub dialer: D,
+    connection: Option<Connection>,
+    /// How long failures may go on without any progress.
+    patience: Duration,
+    failing_since: Option<Instant>,
+    reported_at: Option<Instant>,
+    report: &'a Report,
+}
+
+impl<'a, D: Dialer> Link<'a, D> {
+    pub(super) fn new(dialer: D, patience: Duration, report: &'a Report) -> Link<'a, D> {
+        Link { dialer, connection: None, patience, failing_since: None, reported_at: None, report }
+    }
+
+    /// Runs `work` once. `None` means that it has failed, and may be repeated with a new connection.
+    pub(super) fn attempt<T>(
+        &mut self,
+        work: impl FnOnce(&mut Connection) -> Result<T, Trouble>,
+    ) -> Result<Option<T>, String> {
+        let connection = self.connection.take().map_or_else(|| self.dialer.dial(), Ok);
+        let reason = match connection.and_then(|mut connection| Ok((work(&mut connection)?, connection))) {
+            Ok((result, connection)) => {
+                self.connection = Some(connection);
+                return Ok(Some(result));
+            }
+            Err(Trouble::Lasting(problem)) => return Err(problem),
+            Err(Trouble::Moved(address)) => self.dialer.redirect(address).map(|()| None)?,
+            Err(Trouble::Passing(reason)) => Some(reason),
+        };
+        let name = self.dialer.name();
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience {
+            let reason = reason.as_deref().unwrap_or("its members name different leaders");
+            return Err(format!("{name} was unavailable for {} s (--timeout): {reason}", self.patience.as_secs()));
+        }
+        if let Some(reason) = reason.filter(|_| self.reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)) {
+            self.report.say(&format!("waiting for {name}: {reason}"));
+            self.reported_at = Some(Instant::now());
+        }
+        std::thread::sleep(PAUSE);
+        Ok(None)
+    }
+
+    pub(super) fn note_progress(&mut self) {
+        self.failing_since = None;
+    }
+
+    /// Repeats `work` until it succeeds.
+    pub(super) fn retry<T>(
+        &mut self,
+        mut work: impl FnMut(&mut Connection) -> Result<T, Trouble>,
+    ) -> Result<T, String> {
+        loop {
+            if let Some(result) = self.attempt(&mut work)? {
+                self.note_progress();
+                return Ok(result);
+            }
+        }
+    }
+
+    /// Sends requests that only read, and passes each reply to `take` once, with the index of its request.
+    pub(super) fn ask(
+        &mut self,
+        database: usize,
+        requests: &Requests,
+        mut take: impl FnMut(usize, Value, Arrival) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let (mut next, name) = (0, self.dialer.name());
+        while next < requests.len() {
+            let first = next;
+            self.attempt(|connection| {
+                if let Some(error) = connection.select(database)? {
+                    return Err(Trouble::Lasting(format!("{name} refuses SELECT {database}: {error}")));
+                }
+                connection.send(requests.from(next))?;
+                let (mut first_ms, clock_offset_ms) = (None, connection.clock_offset_ms.unwrap_or(0));
+                while next < requests.len() {
+                    let reply = connection.reply()?;
+                    let at_ms = *first_ms.get_or_insert_with(now_ms);
+                    let arrival = Arrival { at_ms, clock_offset_ms, bytes: connection.reply_bytes };
+                    take(next, reply, arrival).map_err(Trouble::Lasting)?;
+                    next += 1;
+                }
+                Ok(())
+            })?;
+            if next > first {
+                self.note_progress();
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`ask`](Self::ask), for one request.
+    pub(super) fn ask_one(&mut self, database: usize, words: &[&[u8]]) -> Result<Value, String> {
+        let (mut requests, mut found) = (Requests::default(), Value::Null);
+        requests.push(words);
+        self.ask(database, &requests, |_, reply, _| {
+            found = reply;
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Returns the next keys of a scan, each once; `None` at its end. A later page may repeat a key.
+    pub(super) fn next_keys(&mut self, scan: &mut Scan) -> Result<Option<Vec<Vec<u8>>>, String> {
+        let Some(cursor) = scan.cursor.take() else { return Ok(None) };
+        let mut count = KEYS_PER_SCAN;
+        let reply = loop {
+            match self.ask_one(scan.database, &[b"SCAN", &cursor, b"COUNT", count.to_string().as_bytes()])? {
+                Value::LongReply if count > 1 => count /= 10,
+                reply => break reply,
+            }
+        };
+        let problem = format!("{} does not list its keys with SCAN: {}", self.dialer.name(), reply.problem());
+        let Value::List(reply) = reply else { return Err(problem) };
+        let Ok([Value::Text(next), Value::List(found)]) = <[Value; 2]>::try_from(reply) else { return Err(problem) };
+        scan.cursor = (next != b"0").then_some(next);
+        let mut keys = Vec::with_capacity(found.len());
+        for key in found {
+            match key {
+                Value::Text(key) => keys.push(key),
+                Value::LongText(start) => drop(self.report.lose(scan.database, &start, "its name has over 16 MiB")?),
+                _ => return Err(problem),
+            }
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(Some(keys))
+    }
+}
+
+/// The position in a scan of a database.
+pub(super) struct Scan {
+    database: usize,
+    /// `None` at the end.
+    cursor: Option<Vec<u8>>,
+}
+
+impl Scan {
+    pub(super) fn new(database: usize) -> Scan {
+        Scan { database, cursor: Some(b"0".to_vec()) }
+    }
+}

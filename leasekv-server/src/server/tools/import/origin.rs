@@ -1,0 +1,78 @@
+//! The options that say where the keys of a running server come from, and how to log in there.
+
+use std::collections::BTreeMap;
+use std::os::unix::ffi::OsStringExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+
+use super::url::Url;
+use crate::redis::database::DATABASES;
+use crate::server::process::tls;
+use leasekv::text;
+
+/// The environment variable that may contain the source's password.
+pub(super) const PASSWORD_VARIABLE: &str = "LEASEKV_SOURCE_PASSWORD";
+
+#[derive(Debug)]
+pub struct Origin {
+    pub(super) url: Url,
+    /// Present for `rediss://`.
+    pub(super) tls: Option<Arc<ClientConfig>>,
+    /// The only database to copy.
+    pub(super) database: Option<usize>,
+}
+
+impl Origin {
+    /// Reads the URL, and the options of `import` by name. Returns `None` if `source` names a file.
+    ///
+    /// # Errors
+    ///
+    /// An error message without the URL, which may contain a password.
+    pub fn read(source: &str, options: &BTreeMap<&str, String>) -> Result<Option<Origin>, String> {
+        let path = |name: &str| options.get(name).map(Path::new);
+        if !source.contains("://") && Path::new(source).exists() || source == "-" {
+            return match options.keys().find(|name| name.starts_with("source-") || **name == "database") {
+                Some(name) => Err(format!("--{name} works only with a URL, not with a file")),
+                None => Ok(None),
+            };
+        }
+        if !source.contains("://") {
+            let shown = if source.contains('@') { "the source" } else { source };
+            return Err(format!("{shown}: there is no such file, and a URL must begin with redis:// or rediss://"));
+        }
+        let password = match path("source-password-file") {
+            Some(file) => {
+                let bytes = std::fs::read(file).map_err(|error| error.to_string());
+                let line = bytes.and_then(|bytes| Ok(text::decode(&bytes)?.trim_end_matches(['\r', '\n']).into()));
+                Some(line.map_err(|error| format!("--source-password-file {}: {error}", file.display()))?)
+            }
+            None => std::env::var_os(PASSWORD_VARIABLE).map(OsStringExt::into_vec),
+        };
+        let url = Url::parse(source, password.filter(|it: &Vec<u8>| !it.is_empty()))?;
+        let tls = match (url.has_tls, path("source-ca"), path("source-cert"), path("source-key")) {
+            (false, None, None, None) => None,
+            (false, ..) => {
+                return Err("--source-ca, --source-cert and --source-key need a URL with rediss://".to_owned());
+            }
+            (true, trusted, chain, key) if chain.is_some() == key.is_some() => {
+                Some(tls::foreign_config(trusted, chain.zip(key))?)
+            }
+            (true, ..) => return Err("--source-cert and --source-key must be given together".to_owned()),
+        };
+        let database = options.get("database").map(|text| {
+            let number = text.parse().ok().filter(|number| *number < DATABASES);
+            number.ok_or(format!("--database {text:?}: expected a number from 0 to {}", DATABASES - 1))
+        });
+        Ok(Some(Origin { url, tls, database: database.transpose()? }))
+    }
+
+    /// Identifies the source when an import is continued.
+    pub(super) fn name(&self) -> String {
+        match self.database {
+            Some(database) => format!("database {database} at {}", self.url.address),
+            None => self.url.address.clone(),
+        }
+    }
+}

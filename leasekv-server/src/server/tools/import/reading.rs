@@ -1,0 +1,394 @@
+//! The requests that read a value in parts, and the meaning of their replies. They work on both sides.
+
+use super::connection::{Requests, Value};
+use super::link::Arrival;
+
+/// The size of a part of a string, and the size that a part of a collection should have.
+const PART_BYTES: usize = 256 << 10;
+/// The number of elements in the first part of a collection, whose sizes are not known yet.
+const FIRST_COUNT: usize = 128;
+const MAX_COUNT: usize = 10_000;
+
+type Bytes = Vec<u8>;
+
+/// The ID of a stream's entry, as one number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Id(u128);
+
+impl Id {
+    fn parse(value: &Value) -> Option<Id> {
+        let (ms, sequence) = str::from_utf8(value.bytes()).ok()?.split_once('-')?;
+        Some(Id(u128::from(ms.parse::<u64>().ok()?) << 64 | u128::from(sequence.parse::<u64>().ok()?)))
+    }
+
+    pub(super) fn text(self) -> Bytes {
+        format!("{}-{}", self.0 >> 64, self.0 as u64).into()
+    }
+
+    fn next(self) -> Option<Id> {
+        self.0.checked_add(1).map(Id)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    String,
+    List,
+    Set,
+    Hash,
+    SortedSet,
+    Stream,
+}
+
+impl Kind {
+    /// Parses a reply to `TYPE`.
+    pub(super) fn parse(name: &[u8]) -> Option<Kind> {
+        Some(match name {
+            b"string" => Kind::String,
+            b"list" => Kind::List,
+            b"set" => Kind::Set,
+            b"hash" => Kind::Hash,
+            b"zset" => Kind::SortedSet,
+            b"stream" => Kind::Stream,
+            _ => return None,
+        })
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Key {
+    pub name: Bytes,
+    pub kind: Kind,
+    /// When it expires, on the import's clock.
+    pub end_ms: Option<i64>,
+}
+
+/// The part of a value that one request reads. Each variant says where the part begins.
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    String(usize),
+    List(usize),
+    SortedSet(usize),
+    Set {
+        cursor: Bytes,
+    },
+    Hash {
+        cursor: Bytes,
+    },
+    /// Whether any of these fields of a hash expires.
+    FieldLifetimes(Vec<Bytes>),
+    /// The number of elements in a set or a hash.
+    Length,
+    Groups,
+    Consumers {
+        group: Bytes,
+    },
+    Pending {
+        group: Bytes,
+        from: Id,
+    },
+    Entries(Id),
+    Counters,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Part {
+    String(Bytes),
+    /// Elements, members, or fields and their values, or members and their scores.
+    Words(Vec<Bytes>),
+    Length(i64),
+    Groups(Vec<Group>),
+    Pending(Vec<Pending>),
+    /// IDs with their fields and values.
+    Entries(Vec<(Id, Vec<Bytes>)>),
+    Counters(Counters),
+}
+
+impl Part {
+    /// About the memory that it takes.
+    pub(super) fn bytes(&self) -> usize {
+        let size = |word: &Bytes| word.len() + size_of::<Bytes>();
+        match self {
+            Part::String(text) => size(text),
+            Part::Words(words) => words.iter().map(size).sum(),
+            Part::Groups(all) => all.iter().map(|it| size(&it.name)).sum(),
+            Part::Pending(all) => all.iter().map(|it| size(&it.consumer)).sum(),
+            Part::Entries(all) => all.iter().flat_map(|it| &it.1).map(size).sum(),
+            Part::Length(_) | Part::Counters(_) => size_of::<Part>(),
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Group {
+    pub name: Bytes,
+    pub last_id: Id,
+    pub read: Option<i64>,
+    consumers: i64,
+    pending: i64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Pending {
+    pub id: Id,
+    pub consumer: Bytes,
+    /// On the import's clock.
+    pub delivered_ms: i64,
+    pub deliveries: i64,
+}
+
+/// What a stream remembers of its past. Before version 7, Redis has only the last ID.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Counters {
+    pub last_id: Id,
+    pub max_deleted: Id,
+    pub added: i64,
+}
+
+/// The reason why a key cannot be read to its end.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// It has expired, or a client has deleted or replaced it.
+    Gone,
+    /// It cannot be carried over, for this reason.
+    Unfit(String),
+}
+
+impl Failure {
+    pub(super) fn of(reply: &Value) -> Failure {
+        match reply {
+            Value::Error(error)
+                if ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|it| error.starts_with(it)) =>
+            {
+                Failure::Gone
+            }
+            Value::LongText(_) | Value::LongReply => Failure::unfit("it has an element of more than 16 MiB"),
+            _ => Failure::Unfit(format!("the source does not let it be read: {}", reply.problem())),
+        }
+    }
+
+    fn unfit(reason: &str) -> Failure {
+        Failure::Unfit(reason.to_owned())
+    }
+}
+
+/// A request for up to `count` elements.
+#[derive(Clone, Debug)]
+pub(super) struct Query {
+    pub step: Step,
+    count: usize,
+}
+
+impl Query {
+    pub(super) fn encode(&self, key: &Key, to: &mut Requests) {
+        let (mut first, mut second) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let (name, count) = (&key.name[..], self.count);
+        let mut range = |command: &[u8], from: usize, count: usize, rest: &[&[u8]]| {
+            let (from, last) = (first.format(from).as_bytes(), second.format(from + count - 1).as_bytes());
+            to.push(&[&[command, name, from, last], rest].concat());
+        };
+        let mut digits = itoa::Buffer::new();
+        let digits = digits.format(count).as_bytes();
+        match &self.step {
+            Step::String(from) => range(b"GETRANGE", *from, PART_BYTES, &[]),
+            Step::List(from) => range(b"LRANGE", *from, count, &[]),
+            Step::SortedSet(from) => range(b"ZRANGE", *from, count, &[b"WITHSCORES"]),
+            Step::Set { cursor } => to.push(&[b"SSCAN", name, cursor, b"COUNT", digits]),
+            Step::Hash { cursor } => to.push(&[b"HSCAN", name, cursor, b"COUNT", digits]),
+            Step::FieldLifetimes(fields) => {
+                let mut words = vec![b"HPTTL", name, b"FIELDS", first.format(fields.len()).as_bytes()];
+                words.extend(fields.iter().map(Vec::as_slice));
+                to.push(&words);
+            }
+            Step::Length => to.push(&[if key.kind == Kind::Set { b"SCARD" } else { b"HLEN" }, name]),
+            Step::Groups => to.push(&[b"XINFO", b"GROUPS", name]),
+            Step::Consumers { group } => to.push(&[b"XINFO", b"CONSUMERS", name, group]),
+            Step::Pending { group, from } => to.push(&[b"XPENDING", name, group, &from.text(), b"+", digits]),
+            Step::Entries(from) => to.push(&[b"XRANGE", name, &from.text(), b"+", b"COUNT", digits]),
+            Step::Counters => to.push(&[b"XINFO", b"STREAM", name]),
+        }
+    }
+
+    /// Returns the part in a reply, and the step that continues it, if any.
+    pub(super) fn decode(&self, reply: Value, arrival: Arrival) -> Result<(Part, Option<Step>), Failure> {
+        let is_full = reply.items().len() >= self.count;
+        Ok(match &self.step {
+            Step::String(from) => {
+                let text = text(reply)?;
+                let next = (text.len() == PART_BYTES).then_some(Step::String(from + PART_BYTES));
+                (Part::String(text), next)
+            }
+            Step::List(from) => (Part::Words(texts(reply)?), is_full.then_some(Step::List(from + self.count))),
+            Step::SortedSet(from) => {
+                let next = (reply.items().len() >= 2 * self.count).then_some(Step::SortedSet(from + self.count));
+                (Part::Words(texts(reply)?), next)
+            }
+            Step::Set { .. } | Step::Hash { .. } => {
+                let [cursor, words] = array(reply)?;
+                let next = Some(text(cursor)?).filter(|cursor| cursor != b"0").map(|cursor| match self.step {
+                    Step::Set { .. } => Step::Set { cursor },
+                    _ => Step::Hash { cursor },
+                });
+                (Part::Words(texts(words)?), next)
+            }
+            Step::FieldLifetimes(_) => match reply.items().iter().any(|ms| ms.integer() >= Some(0)) {
+                true => return Err(Failure::unfit("some of its fields have a lifetime of their own")),
+                false if matches!(reply, Value::Error(_)) => return Err(Failure::of(&reply)),
+                false => (Part::Words(Vec::new()), None),
+            },
+            Step::Length => (Part::Length(known(reply.integer(), &reply)?), None),
+            Step::Groups => {
+                let mut groups = each(reply, |it| known(group(&it), &it))?;
+                groups.sort_unstable();
+                (Part::Groups(groups), None)
+            }
+            Step::Consumers { .. } => {
+                let mut names = each(reply, |it| text(known(it.field("name"), &it)?.clone()))?;
+                names.sort_unstable();
+                (Part::Words(names), None)
+            }
+            Step::Pending { group, .. } => {
+                let all = each(reply, |it| pending(it, arrival.at_ms))?;
+                let from = all.last().filter(|_| is_full).and_then(|last| last.id.next());
+                (Part::Pending(all), from.map(|from| Step::Pending { group: group.clone(), from }))
+            }
+            Step::Entries(_) => {
+                let all =
+                    each(reply, |it| array(it).and_then(|[id, rest]| Ok((known(Id::parse(&id), &id)?, texts(rest)?))))?;
+                let from = all.last().filter(|_| is_full).and_then(|last| last.0.next());
+                (Part::Entries(all), from.map(Step::Entries))
+            }
+            Step::Counters => (Part::Counters(known(counters(&reply), &reply)?), None),
+        })
+    }
+}
+
+fn known<T>(found: Option<T>, reply: &Value) -> Result<T, Failure> {
+    found.ok_or_else(|| Failure::of(reply))
+}
+
+fn text(value: Value) -> Result<Bytes, Failure> {
+    if let Value::Text(text) = value { Ok(text) } else { Err(Failure::of(&value)) }
+}
+
+fn each<T>(value: Value, convert: impl FnMut(Value) -> Result<T, Failure>) -> Result<Vec<T>, Failure> {
+    if let Value::List(items) = value { items.into_iter().map(convert).collect() } else { Err(Failure::of(&value)) }
+}
+
+fn texts(value: Value) -> Result<Vec<Bytes>, Failure> {
+    each(value, text)
+}
+
+fn array<const N: usize>(value: Value) -> Result<[Value; N], Failure> {
+    each(value, Ok)?.try_into().map_err(|_| Failure::of(&Value::Null))
+}
+
+fn group(info: &Value) -> Option<Group> {
+    let Value::Text(name) = info.field("name")? else { return None };
+    Some(Group {
+        name: name.clone(),
+        last_id: Id::parse(info.field("last-delivered-id")?)?,
+        read: info.field("entries-read").and_then(Value::integer).filter(|read| *read >= 0),
+        consumers: info.field("consumers")?.integer()?,
+        pending: info.field("pending")?.integer()?,
+    })
+}
+
+fn pending(row: Value, now_ms: i64) -> Result<Pending, Failure> {
+    let [id, consumer, idle_ms, deliveries] = array(row)?;
+    let (consumer, idle_ms) = (text(consumer)?, known(idle_ms.integer(), &idle_ms)?);
+    if consumer.is_empty() && idle_ms < 0 {
+        return Err(Failure::unfit("it has pending entries that XNACK has released, and that belong to no consumer"));
+    }
+    Ok(Pending {
+        id: known(Id::parse(&id), &id)?,
+        consumer,
+        // Redis counts from 1970 for an entry that was claimed with `TIME 0`.
+        delivered_ms: now_ms.saturating_sub(idle_ms.max(0)).max(0),
+        deliveries: known(deliveries.integer(), &deliveries)?,
+    })
+}
+
+fn counters(info: &Value) -> Option<Counters> {
+    let last_id = Id::parse(info.field("last-generated-id")?)?;
+    Some(Counters {
+        last_id,
+        max_deleted: info.field("max-deleted-entry-id").and_then(Id::parse).unwrap_or_default().min(last_id),
+        added: info.field("entries-added").or(info.field("length"))?.integer()?,
+    })
+}
+
+/// What is read besides the elements.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extras {
+    pub field_lifetimes: bool,
+    pub lengths: bool,
+}
+
+/// The progress in reading one value.
+#[derive(Debug)]
+pub(super) struct Reading {
+    /// The steps that are left, the next one last.
+    steps: Vec<Step>,
+    count: usize,
+    extras: Extras,
+}
+
+impl Reading {
+    pub(super) fn new(kind: Kind, extras: Extras) -> Reading {
+        let mut steps = match kind {
+            Kind::String => vec![Step::String(0)],
+            Kind::List => vec![Step::List(0)],
+            Kind::SortedSet => vec![Step::SortedSet(0)],
+            Kind::Set => vec![Step::Set { cursor: b"0".to_vec() }],
+            Kind::Hash => vec![Step::Hash { cursor: b"0".to_vec() }],
+            // The groups come first, because their pending entries can only be written to a stream without entries.
+            Kind::Stream => vec![Step::Counters, Step::Entries(Id::default()), Step::Groups],
+        };
+        if extras.lengths && matches!(kind, Kind::Set | Kind::Hash) {
+            steps.push(Step::Length);
+        }
+        Reading { steps, count: FIRST_COUNT, extras }
+    }
+
+    /// Takes the next request; `None` at the end of the value.
+    pub(super) fn next_query(&mut self) -> Option<Query> {
+        self.steps.pop().map(|step| Query { step, count: self.count })
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    /// Takes the reply to the last query. Returns its part, unless it has none or a smaller one must be requested.
+    pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
+        let fitting = self.count * PART_BYTES / arrival.bytes.max(1);
+        if reply == Value::LongReply && self.count > 1 {
+            self.count = fitting.max(1);
+            self.steps.push(query.step.clone());
+            return Ok(None);
+        }
+        let (part, next) = query.decode(reply, arrival)?;
+        match next {
+            Some(next) => {
+                self.count = fitting.clamp(1, MAX_COUNT.min(4 * self.count));
+                self.steps.push(next);
+            }
+            None => self.count = self.count.min(FIRST_COUNT),
+        }
+        match (&query.step, &part) {
+            (Step::FieldLifetimes(_), _) => return Ok(None),
+            (Step::Hash { .. }, Part::Words(words)) if self.extras.field_lifetimes && !words.is_empty() => {
+                self.steps.push(Step::FieldLifetimes(words.iter().step_by(2).cloned().collect()));
+            }
+            (_, Part::Groups(groups)) => {
+                for Group { name, consumers, pending, .. } in groups {
+                    self.steps.extend((*pending > 0).then(|| Step::Pending { group: name.clone(), from: Id(0) }));
+                    self.steps.extend((*consumers > 0).then(|| Step::Consumers { group: name.clone() }));
+                }
+            }
+            _ => {}
+        }
+        Ok(Some(part))
+    }
+}

@@ -1,0 +1,193 @@
+//! Tells the operator on stderr how far an import is, and which keys are lost or differ.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use leasekv::text::printable;
+
+/// The time between two lines of progress on a terminal, where each replaces the last.
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// An import stops when it has lost this many keys, because it remembers each.
+const MAX_LOST: usize = 1_000_000;
+/// The number of differing keys that are named, and that of removed keys. The others are only counted.
+const MAX_NAMED: u64 = 1_000;
+/// Longer keys are shown in part.
+pub(super) const MAX_SHOWN_BYTES: usize = 1_000;
+const ERASE_LINE: &str = "\r\x1b[K";
+
+pub(super) struct Report {
+    is_terminal: bool,
+    hasher: RandomState,
+    state: RefCell<State>,
+}
+
+#[derive(Default)]
+struct State {
+    phase: Option<Phase>,
+    /// Whether the cursor is behind a line of progress.
+    has_open_line: bool,
+    /// The hashes of the keys that were not carried over.
+    lost: HashSet<u64>,
+    differing: u64,
+    removed: u64,
+}
+
+struct Phase {
+    /// What is done to the keys, such as "copied".
+    verb: &'static str,
+    total: Option<u64>,
+    keys: u64,
+    bytes: u64,
+    start: Instant,
+    shown_at: Instant,
+}
+
+impl Phase {
+    fn line(&self, is_over: bool) -> String {
+        let keys = match self.total.filter(|total| !is_over && *total > self.keys) {
+            Some(total) => {
+                format!("{} of {} ({} %)", grouped(self.keys), counted(total, "key"), self.keys * 100 / total)
+            }
+            None => counted(self.keys, "key"),
+        };
+        let size = if self.bytes >> 20 > 0 { format!(", {} MiB,", grouped(self.bytes >> 20)) } else { String::new() };
+        format!("{} {keys}{size} in {:.1} s", self.verb, self.start.elapsed().as_secs_f64())
+    }
+}
+
+impl Report {
+    pub(super) fn new() -> Report {
+        let is_terminal = io::stderr().is_terminal() && std::env::var_os("TERM").is_none_or(|it| it != "dumb");
+        Report { is_terminal, hasher: RandomState::new(), state: RefCell::default() }
+    }
+
+    /// Prints a line that stays.
+    pub(super) fn say(&self, line: &str) {
+        let has_open_line = std::mem::take(&mut self.state.borrow_mut().has_open_line);
+        print(&format!("{}{}\n", if has_open_line { ERASE_LINE } else { "" }, printable(line)));
+    }
+
+    /// Begins a pass over about `total` keys.
+    pub(super) fn begin(&self, verb: &'static str, total: Option<u64>) {
+        let start = Instant::now();
+        self.state.borrow_mut().phase = Some(Phase { verb, total, keys: 0, bytes: 0, start, shown_at: start });
+    }
+
+    pub(super) fn advance(&self, keys: usize, bytes: usize) {
+        let state = &mut *self.state.borrow_mut();
+        let Some(phase) = &mut state.phase else { return };
+        phase.keys += keys as u64;
+        phase.bytes += bytes as u64;
+        if phase.shown_at.elapsed() >= if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL } {
+            (phase.shown_at, state.has_open_line) = (Instant::now(), self.is_terminal);
+            let line = phase.line(false);
+            print(&if self.is_terminal { format!("{ERASE_LINE}{line}") } else { format!("{line}\n") });
+        }
+    }
+
+    pub(super) fn end(&self) {
+        let phase = self.state.borrow_mut().phase.take();
+        if let Some(phase) = phase {
+            self.say(&phase.line(true));
+        }
+    }
+
+    /// Names a key that cannot be carried over. Returns `false` if it was named before.
+    pub(super) fn lose(&self, database: usize, key: &[u8], reason: &str) -> Result<bool, String> {
+        if self.state.borrow().lost.len() >= MAX_LOST {
+            return Err(format!(
+                "{} were not carried over, so the import has stopped",
+                counted(MAX_LOST as u64, "key")
+            ));
+        }
+        let is_new = self.state.borrow_mut().lost.insert(self.hasher.hash_one((database, key)));
+        if is_new {
+            self.say(&format!("not carried over: {}: {reason}", named(database, key)));
+        }
+        Ok(is_new)
+    }
+
+    pub(super) fn is_lost(&self, database: usize, key: &[u8]) -> bool {
+        let lost = &self.state.borrow().lost;
+        !lost.is_empty() && lost.contains(&self.hasher.hash_one((database, key)))
+    }
+
+    pub(super) fn differs(&self, database: usize, key: &[u8], how: &str) {
+        self.state.borrow_mut().differing += 1;
+        let count = self.state.borrow().differing;
+        self.say_first(count, || format!("differs: {}: {how}", named(database, key)));
+    }
+
+    pub(super) fn removed(&self, database: usize, key: &[u8]) {
+        self.state.borrow_mut().removed += 1;
+        let count = self.state.borrow().removed;
+        self.say_first(count, || format!("removed from the target: {}: the source lacks it", named(database, key)));
+    }
+
+    fn say_first(&self, count: u64, line: impl FnOnce() -> String) {
+        if count <= MAX_NAMED {
+            self.say(&line());
+        } else if count == MAX_NAMED + 1 {
+            self.say("further such keys are not named");
+        }
+    }
+
+    /// Fails if keys are lost or differ.
+    pub(super) fn verdict(&self) -> Result<(), String> {
+        let state = self.state.borrow();
+        let mut problems = Vec::new();
+        if !state.lost.is_empty() {
+            problems.push(format!("{} could not be carried over", counted(state.lost.len() as u64, "key")));
+        }
+        if state.differing > 0 {
+            let keys = counted(state.differing, "key");
+            problems.push(format!("the two sides differ in {keys}: stop all clients that still write to either"));
+        }
+        if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
+    }
+}
+
+impl Drop for Report {
+    fn drop(&mut self) {
+        if self.state.get_mut().has_open_line {
+            print("\n");
+        }
+    }
+}
+
+/// Write errors are ignored, because the reader may have closed the pipe.
+fn print(text: &str) {
+    let _ = io::stderr().write_all(text.as_bytes());
+}
+
+/// Quotes a key, with escapes for all that is not printable text.
+fn named(database: usize, key: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in key[..key.len().min(MAX_SHOWN_BYTES)].utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match u8::try_from(character) {
+                Ok(b'\'') => text.push(character),
+                Ok(byte @ ..0x80) => text.extend(byte.escape_ascii().map(char::from)),
+                _ => text.extend(character.escape_debug()),
+            }
+        }
+        text += &chunk.invalid().escape_ascii().to_string();
+    }
+    format!("\"{text}\"{} in database {database}", if key.len() > MAX_SHOWN_BYTES { "..." } else { "" })
+}
+
+fn grouped(number: u64) -> String {
+    match number {
+        ..1_000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1_000), number % 1_000),
+    }
+}
+
+/// Such as "1 key" or "1,000 keys".
+pub(super) fn counted(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(number), if number == 1 { "" } else { "s" })
+}

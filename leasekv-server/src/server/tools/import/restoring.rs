@@ -1,0 +1,122 @@
+//! Restores a backup. The file is read twice: nothing is written before all of it is checked.
+
+use std::fs::File;
+use std::io::{self, BufReader, Seek};
+
+use super::report::Report;
+use super::writer::Writer;
+use crate::server::backup::reading::{Flaw, Reader};
+
+/// A backup that was checked.
+pub(super) struct Backup {
+    file: File,
+    /// The file's name in messages.
+    shown: String,
+    contents: Contents,
+}
+
+#[derive(PartialEq, Eq)]
+struct Contents {
+    keys: u64,
+    checksum: String,
+    is_sealed: bool,
+}
+
+/// A request of a backup, other than `SELECT`.
+struct Request<'a> {
+    database: usize,
+    key: &'a [u8],
+    words: &'a [&'a [u8]],
+}
+
+impl Backup {
+    pub(super) fn check(path: &str, report: &Report) -> Result<Backup, String> {
+        let shown = if path == "-" { "the standard input" } else { path }.to_owned();
+        let file = open(path).map_err(|error| format!("{shown}: {error}"))?;
+        report.begin("checked", None);
+        let contents = read(&file, &shown, report, |_| Ok(()));
+        let contents = contents.map_err(|problem| format!("{problem}. Nothing was imported"))?;
+        report.end();
+        if !contents.is_sealed {
+            report.say(&format!("warning: {shown}: {}", Flaw::Unsealed { keys: contents.keys }));
+        }
+        Ok(Backup { file, shown, contents })
+    }
+
+    /// Identifies the backup when an import is continued.
+    pub(super) fn name(&self) -> String {
+        format!("the backup whose SHA-256 begins with {}", &self.contents.checksum[..16])
+    }
+
+    /// Writes all keys, and returns their number. The first request for each key replaces it, so this can be repeated.
+    pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<u64, String> {
+        report.begin("copied", Some(self.contents.keys));
+        // The target may accept only shorter requests than the server that has made the backup.
+        let contents = read(&self.file, &self.shown, report, |Request { database, key, words }| match *words {
+            [command @ (b"SET" | b"APPEND"), _, text] => writer.add_text(database, [command, key], text),
+            [command @ (b"RPUSH" | b"SADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 1),
+            [command @ (b"HSET" | b"ZADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 2),
+            _ => writer.write(database, key, words),
+        })?;
+        if contents != self.contents {
+            return Err(format!("{}: it has changed during the import", self.shown));
+        }
+        writer.drain()?;
+        report.end();
+        Ok(contents.keys)
+    }
+}
+
+/// Opens a file that can be read twice. A pipe is first copied to a temporary file, which has no name.
+fn open(path: &str) -> io::Result<File> {
+    let mut file = match path {
+        "-" => File::from(std::os::fd::AsFd::as_fd(&io::stdin()).try_clone_to_owned()?),
+        _ => File::open(path)?,
+    };
+    if file.metadata()?.is_file() {
+        return Ok(file);
+    }
+    let copy = tempfile::tempfile().and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
+    copy.map_err(|error| io::Error::other(format!("cannot copy it to {}: {error}", std::env::temp_dir().display())))
+}
+
+/// Reads a backup from its beginning, and passes its requests to `take`.
+fn read(
+    mut file: &File,
+    shown: &str,
+    report: &Report,
+    mut take: impl FnMut(Request) -> Result<(), String>,
+) -> Result<Contents, String> {
+    file.rewind().map_err(|error| format!("{shown}: {error}"))?;
+    let mut reader = Reader::new(BufReader::with_capacity(1 << 16, file));
+    let (mut database, mut keys) = (0, 0);
+    let is_sealed = loop {
+        let words = match reader.next_request() {
+            Ok(Some(words)) => words,
+            Ok(None) => break true,
+            Err(Flaw::Unsealed { .. }) => break false,
+            Err(flaw) => return Err(format!("{shown}: {flaw}")),
+        };
+        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+        let foreign = || format!("{shown}: {}", Flaw::Foreign("it has a request that no backup has"));
+        let key = match words[..] {
+            [b"SELECT", number] => {
+                database = str::from_utf8(number).ok().and_then(|it| it.parse().ok()).ok_or_else(foreign)?;
+                continue;
+            }
+            [b"SET", key, _] | [b"DEL", key] => {
+                keys += 1;
+                report.advance(1, 0);
+                key
+            }
+            [b"APPEND" | b"PEXPIREAT", key, _]
+            | [b"RPUSH" | b"SADD" | b"XSETID", key, _, ..]
+            | [b"HSET" | b"ZADD" | b"XTRIM", key, _, _, ..]
+            | [b"XADD" | b"XCLAIM", key, _, _, _, ..]
+            | [b"XGROUP", b"CREATE" | b"CREATECONSUMER", key, _, _, ..] => key,
+            _ => return Err(foreign()),
+        };
+        take(Request { database, key, words: &words })?;
+    };
+    Ok(Contents { keys, checksum: reader.checksum(), is_sealed })
+}

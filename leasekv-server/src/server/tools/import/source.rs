@@ -1,0 +1,348 @@
+//! The running Redis that an import copies. It gets only commands that read.
+//!
+//! Hosted services and ACLs forbid many commands. So `INFO`, `HELLO`, `TIME`, `DBSIZE` and `SELECT` are all optional.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::connection::{Connection, Requests, Trouble, Value, now_ms};
+use super::link::{Dialer, Link};
+use super::origin::{Origin, PASSWORD_VARIABLE};
+use super::reading::{Extras, Failure, Key, Kind, Part, Query, Reading};
+use super::report::Report;
+use super::url::Url;
+use crate::redis::slot::SLOTS;
+use crate::server::process::tls;
+use crate::server::tools::remote::{self, ErrorReply, Wire};
+
+/// The longest wait for a connection, and for each read or write.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// The size that the replies to one pipeline should have. They wait in the source's memory.
+const PIPELINE_BYTES: usize = 4 << 20;
+const MAX_PIPELINED: usize = 2_000;
+/// The most databases that are tried at a source that does not list them.
+const MAX_DATABASES: usize = 1_024;
+/// A key for requests that only test whether a command is allowed.
+const PROBE: &[u8] = b"leasekv:probe";
+
+pub(super) struct SourceDialer<'a> {
+    origin: &'a Origin,
+    timeout: Duration,
+    /// Until the source has replied once, a failure to connect is final, because the URL may be wrong.
+    has_replied: bool,
+    /// The ID of the server's process. The cursors of a scan are valid only in one process.
+    run_id: Option<String>,
+}
+
+impl SourceDialer<'_> {
+    fn open(&self) -> Result<Box<dyn Wire>, String> {
+        let address = &self.origin.url.address;
+        let mut socket = Err("the host name does not resolve".to_owned());
+        for resolved in remote::resolve(address)? {
+            socket = socket.or_else(|_| remote::open_socket(resolved, self.timeout).map_err(|error| error.to_string()));
+        }
+        Ok(match &self.origin.tls {
+            Some(config) => Box::new(tls::connect_with(Arc::clone(config), socket?, address)?),
+            None => Box::new(socket?),
+        })
+    }
+
+    fn log_in(&mut self) -> Result<Connection, Trouble> {
+        let mut connection = Connection::new(self.open().map_err(Trouble::Passing)?);
+        let Url { user, password, .. } = &self.origin.url;
+        let reply = match (&user[..], password) {
+            (b"" | b"default", None) => connection.call(&[b"PING"]),
+            (b"" | b"default", Some(password)) => connection.call(&[b"AUTH", password]),
+            (user, password) => connection.call(&[b"AUTH", user, password.as_deref().unwrap_or_default()]),
+        };
+        let problem = match reply {
+            Err(Trouble::Passing(error)) if error.starts_with("NOAUTH") => format!(
+                "needs a password: give it in the URL, with --source-password-file FILE, or in {PASSWORD_VARIABLE}"
+            ),
+            // The source has no password, as Redis says since and before version 6.
+            Ok(Value::Error(error)) if error.starts_with("ERR AUTH") || error.contains("no password is set") => {
+                return Ok(connection);
+            }
+            Ok(Value::Error(error)) if error.starts_with("DENIED") => format!("refuses the connection: {error}"),
+            // The error is not shown, because it may quote the request.
+            Ok(Value::Error(_)) if password.is_some() || !user.is_empty() => {
+                "does not accept the user name and the password".to_owned()
+            }
+            Err(Trouble::Passing(error)) if Trouble::of(&error).is_some() => {
+                self.has_replied = true;
+                return Err(Trouble::Passing(error));
+            }
+            reply => return reply.map(|_| connection),
+        };
+        Err(self.lasting(&problem))
+    }
+
+    /// Refuses a server that may not have all keys.
+    fn inspect(&mut self, connection: &mut Connection) -> Result<(), Trouble> {
+        let info = connection.call(&[b"INFO"])?;
+        let mode = match info.info("redis_mode").or(info.info("server_mode")) {
+            Some(mode) => mode.as_bytes().to_vec(),
+            None => connection.call(&[b"HELLO", b"2"])?.field("mode").map_or(&[][..], Value::bytes).to_vec(),
+        };
+        if mode == b"sentinel" {
+            return Err(self.lasting("is a Sentinel: give the URL of the master"));
+        }
+        if mode == b"cluster" && !has_one_shard(&connection.call(&[b"CLUSTER", b"SLOTS"])?) {
+            return Err(self.lasting(
+                "is in cluster mode, and does not have all slots. Move them to one master first: see migrating.md in the manual",
+            ));
+        }
+        if info.info("loading") == Some("1") || info.info("master_sync_in_progress") == Some("1") {
+            return Err(Trouble::Passing("it is loading its keys".to_owned()));
+        }
+        if info.info("master_link_status") == Some("down") {
+            return Err(self.lasting(
+                "is a replica without a link to its master, so its keys may be old. Import from the master, or send the \
+                 replica REPLICAOF NO ONE",
+            ));
+        }
+        if let Some(id) = info.info("run_id")
+            && self.run_id.get_or_insert_with(|| id.to_owned()) != id
+        {
+            return Err(self.lasting("was restarted or replaced during the import"));
+        }
+        connection.compare_clocks()
+    }
+
+    fn lasting(&self, problem: &str) -> Trouble {
+        Trouble::Lasting(format!("{} {problem}", self.name()))
+    }
+}
+
+/// Whether a reply to `CLUSTER SLOTS` gives all slots to one master.
+fn has_one_shard(slots: &Value) -> bool {
+    matches!(slots.items(), [range] if range.items().starts_with(&[Value::Integer(0), Value::Integer((SLOTS - 1).into())]))
+}
+
+impl Dialer for SourceDialer<'_> {
+    fn name(&self) -> String {
+        format!("the source at {}", self.origin.url.address)
+    }
+
+    fn dial(&mut self) -> Result<Connection, Trouble> {
+        let mut connection = match self.log_in() {
+            Err(Trouble::Passing(reason)) if !self.has_replied => {
+                let hint = match (&self.origin.tls, reason.as_str()) {
+                    (_, reason) if reason.contains("refused") || reason.contains("lookup") => "",
+                    (None, _) => ". If it uses TLS, the URL must begin with rediss://",
+                    (_, reason) if reason.contains("invalid peer certificate") => {
+                        ". Give its authority, or its own certificate, with --source-ca FILE"
+                    }
+                    _ => ". Check that it uses TLS, and whether it needs --source-cert and --source-key",
+                };
+                return Err(self.lasting(&format!("cannot be reached: {reason}{hint}")));
+            }
+            connection => connection?,
+        };
+        self.has_replied = true;
+        self.inspect(&mut connection)?;
+        Ok(connection)
+    }
+
+    fn redirect(&mut self, address: String) -> Result<(), String> {
+        Err(format!("{} is in cluster mode, and says that keys are at {address}: import from that master", self.name()))
+    }
+}
+
+/// A database of the source.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Database {
+    pub number: usize,
+    pub keys: Option<u64>,
+    /// Whether its hashes must be searched for fields that expire.
+    has_field_lifetimes: bool,
+}
+
+/// The number of keys in all of them, if it is known.
+pub(super) fn total_keys(databases: &[Database]) -> Option<u64> {
+    databases.iter().try_fold(0, |sum: u64, it| sum.checked_add(it.keys?))
+}
+
+/// What [`Source::read`] finds. A key that exists has a `Begin`, its parts, and then `End` or `Failed`. The events of
+/// different keys are interleaved.
+pub(super) enum Event<'a> {
+    Begin(&'a Rc<Key>),
+    Part(&'a Rc<Key>, &'a Query, Part),
+    End(&'a Rc<Key>),
+    /// A key cannot be read. `end_ms` is when it expires, if that is known.
+    Failed {
+        name: &'a [u8],
+        end_ms: Option<i64>,
+        failure: Failure,
+    },
+}
+
+pub(super) struct Source<'a> {
+    pub link: Link<'a, SourceDialer<'a>>,
+    /// Whether it tells the time at which a key expires, and its own time. That is more exact than a time to live.
+    has_expiry_times: bool,
+    /// The number of values that one pipeline reads. It follows their size.
+    window: usize,
+    report: &'a Report,
+}
+
+impl<'a> Source<'a> {
+    /// Connects, and checks that the keys can be listed.
+    pub(super) fn open(origin: &'a Origin, patience: Duration, report: &'a Report) -> Result<Source<'a>, String> {
+        let dialer = SourceDialer { origin, timeout: TIMEOUT.min(patience), has_replied: false, run_id: None };
+        let mut link = Link::new(dialer, patience, report);
+        let has_expiry_times = link.retry(|connection| {
+            Ok(connection.call(&[b"PEXPIRETIME", PROBE])?.integer().and(connection.clock_offset_ms).is_some())
+        })?;
+        if let Value::Error(error) = link.ask_one(0, &[b"SCAN", b"0"])? {
+            return Err(format!("{} does not list its keys with SCAN: {error}", link.dialer.name()));
+        }
+        let info = link.ask_one(0, &[b"INFO"])?;
+        if info.info("role") == Some("slave") {
+            report.say("the source is a replica: it may lack its master's last writes");
+        }
+        if info.info("role").is_none() && origin.database.is_none() {
+            let refusal = link.retry(|connection| connection.select(1))?;
+            if let Some(error) = refusal.filter(|error| error.starts_with("NOPERM")) {
+                return Err(format!(
+                    "{} does not show which databases it has: {error}. Allow SELECT or INFO, or give --database 0",
+                    link.dialer.name()
+                ));
+            }
+        }
+        let mut source = Source { link, has_expiry_times, window: 1, report };
+        let databases = source.databases()?;
+        if let (Some(named), None) = (origin.url.database, origin.database)
+            && databases.iter().any(|it| it.number != named && it.keys != Some(0))
+        {
+            report.say(&format!(
+                "all databases are copied, not only the one in the URL; --database {named} copies only that"
+            ));
+        }
+        Ok(source)
+    }
+
+    /// Lists the databases to copy. Any that is left out has no keys.
+    pub(super) fn databases(&mut self) -> Result<Vec<Database>, String> {
+        let (name, only) = (self.link.dialer.name(), self.link.dialer.origin.database);
+        let info = self.link.ask_one(0, &[b"INFO", b"keyspace"])?;
+        // Such as `db0:keys=3,expires=0,avg_ttl=0,subexpiry=0`.
+        let lines = info.info_lines().filter_map(|(name, line)| Some((name.strip_prefix("db")?.parse().ok()?, line)));
+        let mut listed: BTreeMap<usize, &str> = lines.collect();
+        let is_listed = !listed.is_empty() || info.bytes().starts_with(b"# Keyspace");
+        listed.entry(0).or_default();
+        let numbers: Vec<usize> = match only {
+            Some(only) => vec![only],
+            None if is_listed => listed.keys().copied().collect(),
+            None => (0..MAX_DATABASES).collect(),
+        };
+        let probe = self.link.ask_one(0, &[b"HPTTL", PROBE, b"FIELDS", b"1", PROBE])?;
+        let is_unknown = matches!(ErrorReply::parse(&probe.problem()), ErrorReply::UnknownCommand);
+        let mut databases = Vec::new();
+        for number in numbers {
+            match self.link.retry(|connection| connection.select(number))? {
+                Some(_) if only.is_none() && !is_listed => break,
+                Some(error) => return Err(format!("{name} refuses SELECT {number}: {error}")),
+                None => {}
+            }
+            let keys = self.link.ask_one(number, &[b"DBSIZE"])?.integer().and_then(|keys| keys.try_into().ok());
+            let counts = listed.get(&number).into_iter().flat_map(|line| line.split(','));
+            let mut expiring =
+                counts.filter_map(|it| it.strip_prefix("subexpiry=").or(it.strip_prefix("keys_with_volatile_items=")));
+            let has_field_lifetimes = match expiring.next() {
+                Some(count) => count != "0",
+                None => !is_unknown && (!is_listed || !matches!(probe, Value::Error(_))),
+            };
+            databases.push(Database { number, keys, has_field_lifetimes });
+        }
+        Ok(databases)
+    }
+
+    /// Reads keys in parts. With `lengths`, it also reads the lengths of sets and hashes.
+    pub(super) fn read(
+        &mut self,
+        database: Database,
+        names: Vec<Vec<u8>>,
+        lengths: bool,
+        mut visit: impl FnMut(Event) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let extras = Extras { field_lifetimes: database.has_field_lifetimes, lengths };
+        let mut waiting = self.look_up(database.number, names, &mut visit)?.into_iter();
+        let mut open: VecDeque<(Rc<Key>, Reading)> = VecDeque::new();
+        loop {
+            for key in waiting.by_ref().take(self.window.saturating_sub(open.len())).map(Rc::new) {
+                visit(Event::Begin(&key))?;
+                open.push_back((Rc::clone(&key), Reading::new(key.kind, extras)));
+            }
+            let (mut requests, mut asked, mut bytes) = (Requests::default(), Vec::new(), 0);
+            for (key, mut reading) in open.drain(..self.window.min(open.len())) {
+                let query = reading.next_query().expect("only unfinished readings are open");
+                query.encode(&key, &mut requests);
+                asked.push((key, reading, query));
+            }
+            if asked.is_empty() {
+                return Ok(());
+            }
+            let mut asked = asked.into_iter();
+            self.link.ask(database.number, &requests, |_, reply, arrival| {
+                let (key, mut reading, query) = asked.next().expect("each request has one reply");
+                bytes += arrival.bytes;
+                match reading.accept(&query, reply, arrival) {
+                    Ok(Some(part)) => visit(Event::Part(&key, &query, part))?,
+                    Ok(None) => {}
+                    Err(failure) => return visit(Event::Failed { name: &key.name, end_ms: key.end_ms, failure }),
+                }
+                if reading.is_done() {
+                    return visit(Event::End(&key));
+                }
+                open.push_back((key, reading));
+                Ok(())
+            })?;
+            let fitting = requests.len() * PIPELINE_BYTES / bytes.max(1);
+            self.window = fitting.clamp(1, MAX_PIPELINED.min(2 * self.window));
+            self.report.advance(0, 0);
+        }
+    }
+
+    /// Returns the types and lifetimes of the keys that exist.
+    fn look_up(
+        &mut self,
+        database: usize,
+        mut names: Vec<Vec<u8>>,
+        visit: &mut impl FnMut(Event) -> Result<(), String>,
+    ) -> Result<Vec<Key>, String> {
+        let (mut requests, is_absolute) = (Requests::default(), self.has_expiry_times);
+        for name in &names {
+            requests.push(&[b"TYPE", name]);
+            requests.push(&[if is_absolute { b"PEXPIRETIME" } else { b"PTTL" }, name]);
+        }
+        let (mut found, mut kind) = (Vec::with_capacity(names.len()), Value::Null);
+        self.link.ask(database, &requests, |index, reply, arrival| {
+            let kind = std::mem::replace(&mut kind, reply.clone());
+            if index % 2 == 1 {
+                let start_ms = if is_absolute { -arrival.clock_offset_ms } else { now_ms() };
+                let end_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_add(start_ms));
+                found.push((std::mem::take(&mut names[index / 2]), kind, reply, end_ms));
+            }
+            Ok(())
+        })?;
+        let mut keys = Vec::with_capacity(found.len());
+        for (name, kind, lifetime, end_ms) in found {
+            let failure = match (&kind, Kind::parse(kind.bytes()), lifetime.integer()) {
+                (Value::Text(kind), ..) if kind == b"none" => continue,
+                (.., Some(-2)) => continue,
+                (_, Some(kind), Some(_)) => {
+                    keys.push(Key { name, kind, end_ms });
+                    continue;
+                }
+                (_, Some(_), None) => Failure::of(&lifetime),
+                (Value::Text(kind), ..) => Failure::Unfit(format!("its type {} is not supported", kind.escape_ascii())),
+                _ => Failure::of(&kind),
+            };
+            visit(Event::Failed { name: &name, end_ms, failure })?;
+        }
+        Ok(keys)
+    }
+}

@@ -1,0 +1,124 @@
+//! Finds the leader of the cluster that gets the keys, also after a failover.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use super::Destination;
+use super::connection::{Connection, Trouble};
+use super::link::{Dialer, Link};
+use super::report::Report;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::server::config::settings::read_address;
+use crate::server::session::commands::members::COMMAND;
+use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
+use crate::server::tools::remote::{RequestError, Server};
+
+/// The longest wait for a connection or a reply, after which another member is tried.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a new cluster may take to switch to the present log version.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) type Target<'a> = Link<'a, TargetDialer<'a>>;
+
+pub(super) struct TargetDialer<'a> {
+    destination: &'a Destination,
+    /// The members' addresses, in the order in which they are tried. Never empty.
+    addresses: VecDeque<String>,
+    /// The number of failures to connect that are left before the import ends; `None` once a member has replied.
+    tries_left: Option<usize>,
+    /// When a leader was first seen with an earlier log version.
+    held_since: Option<Instant>,
+    /// The leader's `--max-request`.
+    pub max_request_bytes: usize,
+}
+
+impl TargetDialer<'_> {
+    fn connect(&mut self, address: &str) -> Result<Connection, Trouble> {
+        let Destination { settings, timeout, .. } = self.destination;
+        match Server::resolve_and_connect(address, settings, TIMEOUT.min(*timeout)) {
+            Ok(server) => {
+                self.tries_left = None;
+                Ok(Connection::new(server.into_wire()))
+            }
+            Err(RequestError::Reply(error)) => Err(Trouble::of(&error)
+                .filter(|_| !error.starts_with("NOAUTH"))
+                .unwrap_or_else(|| Trouble::Lasting(explained(&error, address)))),
+            Err(RequestError::Connection(problem)) => {
+                let problem = format!("the server at {address} cannot be reached: {problem}");
+                self.tries_left = self.tries_left.map(|left| left.saturating_sub(1));
+                Err(if self.tries_left == Some(0) { Trouble::Lasting(problem) } else { Trouble::Passing(problem) })
+            }
+        }
+    }
+}
+
+impl Dialer for TargetDialer<'_> {
+    fn name(&self) -> String {
+        "the target".to_owned()
+    }
+
+    fn dial(&mut self) -> Result<Connection, Trouble> {
+        let address = self.addresses[0].clone();
+        self.addresses.rotate_left(1);
+        let mut connection = self.connect(&address)?;
+        // A follower redirects this request.
+        connection.call(&[b"DBSIZE"])?;
+        let info = connection.call(&[b"INFO"])?;
+        if info.info("leasekv_version").is_none() {
+            return Err(Trouble::Lasting(format!(
+                "the target at {address} is not a leasekv-server, or runs an older release. Name a member with --at HOST:PORT"
+            )));
+        }
+        if info.info("log_version").and_then(|it| it.parse().ok()) < Some(OUTCOME_VERSION) {
+            let problem = "it has not switched to the present data format: start all members, without --hold-version";
+            return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
+                true => Trouble::Passing(problem.to_owned()),
+                false => Trouble::Lasting(format!("the target cannot be used: {problem}")),
+            });
+        }
+        // The standalone port refuses this request.
+        let list = connection.call(&[COMMAND.as_bytes(), b"LIST"])?;
+        for other in String::from_utf8_lossy(list.bytes()).split_whitespace().filter_map(read_address) {
+            if !self.addresses.contains(&other) && self.addresses.len() < MAX_ADDRESSES {
+                self.addresses.push_back(other);
+            }
+        }
+        let limit = connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?;
+        if let Some(bytes) = limit.field("proto-max-bulk-len").and_then(|it| it.integer()?.try_into().ok()) {
+            self.max_request_bytes = self.max_request_bytes.min(bytes);
+        }
+        connection.compare_clocks()?;
+        Ok(connection)
+    }
+
+    fn redirect(&mut self, address: String) -> Result<(), String> {
+        self.addresses.retain(|other| *other != address);
+        self.addresses.push_front(address);
+        self.addresses.truncate(MAX_ADDRESSES);
+        Ok(())
+    }
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn to(destination: &'a Destination, report: &'a Report) -> Target<'a> {
+        let dialer = TargetDialer {
+            destination,
+            addresses: destination.at.clone().into(),
+            tries_left: Some(destination.at.len()),
+            held_since: None,
+            max_request_bytes: usize::MAX,
+        };
+        Link::new(dialer, destination.timeout, report)
+    }
+
+    /// Counts the keys in these databases.
+    pub(super) fn count(&mut self, databases: Range<usize>) -> Result<u64, String> {
+        databases.into_iter().try_fold(0, |sum: u64, database| {
+            let reply = self.ask_one(database, &[b"DBSIZE"])?;
+            let keys =
+                reply.integer().ok_or_else(|| format!("the target does not count its keys: {}", reply.problem()))?;
+            Ok(sum.saturating_add_signed(keys))
+        })
+    }
+}

@@ -1,0 +1,401 @@
+//! Applies an import's writes to the target in order, and each exactly once.
+//!
+//! Writes are sent in *batches*. A batch is a transaction that also stores its number in the key [`MARKER`]. It is sent
+//! only while that key is watched and has the number of the batch before. So after a broken connection, the marker
+//! tells whether to send a batch again, and a late copy of a batch changes nothing. The last batch deletes the marker.
+//!
+//! The marker also names the source, so that only an import from there can continue. The next batch is filled while
+//! the target works on the last one.
+
+use std::ops::Range;
+
+use super::Destination;
+use super::connection::{Connection, Requests, Trouble, Value};
+use super::report::{Report, counted};
+use super::target::Target;
+use crate::redis::database::DATABASES;
+use crate::redis::keyspace::MAX_VALUE_BYTES;
+
+/// The key in database 0 that exists while an import is not finished.
+pub(super) const MARKER: &str = "leasekv:import";
+/// A batch is sent when it has this size or this many requests.
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_REQUESTS: usize = 20_000;
+/// A longer request may not fit into a transaction with others.
+const MAX_BATCHED_BYTES: usize = MAX_VALUE_BYTES - 2 * BATCH_BYTES;
+/// The size to which strings and lists of elements are split.
+const REQUEST_BYTES: usize = 512 << 10;
+/// Room for the words of a request that are neither a key nor an element.
+const SPARE_BYTES: usize = 160;
+/// The encoding of the empty word that stands for a time until a batch is sent.
+const NO_TIME: &[u8] = b"$0\r\n\r\n";
+
+/// The length of a request or a word on the wire, without its contents.
+fn header_bytes(length: usize) -> usize {
+    length.checked_ilog10().unwrap_or(0) as usize + 4
+}
+
+fn word_bytes(word: &[u8]) -> usize {
+    header_bytes(word.len()) + word.len() + 2
+}
+
+fn request_bytes(words: &[&[u8]]) -> usize {
+    header_bytes(words.len()) + words.iter().map(|word| word_bytes(word)).sum::<usize>()
+}
+
+#[derive(Default)]
+struct Batch {
+    requests: Requests,
+    /// For each request.
+    notes: Vec<Note>,
+    /// The keys of the requests, one after the other.
+    keys: Vec<u8>,
+    /// The database in which the requests end.
+    database: usize,
+    is_last: bool,
+}
+
+struct Note {
+    database: usize,
+    /// A range of [`Batch::keys`].
+    key: Range<usize>,
+    /// The last word, as a time on the import's clock. Each leader gets it in its own time.
+    time_ms: Option<i64>,
+}
+
+impl Batch {
+    fn push(&mut self, database: usize, key: &[u8], words: &[&[u8]], time_ms: Option<i64>) {
+        self.select(database);
+        self.requests.push(words);
+        self.notes.push(Note { database, key: self.keys.len()..self.keys.len() + key.len(), time_ms });
+        self.keys.extend(key);
+    }
+
+    fn select(&mut self, database: usize) {
+        if std::mem::replace(&mut self.database, database) != database {
+            self.push(database, b"", &[b"SELECT", database.to_string().as_bytes()], None);
+        }
+    }
+
+    fn encode(&self, clock_offset_ms: i64) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(self.requests.from(0).len() + 16 * self.notes.len());
+        bytes.extend(b"*1\r\n$5\r\nMULTI\r\n");
+        for (index, note) in self.notes.iter().enumerate() {
+            bytes.extend(self.requests.get(index));
+            if let Some(time_ms) = note.time_ms {
+                let time = time_ms.saturating_add(clock_offset_ms).max(0).to_string();
+                bytes.truncate(bytes.len() - NO_TIME.len());
+                bytes.extend(format!("${}\r\n{time}\r\n", time.len()).bytes());
+            }
+        }
+        bytes.extend(b"*1\r\n$4\r\nEXEC\r\n");
+        bytes
+    }
+
+    /// Reads the replies to the transaction, and returns those of its requests.
+    fn receive(&self, connection: &mut Connection) -> Result<Vec<Value>, Trouble> {
+        for _ in 0..=self.notes.len() {
+            if let Value::Error(error) = connection.reply()? {
+                return Err(refusal(&error));
+            }
+        }
+        match connection.reply()? {
+            Value::List(replies) => Ok(replies),
+            Value::Null => Err(Trouble::Passing(format!("another client has changed the key {MARKER}"))),
+            reply => Err(refusal(&reply.problem())),
+        }
+    }
+}
+
+fn refusal(error: &str) -> Trouble {
+    let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
+    Trouble::of(error).unwrap_or_else(|| {
+        Trouble::Lasting(match error.split(' ').next() {
+            Some("OOM") => format!("the target is out of memory; raise --max-memory on all members: {error}"),
+            Some("MISCONF") => format!("the target is out of disk space: {error}"),
+            _ => format!("the target refuses the writes: {error}"),
+        })
+    })
+}
+
+/// The values of the marker.
+struct Marks {
+    /// Distinguishes this process from other imports.
+    run: u64,
+    source: String,
+    /// The number of the batch that is on its way, or else of the next one.
+    number: u64,
+}
+
+impl Marks {
+    fn text(&self, number: u64) -> String {
+        format!("{:016x} {number:012} {}", self.run, self.source)
+    }
+
+    fn source_of(marker: &Value) -> Option<&str> {
+        let (run, rest) = str::from_utf8(marker.bytes()).ok()?.split_once(' ')?;
+        Some(rest.split_once(' ').filter(|_| run.len() == 16)?.1)
+    }
+
+    /// Sends the present batch. Returns `false` if the target has applied it already.
+    fn send(&self, batch: &Batch, connection: &mut Connection) -> Result<bool, Trouble> {
+        if let Some(error) = connection.select(0)? {
+            return Err(refusal(&error));
+        }
+        if let Value::Error(error) = connection.call(&[b"WATCH", MARKER.as_bytes()])? {
+            return Err(refusal(&error));
+        }
+        let found = connection.call(&[b"GET", MARKER.as_bytes()])?;
+        if found.bytes() == self.text(self.number).as_bytes() || batch.is_last && found == Value::Null {
+            return connection.call(&[b"UNWATCH"]).map(|_| false);
+        }
+        let is_next = match self.number {
+            0 => found == Value::Null || Marks::source_of(&found) == Some(&self.source),
+            number => found.bytes() == self.text(number - 1).as_bytes(),
+        };
+        if !is_next {
+            let problem =
+                format!("another import has taken over, or a client has changed the key {MARKER} in the target");
+            return Err(Trouble::Lasting(problem));
+        }
+        connection.send(&batch.encode(connection.clock_offset_ms.unwrap_or(0))).map(|()| true)
+    }
+}
+
+pub(super) struct Writer<'a> {
+    target: Target<'a>,
+    marks: Marks,
+    filling: Batch,
+    /// The batch whose replies are the next on the connection.
+    sent: Option<Batch>,
+    is_continuing: bool,
+    report: &'a Report,
+}
+
+impl<'a> Writer<'a> {
+    /// Checks that the databases in `scope` are empty, or have an unfinished import from `source`. Stores the marker.
+    pub(super) fn begin(
+        destination: &'a Destination,
+        source: String,
+        scope: Range<usize>,
+        report: &'a Report,
+    ) -> Result<Writer<'a>, String> {
+        let mut target = Target::to(destination, report);
+        let marker = target.ask_one(0, &[b"GET", MARKER.as_bytes()])?;
+        let is_continuing = match (Marks::source_of(&marker), target.count(scope)?) {
+            (Some(earlier), _) if earlier == source => true,
+            (Some(earlier), _) => {
+                return Err(format!(
+                    "the target is not empty: it has an unfinished import from {earlier}. Continue that one, or empty the \
+                     target with FLUSHALL"
+                ));
+            }
+            (None, 0) => false,
+            (None, keys) => {
+                let keys = counted(keys, "key");
+                return Err(format!("the target is not empty: it has {keys} already. Nothing was imported"));
+            }
+        };
+        report.say(&format!("{} from {source}", if is_continuing { "continuing the import" } else { "importing" }));
+        let marks = Marks { run: rand::random(), source, number: 0 };
+        let mut writer = Writer { target, marks, filling: Batch::default(), sent: None, is_continuing, report };
+        writer.send()?;
+        writer.drain()?;
+        Ok(writer)
+    }
+
+    pub(super) fn is_continuing(&self) -> bool {
+        self.is_continuing
+    }
+
+    /// The target, for reading. It may lack the writes since the last [`drain`](Self::drain).
+    pub(super) fn settled_target(&mut self) -> Result<&mut Target<'a>, String> {
+        self.settle().map(|()| &mut self.target)
+    }
+
+    /// Whether the target accepts a request of this length.
+    pub(super) fn fits(&self, words: &[&[u8]]) -> bool {
+        request_bytes(words) <= self.target.dialer.max_request_bytes
+    }
+
+    /// Whether the target accepts short requests for this key.
+    pub(super) fn fits_key(&self, key: &[u8]) -> bool {
+        key.len() + SPARE_BYTES <= self.target.dialer.max_request_bytes.min(MAX_BATCHED_BYTES)
+    }
+
+    /// The room for elements in a request for `key`. It grows with a huge key, which each request repeats.
+    fn room(&self, key: &[u8]) -> usize {
+        let bytes = self.target.dialer.max_request_bytes.min(REQUEST_BYTES.max(4 * key.len()));
+        bytes.saturating_sub(key.len() + SPARE_BYTES).max(1)
+    }
+
+    /// Takes as many elements of `width` words from the beginning of `words` as one request should have, at least one.
+    pub(super) fn take_some<'w, W: AsRef<[u8]>>(&self, key: &[u8], words: &mut &'w [W], width: usize) -> &'w [W] {
+        let (room, mut bytes) = (self.room(key), 0);
+        let fitting = words.chunks(width).take_while(|element| {
+            bytes += element.iter().map(|word| word_bytes(word.as_ref())).sum::<usize>();
+            bytes <= room
+        });
+        let (some, rest) = words.split_at(words.len().min(fitting.count().max(1) * width));
+        *words = rest;
+        some
+    }
+
+    /// Adds elements of `width` words to a collection, in as many requests as it takes.
+    pub(super) fn add<W: AsRef<[u8]>>(
+        &mut self,
+        database: usize,
+        [command, key]: [&[u8]; 2],
+        mut words: &[W],
+        width: usize,
+    ) -> Result<(), String> {
+        while !words.is_empty() {
+            let some = self.take_some(key, &mut words, width).iter().map(W::as_ref);
+            self.write(database, key, &[command, key].into_iter().chain(some).collect::<Vec<_>>())?;
+        }
+        Ok(())
+    }
+
+    /// Runs `SET` or `APPEND`, in as many requests as it takes.
+    pub(super) fn add_text(&mut self, database: usize, [command, key]: [&[u8]; 2], text: &[u8]) -> Result<(), String> {
+        let mut parts = text.chunks(self.room(key));
+        self.write(database, key, &[command, key, parts.next().unwrap_or_default()])?;
+        parts.try_for_each(|part| self.write(database, key, &[b"APPEND", key, part]))
+    }
+
+    /// Adds a request that changes `key`, unless that key was given up.
+    pub(super) fn write(&mut self, database: usize, key: &[u8], words: &[&[u8]]) -> Result<(), String> {
+        self.write_request(database, key, words, None)
+    }
+
+    /// Like [`write`](Self::write), and adds a time on the import's clock as the last word.
+    pub(super) fn write_with_time(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        words: &[&[u8]],
+        ms: i64,
+    ) -> Result<(), String> {
+        self.write_request(database, key, &[words, &[b""]].concat(), Some(ms))
+    }
+
+    fn write_request(&mut self, database: usize, key: &[u8], words: &[&[u8]], ms: Option<i64>) -> Result<(), String> {
+        if self.report.is_lost(database, key) {
+            return Ok(());
+        }
+        let (bytes, limit) = (request_bytes(words) + ms.map_or(0, |_| 20), self.target.dialer.max_request_bytes);
+        if database >= DATABASES {
+            return self.give_up(database, key, &format!("the target has only the databases 0 to {}", DATABASES - 1));
+        } else if (database, key) == (0, MARKER.as_bytes()) {
+            return self.give_up(database, key, "it marks an unfinished import");
+        } else if !self.fits_key(key) {
+            return self.give_up(database, key, "its name is too long for the target's requests");
+        } else if bytes > limit || bytes > MAX_BATCHED_BYTES && ms.is_some() {
+            return self.give_up(
+                database,
+                key,
+                &format!("an element exceeds the target's --max-request of {limit} bytes"),
+            );
+        } else if bytes > MAX_BATCHED_BYTES {
+            return self.write_alone(database, key, words);
+        }
+        self.filling.push(database, key, words, ms);
+        match self.filling.requests.from(0).len() >= BATCH_BYTES || self.filling.notes.len() >= BATCH_REQUESTS {
+            true => self.send(),
+            false => Ok(()),
+        }
+    }
+
+    /// Sends a request that is too long for a transaction. It is not repeated, because it might be applied twice.
+    fn write_alone(&mut self, database: usize, key: &[u8], words: &[&[u8]]) -> Result<(), String> {
+        self.drain()?;
+        if self.report.is_lost(database, key) {
+            return Ok(());
+        }
+        self.target.ask_one(database, &[b"DBSIZE"])?;
+        match self.target.attempt(|connection| connection.call(words))? {
+            Some(Value::Error(error)) => self.give_up(database, key, &format!("the target refuses it: {error}")),
+            Some(_) => Ok(()),
+            None => Err("the connection to the target has broken while a very long element was sent".to_owned()),
+        }
+    }
+
+    /// Names a key as not carried over, and removes what the target has of it.
+    pub(super) fn give_up(&mut self, database: usize, key: &[u8], reason: &str) -> Result<(), String> {
+        let may_exist = database < DATABASES && self.fits_key(key) && (database, key) != (0, MARKER.as_bytes());
+        if !self.report.lose(database, key, reason)? || !may_exist {
+            return Ok(());
+        }
+        if self.filling.requests.from(0).len() >= BATCH_BYTES {
+            self.send()?;
+        }
+        self.filling.push(database, key, &[b"DEL", key], None);
+        Ok(())
+    }
+
+    /// Sends the batch that is being filled, once the one before is applied.
+    fn send(&mut self) -> Result<(), String> {
+        self.settle()?;
+        let mut batch = std::mem::take(&mut self.filling);
+        let (key, text) = (MARKER.as_bytes(), self.marks.text(self.marks.number));
+        match batch.is_last {
+            true => batch.push(0, key, &[b"DEL", key], None),
+            false => batch.push(0, key, &[b"SET", key, text.as_bytes()], None),
+        }
+        self.report.advance(0, batch.requests.from(0).len());
+        self.offer(batch)
+    }
+
+    /// Sends a batch, unless the target has it already.
+    fn offer(&mut self, batch: Batch) -> Result<(), String> {
+        loop {
+            match self.target.attempt(|connection| self.marks.send(&batch, connection))? {
+                Some(true) => self.sent = Some(batch),
+                Some(false) => self.note_applied(),
+                None => continue,
+            }
+            return Ok(());
+        }
+    }
+
+    fn note_applied(&mut self) {
+        self.marks.number += 1;
+        self.target.note_progress();
+    }
+
+    /// Waits until the batch that was sent is applied.
+    fn settle(&mut self) -> Result<(), String> {
+        while let Some(batch) = self.sent.take() {
+            let Some(replies) = self.target.attempt(|connection| batch.receive(connection))? else {
+                self.offer(batch)?;
+                continue;
+            };
+            self.note_applied();
+            for (note, reply) in batch.notes.iter().zip(replies) {
+                if let Value::Error(error) = reply {
+                    let key = &batch.keys[note.key.clone()];
+                    self.give_up(note.database, key, &format!("the target refuses it: {error}"))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until all writes are applied.
+    pub(super) fn drain(&mut self) -> Result<(), String> {
+        self.settle()?;
+        while !self.filling.notes.is_empty() {
+            self.send()?;
+            self.settle()?;
+        }
+        Ok(())
+    }
+
+    /// Removes the marker.
+    pub(super) fn finish(&mut self) -> Result<(), String> {
+        self.drain()?;
+        self.filling.is_last = true;
+        self.send()?;
+        self.settle()
+    }
+}
