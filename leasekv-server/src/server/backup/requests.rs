@@ -1,5 +1,7 @@
 //! Dumps a point-in-time copy of the keyspace as Redis requests (RESP). Replaying the requests restores the keys.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -60,11 +62,14 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
     let (mut next, mut selected) = (0, 0);
     // The key being written, and its expiry time. A large value is written over several iterations of the loop.
     let mut open: Option<(Vec<u8>, Option<u64>)> = None;
+    // The groups of the stream being written that have pending entries.
+    let mut early_groups = BTreeSet::new();
     while next < frozen.end_number() {
         let (part, after) = frozen.encode_chunk(next, PART_BYTES);
         next = after;
         let mut rest = &part[..];
         while !rest.is_empty() {
+            let from_here = rest;
             let (item, after) = unpack(rest).map_err(io::Error::other)?;
             rest = after;
             let (database, item) = split_prefix(&item);
@@ -90,11 +95,14 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
                 if tag != b"s" {
                     request(&[b"DEL", key], to)?;
                 }
+                if tag == b"x" {
+                    early_groups = write_pending((database, key), (from_here, next), frozen, to)?;
+                }
             }
             let max_bytes = max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
             match tag {
                 b"s" => write_string(key, rows[0], max_bytes, to)?,
-                b"x" => write_stream(key, rows, is_first, frozen, to)?,
+                b"x" => write_stream(key, rows, is_first, &early_groups, frozen, to)?,
                 _ => {
                     let (command, elements) = restore_command(tag, rows).map_err(io::Error::other)?;
                     write_elements(command, key, &elements, max_bytes, to)?;
@@ -119,17 +127,94 @@ fn write_expiry(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io
     request(&[b"PEXPIREAT", &key, end_ms.min(i64::MAX as u64).to_string().as_bytes()], to)
 }
 
+/// Writes the pending entries of a stream, before all else of it. Returns the groups that it has created for them.
+///
+/// `XCLAIM` ignores an ID that is not in the stream, but a pending entry may have been deleted. So each ID gets a
+/// placeholder for the moment of its claim, which is only possible while the stream has no entries.
+///
+/// `part` begins with the stream's first item, and the chunk at `next` follows it.
+fn write_pending(
+    (database, key): (usize, &[u8]),
+    (part, next): (&[u8], u64),
+    frozen: &Frozen,
+    to: &mut impl Write,
+) -> io::Result<BTreeSet<Vec<u8>>> {
+    let clear = |to: &mut _| {
+        request(&[b"XTRIM", key, b"MAXLEN", b"0"], to).and_then(|()| request(&[b"XSETID", key, b"0-0"], to))
+    };
+    let claim = |row: &[u8]| -> io::Result<Option<Words>> {
+        let requests = restore_stream_requests(key, row, false, |ms| frozen.to_unix_ms(ms));
+        Ok(requests.map_err(io::Error::other)?.pop().filter(|words| words[0] == b"XCLAIM"))
+    };
+    let mut groups = BTreeSet::new();
+    for_each_item((database, key), (part, next), frozen, |rows| {
+        // Pending entries are the last rows, in the order of their groups.
+        if rows.last().map_or(Ok(None), |last| claim(last))?.is_none() {
+            return Ok(());
+        }
+        for row in rows {
+            let Some(words) = claim(row)? else { continue };
+            let (group, id) = (&words[2], &words[5]);
+            if groups.insert(group.clone()) {
+                request(&[b"XGROUP", b"CREATE", key, group, b"0", b"MKSTREAM"], to)?;
+                clear(to)?;
+            }
+            request(&[b"XADD", key, id, b"x", b"y"], to)?;
+            request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), to)?;
+        }
+        Ok(())
+    })?;
+    if !groups.is_empty() {
+        clear(to)?;
+    }
+    Ok(groups)
+}
+
+/// Calls `visit` with the rows of each item of a stream. The arguments are those of [`write_pending`].
+fn for_each_item(
+    (database, key): (usize, &[u8]),
+    (part, mut next): (&[u8], u64),
+    frozen: &Frozen,
+    mut visit: impl FnMut(&[&[u8]]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut part = Cow::from(part);
+    loop {
+        let mut rest = &part[..];
+        while !rest.is_empty() {
+            let (item, after) = unpack(rest).map_err(io::Error::other)?;
+            rest = after;
+            match split_prefix(&item) {
+                (other, &[b"x", _, name, ref rows @ ..]) if (other, name) == (database, key) => visit(rows)?,
+                _ => return Ok(()),
+            }
+        }
+        if next >= frozen.end_number() {
+            return Ok(());
+        }
+        let (bytes, after) = frozen.encode_chunk(next, PART_BYTES);
+        (part, next) = (bytes.into(), after);
+    }
+}
+
+/// Writes rows of a stream, except for what [`write_pending`] has written.
 fn write_stream(
     key: &[u8],
     rows: &[&[u8]],
     mut is_first: bool,
+    early_groups: &BTreeSet<Vec<u8>>,
     frozen: &Frozen,
     to: &mut impl Write,
 ) -> io::Result<()> {
     for row in rows {
         let requests = restore_stream_requests(key, row, std::mem::take(&mut is_first), |ms| frozen.to_unix_ms(ms));
         for words in requests.map_err(io::Error::other)? {
-            request(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), to)?;
+            let mut words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            match words[..] {
+                [b"XCLAIM", ..] => continue,
+                [b"XGROUP", b"CREATE", _, group, ..] if early_groups.contains(group) => words[1] = b"SETID",
+                _ => {}
+            }
+            request(&words, to)?;
         }
     }
     Ok(())
