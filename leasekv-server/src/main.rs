@@ -19,7 +19,7 @@ use leasekv_server::server::config::settings::{
 use leasekv_server::server::event_loop;
 use leasekv_server::server::storage::replay::marker;
 use leasekv_server::server::tools::import::origin::Origin;
-use leasekv_server::server::tools::import::{self, Destination};
+use leasekv_server::server::tools::import::{self, BackupFile, Destination};
 use leasekv_server::server::tools::{dump, members, remote};
 
 fn main() -> ExitCode {
@@ -187,7 +187,7 @@ fn import(mut arguments: Arguments) -> Result<ExitCode, String> {
     let destination = Destination { at: read_at(&found, &settings)?, timeout: read_timeout(&found, "120")?, settings };
     let done = match origin {
         Some(origin) => import::from_server(&origin, &destination),
-        None => import::from_file(&operands[0], &destination),
+        None => import::from_file(BackupFile::open(&operands[0])?, &destination),
     };
     Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
 }

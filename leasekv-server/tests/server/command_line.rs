@@ -123,6 +123,20 @@ const CASES: &[(&str, i32, &str)] = &[
     ("member", 2, "member needs a command"),
     ("member help", 2, "unknown command help"),
     ("member lsit", 2, "unknown command lsit"),
+    // import
+    ("import --nonsense -h", 0, "--source-ca"),
+    ("import", 2, "import needs one source"),
+    ("import backup backup", 2, "import needs one source"),
+    ("import none", 2, "none: there is no such file"),
+    ("import d", 2, "d: is a directory"),
+    ("import http://UP", 2, "must begin with redis://"),
+    ("import redis://UP --source-ca x", 2, "need a URL with rediss://"),
+    ("import rediss://UP --source-key x", 2, "must be given together"),
+    ("import redis://UP --database 16", 2, "expected a number from 0 to 15"),
+    ("import backup --database 1", 2, "works only with a URL"),
+    ("import backup --at redis://UP", 2, "not a URL"),
+    ("import --at UP -", 1, "the target is not empty: it has 1 key"),
+    ("import redis://MUTE --at UP --timeout 1", 1, "cannot be reached: it does not reply"),
     // cluster
     ("cluster --replicas 1 --port TAKEN --keep k", 2, "is in use"),
     ("cluster --replicas x --replicas=1 --port 0 --port=TAKEN --keep --x --keep=", 2, "is in use"),
@@ -224,7 +238,9 @@ fn the_man_page_and_the_completions_know_all_options() {
         ("fish/vendor_completions.d/leasekv-server.fish", "-l "),
     ] {
         let text = fs::read_to_string(share.path().join(file)).expect(file).replace("\\-", "-");
-        for name in SERVER_OPTIONS.iter().map(|option| option.name).chain(["dump", "at", "force", "replicas"]) {
+        for name in
+            SERVER_OPTIONS.iter().map(|option| option.name).chain(["dump", "at", "force", "source-ca", "replicas"])
+        {
             assert!(text.contains(&format!("{prefix}{name}")), "{file} lacks --{name}");
         }
         assert!(text.contains("transfer") && !text.contains("write-manuals"), "{file}");
@@ -237,6 +253,7 @@ fn the_man_page_and_the_completions_know_all_options() {
         ("--hold", "--hold-version"),
         ("member rep", "replace"),
         ("member add 4 --ti", "--timeout"),
+        ("import --source-p", "--source-password-file"),
         ("cluster --k", "--keep"),
     ] {
         let mut command = Command::new("bash");

@@ -120,7 +120,7 @@ impl<W: Write> Write for Sealer<W> {
 }
 
 /// Parses a length as a backup has it: without a sign or leading zeros.
-pub(super) fn number(digits: &[u8]) -> Option<usize> {
+pub(crate) fn number(digits: &[u8]) -> Option<usize> {
     let is_plain = matches!(digits, [b'0'] | [b'1'..=b'9', ..]);
     str::from_utf8(digits).ok().filter(|_| is_plain)?.parse().ok()
 }

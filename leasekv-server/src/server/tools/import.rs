@@ -34,6 +34,7 @@ use crate::redis::database::DATABASES;
 use crate::server::config::settings::Settings;
 use origin::Origin;
 use report::{Report, counted};
+pub use restoring::BackupFile;
 use source::Source;
 use writer::{MARKER, Writer};
 
@@ -48,12 +49,12 @@ pub struct Destination {
     pub timeout: Duration,
 }
 
-/// Restores the backup in `file`; `-` is the standard input. Returns a summary. Progress goes to stderr.
+/// Restores the backup in `file`. Returns a summary. Progress goes to stderr.
 ///
 /// # Errors
 ///
 /// An error message: the backup is not whole, the target has other data or fails, or a key was not restored.
-pub fn from_file(file: &str, destination: &Destination) -> Result<String, String> {
+pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, String> {
     let report = Report::new();
     let backup = restoring::Backup::check(file, &report)?;
     let mut writer = Writer::begin(destination, backup.name(), 0..DATABASES, &report)?;
@@ -77,12 +78,7 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
     let mut writer = Writer::begin(destination, origin.name(), scope.clone(), &report)?;
     let mut run = || {
         if writer.is_continuing() {
-            report.begin("checked for deletions", Some(writer.settled_target()?.count(scope.clone())?));
-            comparing::find_surplus(&mut source, &mut writer, scope.clone(), &report, |writer, database, key, _| {
-                report.removed(database, key);
-                writer.write(database, key, &[b"DEL", key])
-            })?;
-            report.end();
+            copying::remove_surplus(&mut source, &mut writer, scope.clone(), &report)?;
         }
         copying::copy_all(&mut source, &mut writer, &report)?;
         comparing::compare_all(&mut source, &mut writer, scope.clone(), &report)?;

@@ -54,7 +54,7 @@ pub(super) fn compare_all(
         }
     }
     report.end();
-    report.begin("looked for surplus among", Some(writer.settled_target()?.count(scope.clone())?));
+    report.begin("looked up", Some(writer.settled_target()?.count(scope.clone())?));
     find_surplus(source, writer, scope, report, |_, database, name, is_expiring| {
         if !is_expiring {
             report.differs(database, name, "only the target has it");

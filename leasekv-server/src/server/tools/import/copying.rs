@@ -1,12 +1,34 @@
 //! Copies the source's keys: turns the parts of their values into writes.
 
+use std::ops::Range;
+
 use super::comparing;
 use super::link::Scan;
 use super::reading::{Failure, Key, Kind, Part, Pending, Step};
 use super::report::Report;
 use super::source::{Event, Source, total_keys};
 use super::writer::Writer;
-use crate::redis::keyspace::MAX_VALUE_BYTES;
+
+/// Removes the keys that the source has lost since an earlier run has copied them.
+pub(super) fn remove_surplus(
+    source: &mut Source,
+    writer: &mut Writer,
+    scope: Range<usize>,
+    report: &Report,
+) -> Result<(), String> {
+    let keys = writer.settled_target()?.count(scope.clone())?;
+    // A Redis without persistence is empty after a restart. The target may then have the only copy.
+    if keys > 1 && total_keys(&source.databases()?) == Some(0) {
+        return Err("the source has no keys any more. If that is right, empty the target with FLUSHALL".to_owned());
+    }
+    report.begin("looked up", Some(keys));
+    comparing::find_surplus(source, writer, scope, report, |writer, database, key, _| {
+        report.removed(database, key);
+        writer.write(database, key, &[b"DEL", key])
+    })?;
+    report.end();
+    Ok(())
+}
 
 /// Copies all keys. An import that is continued leaves out those that are equal already.
 pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), String> {
@@ -56,9 +78,6 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
     let name = &key.name[..];
     let mut write = |words: &[&[u8]]| writer.write(database, name, words);
     match (step, part) {
-        (Step::String(from), Part::String(text)) if from + text.len() > MAX_VALUE_BYTES => {
-            writer.give_up(database, name, "its value has more than 16 MiB")
-        }
         (Step::String(0), Part::String(text)) => writer.add_text(database, [b"SET", name], &text),
         (_, Part::String(text)) => writer.add_text(database, [b"APPEND", name], &text),
         (Step::List(_), Part::Words(words)) => writer.add(database, [b"RPUSH", name], &words, 1),

@@ -2,6 +2,7 @@
 
 use super::connection::{Requests, Value};
 use super::link::Arrival;
+use crate::redis::keyspace::MAX_VALUE_BYTES;
 
 /// The size of a part of a string, and the size that a part of a collection should have.
 const PART_BYTES: usize = 256 << 10;
@@ -77,6 +78,8 @@ pub(super) enum Step {
     },
     /// Whether any of these fields of a hash expires.
     FieldLifetimes(Vec<Bytes>),
+    /// The length of a long string, which may be too long.
+    StringLength,
     /// The number of elements in a set or a hash.
     Length,
     Groups,
@@ -200,6 +203,7 @@ impl Query {
                 words.extend(fields.iter().map(Vec::as_slice));
                 to.push(&words);
             }
+            Step::StringLength => to.push(&[b"STRLEN", name]),
             Step::Length => to.push(&[if key.kind == Kind::Set { b"SCARD" } else { b"HLEN" }, name]),
             Step::Groups => to.push(&[b"XINFO", b"GROUPS", name]),
             Step::Consumers { group } => to.push(&[b"XINFO", b"CONSUMERS", name, group]),
@@ -236,7 +240,10 @@ impl Query {
                 false if matches!(reply, Value::Error(_)) => return Err(Failure::of(&reply)),
                 false => (Part::Words(Vec::new()), None),
             },
-            Step::Length => (Part::Length(known(reply.integer(), &reply)?), None),
+            Step::StringLength if reply.integer() > Some(MAX_VALUE_BYTES as i64) => {
+                return Err(Failure::unfit("its value has more than 16 MiB"));
+            }
+            Step::StringLength | Step::Length => (Part::Length(known(reply.integer(), &reply)?), None),
             Step::Groups => {
                 let mut groups = each(reply, |it| known(group(&it), &it))?;
                 groups.sort_unstable();
@@ -378,6 +385,7 @@ impl Reading {
         }
         match (&query.step, &part) {
             (Step::FieldLifetimes(_), _) => return Ok(None),
+            (Step::String(0), _) if !self.is_done() => self.steps.push(Step::StringLength),
             (Step::Hash { .. }, Part::Words(words)) if self.extras.field_lifetimes && !words.is_empty() => {
                 self.steps.push(Step::FieldLifetimes(words.iter().step_by(2).cloned().collect()));
             }

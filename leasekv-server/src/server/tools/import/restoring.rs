@@ -6,6 +6,26 @@ use std::io::{self, BufReader, Seek};
 use super::report::Report;
 use super::writer::Writer;
 use crate::server::backup::reading::{Flaw, Reader};
+use crate::server::backup::seal::number;
+
+/// A file that can be read twice.
+#[derive(Debug)]
+pub struct BackupFile {
+    file: File,
+    shown: String,
+}
+
+impl BackupFile {
+    /// Opens a file; `-` is the standard input. A pipe is first copied to a temporary file, which has no name.
+    ///
+    /// # Errors
+    ///
+    /// An error message, if the file cannot be opened or copied.
+    pub fn open(path: &str) -> Result<BackupFile, String> {
+        let shown = if path == "-" { "the standard input" } else { path }.to_owned();
+        Ok(BackupFile { file: open(path).map_err(|error| format!("{shown}: {error}"))?, shown })
+    }
+}
 
 /// A backup that was checked.
 pub(super) struct Backup {
@@ -30,9 +50,7 @@ struct Request<'a> {
 }
 
 impl Backup {
-    pub(super) fn check(path: &str, report: &Report) -> Result<Backup, String> {
-        let shown = if path == "-" { "the standard input" } else { path }.to_owned();
-        let file = open(path).map_err(|error| format!("{shown}: {error}"))?;
+    pub(super) fn check(BackupFile { file, shown }: BackupFile, report: &Report) -> Result<Backup, String> {
         report.begin("checked", None);
         let contents = read(&file, &shown, report, |_| Ok(()));
         let contents = contents.map_err(|problem| format!("{problem}. Nothing was imported"))?;
@@ -67,14 +85,15 @@ impl Backup {
     }
 }
 
-/// Opens a file that can be read twice. A pipe is first copied to a temporary file, which has no name.
 fn open(path: &str) -> io::Result<File> {
     let mut file = match path {
         "-" => File::from(std::os::fd::AsFd::as_fd(&io::stdin()).try_clone_to_owned()?),
         _ => File::open(path)?,
     };
-    if file.metadata()?.is_file() {
-        return Ok(file);
+    match file.metadata()?.file_type() {
+        kind if kind.is_file() => return Ok(file),
+        kind if kind.is_dir() => return Err(io::ErrorKind::IsADirectory.into()),
+        _ => {}
     }
     let copy = tempfile::tempfile().and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
     copy.map_err(|error| io::Error::other(format!("cannot copy it to {}: {error}", std::env::temp_dir().display())))
@@ -89,7 +108,7 @@ fn read(
 ) -> Result<Contents, String> {
     file.rewind().map_err(|error| format!("{shown}: {error}"))?;
     let mut reader = Reader::new(BufReader::with_capacity(1 << 16, file));
-    let (mut database, mut keys) = (0, 0);
+    let (mut database, mut keys, mut is_foreign) = (0, 0, false);
     let is_sealed = loop {
         let words = match reader.next_request() {
             Ok(Some(words)) => words,
@@ -98,10 +117,9 @@ fn read(
             Err(flaw) => return Err(format!("{shown}: {flaw}")),
         };
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let foreign = || format!("{shown}: {}", Flaw::Foreign("it has a request that no backup has"));
         let key = match words[..] {
-            [b"SELECT", number] => {
-                database = str::from_utf8(number).ok().and_then(|it| it.parse().ok()).ok_or_else(foreign)?;
+            [b"SELECT", digits] if number(digits).is_some() => {
+                database = number(digits).unwrap_or(database);
                 continue;
             }
             [b"SET", key, _] | [b"DEL", key] => {
@@ -113,10 +131,17 @@ fn read(
             | [b"RPUSH" | b"SADD" | b"XSETID", key, _, ..]
             | [b"HSET" | b"ZADD" | b"XTRIM", key, _, _, ..]
             | [b"XADD" | b"XCLAIM", key, _, _, _, ..]
-            | [b"XGROUP", b"CREATE" | b"CREATECONSUMER", key, _, _, ..] => key,
-            _ => return Err(foreign()),
+            | [b"XGROUP", b"CREATE" | b"SETID" | b"CREATECONSUMER", key, _, _, ..] => key,
+            // Read on, because the checksum may show that the file was changed.
+            _ => {
+                is_foreign = true;
+                continue;
+            }
         };
         take(Request { database, key, words: &words })?;
     };
+    if is_foreign {
+        return Err(format!("{shown}: {}", Flaw::Foreign("it has a request that no backup has")));
+    }
     Ok(Contents { keys, checksum: reader.checksum(), is_sealed })
 }

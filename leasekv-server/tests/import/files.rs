@@ -1,0 +1,54 @@
+//! Restores backups.
+
+use std::fs;
+use std::io::Write;
+
+use crate::client::{Value, request};
+use crate::cluster::Cluster;
+use crate::contents::{assert_equal, call, repeat, send};
+use crate::programs::{Running, import, run};
+
+pub(crate) fn a_backup_is_restored_only_if_it_is_whole() {
+    let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-request", "4096"]));
+    let mut client = source.client(0);
+    call(&mut client, &[b"SET", b"", &[0xff; 10_000]]);
+    send(&mut client, "XADD x 1-1 a b; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XDEL x 1-1; SELECT 3");
+    repeat(&mut client, 500, "r('RPUSH', 'l', i) r('HSET', 'h', i, i) r('ZADD', 'z', i, i) r('EXPIRE', 'l', 1000)");
+    let (backup, directory) = (source.dump(0), tempfile::tempdir().expect("a directory"));
+    let file = directory.path().join("backup").display().to_string();
+    let mut changed = backup.clone();
+    changed[100] ^= 1;
+    for (bytes, expected) in [
+        (&backup[..backup.len() - 1], "it is cut off"),
+        (&changed, "it was changed"),
+        (b"", "it is empty"),
+        (b"REDIS0010", "it is an RDB file. Let a Redis load it, and import from that server: see migrating.md"),
+        (&[request(&["SET", "a", "b"]), request(&["SHUTDOWN"])].concat(), "a request that no backup has"),
+    ] {
+        fs::write(&file, bytes).expect("a file");
+        run(&mut import(&file, target.address(0)), 1, &[expected, "Nothing was imported"]);
+        assert_eq!(target.client(0).submit(&["DBSIZE"]), Value::Integer(0));
+    }
+
+    let (reader, mut writer) = std::io::pipe().expect("a pipe");
+    let running = Running::start(import("-", target.address(0)).stdin(reader));
+    writer.write_all(&backup).expect("it reads");
+    drop(writer);
+    running.expect(0, &["restored 5 keys"]);
+    assert_equal(source.client(0), target.client(0));
+}
+
+/// Earlier releases write no checksum, and claim pending entries at the end.
+pub(crate) fn a_backup_of_an_earlier_release_is_restored() {
+    let requests = "SET a b;APPEND a c;PEXPIREAT a 4000000000000;DEL l;RPUSH l a b;SELECT 2;DEL x;XADD x 1-1 a b;\
+        XSETID x 1-1 ENTRIESADDED 1 MAXDELETEDID 0-0;XGROUP CREATE x g 1-1 ENTRIESREAD -1;XGROUP CREATECONSUMER x g c;\
+        XCLAIM x g c 0 1-1 TIME 1700000000000 RETRYCOUNT 2 JUSTID FORCE;SELECT 0";
+    let (expected, target) = (Cluster::start(1, &[]), Cluster::start(1, &[]));
+    send(&mut expected.client(0), requests);
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    for words in requests.split(';') {
+        file.write_all(&request(&words.split(' ').collect::<Vec<_>>())).expect("a file");
+    }
+    run(&mut import(&file.path().display().to_string(), target.address(0)), 0, &["no checksum", "restored 3 keys"]);
+    assert_equal(expected.client(0), target.client(0));
+}

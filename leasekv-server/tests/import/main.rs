@@ -1,0 +1,65 @@
+//! Tests of `leasekv-server import` with real servers on both sides.
+//!
+//! The source is Debian's `redis-server`. The slow tests use Redis 8 and Valkey 9, which `.ci/newer-redis` installs.
+
+#[path = "../server/addresses.rs"]
+mod addresses;
+#[path = "../server/certificates.rs"]
+#[allow(dead_code, reason = "the server's tests use the rest")]
+mod certificates;
+#[path = "../server/client.rs"]
+#[allow(dead_code, reason = "the server's tests use the rest")]
+mod client;
+#[path = "../server/cluster.rs"]
+#[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
+mod cluster;
+#[path = "../../../tests/needs/mod.rs"]
+mod needs;
+#[path = "../server/proxy.rs"]
+#[allow(dead_code, reason = "the server's tests use the rest")]
+mod proxy;
+
+mod contents;
+mod failures;
+mod files;
+mod programs;
+mod sources;
+
+use libtest_mimic::Arguments;
+
+use failures::*;
+use files::*;
+use needs::{Need, slow, trials};
+use sources::*;
+
+fn main() {
+    let mut all = Vec::from(trials!(
+        Need::program("redis-server").and(&Need::program("redis-cli")),
+        [
+            redis_7_moves_in_and_out,
+            a_user_who_may_only_read_is_enough,
+            passwords_are_needed_and_never_shown,
+            both_sides_may_use_tls,
+            sources_that_lack_keys_are_refused,
+            a_single_database_joins_others,
+            a_source_with_another_clock_keeps_its_lifetimes,
+            keys_beyond_the_limits_are_named,
+            a_target_with_other_data_is_refused,
+            a_full_target_ends_the_import,
+            broken_connections_and_a_failover_change_nothing,
+            a_killed_import_is_continued,
+            writes_during_the_import_are_noticed,
+            keys_that_expire_are_no_difference,
+        ]
+    ));
+    all.extend(trials!(
+        Need::NOTHING,
+        [a_backup_is_restored_only_if_it_is_whole, a_backup_of_an_earlier_release_is_restored]
+    ));
+    for (name, program) in [("redis_8", "redis-8/bin/redis-server"), ("valkey_9", "valkey-9/bin/valkey-server")] {
+        let program = format!("{}/../target/{program}", env!("CARGO_MANIFEST_DIR"));
+        let test = move || a_newer_server_moves_in_and_out(&program);
+        all.push(slow(Need::program("redis-cli").trial(&format!("{name}_moves_in_and_out"), test)));
+    }
+    libtest_mimic::run(&Arguments::from_args(), all).exit();
+}

@@ -1,0 +1,201 @@
+//! Imports from sources of different kinds.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Command, Stdio};
+
+use rcgen::DnType;
+
+use crate::addresses::free_addresses;
+use crate::certificates::Authority;
+use crate::client::{Client, Value};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::contents::{assert_equal, call, fill, send};
+use crate::programs::{Redis, import, run};
+
+/// Imports through a follower, and restores a backup into a second server of the source's kind.
+fn move_in_and_out(program: &str) {
+    let (source, cluster) = (Redis::start_program(program, &[]), Cluster::start(3, &[]));
+    fill(&mut source.client());
+    let follower = (cluster.leader() + 1) % 3;
+    run(&mut import(&source.url(), cluster.address(follower)), 0, &["imported 22 keys; both sides are equal"]);
+    assert_equal(source.client(), cluster.leader_client());
+
+    let back = Redis::start_program(program, &[]);
+    let mut pipe = Command::new("redis-cli");
+    pipe.args(["-p", &back.address.port().to_string(), "--pipe"]).stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut pipe = pipe.spawn().expect("redis-cli");
+    pipe.stdin.take().expect("a pipe").write_all(&cluster.dump(follower)).expect("it reads");
+    assert!(pipe.wait().expect("a child").success());
+    assert_equal(source.client(), back.client());
+}
+
+pub(crate) fn redis_7_moves_in_and_out() {
+    move_in_and_out("redis-server");
+}
+
+pub(crate) fn a_newer_server_moves_in_and_out(program: &str) {
+    move_in_and_out(program);
+
+    let (source, target) = (Redis::start_program(program, &[]), Cluster::start(1, &[]));
+    send(&mut source.client(), "HSET plain a b; HSET fading a b c d; HEXPIRE fading 1000 FIELDS 1 c");
+    let mut expected = vec![r#""fading" in database 0: some of its fields have a lifetime"#];
+    if source.client().submit(&["VADD", "vectors", "VALUES", "1", "1", "a"]) == Value::Integer(1) {
+        expected.push(r#""vectors" in database 0: its type vectorset is not supported"#);
+    }
+    run(&mut import(&source.url(), target.address(0)), 1, &expected);
+    assert_eq!(target.client(0).submit(&["EXISTS", "plain", "fading", "vectors"]), Value::Integer(1));
+}
+
+/// The user lacks `INFO` and `TIME`, and the target accepts only short requests.
+pub(crate) fn a_user_who_may_only_read_is_enough() {
+    let (source, target) = (Redis::start(&[]), Cluster::start(1, &["--max-request", "310000", STANDALONE]));
+    fill(&mut source.client());
+    send(&mut source.client(), "ACL SETUSER m@ver on >p/ss:%@ ~* +@read +select -@dangerous -dump -pexpiretime");
+    let url = format!("redis://m%40ver:p%2Fss%3A%25%40@{}/15", source.address);
+    run(&mut import(&url, target.standalone_address(0)), 0, &["all databases are copied"]);
+    assert_equal(source.client(), target.client(0));
+
+    send(&mut target.client(0), "FLUSHALL");
+    send(&mut source.client(), "ACL SETUSER m@ver -select");
+    run(&mut import(&url, target.address(0)), 1, &["does not show which databases it has"]);
+    run(import(&url, target.address(0)).args(["--database", "0"]), 0, &["imported 17 keys"]);
+}
+
+pub(crate) fn passwords_are_needed_and_never_shown() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("password").display().to_string();
+    fs::write(&file, "secret\n").expect("a file");
+    let (source, target) = (Redis::start(&["--requirepass", "secret"]), Cluster::start(1, &["--password-file", &file]));
+    let (from, at) = (source.address, target.address(0));
+    let said = [
+        run(&mut import(&source.url(), at), 1, &["the source at", "needs a password"]),
+        run(&mut import(&format!("redis://:secret2@{from}"), at), 1, &["does not accept"]),
+        run(&mut import(&format!("redis://:secret@{from}"), at), 1, &["needs its password, from --password-file"]),
+        run(&mut import(&format!("redis://:secret@{from}/x"), at), 2, &["number of a database"]),
+        run(&mut import(&format!("redis:/:secret@{from}"), at), 2, &["must begin with redis://"]),
+        run(import(&source.url(), at).args(["--source-password-file", &file, "--password-file", &file]), 0, &[]),
+        run(
+            import(&source.url(), at).envs([("LEASEKV_SOURCE_PASSWORD", "secret"), ("LEASEKV_PASSWORD", "secret")]),
+            0,
+            &[],
+        ),
+    ];
+    assert!(!said.concat().contains("secret"), "{said:?}");
+}
+
+pub(crate) fn both_sides_may_use_tls() {
+    let (authority, directory) = (Authority::new(), tempfile::tempdir().expect("a directory"));
+    // OpenSSL takes a certificate with its issuer's name for a self-signed one.
+    authority.issue_with(directory.path(), "127.0.0.1", |it| it.distinguished_name.push(DnType::CommonName, "server"));
+    let [cert, key, ca] = ["cert", "key", "ca"].map(|it| directory.path().join(it).display().to_string());
+    let port = free_addresses(1)[0].port().to_string();
+    let source = Redis::start(&[
+        "--tls-port",
+        &port,
+        "--tls-cert-file",
+        &cert,
+        "--tls-key-file",
+        &key,
+        "--tls-ca-cert-file",
+        &ca,
+    ]);
+    send(&mut source.client(), "SET a b");
+    let target = Cluster::start_with(1, &["--tls-cert", &cert, "--tls-key", &key], Some(authority.client_config()));
+    let command = |scheme: &str, options: &[&str]| {
+        let mut command = import(&format!("{scheme}://127.0.0.1:{port}"), target.address(0));
+        command.args(["--tls-ca", &ca]).args(options);
+        command
+    };
+    let identity = ["--source-cert", &cert, "--source-key", &key];
+    run(&mut command("redis", &[]), 1, &["rediss://"]);
+    run(&mut command("rediss", &identity), 1, &["--source-ca"]);
+    run(&mut command("rediss", &["--source-ca", &ca]), 1, &["--source-cert"]);
+    for (variable, option) in [(&ca, &[][..]), (&key, &["--source-ca", &ca]), (&key, &["--source-ca", &cert])] {
+        send(&mut target.client(0), "FLUSHALL");
+        run(command("rediss", &identity).args(option).env("SSL_CERT_FILE", variable), 0, &["imported 1 key;"]);
+    }
+}
+
+pub(crate) fn sources_that_lack_keys_are_refused() {
+    let target = Cluster::start(1, &[]);
+    let [unused, bus] = [0, 1].map(|_| free_addresses(1)[0].port().to_string());
+    let replica = Redis::start(&["--replicaof", "127.0.0.1", &unused]);
+    run(&mut import(&replica.url(), target.address(0)), 1, &["is a replica without a link to its master"]);
+
+    let shard = Redis::start(&["--cluster-enabled", "yes", "--cluster-port", &bus]);
+    send(&mut shard.client(), "CLUSTER ADDSLOTSRANGE 0 8000");
+    run(&mut import(&shard.url(), target.address(0)), 1, &["is in cluster mode, and does not have all slots"]);
+    assert_eq!(target.client(0).submit(&["DBSIZE"]), Value::Integer(0));
+
+    send(&mut shard.client(), "CLUSTER ADDSLOTSRANGE 8001 16383");
+    wait_until("the cluster works", || (shard.client().submit(&["SET", "a", "b"]) == Value::ok()).then_some(()));
+    run(&mut import(&shard.url(), target.address(0)), 0, &["imported 1 key;"]);
+}
+
+pub(crate) fn a_single_database_joins_others() {
+    let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));
+    send(&mut source.client(), "SET left 1; SELECT 2; SET taken 1");
+    send(&mut target.client(0), "SET own 1");
+    run(import(&source.url(), target.address(0)).args(["--database", "2"]), 0, &["imported 1 key;"]);
+    send(&mut source.client(), "RENAME left own");
+    assert_equal(source.client(), target.client(0));
+}
+
+/// Answers like a Redis whose clock is in 2001. It is loading at first, and its scans repeat keys and members.
+fn serve_oddly(connection: TcpStream, is_loading: bool) {
+    let mut lines = BufReader::new(&connection).lines().map_while(Result::ok);
+    while let Some(count) = lines.next().and_then(|line| line[1..].parse::<usize>().ok()) {
+        let words: Vec<String> = lines.by_ref().take(2 * count).skip(1).step_by(2).collect();
+        let reply = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            _ if is_loading => "-LOADING Redis is loading the dataset in memory",
+            ["TIME"] => "*2 +1000000000 +0",
+            ["SCAN", "0", ..] => "*2 +1 *3 +list +set +list",
+            ["SCAN", ..] => "*2 +0 *1 +list",
+            ["TYPE", key] => &format!("+{key}"),
+            ["PEXPIRETIME", _] => ":1000003600000",
+            ["LRANGE", ..] => "*2 +a +b",
+            ["SSCAN", _, "0", ..] => "*2 +1 *2 +a +b",
+            ["SSCAN", ..] => "*2 +0 *1 +a",
+            ["SCARD", _] => ":2",
+            _ => "-ERR unknown command",
+        };
+        let reply = if reply.starts_with('-') { reply.to_owned() } else { reply.replace(' ', "\r\n") };
+        let _ = (&connection).write_all(format!("{reply}\r\n").as_bytes());
+    }
+}
+
+pub(crate) fn a_source_with_another_clock_keeps_its_lifetimes() {
+    let (listener, target) = (TcpListener::bind("127.0.0.1:0").expect("a port"), Cluster::start(1, &[]));
+    let url = format!("redis://{}", listener.local_addr().expect("an address"));
+    std::thread::spawn(move || {
+        listener.incoming().flatten().zip([true, false]).for_each(|(it, at)| serve_oddly(it, at))
+    });
+    run(&mut import(&url, target.address(0)), 0, &["waiting for the source", "LOADING", "imported 2 keys"]);
+    let number = |client: &mut Client, words| client.submit(words).text().parse::<i64>().expect("a number");
+    assert_eq!(number(&mut target.client(0), &["LLEN", "list"]), 2);
+    assert!((3_000..=3_600).contains(&number(&mut target.client(0), &["TTL", "set"])));
+}
+
+pub(crate) fn keys_beyond_the_limits_are_named() {
+    let (source, target) = (Redis::start(&["--databases", "20"]), Cluster::start(1, &["--max-request", "100000"]));
+    let mut client = source.client();
+    call(&mut client, &[b"RPUSH", b"huge\x1b\xff", b"a", &vec![0; (16 << 20) + 1]]);
+    call(&mut client, &[b"RPUSH", b"wide", b"a", &[0; 100_000], b"b"]);
+    send(&mut client, "SETRANGE long 16777216 x; SETRANGE fine 250000 x; SELECT 17; SET far 1");
+    let expected = [
+        r#"not carried over: "huge\x1b\xff" in database 0: it has an element of more than 16 MiB"#,
+        r#"not carried over: "wide" in database 0: an element exceeds the target's --max-request"#,
+        r#"not carried over: "long" in database 0: its value has more than 16 MiB"#,
+        r#"not carried over: "far" in database 17: the target has only the databases 0 to 15"#,
+        "4 keys could not be carried over\n",
+    ];
+    run(&mut import(&source.url(), target.address(0)), 1, &expected);
+    assert_eq!(target.client(0).submit(&["EXISTS", "wide", "long"]), Value::Integer(0));
+
+    call(&mut source.client(), &[b"DEL", b"huge\x1b\xff", b"wide", b"long"]);
+    send(&mut client, "DEL far");
+    run(&mut import(&source.url(), target.address(0)), 0, &["continuing"]);
+    assert_equal(source.client(), target.client(0));
+}
