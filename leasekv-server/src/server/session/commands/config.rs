@@ -1,5 +1,6 @@
 //! `CONFIG GET` and `CONFIG SET`: settings under their Redis names.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{databases, standalone};
@@ -57,9 +58,8 @@ static NUMBERS: [Number; 3] = [
 ];
 
 impl Number {
-    fn parse(&self, value: &[u8], is_repeated: bool) -> Result<i64, Error> {
+    fn parse(&self, value: &[u8]) -> Result<i64, Error> {
         let problem = match integer(value) {
-            _ if is_repeated => "duplicate parameter".to_owned(),
             Some(number) if number >= self.min => return Ok(number),
             Some(_) => format!("argument must be between {} and {} inclusive", self.min, i64::MAX),
             None => "argument couldn't be parsed into an integer".to_owned(),
@@ -75,13 +75,17 @@ pub(crate) fn set(words: &[&[u8]], is_standalone: bool, shared: &Shared) -> Resu
     let (pairs, []) = words.as_chunks() else {
         return Err(Error::SYNTAX);
     };
+    let mut names = BTreeSet::new();
+    if let Some([name, _]) = pairs.iter().find(|[name, _]| !names.insert(name.to_ascii_lowercase())) {
+        let problem = "ERR CONFIG SET failed (possibly related to argument '%') - duplicate parameter";
+        return Err(Error::from_template(problem, &[name]));
+    }
     let all = parameters(is_standalone, shared);
     let mut changes: Vec<(&Number, i64)> = Vec::new();
     for [name, value] in pairs {
         let is_named = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
         if let Some(number) = NUMBERS.iter().find(|it| is_named(it.name)) {
-            let is_repeated = changes.iter().any(|(it, _)| it.name == number.name);
-            changes.push((number, number.parse(value, is_repeated)?));
+            changes.push((number, number.parse(value)?));
             continue;
         }
         let problem = match all.iter().find(|(other, _)| is_named(other)) {

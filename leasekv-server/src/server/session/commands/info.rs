@@ -16,6 +16,9 @@ const EXTRA: [&str; 2] = ["Commandstats", "Latencystats"];
 #[derive(Debug, Default)]
 struct Lines(String);
 
+/// The name of a section, and the function that adds its lines.
+type Section<'a> = (&'a str, &'a dyn Fn(&mut Lines));
+
 impl Lines {
     fn add(&mut self, name: impl Display, value: impl Display) {
         write!(self.0, "{name}:{value}\r\n").expect("a string takes anything");
@@ -36,7 +39,7 @@ impl Lines {
 
 /// Builds the reply to `INFO [section ...]`.
 pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, shared: &Shared) -> String {
-    let sections: [(&str, &dyn Fn(&mut Lines)); 13] = [
+    let sections: [Section<'_>; 13] = [
         ("Server", &|to| server(mode, is_standalone, shared, to)),
         ("Clients", &|to| clients(shared, to)),
         ("Memory", &|to| memory(shared, to)),
