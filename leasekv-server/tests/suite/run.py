@@ -20,12 +20,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 TYPES = ["string", "incr", "list", "list-2", "list-3", "hash", "set", "zset", "stream", "stream-cgroups"]
-KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "scripting"]
+VALUES = ["bitops", "bitfield", "hyperloglog", "sort"]
+KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "pubsubshard", "scripting"]
 SERVER = ["protocol", "quit", "other", "lazyfree", "info-command", "introspection", "introspection-2"]
-UNITS = [f"type/{name}" for name in TYPES] + KEYS + SERVER
+MONITORING = ["slowlog", "latency-monitor"]
+UNITS = [f"type/{name}" for name in TYPES] + VALUES + KEYS + SERVER + MONITORING
 OPTIONS = ["--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--tags", "-needs:debug -needs:repl"]
 HOST = "127.0.0.1"
-WANTED_SHARE = 0.95
+WANTED_SHARE = 0.97
 # The timeout in seconds for starting the server, and for each test.
 PATIENCE = 600
 
@@ -125,6 +127,9 @@ def run_unit(source: Path, program: Path, unit: str) -> Results:
         # The suite loads this file after its other support files.
         with (directory / "tests/support/util.tcl").open("a") as support:
             support.write(Path(__file__).with_name("hooks.tcl").read_text())
+        # The suite skips this unit for an external server, although only its second part needs a Redis of its own.
+        sharded = directory / "tests/unit/pubsubshard.tcl"
+        sharded.write_text(sharded.read_text().replace(" external:skip", "", 1))
         recorded = directory / "results"
         recorded.touch()
         port = free_port()
