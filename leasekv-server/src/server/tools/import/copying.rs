@@ -1,10 +1,11 @@
 //! Copies the source's keys: turns the parts of their values into writes.
 
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 
 use super::comparing;
 use super::link::Scan;
-use super::reading::{Failure, Key, Kind, Part, Pending, Step};
+use super::reading::{Failure, Id, Key, Kind, Part, Pending, Query, Step};
 use super::report::Report;
 use super::source::{Event, Source, total_keys};
 use super::writer::Writer;
@@ -34,6 +35,7 @@ pub(super) fn remove_surplus(
 pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), String> {
     let databases = source.databases()?;
     report.begin("copied", total_keys(&databases));
+    let mut written = Written::new();
     for database in databases {
         let mut scan = Scan::new(database.number);
         while let Some(mut names) = source.link.next_keys(&mut scan)? {
@@ -41,7 +43,25 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
             if writer.is_continuing() {
                 names = comparing::differences(source, writer, database, names)?.into_keys().collect();
             }
-            source.read(database, names, false, |event| copy(event, database.number, writer))?;
+            let mut strings = Vec::new();
+            source.read(database, names, false, |event| match event {
+                // A scan may return a key twice, so the target may have it already.
+                Event::Begin(key) => {
+                    let may_exist = written.note(database.number, &key.name) || writer.is_continuing();
+                    match may_exist && key.kind != Kind::String {
+                        true => writer.write(database.number, &key.name, &[b"DEL", &key.name]),
+                        false => Ok(()),
+                    }
+                }
+                Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
+                    if key.end_ms.is_none() && writer.is_ordinary(database.number, &key.name, &text) =>
+                {
+                    strings.extend([key.name.clone(), text]);
+                    Ok(())
+                }
+                event => copy(event, database.number, writer),
+            })?;
+            writer.set_all(database.number, &strings)?;
             report.advance(count, 0);
         }
     }
@@ -50,19 +70,30 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
     Ok(())
 }
 
-/// The first write for each key replaces it, because a scan may return a key twice.
+/// The keys that were written, as a Bloom filter with one hash function.
+struct Written {
+    bits: Vec<u8>,
+    hasher: RandomState,
+}
+
+impl Written {
+    const BITS: usize = 1 << 26;
+
+    fn new() -> Written {
+        Written { bits: vec![0; Written::BITS / 8], hasher: RandomState::new() }
+    }
+
+    /// Adds a key, and returns whether it may have been added before.
+    fn note(&mut self, database: usize, key: &[u8]) -> bool {
+        let index = self.hasher.hash_one((database, key)) as usize % Written::BITS;
+        let (byte, bit) = (&mut self.bits[index / 8], 1 << (index % 8));
+        std::mem::replace(byte, *byte | bit) & bit != 0
+    }
+}
+
 fn copy(event: Event, database: usize, writer: &mut Writer) -> Result<(), String> {
     match event {
-        Event::Begin(key) if key.kind == Kind::String => Ok(()),
-        Event::Begin(key) => {
-            let name = &key.name[..];
-            writer.write(database, name, &[b"DEL", name])?;
-            if key.kind == Kind::Stream {
-                writer.write(database, name, &[b"XADD", name, b"0-1", b"", b""])?;
-                clear_stream(name, database, writer)?;
-            }
-            Ok(())
-        }
+        Event::Begin(_) => Ok(()),
         Event::Part(key, query, part) => copy_part(key, &query.step, part, database, writer),
         // The lifetime comes last. Otherwise the key could expire in between, and its later parts would stay for ever.
         Event::End(key) => match key.end_ms {
@@ -89,12 +120,18 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
         }
         (_, Part::Groups(groups)) => groups.iter().try_for_each(|group| {
             let read = group.read.unwrap_or(-1).to_string();
-            write(&[b"XGROUP", b"CREATE", name, &group.name, &group.last_id.text(), b"ENTRIESREAD", read.as_bytes()])
+            let id = group.last_id.text();
+            write(&[b"XGROUP", b"CREATE", name, &group.name, &id, b"MKSTREAM", b"ENTRIESREAD", read.as_bytes()])
         }),
         (Step::Consumers { group }, Part::Words(consumers)) => {
             consumers.iter().try_for_each(|consumer| write(&[b"XGROUP", b"CREATECONSUMER", name, group, consumer]))
         }
         (Step::Pending { group, .. }, Part::Pending(all)) => copy_pending(name, group, &all, database, writer),
+        // Create a stream that has no entries.
+        (Step::Entries(from), Part::Entries(entries)) if *from == Id::default() && entries.is_empty() => {
+            write(&[b"XADD", name, b"0-1", b"", b""])?;
+            clear_stream(name, database, writer)
+        }
         (_, Part::Entries(entries)) => entries.iter().try_for_each(|(id, fields)| {
             let (id, fields) = (id.text(), fields.iter().map(Vec::as_slice));
             write(&[b"XADD", name, &id].into_iter().chain(fields).collect::<Vec<_>>())

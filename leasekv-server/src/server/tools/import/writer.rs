@@ -25,6 +25,8 @@ const BATCH_REQUESTS: usize = 20_000;
 const MAX_BATCHED_BYTES: usize = MAX_VALUE_BYTES - 2 * BATCH_BYTES;
 /// The size to which strings and lists of elements are split.
 const REQUEST_BYTES: usize = 512 << 10;
+/// The longest key and string together that share a request with others.
+const MAX_ORDINARY_BYTES: usize = 4 << 10;
 /// Room for the words of a request that are neither a key nor an element.
 const SPARE_BYTES: usize = 160;
 /// The encoding of the empty word that stands for a time until a batch is sent.
@@ -261,6 +263,23 @@ impl<'a> Writer<'a> {
         let mut parts = text.chunks(self.room(key));
         self.write(database, key, &[command, key, parts.next().unwrap_or_default()])?;
         parts.try_for_each(|part| self.write(database, key, &[b"APPEND", key, part]))
+    }
+
+    /// Whether a string is short, and is certain to be accepted, so that [`set_all`](Self::set_all) can write it.
+    pub(super) fn is_ordinary(&self, database: usize, key: &[u8], text: &[u8]) -> bool {
+        database < DATABASES
+            && key != MARKER.as_bytes()
+            && key.len() + text.len() <= self.room(b"").min(MAX_ORDINARY_BYTES)
+            && !self.report.is_lost(database, key)
+    }
+
+    /// Sets ordinary strings with `MSET`, which costs the target less than a request for each.
+    pub(super) fn set_all(&mut self, database: usize, mut pairs: &[Vec<u8>]) -> Result<(), String> {
+        while let Some(first) = pairs.first() {
+            let some = self.take_some(b"", &mut pairs, 2).iter().map(Vec::as_slice);
+            self.write(database, first, &[&b"MSET"[..]].into_iter().chain(some).collect::<Vec<_>>())?;
+        }
+        Ok(())
     }
 
     /// Adds a request that changes `key`, unless that key was given up.
