@@ -6,17 +6,22 @@ use crate::contents::{assert_equal, fill, repeat, send};
 use crate::programs::{Redis, Running, import, run};
 use crate::proxy::Proxy;
 
-/// Starts a source with 6 MB in a few lists, which take several batches.
+/// Starts a source with a key in database 0, and 6 MB in a few lists in database 1, which take several batches.
 fn source_with_lists() -> Redis {
     let source = Redis::start(&[]);
-    repeat(&mut source.client(), 3_000, "r('RPUSH', 'list' .. i % 3, i .. string.rep('x', 2000))");
+    let mut client = source.client();
+    send(&mut client, "SET first 1; SELECT 1");
+    repeat(&mut client, 3_000, "r('RPUSH', 'list' .. i % 3, i .. string.rep('x', 2000))");
     source
 }
 
 /// Waits until the target has applied this many batches, or the import has ended.
 fn await_batches(cluster: &Cluster, count: u64) {
+    wait_until("the import has begun", || {
+        (cluster.submit_with_retries(&["DBSIZE"]) != Value::Integer(0)).then_some(())
+    });
     wait_until("batches are applied", || match cluster.submit_with_retries(&["GET", "leasekv:import"]) {
-        Value::Null => (cluster.submit_with_retries(&["DBSIZE"]) != Value::Integer(0)).then_some(()),
+        Value::Null => Some(()),
         marker => (marker.text().split(' ').nth(1)?.parse::<u64>().ok()? >= count).then_some(()),
     });
 }
@@ -57,7 +62,7 @@ pub(crate) fn broken_connections_and_a_failover_change_nothing() {
 
 pub(crate) fn a_killed_import_is_continued() {
     let (source, target) = (source_with_lists(), Cluster::start(1, &[]));
-    send(&mut source.client(), "SET deleted 1; SET changed 1");
+    send(&mut source.client(), "SADD deleted 1; SET changed 1 EX 1000");
     let proxy = Proxy::start(source.address);
     let url = format!("redis://{}", proxy.address);
     proxy.throttle(2 << 20);

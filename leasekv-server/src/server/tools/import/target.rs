@@ -51,17 +51,9 @@ impl TargetDialer<'_> {
             }
         }
     }
-}
 
-impl Dialer for TargetDialer<'_> {
-    fn name(&self) -> String {
-        "the target".to_owned()
-    }
-
-    fn dial(&mut self) -> Result<Connection, Trouble> {
-        let address = self.addresses[0].clone();
-        self.addresses.rotate_left(1);
-        let mut connection = self.connect(&address)?;
+    fn connect_to_leader(&mut self, address: &str) -> Result<Connection, Trouble> {
+        let mut connection = self.connect(address)?;
         // A follower redirects this request.
         connection.call(&[b"DBSIZE"])?;
         let info = connection.call(&[b"INFO"])?;
@@ -90,6 +82,23 @@ impl Dialer for TargetDialer<'_> {
         }
         connection.compare_clocks()?;
         Ok(connection)
+    }
+}
+
+impl Dialer for TargetDialer<'_> {
+    fn name(&self) -> String {
+        "the target".to_owned()
+    }
+
+    fn dial(&mut self) -> Result<Connection, Trouble> {
+        let connection = self.connect_to_leader(&self.addresses[0].clone());
+        match connection {
+            // The leader may be frozen when this connection fails, so ask another member first.
+            Ok(_) if self.addresses.len() > 1 => self.addresses.swap(0, 1),
+            Err(Trouble::Passing(_)) => self.addresses.rotate_left(1),
+            _ => {}
+        }
+        connection
     }
 
     fn redirect(&mut self, address: String) -> Result<(), String> {
