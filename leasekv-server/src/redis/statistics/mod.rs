@@ -106,7 +106,7 @@ pub struct Timer(Option<Duration>);
 
 #[derive(Debug)]
 pub struct Statistics {
-    /// By [`Spec::number`].
+    /// By `Spec::number`.
     commands: Box<[Usage]>,
     /// The keys that reading commands have found, and have not found.
     pub hits: Counter,
