@@ -98,19 +98,20 @@ pub(crate) fn compare_corrupt_sketches() {
     }
 }
 
-/// Streams of similar entries lose the same blocks, whether those end by their length or by their size.
+/// Streams of similar entries lose the same blocks. Only in a script do those also end by their size.
 pub(crate) fn compare_trimming() {
     let (mut pair, mut rng) = (Pair::start(), Xoshiro256PlusPlus::seed_from_u64(3));
-    for value_bytes in [1, 40, 70, 300, 5000] {
+    let script = "eval return(redis.call(unpack(ARGV))) 0 ";
+    for (by, value_bytes) in [("", 1), (script, 1), (script, 40), (script, 70), (script, 300), (script, 5000)] {
         let mut ms = 0;
         for number in 0..600 {
             ms += rng.random_range(1..200);
             let (name, value) = (["a", "a", "b"][number % 3], "v".repeat(value_bytes + number % 7));
-            pair.run(&format!("xadd s maxlen ~ 250 {ms}-{} {name} {value} n {number}", number % 5));
+            pair.run(&format!("{by}xadd s maxlen ~ 250 {ms}-{} {name} {value} n {number}", number % 5));
             pair.run("xlen s");
         }
         for line in ["xtrim s maxlen ~ 5 limit 120", &format!("xtrim s minid ~ {}", ms - 1000), "del s"] {
-            pair.run(line);
+            pair.run(&format!("{by}{line}"));
         }
     }
 }

@@ -201,13 +201,14 @@ fn old_entries_give_the_results_of_their_time() {
         }
         [
             run(&mut keyspace, "xtrim x maxlen ~ 50"),
+            eval(&mut keyspace, "return redis.call('xtrim', KEYS[1], 'maxlen', '~', 50)", "x", ""),
             eval(&mut keyspace, "return #redis.call('sscan', KEYS[1], 0)[2]", "s", ""),
             eval(&mut keyspace, "return redis.pcall('getbit', KEYS[1], 0)", "k", ""),
         ]
         .map(|reply| reply.trim_end().to_owned())
     };
-    assert_eq!(results(4), [":0", ":60", "-ERR Unknown Redis command called from script"]);
-    assert_eq!(results(5), [":8", ":10", ":0"]);
+    assert_eq!(results(4), [":0", ":0", ":60", "-ERR Unknown Redis command called from script"]);
+    assert_eq!(results(5), [":0", ":8", ":10", ":0"]);
 }
 
 #[test]

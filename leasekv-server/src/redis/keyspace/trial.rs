@@ -13,6 +13,7 @@ use super::known_scripts::{KnownScripts, Origin};
 use super::limits::{MAX_VALUE_BYTES, Outcome};
 use super::outcome::{OutcomeWriter, PART_BYTES};
 use super::scripts::{Host, run_script};
+use super::streams::entries::ExactTrim;
 use super::{Keyspace, run_or_reply_error, tokens, transactions};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
@@ -262,7 +263,11 @@ impl Trial<'_> {
         let length = args.iter().map(|arg| arg.len()).sum();
         self.check_memory(length, reply)?;
         let (freed, before) = (self.keyspace.databases.shrinks(), self.keyspace.key_bytes());
-        self.log(spec, args, reply);
+        // A plain write gives the same result whether or not it shares a trial with others.
+        match reply.guard.as_ref().and_then(|_| ExactTrim::of(&self.keyspace.databases, spec, args)) {
+            Some(exact) => self.log(spec, &exact.args(), reply),
+            None => self.log(spec, args, reply),
+        }
         let payload = length + super::padding_bytes(spec, args);
         self.usage.structure_bytes += self.keyspace.key_bytes().saturating_sub(before + payload);
         self.usage.has_added |= reply.guard.is_some() && spec.may_add(args);

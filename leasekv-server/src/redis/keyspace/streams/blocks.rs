@@ -3,7 +3,6 @@
 //! Streams have no blocks here, so their ends are computed from the entries. They are those of Redis as long as the
 //! entries have similar sizes, and only whole blocks were removed.
 
-use crate::redis::keyspace::clock::{Clock, OUTCOME_VERSION};
 use crate::redis::number::integer;
 use crate::redis::types::Stream;
 use crate::redis::types::stream::Entry;
@@ -13,14 +12,16 @@ const MAX_BLOCK_BYTES: usize = 4096;
 /// The most entries that one trimming measures, so that it is fast for any count.
 const MAX_MEASURED: usize = 100 * MAX_BLOCK_LEN;
 
-/// Returns the last position at which a block begins, up to `position`. That must be the position of an entry.
-pub(super) fn round_down(stream: &Stream, position: usize, clock: Clock) -> usize {
-    // Blocks of small entries are counted from the first entry that was ever added.
+/// Returns the last position at which a block begins, up to `position`, if all blocks have [`MAX_BLOCK_LEN`] entries.
+/// They are counted from the first entry that was ever added. This is what `~` means in the log, so it must not change.
+pub(super) fn round_by_count(stream: &Stream, position: usize) -> usize {
     let removed = (stream.metadata.added as usize).saturating_sub(stream.entries.len());
-    let by_count = position.saturating_sub((removed + position) % MAX_BLOCK_LEN);
-    if clock.version() < OUTCOME_VERSION {
-        return by_count;
-    }
+    position.saturating_sub((removed + position) % MAX_BLOCK_LEN)
+}
+
+/// Like [`round_by_count`], but a block also ends at [`MAX_BLOCK_BYTES`]. There must be an entry at `position`.
+pub(super) fn round_by_size(stream: &Stream, position: usize) -> usize {
+    let by_count = round_by_count(stream, position);
     let len_from = |start: usize, end: usize| block_len(stream.entries.range(start..end));
     let mut start = position.saturating_sub(MAX_MEASURED);
     // Most calls remove nothing, and need not look beyond `position` to find that out.

@@ -2,14 +2,16 @@
 
 use super::blocks::{self, MAX_BLOCK_LEN};
 use super::{NO_KEY, bound, id, id_part, ids, write_all, write_entry, write_id};
+use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::arguments::{integer, is, next_value, require, zero_as_unlimited};
-use crate::redis::keyspace::clock::Clock;
+use crate::redis::keyspace::databases::Databases;
 use crate::redis::keyspace::events::Class;
 use crate::redis::keyspace::items::Items;
 use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
 use crate::redis::packed::pack;
 use crate::redis::reply::Reply;
+use crate::redis::table::Spec;
 use crate::redis::types::stream::{Entry, EntryId};
 use crate::redis::types::{Stream, Text};
 
@@ -75,22 +77,54 @@ impl Options {
         )
     }
 
-    /// Trims the oldest entries from the stream. Returns how many were removed.
-    fn trim(&self, stream: &mut Stream, clock: Clock) -> usize {
-        let len = stream.entries.len();
-        let mut count = match self.strategy {
+    /// The most entries to remove from `stream`, once it has `len` entries.
+    fn excess(&self, stream: &Stream, len: usize) -> usize {
+        let count = match self.strategy {
             None => 0,
             Some(TrimStrategy::MaxLen(kept)) => len.saturating_sub(kept),
             Some(TrimStrategy::MinId(id)) => stream.positions(id..=id).start,
         };
-        if self.is_approximate {
-            count = count.min(self.limit.map_or(100 * MAX_BLOCK_LEN, zero_as_unlimited));
-            if count < len {
-                count = blocks::round_down(stream, count, clock);
-            }
+        match self.is_approximate {
+            true => count.min(self.limit.map_or(100 * MAX_BLOCK_LEN, zero_as_unlimited)),
+            false => count,
+        }
+    }
+
+    /// Trims the oldest entries from the stream. Returns how many were removed.
+    fn trim(&self, stream: &mut Stream) -> usize {
+        let len = stream.entries.len();
+        let mut count = self.excess(stream, len);
+        if self.is_approximate && count < len {
+            count = blocks::round_by_count(stream, count);
         }
         stream.entries.remove_range(0..count);
         count
+    }
+}
+
+/// A request for XADD or XTRIM whose `~` is replaced by the length that is left when blocks also end by their size.
+pub(in crate::redis::keyspace) struct ExactTrim<'a> {
+    before: &'a [&'a [u8]],
+    kept: String,
+    behind: &'a [&'a [u8]],
+}
+
+impl<'a> ExactTrim<'a> {
+    /// Returns `None` for all requests that stay as they are. `prefixed` may have the prefix of a database.
+    pub(crate) fn of(databases: &Databases, spec: &Spec, prefixed: &'a [&'a [u8]]) -> Option<ExactTrim<'a>> {
+        let is_xadd = spec.name == "xadd";
+        let (database, args) = split_prefix(prefixed);
+        let mut behind = args.get(2..).filter(|_| is_xadd || spec.name == "xtrim")?;
+        let before = &prefixed[..prefixed.len() - behind.len()];
+        let options = Options::parse(&mut behind, is_xadd).ok().filter(|it| it.is_approximate)?;
+        let stream = databases.get(database).collection::<Stream>(args[1]).ok()??;
+        let len = stream.entries.len() + usize::from(is_xadd);
+        let count = Some(options.excess(stream, len)).filter(|count| *count < stream.entries.len())?;
+        Some(ExactTrim { before, kept: (len - blocks::round_by_size(stream, count)).to_string(), behind })
+    }
+
+    pub(crate) fn args(&self) -> Vec<&[u8]> {
+        [self.before, &[b"maxlen", b"=", self.kept.as_bytes()], self.behind].concat()
     }
 }
 
@@ -111,7 +145,7 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
         reply.null();
         return Ok(());
     }
-    let (clock, mut packed) = (items.clock, Vec::new());
+    let (unix_ms, mut packed) = (items.clock.unix_ms(), Vec::new());
     pack(rest, &mut packed);
     require(packed.len() <= MAX_VALUE_BYTES, "ERR Elements are too large to be stored")?;
     let changes = items.edit(args[1], "xadd", |stream: &mut Stream| {
@@ -120,13 +154,13 @@ pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
                 "ERR The stream has exhausted the last possible ID, unable to add more items",
             ))?;
         let id = match ms {
-            None => lowest.max(EntryId(clock.unix_ms(), 0)),
+            None => lowest.max(EntryId(unix_ms, 0)),
             Some(ms) => EntryId(ms, sequence.unwrap_or(if ms == lowest.0 { lowest.1 } else { 0 })),
         };
         require(id >= lowest, "ERR The ID specified in XADD is equal or smaller than the target stream top item")?;
         stream.add(Entry { id, packed: Text::new(&packed) });
         write_id(id, reply);
-        Ok(1 + options.trim(stream, clock))
+        Ok(1 + options.trim(stream))
     })?;
     if changes > 1 {
         items.notify(Class::Stream, "xtrim", args[1]);
@@ -141,8 +175,7 @@ pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Out
         return Err(Error::SYNTAX);
     }
     options.check(false)?;
-    let clock = items.clock;
-    reply.count(items.edit(args[1], "xtrim", |stream| Ok(options.trim(stream, clock)))?);
+    reply.count(items.edit(args[1], "xtrim", |stream| Ok(options.trim(stream)))?);
     Ok(())
 }
 
