@@ -7,6 +7,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
+use super::group::Load;
 use super::{Batch, run_without_replies};
 use crate::redis::database::split_prefix;
 use crate::redis::script::sha1;
@@ -116,6 +117,8 @@ const COMMANDS: &[&str] = &[
     "zpopmin K",
     "hset K V V",
     "xadd K * V V",
+    "xadd K maxlen ~ 2 * f V",
+    "xtrim K minid ~ V",
     "xgroup create K g 0 mkstream",
     "xreadgroup group g c streams K >",
     "setrange K 5000 V",
@@ -233,6 +236,54 @@ fn small_changes_of_a_large_string_are_undone_without_copying_it() {
     assert!(counted.bytes_total < 200_000, "{counted:?}");
     assert!(snapshot(&keyspace) == before);
     assert_eq!(keyspace.next_expiry_ms(), None);
+}
+
+#[test]
+fn the_records_of_very_many_small_changes_take_little_memory() {
+    let mut keyspace = Keyspace::latest(1);
+    one(&mut keyspace, words("setbit k 80000 1"));
+    let before = snapshot(&keyspace);
+    let script = eval(
+        "local a = {} for i = 1, 1000 do for _, it in ipairs{'incrby', 'u8', 8 * i, 1} do a[#a + 1] = it end end \
+         for i = 1, 100 do redis.call('bitfield', 'k', unpack(a)) end",
+    );
+    let counted =
+        allocation_counter::measure(|| assert_eq!(try_out(&mut keyspace, &[script], 1 << 16).replies, ["$-1"]));
+    assert!(counted.bytes_max < 6 << 20, "{counted:?}");
+    assert!(snapshot(&keyspace) == before);
+}
+
+#[test]
+fn a_sort_that_would_store_too_much_stays_within_the_memory_for_one_request() {
+    let mut keyspace = limited(Some(32 << 20));
+    commit(&mut keyspace, &[words("setrange long 65536 x"), words(&format!("rpush list{}", " long".repeat(2_000)))]);
+    let sort = words("sort list by nosort get * store new");
+    let counted = allocation_counter::measure(|| assert!(one(&mut keyspace, sort).starts_with("-OOM")));
+    assert!(counted.bytes_max < keyspace.limits().working_bytes() as u64 / 2, "{counted:?}");
+}
+
+#[test]
+fn untried_additions_to_sketches_fill_an_entry_long_before_their_bytes_do() {
+    let request = words(&format!("pfadd sketch{}", " a".repeat(1_000)));
+    let args: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
+    let load = Load::of_write(look_up(&args).expect("a command"), &args, packed(std::slice::from_ref(&request)).len());
+    assert!(!load.is_costly && load.bytes > 50_000, "{load:?}");
+}
+
+#[test]
+fn a_script_trims_by_size_and_the_log_gets_the_exact_length() {
+    let mut keyspace = limited(None);
+    let add = |options: &str| words(&format!("#2 xadd s {options} * f {}", "v".repeat(1000)));
+    commit(&mut keyspace, &vec![add("maxlen ~ 10"); 20]);
+    assert_eq!(one(&mut keyspace, words("#2 xlen s")), ":20");
+
+    let wrong = words("#2 xadd s maxlen ~ 1 0-1 f v");
+    let commands = [wrong, add("nomkstream maxlen ~ 10 limit 5"), words("#2 xtrim s maxlen ~ 10"), words("#2 xlen s")];
+    let tried = try_out(&mut keyspace, &[exec(&commands, &[])], 1 << 20);
+    assert!(tried.replies[0].ends_with(":4 :13"), "{:?}", tried.replies);
+    assert!(!tried.entries[0].requests().any(|args| args.contains(&&b"~"[..]) && !args.contains(&&b"0-1"[..])));
+    run_without_replies(&mut keyspace, &tried.entries[0]);
+    assert!(snapshot(&keyspace) == tried.state);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::transaction::commands;
 /// A SETBIT or BITFIELD that writes beyond this many bytes is [costly](Spec::is_costly).
 pub(super) const MAX_UNTRIED_PADDING: usize = 4096;
 /// A PFADD with more words than this is costly.
-const MAX_UNTRIED_WORDS: usize = 1024;
+pub(super) const MAX_UNTRIED_WORDS: usize = 1024;
 
 /// The commands and subcommands that need special handling. All others are `Plain`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

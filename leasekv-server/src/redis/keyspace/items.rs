@@ -11,7 +11,7 @@ use siphasher::sip::SipHasher13;
 use super::clock::Clock;
 use super::events::{Class, Event, Setting};
 use super::item::{Item, Value};
-use super::journal::{Journal, Patch};
+use super::journal::{Journal, MAX_PATCHES, Patch};
 use super::watched::Watched;
 use crate::redis::errors::Error;
 use crate::redis::script::budget::BYTES_PER_STEP;
@@ -366,6 +366,7 @@ impl Items {
         if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none())
             && let Some(item @ Item::Large(_)) = self.trie.get(position)
             && let Value::String(value) = item.value()
+            && journal.patches.len() < MAX_PATCHES
             && !journal.items.contains_key(&hash)
             && self.trie.with_hash(hash).count() == 1
         {

@@ -10,6 +10,10 @@ use super::item::Item;
 use super::items::Contents;
 use super::watched::Watched;
 
+/// With this many patches, a journal keeps whole strings instead. A patch is larger than the words that cause it, and no
+/// other limit counts it.
+pub(super) const MAX_PATCHES: usize = 1 << 14;
+
 /// The state of a database at the beginning of a journal, as far as it has changed since. Old items share their
 /// unchanged parts with the new ones.
 #[derive(Debug, Default)]

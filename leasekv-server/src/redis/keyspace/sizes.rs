@@ -5,9 +5,13 @@ use super::{Keyspace, MAX_VALUE_BYTES, bitmaps, strings};
 use crate::redis::database::split_prefix;
 use crate::redis::number::integer;
 use crate::redis::sketch;
-use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, Spec};
+use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec};
 use crate::redis::transaction::commands;
 use crate::redis::types::Collection;
+
+/// What each element of a PFADD counts as. Adding it may search a whole sparse sketch, so a log entry must have far fewer
+/// elements than would fit.
+const SKETCH_ELEMENT_BYTES: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DatabaseStats {
@@ -42,7 +46,9 @@ pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
             gaps.sum()
         }
         (spec, [_, _, elements @ ..]) if spec.command == Command::Pfadd => {
-            usize::from(elements.iter().any(|it| sketch::needs_dense(it))) * sketch::DENSE_BYTES
+            let becomes_dense = elements.iter().any(|it| sketch::needs_dense(it));
+            usize::from(becomes_dense) * sketch::DENSE_BYTES
+                + elements.len().min(MAX_UNTRIED_WORDS) * SKETCH_ELEMENT_BYTES
         }
         (spec, args) => Some(bitmaps::padded_len(spec, args)).filter(|it| *it <= MAX_UNTRIED_PADDING).unwrap_or(0),
     }
