@@ -20,7 +20,7 @@ fn await_batches(cluster: &Cluster, count: u64) {
     wait_until("the import has begun", || {
         (cluster.submit_with_retries(&["DBSIZE"]) != Value::Integer(0)).then_some(())
     });
-    wait_until("batches are applied", || match cluster.submit_with_retries(&["GET", "leasekv:import"]) {
+    wait_until("batches are applied", || match cluster.submit_with_retries(&["LINDEX", "leasekv:import", "-1"]) {
         Value::Null => Some(()),
         marker => (marker.text().split(' ').nth(1)?.parse::<u64>().ok()? >= count).then_some(()),
     });
@@ -77,6 +77,33 @@ pub(crate) fn a_killed_import_is_continued() {
     run(&mut import(&url, target.address(0)), 0, &["continuing", r#"removed from the target: "deleted""#]);
     assert_equal(source.client(), target.client(0));
     run(&mut import(&url, target.address(0)), 1, &["the target is not empty"]);
+}
+
+pub(crate) fn an_import_is_not_continued_among_the_keys_of_others() {
+    let (source, target) = (Redis::start(&["--databases", "17"]), Cluster::start(1, &["--max-request", "4096"]));
+    let (mut from, mut to) = (source.client(), target.client(0));
+    repeat(&mut from, 1_500, "r('SET', 's' .. i, i) r('SADD', 'set' .. i, i)");
+    send(&mut from, "SELECT 16; SET far 1");
+    run(&mut import(&source.url(), target.address(0)), 1, &["is not finished"]);
+
+    // The source lacks one of the foreign keys, has the second, and has the third in another database.
+    send(&mut from, "DEL far; SELECT 0; DEL s7 set7; SET both theirs");
+    send(&mut to, "SET order 1; SET both ours; SELECT 4; SET s1 1; SELECT 0");
+    let named = [r#"import: "order" in database 0"#, r#""both" in database 0"#, r#""s1" in database 4"#, "has 3 keys"];
+    run(&mut import(&source.url(), target.address(0)), 1, &named);
+    assert_eq!(to.submit(&["EXISTS", "order", "s7", "set7"]), Value::Integer(3));
+    assert_eq!(to.submit(&["GET", "both"]).text(), "ours");
+
+    send(&mut to, "DEL order both; SELECT 4; DEL s1");
+    run(&mut import(&source.url(), target.address(0)), 0, &[r#"removed from the target: "set7""#]);
+    assert_equal(source.client(), target.client(0));
+}
+
+pub(crate) fn a_cluster_is_not_imported_into_itself() {
+    let target = Cluster::start(1, &[]);
+    target.leader();
+    run(&mut import(&format!("redis://{}", target.address(0)), target.address(0)), 1, &["are the same"]);
+    assert_eq!(target.client(0).submit(&["DBSIZE"]), Value::Integer(0));
 }
 
 /// Database 15 is copied after database 0, and is large enough to hold the import up.

@@ -48,13 +48,18 @@ fn main() {
             a_full_target_ends_the_import,
             broken_connections_and_a_failover_change_nothing,
             a_killed_import_is_continued,
+            an_import_is_not_continued_among_the_keys_of_others,
             writes_during_the_import_are_noticed,
             keys_that_expire_are_no_difference,
         ]
     ));
     all.extend(trials!(
         Need::NOTHING,
-        [a_backup_is_restored_only_if_it_is_whole, a_backup_of_an_earlier_release_is_restored]
+        [
+            a_backup_is_restored_only_if_it_is_whole,
+            a_backup_of_an_earlier_release_is_restored,
+            a_cluster_is_not_imported_into_itself
+        ]
     ));
     for (name, program) in [("redis_8", "redis-8/bin/redis-server"), ("valkey_9", "valkey-9/bin/valkey-server")] {
         let program = format!("{}/../target/{program}", env!("CARGO_MANIFEST_DIR"));

@@ -10,6 +10,7 @@
 //! | `reading` | the requests that read a value in parts, and their replies; no I/O |
 //! | `source` | the Redis that is copied |
 //! | `target` | the connection to the cluster's leader |
+//! | `ownership` | tells the keys of an unfinished import from those of other clients |
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
 //! | `copying` | turns the parts of values into writes |
 //! | `comparing` | compares both sides |
@@ -20,6 +21,7 @@ mod connection;
 mod copying;
 mod link;
 pub mod origin;
+mod ownership;
 mod reading;
 mod report;
 mod restoring;
@@ -33,10 +35,11 @@ use std::time::Duration;
 use crate::redis::database::DATABASES;
 use crate::server::config::settings::Settings;
 use origin::Origin;
+use ownership::MARKER;
 use report::{Report, counted};
 pub use restoring::BackupFile;
 use source::Source;
-use writer::{MARKER, Writer};
+use writer::Writer;
 
 /// The cluster that gets the keys.
 #[derive(Debug)]
@@ -76,6 +79,12 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
     let mut source = Source::open(origin, destination.timeout, &report)?;
     let scope = origin.database.map_or(0..DATABASES, |only| only..only + 1);
     let mut writer = Writer::begin(destination, origin.name(), scope.clone(), &report)?;
+    if !writer.is_continuing() && writer.has_marked(&mut source.link).map_err(unfinished)? {
+        writer.finish()?;
+        return Err(
+            "the source and the target are the same. Name a member of the target with --at HOST:PORT".to_owned()
+        );
+    }
     let mut run = || {
         if writer.is_continuing() {
             copying::remove_surplus(&mut source, &mut writer, scope.clone(), &report)?;

@@ -9,10 +9,11 @@ use std::rc::Rc;
 
 use super::connection::{Requests, Value, now_ms};
 use super::link::{Arrival, Scan};
+use super::ownership::MARKER;
 use super::reading::{Key, Kind, Part, Query, Step};
 use super::report::Report;
 use super::source::{Database, Event, Source, total_keys};
-use super::writer::{MARKER, Writer};
+use super::writer::Writer;
 use crate::redis::database::DATABASES;
 
 /// How much two lifetimes or delivery times may differ. Clocks drift, and a failover prolongs lifetimes.

@@ -5,10 +5,14 @@ use std::ops::Range;
 
 use super::comparing;
 use super::link::Scan;
+use super::ownership::{self, Fingerprint};
 use super::reading::{Failure, Id, Key, Kind, Part, Pending, Query, Step};
 use super::report::Report;
 use super::source::{Event, Source, total_keys};
 use super::writer::Writer;
+
+/// The most memory for the names of keys that wait to be removed.
+const MAX_SURPLUS_BYTES: usize = 8 << 20;
 
 /// Removes the keys that the source has lost since an earlier run has copied them.
 pub(super) fn remove_surplus(
@@ -19,16 +23,34 @@ pub(super) fn remove_surplus(
 ) -> Result<(), String> {
     let keys = writer.settled_target()?.count(scope.clone())?;
     // A Redis without persistence is empty after a restart. The target may then have the only copy.
-    if keys > 1 && total_keys(&source.databases()?) == Some(0) {
-        return Err("the source has no keys any more. If that is right, empty the target with FLUSHALL".to_owned());
+    if keys > u64::from(scope.contains(&0)) && total_keys(&source.databases()?) == Some(0) {
+        return Err("the source has no keys any more. If that is right, delete the imported keys".to_owned());
     }
     report.begin("looked up", Some(keys));
+    let (mut surplus, mut bytes) = (Vec::new(), 0);
     comparing::find_surplus(source, writer, scope, report, |writer, database, key, _| {
-        report.removed(database, key);
-        writer.write(database, key, &[b"DEL", key])
+        surplus.push((database, key.to_vec()));
+        bytes += key.len() + size_of::<(usize, Vec<u8>)>();
+        if bytes >= MAX_SURPLUS_BYTES {
+            bytes = 0;
+            remove_own(&std::mem::take(&mut surplus), writer, report)?;
+        }
+        Ok(())
     })?;
+    remove_own(&surplus, writer, report)?;
     report.end();
     Ok(())
+}
+
+/// Removes those of the keys that the import has written. Another client may have added the others since it began.
+fn remove_own(keys: &[(usize, Vec<u8>)], writer: &mut Writer, report: &Report) -> Result<(), String> {
+    let all = keys.iter().map(|(database, key)| Fingerprint::of(*database, key));
+    let foreign = ownership::foreign(writer.settled_target()?, all.collect())?;
+    for (database, key) in keys.iter().filter(|(database, key)| !foreign.contains(&Fingerprint::of(*database, key))) {
+        report.removed(*database, key);
+        writer.write(*database, key, &[b"DEL", key])?;
+    }
+    writer.drain()
 }
 
 /// Copies all keys. An import that is continued leaves out those that are equal already.

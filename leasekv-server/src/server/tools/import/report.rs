@@ -128,6 +128,10 @@ impl Report {
         self.say_first(count, || format!("removed from the target: {}: the source lacks it", named(database, key)));
     }
 
+    pub(super) fn foreign(&self, database: usize, key: &[u8]) {
+        self.say(&format!("not written by the import: {}", named(database, key)));
+    }
+
     fn say_first(&self, count: u64, line: impl FnOnce() -> String) {
         if count <= MAX_NAMED {
             self.say(&line());

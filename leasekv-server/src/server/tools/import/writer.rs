@@ -1,23 +1,25 @@
 //! Applies an import's writes to the target in order, and each exactly once.
 //!
-//! Writes are sent in *batches*. A batch is a transaction that also stores its number in the key [`MARKER`]. It is sent
-//! only while that key is watched and has the number of the batch before. So after a broken connection, the marker
+//! Writes are sent in *batches*. A batch is a transaction that also appends its number to the key [`MARKER`]. It is sent
+//! only while that key is watched and ends with the number of the batch before. So after a broken connection, the marker
 //! tells whether to send a batch again, and a late copy of a batch changes nothing. The last batch deletes the marker.
 //!
-//! The marker also names the source, so that only an import from there can continue. The next batch is filled while
-//! the target works on the last one.
+//! The marker also names the source and [the keys](super::ownership), so that only an import from there can continue,
+//! and only among its own keys. The next batch is filled while the target works on the last one.
 
 use std::ops::Range;
 
 use super::Destination;
 use super::connection::{Connection, Requests, Trouble, Value};
+use super::link::{Dialer, Link};
+use super::ownership::{self, Fingerprint, MARKER};
 use super::report::{Report, counted};
 use super::target::Target;
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 
-/// The key in database 0 that exists while an import is not finished.
-pub(super) const MARKER: &str = "leasekv:import";
+/// The request for the mark of the last batch.
+const LAST_MARK: [&[u8]; 3] = [b"LINDEX", MARKER.as_bytes(), b"-1"];
 /// A batch is sent when it has this size or this many requests.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_REQUESTS: usize = 20_000;
@@ -52,6 +54,8 @@ struct Batch {
     notes: Vec<Note>,
     /// The keys of the requests, one after the other.
     keys: Vec<u8>,
+    /// The keys that the requests may create.
+    created: Vec<Fingerprint>,
     /// The database in which the requests end.
     database: usize,
     is_last: bool,
@@ -120,7 +124,7 @@ fn refusal(error: &str) -> Trouble {
     })
 }
 
-/// The values of the marker.
+/// The marks that the batches append to the marker.
 struct Marks {
     /// Distinguishes this process from other imports.
     run: u64,
@@ -147,7 +151,7 @@ impl Marks {
         if let Value::Error(error) = connection.call(&[b"WATCH", MARKER.as_bytes()])? {
             return Err(refusal(&error));
         }
-        let found = connection.call(&[b"GET", MARKER.as_bytes()])?;
+        let found = connection.call(&LAST_MARK)?;
         if found.bytes() == self.text(self.number).as_bytes() || batch.is_last && found == Value::Null {
             return connection.call(&[b"UNWATCH"]).map(|_| false);
         }
@@ -175,7 +179,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Checks that the databases in `scope` are empty, or have an unfinished import from `source`. Stores the marker.
+    /// Checks that the databases in `scope` are empty, or have only an unfinished import from `source`. Stores the marker.
     pub(super) fn begin(
         destination: &'a Destination,
         source: String,
@@ -183,13 +187,13 @@ impl<'a> Writer<'a> {
         report: &'a Report,
     ) -> Result<Writer<'a>, String> {
         let mut target = Target::to(destination, report);
-        let marker = target.ask_one(0, &[b"GET", MARKER.as_bytes()])?;
-        let is_continuing = match (Marks::source_of(&marker), target.count(scope)?) {
+        let marker = target.ask_one(0, &LAST_MARK)?;
+        let is_continuing = match (Marks::source_of(&marker), target.count(scope.clone())?) {
             (Some(earlier), _) if earlier == source => true,
             (Some(earlier), _) => {
                 return Err(format!(
-                    "the target is not empty: it has an unfinished import from {earlier}. Continue that one, or empty the \
-                     target with FLUSHALL"
+                    "the target is not empty: it has an unfinished import from {earlier}. Continue that one, or delete its \
+                     keys and the key {MARKER} in database 0"
                 ));
             }
             (None, 0) => false,
@@ -198,6 +202,9 @@ impl<'a> Writer<'a> {
                 return Err(format!("the target is not empty: it has {keys} already. Nothing was imported"));
             }
         };
+        if is_continuing {
+            ownership::check(&mut target, scope, report)?;
+        }
         report.say(&format!("{} from {source}", if is_continuing { "continuing the import" } else { "importing" }));
         let marks = Marks { run: rand::random(), source, number: 0 };
         let mut writer = Writer { target, marks, filling: Batch::default(), sent: None, is_continuing, report };
@@ -208,6 +215,11 @@ impl<'a> Writer<'a> {
 
     pub(super) fn is_continuing(&self) -> bool {
         self.is_continuing
+    }
+
+    /// Whether another server shows the last batch, and so belongs to the target.
+    pub(super) fn has_marked(&self, other: &mut Link<impl Dialer>) -> Result<bool, String> {
+        Ok(other.ask_one(0, &LAST_MARK)?.bytes() == self.marks.text(self.marks.number - 1).as_bytes())
     }
 
     /// The target, for reading. It may lack the writes since the last [`drain`](Self::drain).
@@ -277,6 +289,7 @@ impl<'a> Writer<'a> {
     pub(super) fn set_all(&mut self, database: usize, mut pairs: &[Vec<u8>]) -> Result<(), String> {
         while let Some(first) = pairs.first() {
             let some = self.take_some(b"", &mut pairs, 2).iter().map(Vec::as_slice);
+            self.filling.created.extend(some.clone().step_by(2).map(|key| Fingerprint::of(database, key)));
             self.write(database, first, &[&b"MSET"[..]].into_iter().chain(some).collect::<Vec<_>>())?;
         }
         Ok(())
@@ -315,7 +328,11 @@ impl<'a> Writer<'a> {
                 key,
                 &format!("an element exceeds the target's --max-request of {limit} bytes"),
             );
-        } else if bytes > MAX_BATCHED_BYTES {
+        }
+        if words[0] != b"DEL" {
+            self.filling.created.push(Fingerprint::of(database, key));
+        }
+        if bytes > MAX_BATCHED_BYTES {
             return self.write_alone(database, key, words);
         }
         self.filling.push(database, key, words, ms);
@@ -357,9 +374,13 @@ impl<'a> Writer<'a> {
         self.settle()?;
         let mut batch = std::mem::take(&mut self.filling);
         let (key, text) = (MARKER.as_bytes(), self.marks.text(self.marks.number));
-        match batch.is_last {
-            true => batch.push(0, key, &[b"DEL", key], None),
-            false => batch.push(0, key, &[b"SET", key, text.as_bytes()], None),
+        if batch.is_last {
+            batch.push(0, key, &[b"DEL", key], None);
+        } else {
+            for element in ownership::elements(std::mem::take(&mut batch.created), self.room(key)) {
+                batch.push(0, key, &[b"RPUSH", key, &element], None);
+            }
+            batch.push(0, key, &[b"RPUSH", key, text.as_bytes()], None);
         }
         self.report.advance(0, batch.requests.from(0).len());
         self.offer(batch)
@@ -403,7 +424,7 @@ impl<'a> Writer<'a> {
     /// Waits until all writes are applied.
     pub(super) fn drain(&mut self) -> Result<(), String> {
         self.settle()?;
-        while !self.filling.notes.is_empty() {
+        while !self.filling.notes.is_empty() || !self.filling.created.is_empty() {
             self.send()?;
             self.settle()?;
         }

@@ -1,0 +1,123 @@
+//! Tells the keys that an unfinished import has written from those of other clients.
+//!
+//! The target's key [`MARKER`] is a list. Each batch appends the fingerprints of the keys that it writes, and then its
+//! mark. So the list names every key of the import, whenever the import ends.
+
+use std::collections::HashSet;
+use std::hash::Hasher;
+use std::ops::Range;
+
+use siphasher::sip::SipHasher13;
+
+use super::connection::Value;
+use super::link::Scan;
+use super::report::{Report, counted};
+use super::target::Target;
+
+/// The key in database 0 that exists while an import is not finished.
+pub(super) const MARKER: &str = "leasekv:import";
+/// The first byte of an element with fingerprints. No mark begins with it.
+const TAG: u8 = b'#';
+/// The most fingerprints in one element.
+const MAX_PER_ELEMENT: usize = 4_096;
+const ELEMENTS_PER_READ: usize = 128;
+/// The most fingerprints that are checked at once. They take about 40 MB.
+const MAX_CHECKED: usize = 3_500_000;
+/// The most foreign keys that are named.
+const MAX_NAMED: usize = 20;
+
+/// Stands for a key and its database. It is the same in every process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Fingerprint([u8; 8]);
+
+impl Fingerprint {
+    pub(super) fn of(database: usize, key: &[u8]) -> Fingerprint {
+        let mut hasher = SipHasher13::new_with_keys(database as u64, 0);
+        hasher.write(key);
+        Fingerprint(hasher.finish().to_le_bytes())
+    }
+}
+
+/// Packs fingerprints into elements of the marker, each of about `max_bytes` at most.
+pub(super) fn elements(mut all: Vec<Fingerprint>, max_bytes: usize) -> Vec<Vec<u8>> {
+    all.sort_unstable();
+    all.dedup();
+    let chunks = all.chunks((max_bytes / size_of::<Fingerprint>()).clamp(1, MAX_PER_ELEMENT));
+    chunks.map(|some| [TAG].into_iter().chain(some.iter().flat_map(|it| it.0)).collect()).collect()
+}
+
+/// Returns those of `keys` that the import has not written.
+pub(super) fn foreign(target: &mut Target, mut keys: HashSet<Fingerprint>) -> Result<HashSet<Fingerprint>, String> {
+    let mut from = 0;
+    while !keys.is_empty() {
+        let [first, last] = [from, from + ELEMENTS_PER_READ - 1].map(|it| it.to_string());
+        let reply = target.ask_one(0, &[b"LRANGE", MARKER.as_bytes(), first.as_bytes(), last.as_bytes()])?;
+        let Value::List(elements) = reply else {
+            return Err(format!("the target does not return the key {MARKER}: {}", reply.problem()));
+        };
+        if elements.is_empty() {
+            break;
+        }
+        for packed in elements.iter().filter_map(|it| it.bytes().strip_prefix(&[TAG])) {
+            for bytes in packed.as_chunks().0 {
+                keys.remove(&Fingerprint(*bytes));
+            }
+        }
+        from += elements.len();
+    }
+    Ok(keys)
+}
+
+/// Fails if the databases in `scope` have keys that the import has not written, and names the first of them.
+pub(super) fn check(target: &mut Target, scope: Range<usize>, report: &Report) -> Result<(), String> {
+    report.begin("recognized", Some(target.count(scope.clone())?));
+    let (mut unchecked, mut found) = (HashSet::new(), HashSet::new());
+    for_each_key(target, scope.clone(), |target, database, key| {
+        report.advance(1, 0);
+        unchecked.insert(Fingerprint::of(database, key));
+        if unchecked.len() >= MAX_CHECKED {
+            found = foreign(target, std::mem::take(&mut unchecked))?;
+        }
+        Ok(found.is_empty())
+    })?;
+    let is_complete = found.is_empty();
+    if is_complete {
+        found = foreign(target, unchecked)?;
+    }
+    if found.is_empty() {
+        report.end();
+        return Ok(());
+    }
+    let (count, mut named) = (counted(found.len() as u64, "key"), 0);
+    for_each_key(target, scope, |_, database, key| {
+        if found.remove(&Fingerprint::of(database, key)) {
+            report.foreign(database, key);
+            named += 1;
+        }
+        Ok(named < MAX_NAMED && !found.is_empty())
+    })?;
+    Err(format!(
+        "the target is not empty: besides an unfinished import, it has {}{count} that another client has written. \
+         Nothing was changed. To continue the import, stop that client, and save and delete its keys",
+        if is_complete { "" } else { "at least " }
+    ))
+}
+
+/// Visits the target's keys other than the marker, until `visit` returns `false`.
+fn for_each_key(
+    target: &mut Target,
+    scope: Range<usize>,
+    mut visit: impl FnMut(&mut Target, usize, &[u8]) -> Result<bool, String>,
+) -> Result<(), String> {
+    for database in scope {
+        let mut scan = Scan::new(database);
+        while let Some(keys) = target.next_keys(&mut scan)? {
+            for key in keys.iter().filter(|key| (database, &key[..]) != (0, MARKER.as_bytes())) {
+                if !visit(target, database, key)? {
+                    return Ok(());
+                }
+            }
+        }
+    }
+    Ok(())
+}
