@@ -41,6 +41,7 @@ fn main() {
             passwords_are_needed_and_never_shown,
             both_sides_may_use_tls,
             sources_that_lack_keys_are_refused,
+            a_redis_that_is_starting_with_a_dump_is_awaited,
             a_single_database_joins_others,
             a_source_with_another_clock_keeps_its_lifetimes,
             keys_beyond_the_limits_are_named,

@@ -1,6 +1,6 @@
 //! Starts sources, and runs imports.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
@@ -23,7 +23,11 @@ impl Redis {
     }
 
     pub(crate) fn start_program(program: &str, options: &[&str]) -> Redis {
-        let (address, directory) = (free_addresses(1)[0], tempfile::tempdir().expect("a directory"));
+        Redis::start_at(free_addresses(1)[0], program, options)
+    }
+
+    pub(crate) fn start_at(address: SocketAddr, program: &str, options: &[&str]) -> Redis {
+        let directory = tempfile::tempdir().expect("a directory");
         let mut command = Command::new(program);
         command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]).args(options);
         let process = command.current_dir(&directory).stdout(Stdio::null()).spawn().expect(program);
@@ -62,6 +66,13 @@ pub(crate) struct Running(Child);
 impl Running {
     pub(crate) fn start(command: &mut Command) -> Running {
         Running(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the server's program"))
+    }
+
+    /// Waits for the next line on stderr.
+    pub(crate) fn next_line(&mut self) -> String {
+        let mut line = String::new();
+        BufReader::with_capacity(1, self.0.stderr.as_mut().expect("a pipe")).read_line(&mut line).expect("text");
+        line
     }
 
     /// Waits for the end, checks the exit status and some parts of the output, and returns all of it.

@@ -12,7 +12,7 @@ use crate::certificates::Authority;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::contents::{assert_equal, call, fill, send};
-use crate::programs::{Redis, import, run};
+use crate::programs::{Redis, Running, import, run};
 
 /// Imports through a follower, and restores a backup into a second server of the source's kind.
 fn move_in_and_out(program: &str) {
@@ -132,6 +132,17 @@ pub(crate) fn sources_that_lack_keys_are_refused() {
     send(&mut shard.client(), "CLUSTER ADDSLOTSRANGE 8001 16383");
     wait_until("the cluster works", || (shard.client().submit(&["SET", "a", "b"]) == Value::ok()).then_some(()));
     run(&mut import(&shard.url(), target.address(0)), 0, &["imported 1 key;"]);
+}
+
+pub(crate) fn a_redis_that_is_starting_with_a_dump_is_awaited() {
+    let (directory, address) = (tempfile::tempdir().expect("a directory"), free_addresses(1)[0]);
+    let options = ["--dir", directory.path().to_str().expect("text")];
+    let (old, target) = (Redis::start(&options), Cluster::start(1, &[]));
+    send(&mut old.client(), "SET a b; SAVE");
+    let mut running = Running::start(&mut import(&format!("redis://{address}"), target.address(0)));
+    assert!(running.next_line().starts_with("waiting for the source"));
+    let _source = Redis::start_at(address, "redis-server", &options);
+    running.expect(0, &["imported 1 key;"]);
 }
 
 pub(crate) fn a_single_database_joins_others() {

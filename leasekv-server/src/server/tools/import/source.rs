@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::connection::{Connection, Requests, Trouble, Value, now_ms};
 use super::link::{Dialer, Link};
@@ -19,6 +19,8 @@ use crate::server::tools::remote::{self, ErrorReply, Wire};
 
 /// The longest wait for a connection, and for each read or write.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a source may refuse the first connection. `redis-server --daemonize yes` returns before it listens.
+const START_TIMEOUT: Duration = Duration::from_secs(2);
 /// The size that the replies to one pipeline should have. They wait in the source's memory.
 const PIPELINE_BYTES: usize = 4 << 20;
 const MAX_PIPELINED: usize = 2_000;
@@ -32,6 +34,7 @@ pub(super) struct SourceDialer<'a> {
     timeout: Duration,
     /// Until the source has replied once, a failure to connect is final, because the URL may be wrong.
     has_replied: bool,
+    since: Instant,
     /// The ID of the server's process. The cursors of a scan are valid only in one process.
     run_id: Option<String>,
 }
@@ -129,6 +132,9 @@ impl Dialer for SourceDialer<'_> {
     fn dial(&mut self) -> Result<Connection, Trouble> {
         let mut connection = match self.log_in() {
             Err(Trouble::Passing(reason)) if !self.has_replied => {
+                if reason.contains("refused") && self.since.elapsed() < START_TIMEOUT {
+                    return Err(Trouble::Passing(reason));
+                }
                 let hint = match (&self.origin.tls, reason.as_str()) {
                     (_, reason) if reason.contains("refused") || reason.contains("lookup") => "",
                     (None, _) => ". If it uses TLS, the URL must begin with rediss://",
@@ -191,7 +197,13 @@ pub(super) struct Source<'a> {
 impl<'a> Source<'a> {
     /// Connects, and checks that the keys can be listed.
     pub(super) fn open(origin: &'a Origin, patience: Duration, report: &'a Report) -> Result<Source<'a>, String> {
-        let dialer = SourceDialer { origin, timeout: TIMEOUT.min(patience), has_replied: false, run_id: None };
+        let dialer = SourceDialer {
+            origin,
+            timeout: TIMEOUT.min(patience),
+            has_replied: false,
+            since: Instant::now(),
+            run_id: None,
+        };
         let mut link = Link::new(dialer, patience, report);
         let has_expiry_times = link.retry(|connection| {
             Ok(connection.call(&[b"PEXPIRETIME", PROBE])?.integer().and(connection.clock_offset_ms).is_some())

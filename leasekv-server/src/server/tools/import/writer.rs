@@ -433,6 +433,8 @@ impl<'a> Writer<'a> {
 
     /// Removes the marker.
     pub(super) fn finish(&mut self) -> Result<(), String> {
+        // The last batch takes a missing marker for its own work. So check first that nobody has emptied the target.
+        self.send()?;
         self.drain()?;
         self.filling.is_last = true;
         self.send()?;
