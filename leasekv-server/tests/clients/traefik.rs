@@ -12,8 +12,11 @@ use crate::cluster::wait_until;
 use crate::needs::{Need, slow};
 use crate::standalone::Members;
 
+/// Where `.ci/install-long` puts it.
+const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/traefik-3/bin/traefik");
+
 pub(crate) fn trial() -> Trial {
-    let need = Need::probe("traefik", Command::new("traefik").arg("version"));
+    let need = Need::probe("traefik", Command::new(PROGRAM).arg("version"));
     slow(need.trial("traefik_sees_a_change_after_a_failover", sees_a_change_after_a_failover))
 }
 
@@ -45,7 +48,7 @@ fn sees_a_change_after_a_failover() {
     add_router("first");
 
     let api = free_addresses(1)[0];
-    let mut command = Command::new("traefik");
+    let mut command = Command::new(PROGRAM);
     command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false", "--api.insecure"]);
     command.args([format!("--entrypoints.traefik.address={api}"), format!("--providers.redis.endpoints={watched}")]);
     let _traefik = Traefik(command.stdout(Stdio::null()).spawn().expect("it is installed"));

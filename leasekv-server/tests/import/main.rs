@@ -1,6 +1,6 @@
 //! Tests of `leasekv-server import` with real servers on both sides.
 //!
-//! The source is Debian's `redis-server`. The slow tests use Redis 8 and Valkey 9, which `.ci/newer-redis` installs.
+//! The source is Debian's `redis-server`. The slow tests use Redis 8 and Valkey 9, which `.ci/install-long` installs.
 
 #[path = "../server/addresses.rs"]
 mod addresses;
