@@ -88,11 +88,15 @@ impl Waiting {
     }
 
     /// Picks a peer to redirect a client to while no leader is known, in round-robin order. Prefers peers that this
-    /// replica has not heard from lately, because the leader may be on the other side of a partition.
+    /// replica has not heard from lately, because the leader may be on the other side of a partition. A leader in doubt
+    /// prefers those that owe it a response: it has stopped asking the followers on its own side.
     pub(super) fn next_redirect_target(&mut self, consensus: &Consensus<Command>) -> Id {
         let peers = consensus.members().peers();
-        let unheard = peers.iter().copied();
-        let unheard: Vec<Id> = unheard.filter(|peer| !heard_lately(consensus, *peer)).collect();
+        let is_unheard = |peer: &Id| match consensus.replicator().and_then(|it| it.find(*peer)) {
+            Some(progress) => progress.contact.awaiting_since.is_some(),
+            None => !heard_lately(consensus, *peer),
+        };
+        let unheard: Vec<Id> = peers.iter().copied().filter(is_unheard).collect();
         let candidates = if unheard.is_empty() { peers } else { &unheard };
         self.redirect_counter = self.redirect_counter.wrapping_add(1);
         match candidates.len() {

@@ -26,7 +26,9 @@ pub(crate) struct Attempt {
     pub delay: Duration,
     /// The number of unanswered transmissions. Each transmission adds one, and each response subtracts one.
     pub failures: u32,
-    /// The number of cheap retries since the last full one. A cheap retry is a single message, which carries the
+    /// The number of transmissions of the newest entry that asked for a response.
+    pub newest_sends: u32,
+    /// The number of cheap retries for the newest entry. A cheap retry is a single message, which carries the
     /// unacknowledged entries to one follower.
     pub copies: u32,
     /// Whether the leader has timed out waiting for a response, and assumes that its append was lost.
@@ -55,6 +57,7 @@ impl Attempt {
             retry_at: now + timeout,
             delay: timeout,
             failures: 0,
+            newest_sends: 0,
             copies: 0,
             has_failed: false,
         }
@@ -64,7 +67,7 @@ impl Attempt {
     /// updated retry state.
     ///
     /// - `retry`: the cost and benefit of resending to enough followers for a quorum, and asking for a response.
-    /// - `copy`: the cost and benefit of resending to a single follower, without a response. `None` rules that out.
+    /// - `may_copy`: whether the entries may instead be resent to a single follower, without a response.
     /// - `price`: how much client waiting time a message must save to be worth sending.
     /// - `timeout`: the minimum wait before the next decision.
     pub(crate) fn decide_retry(
@@ -72,17 +75,16 @@ impl Attempt {
         now: Time,
         model: &RetryModel,
         retry: RetryEstimate,
-        copy: Option<RetryEstimate>,
+        may_copy: bool,
         price: Duration,
         timeout: Duration,
     ) -> (RetryDecision, Attempt) {
-        let worth_from = |estimate| self.began + model.break_even_wait(estimate, price);
         let expected = self.began + model.expected_wait(now.since(self.began));
-        let retry_from = worth_from(retry);
-        let copy_from = copy.map(worth_from);
+        let retry_from = self.began + model.break_even_wait(retry, price);
+        let copy_from = may_copy.then(|| self.sent_at + model.copy_break_even_wait(price));
         let mut after = *self;
         if expected < retry_from {
-            if copy_from.is_some_and(|from| from <= expected) {
+            if copy_from.is_some_and(|from| from <= now.max(self.sent_at + model.expected_gap())) {
                 after.copies = self.copies.saturating_add(1);
                 return (RetryDecision::Copy, after);
             }
@@ -91,7 +93,7 @@ impl Attempt {
             return (RetryDecision::Wait, after);
         }
         after.failures = self.failures.saturating_add(1);
-        after.copies = 0;
+        after.newest_sends = self.newest_sends.saturating_add(1);
         after.sent_at = now;
         // Quick retries help against message loss, but not against a dead replica. So back off if one seems dead.
         if model.is_probably_dead() {
@@ -103,13 +105,13 @@ impl Attempt {
 
     /// Hashes the attempt for the model checker.
     pub(crate) fn fingerprint(&self, scale: TimeScale, timeout: Duration, options: &Options, hasher: &mut impl Hasher) {
-        let Attempt { began, sent_at, retry_at, delay, failures, copies, has_failed } = self;
+        let Attempt { began, sent_at, retry_at, delay, failures, newest_sends, copies, has_failed } = self;
         scale.age(*sent_at, timeout).hash(hasher);
         (scale.until(*retry_at), delay, failures, copies).hash(hasher);
-        // Leave out fields that have no effect, so that the model checker has fewer distinct states to explore: `began`
-        // if `message_price` is 0, and `has_failed` if `remembered_attempts` is 0.
+        // Leave out fields that have no effect, so that the model checker has fewer distinct states to explore: those
+        // for the worth of messages if `message_price` is 0, and `has_failed` if `remembered_attempts` is 0.
         let has_price = !options.message_price.is_zero();
-        let waited = has_price.then(|| scale.age(*began, Duration::MAX));
+        let waited = has_price.then(|| ([began, sent_at].map(|at| scale.age(*at, Duration::MAX)), newest_sends));
         let has_failed = *has_failed && options.remembered_attempts > 0;
         (waited, has_failed).hash(hasher);
     }

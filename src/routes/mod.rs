@@ -160,8 +160,9 @@ impl Routes {
         if self.term.is_none() || self.options.plan == Plan::Star {
             return;
         }
-        if let Some(attempt) = &mut self.attempt {
-            // `failures` counts unanswered appends, and one has just been answered.
+        let in_doubt = self.doubts_quorum(consensus);
+        if let Some(attempt) = self.attempt.as_mut().filter(|_| !in_doubt) {
+            // `failures` counts unanswered appends, and one has just been answered. But one follower ends no doubt.
             attempt.failures = attempt.failures.saturating_sub(1);
         }
         let is_same_append = |(at, _): &mut (Time, _)| *at == sent_at;
@@ -189,6 +190,10 @@ impl Routes {
     ///   follower seems alive, the leader sends it all new entries, and keeps asking how far it has applied the log.
     /// - `reads`: the number of reads that wait for a lease or a commit.
     pub fn set_awaited<C: Command>(&mut self, consensus: &Consensus<C>, awaited: Option<(Id, Index)>, reads: usize) {
+        // With a lease, reads wait only for earlier puts. No retry speeds those up while their answerer is away.
+        let answerer = awaited.and_then(|(id, _)| consensus.replicator()?.find(id));
+        let is_away = answerer.is_some_and(|it| choice::seems_dead(it, self.delivery));
+        let reads = if is_away && consensus.lease_left().is_some() { 0 } else { reads };
         if reads > self.waiting_reads
             && let Some(attempt) = &mut self.attempt
         {
@@ -258,7 +263,7 @@ impl Routes {
             return consensus.doubts_quorum_at();
         }
         let attempt = self.attempt.as_ref().filter(|_| consensus.is_leader())?;
-        if !self.delivery.is_probably_dead(attempt.failures.saturating_sub(1)) {
+        if !self.has_tried_directly() {
             return None;
         }
         let late = attempt.sent_at + consensus.response_timeout();
@@ -315,6 +320,11 @@ impl Routes {
     fn seems_cut_off(&self) -> bool {
         let is_probably_dead = |attempt: &Attempt| self.delivery.is_probably_dead(attempt.failures);
         self.attempt.as_ref().is_some_and(is_probably_dead)
+    }
+
+    /// Whether the leader has sent entries directly since it has seemed cut off.
+    fn has_tried_directly(&self) -> bool {
+        self.attempt.is_some_and(|attempt| self.delivery.is_probably_dead(attempt.failures.saturating_sub(1)))
     }
 
     /// The follower that should come last when an append is forwarded along a chain: the one that has the job of
@@ -374,7 +384,11 @@ impl Routes {
         let Some(replicator) = consensus.replicator() else {
             return Vec::new();
         };
-        let count = consensus.members().quorum() - 1;
+        // A follower may only seem dead because the routes to it were cut. So if one direct round has failed, ask all.
+        let count = match self.has_tried_directly() {
+            false => consensus.members().quorum() - 1,
+            true => consensus.members().peers().len(),
+        };
         let last = consensus.log().last_index();
         choice::lagging_followers(replicator.followers(), last, count, self.delivery)
     }
@@ -445,6 +459,7 @@ impl Routes {
         let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
         attempt.began = began;
         attempt.failures = attempt.failures.saturating_add(1);
+        attempt.newest_sends = 1;
         attempt.copies = 0;
         attempt.sent_at = now;
         attempt.delay = timeout;
@@ -532,8 +547,7 @@ impl Routes {
             let model = self.retry_model(consensus, attempt);
             let retry = self.estimate(consensus, &model, method);
             let may_copy = method == RetryMethod::Route && attempt.copies < followers;
-            let copy = may_copy.then(|| model.estimate_copy());
-            let (next, after) = attempt.decide_retry(now, &model, retry, copy, price, timeout);
+            let (next, after) = attempt.decide_retry(now, &model, retry, may_copy, price, timeout);
             if next != RetryDecision::Wait {
                 let (ms, count) = (now.since(attempt.began).as_millis(), attempt.failures);
                 let what = match (next, method) {
@@ -570,6 +584,7 @@ impl Routes {
             arrival_probability: self.delivery.arrival_probability(route_len + 1),
             route_len,
             failures: attempt.failures,
+            newest_sends: attempt.newest_sends,
             copies: attempt.copies,
             // The benefit of a retry is estimated from the number of uncommitted entries. Use a minimum of 1: even when
             // everything is committed, it is useful to ask the answerer whether it has answered its puts.

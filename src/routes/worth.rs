@@ -26,6 +26,10 @@ use super::delivery::{DeliveryRate, FAILURE_PRIOR, power};
 /// is as bad as delaying it by 180 s.
 const SINGLE_COPY_COST: f64 = 18.0;
 
+/// The assumed probability that a copy is useless, because the leader or its followers are cut off. Each missing
+/// response makes that more likely. The value is tuned: it is far above `FAILURE_PRIOR`, but costs few requests.
+const USELESS_COPY_PRIOR: f64 = 0.06;
+
 /// How many times worse it is to delay a read than a write. Each second of a read's wait counts once as latency, and
 /// `SINGLE_COPY_COST` times as risk: reads are not replicated, so a waiting read is lost if the leader fails.
 const READ_WEIGHT: f64 = 1.0 + SINGLE_COPY_COST;
@@ -42,7 +46,9 @@ pub(crate) struct RetryModel {
     pub route_len: u32,
     /// The number of times that the leader has sent the entries and received no acknowledgement.
     pub failures: u32,
-    /// The number of followers that were sent a backup copy of the entries, as insurance against a leader crash.
+    /// The number of those transmissions that included the newest entry.
+    pub newest_sends: u32,
+    /// The number of backup copies of the newest entry that were sent, as insurance against a leader crash.
     pub copies: u32,
     /// The number of uncommitted entries, but at least 1.
     pub entries: u32,
@@ -81,11 +87,12 @@ impl RetryModel {
         power((1.0 - reached) / (1.0 - acknowledged), self.failures)
     }
 
-    /// The probability that no follower has received the unacknowledged entries.
+    /// The probability that no follower has received the newest entry. Older entries are at much less risk, because
+    /// each later append has repeated them.
     fn leader_only_probability(&self) -> f64 {
         let arrival = self.arrival_probability;
         let acknowledged = power(arrival, self.route_len + 1);
-        power((1.0 - arrival) / (1.0 - acknowledged), self.failures) * power(1.0 - arrival, self.copies)
+        power((1.0 - arrival) / (1.0 - acknowledged), self.newest_sends) * power(1.0 - arrival, self.copies)
     }
 
     /// The cost and benefit of resending the entries along a chain: the leader sends one append, each follower relays
@@ -110,31 +117,43 @@ impl RetryModel {
         }
     }
 
-    /// The cost and benefit of sending the unacknowledged entries to one more follower, in case the leader fails.
-    pub(crate) fn estimate_copy(&self) -> RetryEstimate {
-        RetryEstimate {
-            messages: 1.0,
-            gain_per_entry: SINGLE_COPY_COST * self.leader_only_probability() * self.arrival_probability,
-            gain_per_read: 0.0,
-        }
+    /// Returns how long the newest entry must be at risk to justify a copy to one more follower, in case the leader
+    /// fails.
+    pub(crate) fn copy_break_even_wait(&self, price: Duration) -> Duration {
+        let helps = self.arrival_probability * (1.0 - self.failure_probability(USELESS_COPY_PRIOR));
+        break_even(price, 1.0, SINGLE_COPY_COST * self.leader_only_probability() * helps)
+    }
+
+    /// The probability that a failure, rather than message loss, explains the missing responses. `prior` is the
+    /// probability of that failure before any response was missing.
+    fn failure_probability(&self, prior: f64) -> f64 {
+        prior / (prior + (1.0 - prior) * self.delivery.silence_probability(self.failures))
     }
 
     /// Returns how long the requests' expected wait must be to justify the retransmission `estimate`. `price` is the
     /// latency that one message must save to be worth sending.
     pub(crate) fn break_even_wait(&self, estimate: RetryEstimate, price: Duration) -> Duration {
         let saves = f64::from(self.entries) * estimate.gain_per_entry + f64::from(self.reads) * estimate.gain_per_read;
-        let seconds = price.as_secs_f64() * estimate.messages / saves.max(1e-9);
-        Duration::from_secs_f64(seconds.min(1e6))
+        break_even(price, estimate.messages, saves)
+    }
+
+    /// The expected time until the next append, which repeats the unacknowledged entries.
+    pub(crate) fn expected_gap(&self) -> Duration {
+        self.entry_interval.unwrap_or(self.retry_max).min(self.retry_max)
     }
 
     /// Estimates how much longer the requests will wait if nothing is resent. `waited` is how long they have waited.
     pub(crate) fn expected_wait(&self, waited: Duration) -> Duration {
-        let probability = self.delivery.silence_probability(self.failures);
-        let dead = FAILURE_PRIOR / (FAILURE_PRIOR + (1.0 - FAILURE_PRIOR) * probability);
-        let gap = self.entry_interval.unwrap_or(self.retry_max).min(self.retry_max);
-        let expected = gap.mul_f64(1.0 - dead) + self.retry_max.mul_f64(dead);
+        let dead = self.failure_probability(FAILURE_PRIOR);
+        let expected = self.expected_gap().mul_f64(1.0 - dead) + self.retry_max.mul_f64(dead);
         expected.max(waited)
     }
+}
+
+/// The wait at which `messages` are worth their price, if they save `saves` times that wait.
+fn break_even(price: Duration, messages: f64, saves: f64) -> Duration {
+    let seconds = price.as_secs_f64() * messages / saves.max(1e-9);
+    Duration::from_secs_f64(seconds.min(1e6))
 }
 
 #[cfg(test)]
@@ -157,6 +176,7 @@ mod tests {
             arrival_probability: delivery.arrival_probability(3),
             route_len: 2,
             failures: 1,
+            newest_sends: 1,
             copies: 0,
             entries: 1,
             reads: 0,
@@ -186,13 +206,27 @@ mod tests {
             silence.break_even_wait(offer, price) <= wait
         };
         assert!(pays(silence.estimate_route(), 1) && !pays(silence.estimate_route(), 50));
-        assert!(pays(silence.estimate_copy(), 50) && !pays(silence.estimate_copy(), 1_000));
+        let copy_pays = |price_ms| silence.copy_break_even_wait(Duration::from_millis(price_ms)) <= wait;
+        assert!(copy_pays(50) && !copy_pays(1_000));
         let with_a_read = RetryModel { reads: 1, ..silence };
         assert!(with_a_read.break_even_wait(silence.estimate_route(), Duration::from_millis(50)) <= wait);
         // A retry that was too expensive above becomes worthwhile as time passes. The expected wait is at least the
         // time waited so far, and 1 s justifies the retry even at 50 ms per message.
         let long = silence.expected_wait(Duration::from_secs(1));
         assert!(silence.break_even_wait(silence.estimate_route(), Duration::from_millis(50)) < long);
+    }
+
+    #[test]
+    fn each_new_entry_is_worth_a_copy_until_loss_hardly_explains_the_silence() {
+        let copy_from = |failures| {
+            let model = RetryModel { failures, entries: failures, ..silence(15) };
+            model.copy_break_even_wait(Duration::from_millis(150))
+        };
+        let gap = silence(15).expected_gap();
+        assert_eq!(
+            [1, 2, 3, 4, 5, 6].map(|failures| copy_from(failures) <= gap),
+            [true, true, true, true, false, false]
+        );
     }
 
     #[test]

@@ -144,12 +144,12 @@ impl PreCandidate {
         let is_request_due = core.timers.take_expired(Timer::Request, now);
         let has_quorum = self.campaign.has_quorum(core) && !self.saw_longer_log;
         if is_request_due && has_quorum {
-            // A quorum has granted the pre-vote, so there is nothing to resend. Restart the retry timer anyway: this
-            // replica may yet give way to one with a longer log, and would then need another round.
-            core.timers.start(Timer::Request, now + self.campaign.retry_delay);
+            // A quorum has granted the pre-vote, but a silent replica may have a longer log.
+            debug!("asking for pre-votes again: not all replicas have responded");
+            self.send_requests(core);
         } else if is_request_due {
-            // If fewer than a quorum have responded, this replica is probably cut off. Back off to save messages.
-            if self.campaign.answered.len() + 1 < core.members.quorum() {
+            // If nobody has responded, this replica is probably cut off. Back off to save messages.
+            if self.campaign.last_log_ids.is_empty() {
                 self.campaign.back_off(core);
             }
             // Start a fresh pre-vote round. Stop waiting for a replica with a longer log to take the lead: it has had

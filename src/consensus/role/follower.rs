@@ -32,6 +32,8 @@ pub(crate) struct Follower {
     reported_at: Time,
     /// When a part of a long message last arrived from a leader that is free of doubt.
     receiving_at: Option<Time>,
+    /// Until when a suspicion starts no campaign, because this follower has granted a pre-vote.
+    supports_until: Time,
 }
 
 impl Follower {
@@ -46,7 +48,14 @@ impl Follower {
     fn waiting<C: Command>(core: &mut Core<C>, suspected: bool, election_at: Time) -> Follower {
         core.timers.stop_all();
         core.timers.start(Timer::Election, election_at);
-        Follower { heard_at: None, suspected, is_leader_sure: false, reported_at: Time::ZERO, receiving_at: None }
+        Follower {
+            heard_at: None,
+            suspected,
+            is_leader_sure: false,
+            reported_at: Time::ZERO,
+            receiving_at: None,
+            supports_until: Time::ZERO,
+        }
     }
 
     /// Creates the follower state after a restart from disk. If there may be a leader elsewhere, the replica avoids
@@ -144,14 +153,15 @@ impl Follower {
     /// Marks the leader as probably failed, and shortens the election timeout.
     ///
     /// The suspicion may be wrong, so the election starts only once `suspicion_patience` has passed since the leader's
-    /// last message. If this replica has already suspected the leader in this term, it waits four times as long.
+    /// last message. If this replica has already suspected the leader in this term, it waits four times as long. It
+    /// also leaves time to a pre-candidate that it has just supported.
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
         let timeout = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
         let heard_at = self.heard_at.take().unwrap_or(core.now);
         core.suspicions += 1;
         core.leader = None;
         self.suspected = true;
-        let soon = core.now.max(heard_at + timeout) + jitter(core);
+        let soon = core.now.max(heard_at + timeout).max(self.supports_until) + jitter(core);
         core.timers.hasten(Timer::Election, soon);
     }
 
@@ -185,6 +195,7 @@ impl Follower {
             // Give the candidate time to win its election before this replica starts a campaign.
             let later = core.now + core.plus_two_syncs(2 * core.options.timing.campaign_timeout);
             core.timers.postpone(Timer::Election, later);
+            self.supports_until = core.now + core.options.timing.campaign_timeout;
         }
         core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
     }
@@ -206,6 +217,7 @@ impl Follower {
             is_leader_sure: _,
             reported_at: _,
             receiving_at: _,
+            supports_until,
         } = self;
         let limits = [
             timing.suspected_stickiness,
@@ -214,7 +226,7 @@ impl Follower {
             timing.suspicion_patience * 4,
         ];
         heard_at.map(|at| limits.map(|limit| scale.until(at + limit))).hash(hasher);
-        suspected.hash(hasher);
+        (suspected, scale.until(*supports_until)).hash(hasher);
     }
 }
 
