@@ -183,7 +183,11 @@ pub(crate) fn a_source_with_another_clock_keeps_its_lifetimes() {
     std::thread::spawn(move || {
         listener.incoming().flatten().zip([true, false]).for_each(|(it, at)| serve_oddly(it, at))
     });
-    run(&mut import(&url, target.address(0)), 0, &["waiting for the source", "LOADING", "imported 2 keys"]);
+    run(
+        &mut import(&url, target.address(0)),
+        0,
+        &["waiting for the source", "LOADING", "only its database 0", "imported 2 keys"],
+    );
     let number = |client: &mut Client, words| client.submit(words).text().parse::<i64>().expect("a number");
     assert_eq!(number(&mut target.client(0), &["LLEN", "list"]), 2);
     assert!((3_000..=3_600).contains(&number(&mut target.client(0), &["TTL", "set"])));

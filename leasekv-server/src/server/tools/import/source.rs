@@ -217,7 +217,9 @@ impl<'a> Source<'a> {
         }
         if info.info("role").is_none() && origin.database.is_none() {
             let refusal = link.retry(|connection| connection.select(1))?;
-            if let Some(error) = refusal.filter(|error| error.starts_with("NOPERM")) {
+            if refusal.as_ref().is_some_and(|error| matches!(ErrorReply::parse(error), ErrorReply::UnknownCommand)) {
+                report.say("warning: the source allows neither INFO nor SELECT, so only its database 0 is copied");
+            } else if let Some(error) = refusal.filter(|error| error.starts_with("NOPERM")) {
                 return Err(format!(
                     "{} does not show which databases it has: {error}. Allow SELECT or INFO, or give --database 0",
                     link.dialer.name()
