@@ -106,12 +106,12 @@ pub struct Timer(Option<Duration>);
 
 #[derive(Debug)]
 pub struct Statistics {
-    /// By `Spec::number`.
+    /// By [`Spec::number`].
     commands: Box<[Usage]>,
     /// The keys that reading commands have found, and have not found.
     pub hits: Counter,
     pub misses: Counter,
-    /// All error replies, including those beyond [`MAX_ERROR_CODES`].
+    /// All error replies, including those beyond `MAX_ERROR_CODES`.
     pub errors: Counter,
     errors_by_code: Mutex<BTreeMap<String, u64>>,
     /// The longest durations since they were last taken, in nanoseconds: of commands that Redis calls fast, and of others.
