@@ -11,7 +11,7 @@ use crate::server::session::Shared;
 
 /// Redis' settings for the encoding of collections, with their defaults. They have no effect in this server, which has
 /// only one encoding per type.
-const ENCODINGS: [(&str, &str); 14] = [
+const ENCODINGS: [(&str, &str); 15] = [
     ("hash-max-listpack-entries", "512"),
     ("hash-max-ziplist-entries", "512"),
     ("hash-max-listpack-value", "64"),
@@ -22,6 +22,7 @@ const ENCODINGS: [(&str, &str); 14] = [
     ("zset-max-ziplist-entries", "128"),
     ("zset-max-listpack-value", "64"),
     ("zset-max-ziplist-value", "64"),
+    ("hll-sparse-max-bytes", "3000"),
     ("list-compress-depth", "0"),
     ("set-max-intset-entries", "512"),
     ("stream-node-max-bytes", "4096"),
