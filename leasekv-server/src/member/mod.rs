@@ -731,9 +731,10 @@ impl Member {
                 match group {
                     Some(group) => group.tried.into_iter().for_each(|tried| self.requests.answer_tried(tried)),
                     // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages,
-                    // which may predate the current subscriptions.
+                    // which may predate the current subscriptions. Its last process has also counted the expired keys.
                     None if self.staleness(self.consensus.now()).is_none() => {
-                        self.store.keyspace.channels().drop_old_messages()
+                        self.store.keyspace.channels().drop_old_messages();
+                        self.store.keyspace.forget_expired_keys();
                     }
                     None => {}
                 }

@@ -18,7 +18,7 @@ async function useIoredis(redis, key) {
   assert.equal(await redis.getrange(`${key}g`, 0, 1), "0.");
   assert.deepEqual(await redis.mget(`${key}a`, `${key}none`), ["1", null]);
   assert.deepEqual(await redis.multi().incr(`${key}m`).get(`${key}m`).exec(), [[null, 1], [null, "1"]]);
-  await assert.rejects(redis.multi().incr(`${key}m`).pfadd(`${key}h`, "a").exec(), /EXECABORT/);
+  await assert.rejects(redis.multi().incr(`${key}m`).geoadd(`${key}h`, 1, 2, "a").exec(), /EXECABORT/);
   assert.equal(await redis.get(`${key}m`), "1");
   await redis.watch(`${key}m`);
   assert.deepEqual(await redis.multi().incr(`${key}m`).exec(), [[null, 2]]);
@@ -29,7 +29,7 @@ async function useIoredis(redis, key) {
   for (let turn = 0; turn < 3000; turn += 1) pipeline.incr(`${key}n`).set(`${key}long`, "x".repeat(10_000), "GET");
   assert.ok((await pipeline.exec()).every(([error]) => error === null));
   assert.equal(await redis.get(`${key}n`), "3000");
-  await assert.rejects(redis.pfadd(`${key}h`, "a"), /unknown command/);
+  await assert.rejects(redis.geoadd(`${key}h`, 1, 2, "a"), /unknown command/);
 }
 
 async function useNodeRedis(redis, key) {
@@ -38,11 +38,11 @@ async function useNodeRedis(redis, key) {
   assert.equal(await redis.renameNX(`${key}a`, `${key}b`), 1);
   assert.ok((await redis.expireTime(`${key}b`)) > 1_000_000_000);
   assert.deepEqual(await redis.multi().incr(`${key}m`).get(`${key}m`).exec(), [1, "1"]);
-  await assert.rejects(redis.multi().incr(`${key}m`).pfAdd(`${key}h`, "a").exec(), /EXECABORT|unknown command/);
+  await assert.rejects(redis.multi().incr(`${key}m`).geoPos(`${key}h`, "a").exec(), /EXECABORT|unknown command/);
   assert.equal(await redis.get(`${key}m`), "1");
   const replies = await Promise.all(Array.from({ length: 3000 }, () => redis.incr(`${key}n`)));
   assert.equal(replies.at(-1), 3000);
-  await assert.rejects(redis.pfAdd(`${key}h`, "a"), /unknown command/);
+  await assert.rejects(redis.geoPos(`${key}h`, "a"), /unknown command/);
 }
 
 async function all() {

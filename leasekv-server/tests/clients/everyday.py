@@ -59,7 +59,7 @@ def use(client, name):
     assert f"{key}a" in client.keys() and f"{key}a" in list(client.scan_iter(f"{key}*"))
     # The default pipeline is a transaction.
     assert client.pipeline(transaction=True).incr(f"{key}m").get(f"{key}m").execute() == [1, "1"]
-    fails(lambda: client.pipeline().incr(f"{key}m").pfadd(f"{key}h", "a").execute(), "command")
+    fails(lambda: client.pipeline().incr(f"{key}m").geopos(f"{key}h", "a").execute(), "command")
     fails(client.pipeline(transaction=True).incr(f"{key}m").llen(f"{key}m").execute, "wrong kind of value")
     assert client.get(f"{key}m") == "2", "only the last transaction was run"
     watch(client, f"{key}w")
@@ -67,7 +67,7 @@ def use(client, name):
     for _ in range(3000):
         pipeline.incr(f"{key}n").set(f"{key}long", "x" * 10_000, get=True)
     assert len(pipeline.execute()) == 6000 and client.get(f"{key}n") == "3000"
-    fails(lambda: client.pfadd(f"{key}h", "a"), "command")
+    fails(lambda: client.geopos(f"{key}h", "a"), "command")
 
 
 plain = redis.Redis(port=ports[0], decode_responses=True)

@@ -204,7 +204,9 @@ fn expired_keys_count_once_at_each_member_and_not_again_after_a_restart() {
     let leader = cluster.leader();
     cluster.terminate(leader);
     cluster.restart(leader);
-    assert_eq!(info(&mut cluster.client(leader), "expired_keys"), "0");
+    let mut client = cluster.client(leader);
+    wait_until("it has caught up", || (info(&mut client, "ready") == "1").then_some(()));
+    assert_eq!(info(&mut client, "expired_keys"), "0");
 }
 
 #[test]

@@ -18,6 +18,12 @@ impl Keyspace {
         self.expired_before + self.databases.all().map(|(_, items)| items.expired).sum::<u64>()
     }
 
+    /// Lets the count of [`expired_keys`](Self::expired_keys) begin at zero again.
+    pub fn forget_expired_keys(&mut self) {
+        self.expired_before = 0;
+        self.databases.all_mut().for_each(|items| items.expired = 0);
+    }
+
     /// Counts the keys of a read that has just run as hits or misses. `missed_before` is the earlier value of
     /// [`Items::missed`], which saves the usual reads a second lookup.
     #[inline]

@@ -149,7 +149,7 @@ impl Metrics {
 
     /// The keys that have expired since the start, or since the reset.
     pub fn expired_keys(&self, node: &Node) -> u64 {
-        node.member.keyspace().expired_keys() - self.expired_at_reset.get()
+        node.member.keyspace().expired_keys().saturating_sub(self.expired_at_reset.get())
     }
 
     /// Records a delay for `LATENCY`.
