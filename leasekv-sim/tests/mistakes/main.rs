@@ -16,7 +16,7 @@ use needs::{Need, trials};
 
 fn main() {
     let python = Need::program("python3");
-    let mut all = Vec::from(trials!(python, [mistakes_in_the_hello, mistakes_in_elections]));
+    let mut all = Vec::from(trials!(python, [mistakes_in_the_hello, mistakes_in_elections, other_styles_of_messages]));
     all.extend(trials!(
         python,
         [a_deposed_leader_answers_a_get, an_inherited_put_is_never_answered, a_refused_put_takes_effect]
@@ -164,6 +164,25 @@ fn mistakes_in_elections() {
     );
     let rare: Mistake = ("RareHeartbeats", "silent_leader", &["leaders may send too few heartbeats"]);
     check(&json!({"requests": 4}), &[rare]);
+}
+
+fn other_styles_of_messages() {
+    let why = |mistake, changes: &Value| play(mistake, changes)["causes"][0]["text"].as_str().unwrap().to_owned();
+    for (mistake, parts) in [
+        ("RefusesInWords", &["were refusals (`vote` with `granted: \"no\"`)"][..]),
+        ("RefusesUnclearly", &["`elect` got "]),
+        ("WinsOnlyPreVotes", &["no `elect` won a majority"]),
+        ("VotesToItself", &["sent `vote` to itself at "]),
+        ("KeepsItsTimer", &["must reset its timer when it starts an election"]),
+    ] {
+        assert_says(&why(mistake, &json!({})), parts, &["count the votes", "name itself"]);
+    }
+    let busy = json!({"requests": 200});
+    assert_says(&why("ReadsShortDatagrams", &busy), &["bytes got no answer", "`recv`"], &["election timer"]);
+    let killed = json!({"events": [{"type": "kill_non_leader", "time": 1}]});
+    for mistake in ["NamesNoLeader", "AlwaysNamesItself"] {
+        assert_says(&why(mistake, &killed), &["without waiting for dead replicas"], &["claimed", "two leaders"]);
+    }
 }
 
 /// Plays a replica that gives a wrong value, and returns the text of `Why:`. `When:` must be the time of that answer.

@@ -347,5 +347,80 @@ class OtherNames(AppliesNothingInherited):
         super().receive({**message, "term": message.get("t")})
 
 
+class RefusesInWords(Raft):
+    """Never grants a vote, and says so with a string."""
+
+    def on_elect(self, message, current):
+        self.send(message["src"], "vote", term=self.term, granted="no")
+
+    def on_vote(self, message, current):
+        pass
+
+
+class RefusesUnclearly(RefusesInWords):
+    """Never grants a vote, and says so only by naming its own choice."""
+
+    def on_elect(self, message, current):
+        self.send(message["src"], "vote", term=self.term, choice=None)
+
+
+class WinsOnlyPreVotes(RefusesInWords):
+    """Asks for pre-votes first, and gets them."""
+
+    def stand(self):
+        self.patience = time.monotonic() + self.timeout()
+        self.send("FFFF", "pre_vote", term=self.term, next_term=self.term + 1)
+
+    def on_pre_vote(self, message, current):
+        self.send(message["src"], "pre_vote_reply", term=self.term, granted=True)
+
+    def on_pre_vote_reply(self, message, current):
+        if message["src"] == self.others[-1]:
+            super().stand()
+
+
+class VotesToItself(Raft):
+    def send(self, dst, kind, **keys):
+        super().send(self.id if kind == "vote" else dst, kind, **keys)
+
+
+class KeepsItsTimer(Raft):
+    """Does not reset its timer when it starts an election."""
+
+    def stand(self):
+        patience = self.patience
+        super().stand()
+        self.patience = patience
+
+
+class ReadsShortDatagrams(Raft):
+    """Passes a small size to `recv`, and ignores what it cannot decode. Sends entries only with heartbeats."""
+
+    def receive(self, message):
+        if len(json.dumps(message)) <= 600:
+            super().receive(message)
+
+    def replicate(self, others):
+        if time.monotonic() >= self.beat:
+            self.next = {other: self.has[other] + 1 for other in others}
+            super().replicate(others)
+
+
+class NamesNoLeader(WaitsForAll):
+    """Names the leader only to clients."""
+
+    def raw(self, text):
+        message = json.loads(text)
+        super().raw(json.dumps({**message, "leader": self.named()}) if "term" in message else text)
+
+    def named(self):
+        return "FFFF"
+
+
+class AlwaysNamesItself(NamesNoLeader):
+    def named(self):
+        return self.id
+
+
 if __name__ == "__main__":
     globals()[os.environ.get("MISTAKE", "Raft")]().run()

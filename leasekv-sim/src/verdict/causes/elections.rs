@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::cause::{RuleInput, list, milliseconds, plural, seconds};
 use super::reading::{Election, Message, Reading, Reign, Role, in_term, senders};
+use super::replication;
 use leasekv::id::Id;
 
 /// Candidates that ask within this time of each other have timed out together.
@@ -25,6 +26,10 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
     let elections: Vec<&Election> = reading.elections.iter().filter(is_recent).collect();
     let Some(last) = elections.last() else {
         let start = "a follower that hears from no leader must start an election when its timeout ends";
+        if let Some(poll) = sent.iter().find(|it| it.role == Role::Polls) {
+            let (from, kind, time) = (poll.from, &poll.kind, seconds(poll.time));
+            return format!("{from} sent `{kind}` at {time}, but no pre-vote was followed by a request for votes");
+        }
         return match sent.first() {
             None => format!("nobody sent anything to another replica: {start}"),
             Some(_) if reading.elections.is_empty() => format!("they sent {}", plural(sent.len() as u64, "message")),
@@ -32,13 +37,20 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
         };
     };
     let kind = reading.request_kind(last);
+    if let Some(why) = impatient(reading, &elections) {
+        return why;
+    }
     let votes = |election: &Election| {
-        let answers = reading.answers(election).into_iter();
-        let current = answers.filter(|it| it.term.is_none() || it.term == election.term);
-        current.filter(|it| it.passed && !it.refuses()).collect::<Vec<_>>()
+        reading.answers(election).into_iter().filter(|it| it.grants(election.term)).collect::<Vec<_>>()
     };
-    let has_majority = |it: &&&Election| senders(votes(it)).len() + 1 >= reading.majority;
-    if let Some(won) = elections.iter().find(has_majority) {
+    // A candidate that is killed, or hears of a higher term, may never get to count its votes.
+    let had_time = |it: &Election| {
+        let mut next = reading.during(it.time, it.time + TOGETHER).iter();
+        !input.was_down(it.candidate, it.time + TOGETHER)
+            && !next.any(|other| other.passed && other.to == it.candidate && other.term > it.term)
+    };
+    let has_majority = |it: &&&Election| !votes(it).is_empty() && senders(votes(it)).len() + 1 >= reading.majority;
+    if let Some(won) = elections.iter().filter(has_majority).find(|it| had_time(it)) {
         let votes = votes(won);
         let later = reading.during(won.time, Duration::MAX).iter();
         let own = later.filter(|it| it.from == won.candidate && it.role == Role::Other && it.term == won.term);
@@ -54,7 +66,7 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
         }
         return format!(
             "{} sent `{kind}`{} at {}, got answers from a majority ({} from {}), and did not lead: a candidate must \
-             count the votes, its own included, and lead once it has {} of {}",
+             count the votes, its own included, lead once it has {} of {}, and then send a heartbeat at once",
             won.candidate,
             in_term(won.term),
             seconds(won.time),
@@ -69,6 +81,9 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
     let delivered = asked.iter().filter(|it| it.passed).count();
     if delivered == 0 {
         return format!("no `{kind}` reached a living replica");
+    }
+    if let Some(why) = reading.sent_to_itself(asked[0]).filter(|_| answers.is_empty()) {
+        return format!("nobody answered `{kind}`, of which {delivered} were delivered: {why}");
     }
     let outdated = |election: &Election| {
         let mut answers = reading.answers(election).into_iter();
@@ -88,7 +103,9 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
             in_term(answer.term),
         );
     }
+    let is_unclear = answers.iter().any(|it| it.is_unclear()) || elections.iter().any(|it| has_majority(&it));
     let seen = match answers.iter().find(|it| it.refuses()) {
+        _ if is_unclear => format!("{delivered} `{kind}` got {}", plural(answers.len() as u64, "answer")),
         _ if answers.is_empty() => format!("nobody answered `{kind}`, of which {delivered} were delivered"),
         Some(refusal) => format!(
             "no `{kind}` won a majority of votes: {} of {} answers were refusals ({})",
@@ -124,7 +141,7 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
              election timeout at random",
             elections.len()
         ),
-        _ if answers.iter().all(|it| it.refuses()) && !answers.is_empty() || old_term.is_some() => {
+        _ if answers.iter().all(|it| it.refuses()) && (!answers.is_empty() || old_term.is_some()) => {
             "; a replica has a new vote in each new term, and must grant it if the candidate's log is at least as up \
              to date as its own"
                 .to_owned()
@@ -132,6 +149,24 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
         _ => String::new(),
     };
     format!("{seen}{advice}")
+}
+
+/// Describes candidates that start their next election before the votes can arrive, if most of `elections` end so.
+fn impatient(reading: &Reading<'_>, elections: &[&Election]) -> Option<String> {
+    let mut last = BTreeMap::new();
+    let pairs = elections.iter().filter_map(|next| Some((last.insert(next.candidate, next)?, next)));
+    let hasty: Vec<_> = pairs.filter(|(first, next)| next.time < first.time + TOGETHER).collect();
+    let (first, next) = hasty.first().filter(|_| 2 * hasty.len() > elections.len())?;
+    Some(format!(
+        "{} sent `{}`{} at {}, and asked again{} only {} later, as in most elections: a candidate must reset its timer \
+         when it starts an election, and wait for the votes",
+        first.candidate,
+        reading.request_kind(first),
+        in_term(first.term),
+        seconds(first.time),
+        in_term(next.term),
+        milliseconds(next.time.saturating_sub(first.time)),
+    ))
 }
 
 /// Describes elections that were started although the leader's last message had arrived, if there were many.
@@ -158,14 +193,21 @@ pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<S
     found.sort_by_key(|it| it.0);
     let (gap, election, last) = found[found.len() / 2];
     let (leader, kind, candidate) = (last.from, &last.kind, election.candidate);
-    let what = match gap < MIN_TIMEOUT {
-        _ if candidate == leader => "while it was the leader itself: a leader has no election timeout".to_owned(),
-        true => format!(
+    // A follower that cannot read the leader's messages times out, too.
+    let unread = replication::too_long(reading).filter(|_| candidate != leader);
+    let what = match (unread, gap < MIN_TIMEOUT) {
+        (Some(why), _) => format!("and {why}"),
+        _ if candidate == leader => {
+            "though it was the leader itself, and nobody had a higher term: a leader has no election timeout, and \
+             steps down only for a higher term"
+                .to_owned()
+        }
+        (None, true) => format!(
             "only {} after it was sent `{kind}` by the leader {leader}: each heartbeat must reset the election timer, \
              and the timeout must be several heartbeats long",
             milliseconds(gap)
         ),
-        false => format!(
+        (None, false) => format!(
             "after the leader {leader} had sent it no `{kind}` for {}: heartbeats must come well within the election \
              timeout",
             milliseconds(gap)
@@ -193,15 +235,15 @@ pub(super) fn broken_rule(input: &RuleInput<'_>, reading: &Reading<'_>, until: D
         .or_else(|| follows_old_term(input, reading, until))
 }
 
-/// The answers that did not refuse the leader of `reign` their vote.
+/// The answers that certainly were votes for the leader of `reign`.
 pub(super) fn votes_for<'a>(reading: &'a Reading<'a>, reign: &Reign) -> Vec<&'a Message<'a>> {
-    let answers = reign.election.iter().flat_map(|&at| reading.answers(&reading.elections[at]));
-    answers.filter(|it| it.passed && !it.refuses()).collect()
+    let election = reign.election.map(|at| &reading.elections[at]);
+    election.iter().flat_map(|it| reading.answers(it).into_iter().filter(|answer| answer.grants(it.term))).collect()
 }
 
 fn without_majority(reading: &Reading<'_>, reign: &Reign) -> Option<String> {
     let election = &reading.elections[reign.election?];
-    let voters = senders(votes_for(reading, reign));
+    let voters = senders(reading.answers(election).into_iter().filter(|it| it.passed && !it.refuses()));
     if voters.len() + 1 >= reading.majority {
         return None;
     }

@@ -14,6 +14,7 @@
 //! | `standstill` | rules about puts that are no longer acknowledged, and repeated `fail`s |
 //! | `silence` | rules about requests that are never answered |
 //! | `traffic` | rules about message storms, silent leaders, two leaders, and printed output |
+//! | `fields` | what one message between replicas says; no rules |
 //! | `reading` | terms, elections and leaders, as the replicas' own messages show them; no rules |
 //! | `elections`, `replication` | the explanations that rules add to what was seen |
 //!
@@ -22,6 +23,7 @@
 mod answers;
 mod cause;
 mod elections;
+mod fields;
 mod hanging;
 mod reading;
 mod replication;

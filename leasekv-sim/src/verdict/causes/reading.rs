@@ -6,22 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde_json::value::RawValue;
-
+use super::cause::seconds;
+use super::fields::{Fields, has_part, is_term};
 use crate::record::exchange::{Datagram, Exchange, Request};
 use crate::record::journal::Fate;
 use leasekv::id::Id;
-use leasekv::text::excerpt;
 
-/// Names of types and fields are cut to this many characters.
-const MAX_NAME: usize = 40;
-/// Parts of the usual names for a term, and for the terms of log entries.
-const TERM: [&str; 5] = ["term", "epoch", "ballot", "view", "generation"];
-const ENTRY_TERM: [&str; 6] = ["prev", "last", "log", "entry", "conflict", "commit"];
-/// Parts of names that mean yes, that mean no, and of flags that mean neither.
-const YES: [&str; 5] = ["grant", "succe", "accept", "ok", "vote"];
-const NO: [&str; 8] = ["reject", "deny", "denied", "refus", "fail", "nack", "conflict", "mismatch"];
-const NEITHER: [&str; 4] = ["beat", "pre", "read", "empty"];
+/// A follower that sends nothing back within this time has not answered.
+pub(super) const REPLY_TIME: Duration = Duration::from_millis(25);
 
 /// A message between replicas, as far as it is understood.
 #[derive(Debug)]
@@ -39,6 +31,9 @@ pub(super) struct Message<'a> {
     pub agrees: Option<bool>,
     /// The field that says so, such as `success: false`.
     flag: Option<String>,
+    /// Whether it has no field that could be a refusal in an unknown form.
+    is_plain: bool,
+    is_broadcast: bool,
     names_itself: bool,
     numbers: Vec<(String, i64)>,
 }
@@ -47,7 +42,9 @@ pub(super) struct Message<'a> {
 pub(super) enum Role {
     /// It asks for a vote.
     Asks,
-    /// Its sender names itself as the leader, as is usual for this type.
+    /// It asks for a pre-vote, or answers that. Its term is not that of its sender, and is left unknown.
+    Polls,
+    /// It has a type that leaders send.
     Leads,
     Other,
 }
@@ -79,6 +76,8 @@ pub(super) struct Election {
 #[derive(Debug)]
 pub(super) struct Reading<'a> {
     pub messages: Vec<Message<'a>>,
+    /// What replicas sent to themselves.
+    looped: Vec<&'a Datagram>,
     pub requests: &'a [Request],
     pub reigns: Vec<Reign>,
     pub elections: Vec<Election>,
@@ -87,12 +86,13 @@ pub(super) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     pub(super) fn new(exchange: &'a Exchange, replicas: usize) -> Self {
-        let between = exchange.datagrams.iter().filter(|it| it.from != it.to);
-        let mut messages: Vec<Message<'a>> = between.map(Message::new).collect();
+        let (looped, between): (Vec<_>, Vec<_>) = exchange.datagrams.iter().partition(|it| it.from == it.to);
+        let mut messages: Vec<Message<'a>> = between.into_iter().map(Message::new).collect();
         find_terms(&mut messages);
-        find_roles(&mut messages);
+        let has_led = exchange.requests.iter().any(|it| it.value.is_some() && it.ok.is_some());
+        find_roles(&mut messages, has_led);
         let (reigns, elections) = find_reigns(&messages);
-        Reading { messages, requests: &exchange.requests, reigns, elections, majority: replicas / 2 + 1 }
+        Reading { messages, looped, requests: &exchange.requests, reigns, elections, majority: replicas / 2 + 1 }
     }
 
     /// The messages from `since` to `until`, both included.
@@ -113,6 +113,24 @@ impl<'a> Reading<'a> {
     /// The last reign of `leader` that had begun by `time`.
     pub(super) fn reign_of(&self, leader: Id, time: Duration) -> Option<&Reign> {
         self.reigns.iter().rfind(|it| it.leader == leader && it.since <= time)
+    }
+
+    /// Describes a receiver of the type of `request` that addressed its reply to itself.
+    pub(super) fn sent_to_itself(&self, request: &Message<'_>) -> Option<String> {
+        self.looped.iter().filter(|it| it.time >= request.time).find_map(|looped| {
+            let mut before = self.during(looped.time.saturating_sub(REPLY_TIME), looped.time).iter();
+            let asked = before.rfind(|it| it.passed && it.to == looped.from && it.kind == request.kind)?;
+            let kind = Fields::new(&looped.text).kind();
+            (kind != request.kind).then(|| {
+                format!(
+                    "{} got it from {}, and sent `{kind}` to itself at {}; the `dst` of a reply must be the `src` of the \
+                     request",
+                    looped.from,
+                    asked.from,
+                    seconds(looped.time),
+                )
+            })
+        })
     }
 
     /// Whether puts can be seen in the messages. They cannot if the replicas compress them, for example.
@@ -142,39 +160,35 @@ impl<'a> Reading<'a> {
 
 impl<'a> Message<'a> {
     fn new(datagram: &'a Datagram) -> Self {
-        let object = |text: &'a str| serde_json::from_str::<BTreeMap<String, &'a RawValue>>(text).unwrap_or_default();
-        let mut fields = object(&datagram.text);
-        // Some replicas keep their own fields in an object of their own.
-        let inner = fields.values().filter(|it| it.get().starts_with('{')).flat_map(|it| object(it.get()));
-        let inner: Vec<_> = inner.collect();
-        if fields.values().all(|it| it.get().starts_with(['"', '{'])) {
-            for (name, value) in inner {
-                fields.entry(name).or_insert(value);
-            }
-        }
-        let string = |name: &str| fields.get(name).and_then(|it| serde_json::from_str::<String>(it.get()).ok());
-        let kind = excerpt(&string("type").unwrap_or_default(), MAX_NAME);
-        let flags = fields.iter().filter_map(|(name, value)| Some((name, value.get().parse::<bool>().ok()?)));
-        let flags: Vec<_> = flags.filter(|(name, _)| !has_part(name, &NEITHER)).collect();
-        let flag = match flags[..] {
-            [only] => Some(only),
-            _ => flags.iter().copied().find(|(name, _)| has_part(name, &YES)),
-        };
-        let numbers = fields.iter().filter_map(|(name, value)| Some((name.clone(), value.get().parse().ok()?)));
+        let fields = Fields::new(&datagram.text);
+        let (agrees, flag) = fields.answer();
         Message {
             time: datagram.time,
             from: datagram.from,
             to: datagram.to,
             passed: datagram.fate == Fate::UnderWay,
             text: &datagram.text,
+            kind: fields.kind(),
             term: None,
-            role: Role::Other,
-            agrees: flag.map(|(name, value)| value != has_part(name, &NO)).or(has_part(&kind, &NO).then_some(false)),
-            flag: flag.map(|(name, value)| format!("{}: {value}", excerpt(name, MAX_NAME))),
-            names_itself: string("leader") == Some(datagram.from.to_string()),
-            numbers: numbers.collect(),
-            kind,
+            role: if fields.is_pre_vote() { Role::Polls } else { Role::Other },
+            agrees,
+            flag,
+            is_plain: fields.is_plain(datagram.from, datagram.to),
+            is_broadcast: fields.names("dst", Id::UNKNOWN),
+            names_itself: fields.names("leader", datagram.from),
+            numbers: fields.numbers(),
         }
+    }
+
+    /// Whether this answer is certainly a vote for its receiver in `term`. Some replicas answer only to say yes.
+    pub(super) fn grants(&self, term: Option<i64>) -> bool {
+        let is_current = self.term.is_none() || self.term == term;
+        self.passed && is_current && !self.is_broadcast && self.agrees.unwrap_or(self.is_plain)
+    }
+
+    /// Whether this answer may be a vote or a refusal.
+    pub(super) fn is_unclear(&self) -> bool {
+        !self.refuses() && (self.is_broadcast || self.agrees.is_none() && !self.is_plain)
     }
 
     pub(super) fn refuses(&self) -> bool {
@@ -214,16 +228,11 @@ pub(super) fn senders<'a>(messages: impl IntoIterator<Item = &'a Message<'a>>) -
     ids.into_iter().collect()
 }
 
-fn has_part(name: &str, parts: &[&str]) -> bool {
-    let name = name.to_ascii_lowercase();
-    parts.iter().any(|part| name.contains(part))
-}
-
 /// Finds each message's term: by a usual name, or else as the only number that all messages have, that no sender ever
-/// lowers, and that seldom changes.
+/// lowers, and that changes, but seldom.
 fn find_terms(messages: &mut [Message<'_>]) {
-    for message in messages.iter_mut() {
-        let named = message.numbers.iter().filter(|(name, _)| has_part(name, &TERM) && !has_part(name, &ENTRY_TERM));
+    for message in messages.iter_mut().filter(|it| it.role != Role::Polls) {
+        let named = message.numbers.iter().filter(|(name, _)| is_term(name));
         message.term = named.min_by_key(|(name, _)| name.len()).map(|it| it.1);
     }
     if messages.iter().any(|it| it.term.is_some()) {
@@ -235,7 +244,7 @@ fn find_terms(messages: &mut [Message<'_>]) {
             values.insert(it.number(name));
             it.number(name).is_some_and(|number| last.insert(it.from, number) <= Some(number))
         });
-        rises && 4 * values.len() <= messages.len()
+        rises && values.len() > 1 && 4 * values.len() <= messages.len()
     };
     let names = messages.iter().take(1).flat_map(|it| &it.numbers).map(|it| &it.0);
     let names: Vec<String> = names.filter(behaves).cloned().collect();
@@ -245,30 +254,47 @@ fn find_terms(messages: &mut [Message<'_>]) {
 }
 
 /// Finds the types that leaders send, and the type that asks for votes: the one that most often begins a term.
-fn find_roles(messages: &mut [Message<'_>]) {
+/// `has_led` is whether a put was acknowledged.
+fn find_roles(messages: &mut [Message<'_>], has_led: bool) {
     #[derive(Default)]
     struct Use {
         all: usize,
         as_leader: usize,
         begins_term: usize,
+        /// Who sent and who got this type, in each term.
+        senders: BTreeSet<(Option<i64>, Id)>,
+        receivers: BTreeSet<(Option<i64>, Id)>,
     }
     let mut uses: BTreeMap<String, Use> = BTreeMap::new();
     let mut highest = None;
-    for (at, message) in messages.iter().enumerate() {
+    for (at, message) in messages.iter().filter(|it| it.role != Role::Polls).enumerate() {
         let used = uses.entry(message.kind.clone()).or_default();
         used.all += 1;
         used.as_leader += usize::from(message.names_itself);
         used.begins_term += usize::from(at == 0 || message.term > highest);
+        used.senders.insert((message.term, message.from));
+        used.receivers.insert((message.term, message.to));
         highest = highest.max(message.term);
     }
-    let of_leaders = |used: &Use| 5 * used.as_leader > 4 * used.all;
+    // A type that many send to one is a reply, even if its senders put their own IDs into `leader`.
+    let of_leaders = |used: &Use| 5 * used.as_leader > 4 * used.all && used.senders.len() <= used.receivers.len();
     let is_named = |kind: &str| has_part(kind, &["vote", "elect", "candida"]);
     let asking = uses.iter().filter(|(kind, used)| used.begins_term > 0 && (!of_leaders(used) || is_named(kind)));
     let asking = asking.max_by_key(|(kind, used)| (used.begins_term, is_named(kind))).map(|(kind, _)| kind);
-    for message in messages {
+    // Some leaders name themselves only to clients. Their types are those that one replica sends to many.
+    let are_unnamed =
+        has_led && highest.is_some() && !uses.iter().any(|(kind, used)| Some(kind) != asking && of_leaders(used));
+    for message in messages.iter_mut().filter(|it| it.role != Role::Polls) {
+        let used = &uses[&message.kind];
+        let leads = match are_unnamed {
+            true => {
+                message.term.is_some() && !is_named(&message.kind) && 2 * used.senders.len() <= used.receivers.len()
+            }
+            false => message.names_itself && of_leaders(used),
+        };
         if Some(&message.kind) == asking {
             message.role = Role::Asks;
-        } else if message.names_itself && of_leaders(&uses[&message.kind]) {
+        } else if leads {
             message.role = Role::Leads;
         }
     }
@@ -308,6 +334,7 @@ fn find_reigns(messages: &[Message<'_>]) -> (Vec<Reign>, Vec<Election>) {
                     });
                 }
             }
+            Role::Polls => {}
             Role::Other => {
                 if let Some(&open) = standing.get(&to) {
                     elections[open].answers.push(at);

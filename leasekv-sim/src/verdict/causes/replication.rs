@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::cause::{RuleInput, list, milliseconds, seconds};
-use super::reading::{Message, Reading, Role, senders};
+use super::reading::{Message, REPLY_TIME, Reading, Role, senders};
 use crate::record::exchange::Request;
 use leasekv::id::Id;
 
@@ -12,6 +12,8 @@ use leasekv::id::Id;
 const MIN_REFUSALS: usize = 10;
 /// A leader that sends again within this time of a reply is answering that reply.
 const AT_ONCE: Duration = Duration::from_millis(2);
+/// No usual buffer for `recv` is smaller than this many bytes.
+const MIN_BUFFER: usize = 512;
 
 /// Explains why the leader that got `put` from its client did not acknowledge it.
 pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request) -> Option<String> {
@@ -41,8 +43,8 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
             replies[0].quoted(),
         ));
     }
-    if let Some(refusals) = endless_refusals(reading, leader, time) {
-        return Some(format!("{got}; {refusals}"));
+    if let Some(why) = endless_refusals(reading, leader, time).or_else(|| too_long(reading)) {
+        return Some(format!("{got}; {why}"));
     }
     let Some(first) = sent.first() else {
         let is_proven = reign.until >= time && (reading.shows_puts() || input.observed.last_put.is_none());
@@ -50,9 +52,8 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
     };
     let kind = &first.kind;
     if !later.iter().any(|it| it.to == leader && it.role == Role::Other) && sent.iter().any(|it| it.passed) {
-        return Some(format!(
-            "{got}, and sent it on, but nobody answered its `{kind}`: followers must confirm entries"
-        ));
+        let why = reading.sent_to_itself(first).unwrap_or_else(|| "followers must confirm entries".to_owned());
+        return Some(format!("{got}, and sent it on, but nobody answered its `{kind}`: {why}"));
     }
     let reached = |to: Id| sent.iter().any(|it| it.to == to && it.passed);
     let lost = sent.iter().rfind(|it| !reached(it.to) && !input.was_down(it.to, Duration::MAX))?;
@@ -63,6 +64,52 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
              entries that are not confirmed must be sent again",
             lost.to,
             seconds(lost.time),
+        )
+    })
+}
+
+/// Describes followers that answer short messages with puts, but none above some length.
+pub(super) fn too_long(reading: &Reading<'_>) -> Option<String> {
+    let mut links: BTreeMap<(Id, Id), Vec<&Message<'_>>> = BTreeMap::new();
+    for message in &reading.messages {
+        match message.role {
+            Role::Leads | Role::Asks if message.passed => {
+                links.entry((message.from, message.to)).or_default().push(message)
+            }
+            Role::Other => links.entry((message.to, message.from)).or_default().push(message),
+            _ => {}
+        }
+    }
+    // A reply certainly belongs to a message only if it is next, and no other came shortly before.
+    let (mut answered, mut unanswered) = (Vec::new(), Vec::new());
+    for link in links.values() {
+        let mut reply = None;
+        for (at, &message) in link.iter().enumerate().rev() {
+            let is_alone = (at == 0 || link[at - 1].time + REPLY_TIME < message.time)
+                && link.get(at + 1).is_some_and(|next| next.role == Role::Other);
+            match message.role {
+                Role::Other => reply = Some(message.time),
+                Role::Asks => reply = None,
+                _ if reply.is_none_or(|time| time > message.time + REPLY_TIME) => unanswered.push(message),
+                _ if is_alone => answered.push(message),
+                _ => {}
+            }
+        }
+    }
+    let has_put = |message: &&Message<'_>| reading.requests.iter().any(|put| message.carries(put));
+    let longest = answered.into_iter().max_by_key(|it| it.text.len()).filter(has_put)?;
+    let (kind, size) = (&longest.kind, longest.text.len().max(MIN_BUFFER));
+    unanswered.retain(|it| it.kind == *kind);
+    let (long, short): (Vec<&Message<'_>>, Vec<_>) = unanswered.into_iter().partition(|it| it.text.len() > size);
+    let first = long.iter().min_by_key(|it| it.time)?;
+    // Followers that refuse by silence leave short messages unanswered, too.
+    let is_rule = long.len() >= MIN_REFUSALS && long.iter().any(|it| it.to != first.to) && !short.iter().any(has_put);
+    is_rule.then(|| {
+        format!(
+            "from {} on, {} `{kind}` of more than {size} bytes got no answer, though shorter ones with puts did: `recv` \
+             cuts a datagram that is longer than its argument, which should be 65535",
+            seconds(first.time),
+            long.len(),
         )
     })
 }

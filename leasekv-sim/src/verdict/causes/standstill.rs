@@ -91,7 +91,8 @@ fn never_acknowledged(input: &RuleInput<'_>, since: Duration) -> Option<String> 
     (asked > 0 && input.failed()).then(|| match all.iter().map(|it| it.answers).sum() {
         0 => format!("no request was answered: from {since} on, the replicas got {requests}, and sent clients nothing"),
         answers => format!(
-            "no put was ever answered with ok: from {since} on, {requests} got {}, {} of them redirect and {} fail",
+            "no put was ever answered with ok: from {since} on, {} got {}, {} of them redirect and {} fail",
+            plural(asked, "attempt"),
             plural(answers, "answer"),
             input.counters.redirects,
             input.counters.get_failures + input.counters.put_failures,

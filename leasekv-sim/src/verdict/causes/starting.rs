@@ -158,9 +158,10 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
             format_replicas(&ids),
         ),
         false => format!(
-            "{} sent its hello too late: {by} sent {} a message at {}, its hello came at {}; it counts as dead, and \
+            "{} sent {} hello too late: {by} sent {} a message at {}, its hello came at {}; it counts as dead, and \
              no client asks it",
             format_replicas(&ids),
+            if ids.len() == 1 { "its" } else { "their" },
             first.id,
             seconds(*early),
             seconds(*hello),

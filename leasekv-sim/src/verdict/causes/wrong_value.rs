@@ -243,11 +243,30 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
     }
     if acknowledged_by == by && reign.since <= acknowledged {
         return Some(format!(
-            "it led{} all that time, so it did not apply that put to its store, or applied an old put again",
+            "it led{} all that time, so it did not apply that put to its store, applied an old put again, or looks \
+             up something else for a get",
             in_term(reign.term)
         ));
     }
     let leads = format!("began to lead{} at {}", in_term(reign.term), seconds(reign.since));
+    // A leader in between that lacked the put may have removed it from the others' logs.
+    let mut between = reading.reigns.iter().filter(|it| acknowledged < it.since && it.since < reign.since);
+    let lacks_put = |it: &&Reign| {
+        let has_sent =
+            || reading.during(put.time, wrong.time).iter().any(|sent| sent.from == it.leader && sent.carries(put));
+        let mut deliveries = reading.deliveries(put, it.since).into_iter();
+        it.leader != acknowledged_by && !deliveries.any(|(sent, _)| sent.to == it.leader) && !has_sent()
+    };
+    if let Some(earlier) = between.find(lacks_put).filter(|_| reading.shows_puts()) {
+        let why = broken.or_else(|| elected_without(reading, put, earlier));
+        return Some(format!(
+            "{} had begun to lead{} at {} without that put{}",
+            earlier.leader,
+            in_term(earlier.term),
+            seconds(earlier.since),
+            why.map_or_else(String::new, |why| format!("; {why}")),
+        ));
+    }
     let deliveries = reading.deliveries(put, reign.since);
     let delivery = deliveries.iter().find(|(it, _)| it.to == by).map(|(it, _)| it.time);
     if let Some(time) = delivery.or(put.received.filter(|it| it.1 == by).map(|it| it.0)) {

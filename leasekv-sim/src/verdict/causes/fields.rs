@@ -1,0 +1,176 @@
+//! Reads the fields of one message between replicas: its type, its numbers, and whether it says yes or no.
+
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+
+use leasekv::id::Id;
+use leasekv::text::excerpt;
+
+/// Names of types and fields are cut to this many characters.
+const MAX_NAME: usize = 40;
+/// The fields that the course defines. None of them says yes or no.
+const ENVELOPE: [&str; 5] = ["src", "dst", "leader", "type", "MID"];
+/// Parts of the usual names for a term, for what describes log entries, and for positions and amounts.
+const TERM: [&str; 5] = ["term", "epoch", "ballot", "view", "generation"];
+const ENTRY: [&str; 6] = ["prev", "last", "log", "entry", "conflict", "commit"];
+const AMOUNT: [&str; 6] = ["ind", "idx", "len", "count", "num", "votes"];
+/// Parts of names that mean yes, that mean no, and of flags that mean neither.
+const YES: [&str; 5] = ["grant", "succe", "accept", "ok", "vote"];
+const NO: [&str; 8] = ["reject", "deny", "denied", "refus", "fail", "nack", "conflict", "mismatch"];
+const NEITHER: [&str; 4] = ["beat", "pre", "read", "empty"];
+/// Whole words that mean yes and no.
+const YES_WORDS: [&str; 7] = ["true", "yes", "ok", "success", "granted", "accept", "accepted"];
+const NO_WORDS: [&str; 10] =
+    ["false", "no", "not", "fail", "failed", "failure", "deny", "denied", "reject", "rejected"];
+
+/// The fields of a message, by name.
+pub(super) struct Fields<'a>(BTreeMap<String, &'a RawValue>);
+
+impl<'a> Fields<'a> {
+    pub(super) fn new(text: &'a str) -> Self {
+        let object = |text: &'a str| serde_json::from_str::<BTreeMap<String, &'a RawValue>>(text).unwrap_or_default();
+        let mut fields = object(text);
+        // Some replicas keep their own fields in an object of their own.
+        if !fields.keys().any(|name| is_term(name)) {
+            let inner = fields.extract_if(.., |name, value| value.get().starts_with('{') && !has_part(name, &ENTRY));
+            let inner: Vec<_> = inner.flat_map(|(_, value)| object(value.get())).collect();
+            for (name, value) in inner {
+                fields.entry(name).or_insert(value);
+            }
+        }
+        Fields(fields)
+    }
+
+    pub(super) fn kind(&self) -> String {
+        excerpt(&self.string("type").unwrap_or_default(), MAX_NAME)
+    }
+
+    /// Whether the field `name` holds `id`.
+    pub(super) fn names(&self, name: &str, id: Id) -> bool {
+        self.string(name) == Some(id.to_string())
+    }
+
+    pub(super) fn numbers(&self) -> Vec<(String, i64)> {
+        self.0.iter().filter_map(|(name, value)| Some((name.clone(), value.get().parse().ok()?))).collect()
+    }
+
+    pub(super) fn is_pre_vote(&self) -> bool {
+        let is_named = |name: &str| has_part(name, &["prevot", "pre_vot", "pre-vot"]);
+        is_named(&self.kind()) || self.own().any(|(name, value)| value == "true" && (name == "pre" || is_named(name)))
+    }
+
+    /// Returns whether the message says yes or no, and the field that says so, such as `success: false`.
+    pub(super) fn answer(&self) -> (Option<bool>, Option<String>) {
+        let flags = self.own().filter(|(name, _)| !has_part(name, &NEITHER));
+        let flags: Vec<_> = flags.filter_map(|(name, value)| Some((name, value, truth(name, value)?))).collect();
+        let flag = match flags[..] {
+            [only] => Some(only),
+            _ => flags.iter().copied().find(|(name, ..)| has_part(name, &YES)),
+        };
+        let kind = self.kind();
+        match flag {
+            Some((name, value, truth)) => {
+                (Some(truth != has_part(name, &NO)), Some(format!("{}: {value}", excerpt(name, MAX_NAME))))
+            }
+            None if has_part(&kind, &NO) || words(&kind).any(|word| NO_WORDS.contains(&&*word)) => (Some(false), None),
+            None => (None, None),
+        }
+    }
+
+    /// Whether each field is a term, describes the log, or names the receiver or the sender.
+    pub(super) fn is_plain(&self, from: Id, to: Id) -> bool {
+        self.own().all(|(name, value)| match value.parse::<i64>() {
+            Ok(_) => has_part(name, &TERM) || has_part(name, &ENTRY) || !has_part(name, &YES) && name.len() == 1,
+            // A replica whose `voted_for` is its own ID has refused.
+            Err(_) => self.names(name, to) || self.names(name, from) && !has_part(name, &["for", "candida"]),
+        })
+    }
+
+    /// The names and JSON texts of the fields that the course does not define.
+    fn own(&self) -> impl Iterator<Item = (&str, &'a str)> {
+        let all = self.0.iter().map(|(name, value)| (name.as_str(), value.get()));
+        all.filter(|(name, _)| !ENVELOPE.contains(name))
+    }
+
+    fn string(&self, name: &str) -> Option<String> {
+        serde_json::from_str(self.0.get(name)?.get()).ok()
+    }
+}
+
+/// Whether `name` is a usual name for the sender's term.
+pub(super) fn is_term(name: &str) -> bool {
+    has_part(name, &TERM) && !has_part(name, &ENTRY)
+}
+
+pub(super) fn has_part(name: &str, parts: &[&str]) -> bool {
+    let name = name.to_ascii_lowercase();
+    parts.iter().any(|part| name.contains(part))
+}
+
+/// Reads a boolean, a word such as "yes", or a 0 or 1 under a name that means yes.
+fn truth(name: &str, value: &str) -> Option<bool> {
+    if let "0" | "1" = value {
+        let is_flag = has_part(name, &YES) && ![&TERM[..], &ENTRY, &AMOUNT].iter().any(|it| has_part(name, it));
+        return is_flag.then_some(value == "1");
+    }
+    let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(value.trim_matches('"')));
+    (is_among(&YES_WORDS) || is_among(&NO_WORDS)).then(|| is_among(&YES_WORDS))
+}
+
+/// Splits a name such as `vote_no` or `VoteNo` into lower-case words.
+fn words(name: &str) -> impl Iterator<Item = String> {
+    let mut words = vec![String::new()];
+    let mut is_after_lower = false;
+    for letter in name.chars() {
+        if !letter.is_alphabetic() || is_after_lower && letter.is_uppercase() {
+            words.push(String::new());
+        }
+        is_after_lower = letter.is_lowercase();
+        if let Some(word) = words.last_mut().filter(|_| letter.is_alphabetic()) {
+            word.push(letter.to_ascii_lowercase());
+        }
+    }
+    // A no-op is no refusal.
+    let is_no_op = words.iter().any(|word| word == "op");
+    words.into_iter().filter(move |_| !is_no_op)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn yes_and_no_are_read_in_their_usual_forms() {
+        for (text, agrees) in [
+            (r#"{"success": true, "heartbeat": false}"#, Some(true)),
+            (r#"{"rejected": true}"#, Some(false)),
+            (r#"{"voteGranted": "False"}"#, Some(false)),
+            (r#"{"status": "yes"}"#, Some(true)),
+            (r#"{"vote": 0, "term": 1}"#, Some(false)),
+            (r#"{"MID": 0, "data": {"term": 1, "granted": false}}"#, Some(false)),
+            (r#"{"type": "vote_no"}"#, Some(false)),
+            (r#"{"type": "VoteNo"}"#, Some(false)),
+            (r#"{"type": "NO_VOTE"}"#, Some(false)),
+            (r#"{"type": "no_op"}"#, None),
+            (r#"{"type": "notify"}"#, None),
+            (r#"{"accepted_index": 0, "votes": 1, "match": 0}"#, None),
+            ("[]", None),
+        ] {
+            assert_eq!(Fields::new(text).answer().0, agrees, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_answer_is_plain_only_if_no_field_can_hide_a_refusal() {
+        for (text, is_plain) in [
+            (r#"{"type": "vote", "MID": "x", "term": 2, "lastIndex": 0}"#, true),
+            (r#"{"voter": "0001", "votedFor": "0002"}"#, true),
+            (r#"{"votedFor": "0001"}"#, false),
+            (r#"{"votedFor": null}"#, false),
+            (r#"{"answer": 0}"#, false),
+        ] {
+            assert_eq!(Fields::new(text).is_plain(Id(1), Id(2)), is_plain, "{text}");
+        }
+    }
+}
