@@ -60,4 +60,17 @@ logging.getLogger("replica").warning("logged")
 os.write(1, b"written\n")
 with open(2, "w", closefd=False) as file:
     file.write("written to a descriptor\n")
+
+# Polling uses the processor, and sleeping does not. Asking whether a socket is writable is polling, too.
+began, used = time.monotonic(), time.process_time()
+time.sleep(0.05)
+assert time.process_time() - used < 0.01
+poll = select.poll()
+poll.register(replica.socket)
+for ask in (poll.poll, lambda: select.select([replica.socket], [replica.socket], [])):
+    began, used = time.monotonic(), time.process_time()
+    for _ in range(100):
+        ask()
+    assert 0.01 < time.monotonic() - began < 1.1 * (time.process_time() - used)
+
 replica.run()

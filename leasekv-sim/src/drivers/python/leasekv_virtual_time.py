@@ -96,6 +96,8 @@ class _Bench:
         self.poll_ns = FIRST_POLL_NS
         self.input = open(self.stream.fileno(), "rb", closefd=False)  # noqa: SIM115
         self.has_waited = False
+        # The virtual time that has passed in blocking calls.
+        self.blocked = 0
         # The seconds of real time for which the program has been running; `None` while it waits for the bench.
         self.busy_seconds: int | None = 0
 
@@ -103,6 +105,11 @@ class _Bench:
         """The time since the start of the run as the program's clock shows it, in nanoseconds."""
         self.now += LOOK_NS
         return self.now + self.now * RATE_PPB // 10**9
+
+    def processor_time(self) -> int:
+        """The nanoseconds for which the program has not been blocked. For one that polls, that is all the time."""
+        self.look()
+        return self.now - START_NS - self.blocked
 
     def post(self, datagram: bytes) -> None:
         self.now += LOOK_NS
@@ -179,8 +186,10 @@ class _Bench:
         if timeout is not None:
             wait_ns = int(min(timeout, 10**6) * 1e9)
             until = self.now + wait_ns * 10**9 // (10**9 + RATE_PPB)
+        began = self.now
         while not is_ready() and self.now < until:
             self.wait(until)
+        self.blocked += self.now - began
         return is_ready()
 
     def has(self, file: Any) -> bool:
@@ -242,7 +251,7 @@ class _HangWatch:
         if self.is_tracing:
             self.report()
         bench.busy_seconds += 1
-        is_starting = not bench.has_waited and time.process_time() < HANG_SECONDS
+        is_starting = not bench.has_waited and _real_process_time() < HANG_SECONDS
         if bench.busy_seconds > (STARTUP_SECONDS if is_starting else HANG_SECONDS):
             self.frames, self.is_tracing = _program_frames(frame)[::-1], True
             for each in self.frames:
@@ -332,7 +341,8 @@ class _Socket(socket.socket):
                 probe.connect(address)
             except (TypeError, OverflowError) as error:
                 raise type(error)(str(error).replace("connect()", f"{call}()")) from None
-            is_local = self.family != socket.AF_INET or not address[1] or probe.getpeername()[0] == "127.0.0.1"
+            is_ip = self.family in (socket.AF_INET, socket.AF_INET6)
+            is_local = not is_ip or not address[1] or probe.getpeername()[0] in ("127.0.0.1", "::ffff:127.0.0.1")
         self._resolved[address] = is_local
         return is_local
 
@@ -453,6 +463,14 @@ class _Socket(socket.socket):
         return self._take(bufsize, flags), [], 0, ("127.0.0.1", PORT)
 
 
+def _wait_for_sockets(readers: list[Any], writers: list[Any], timeout: float | None) -> None:
+    # Most waits end without a datagram. Looking at `received` first keeps them cheap.
+    received = bench.received
+    if readers or not writers:
+        # A socket is always writable, so asking for that too makes the call a poll.
+        bench.wait_for(lambda: bool(received) and any(map(bench.has, readers)), 0 if writers else timeout)
+
+
 def _select(readers: Iterable[Any], writers: Iterable[Any], others: Iterable[Any], timeout: Any = None) -> Any:
     if timeout is not None and timeout < 0:
         raise ValueError("timeout must be non-negative")
@@ -460,11 +478,8 @@ def _select(readers: Iterable[Any], writers: Iterable[Any], others: Iterable[Any
     for file in readers:
         if not isinstance(file, int) and (not hasattr(file, "fileno") or file.fileno() < 0):
             _real_select([file], [], [], 0)  # raises the error for a closed socket, or for what is no file
-    # Most waits end without a datagram. Looking at `received` first keeps them cheap.
-    received = bench.received
-    if not writers:
-        bench.wait_for(lambda: bool(received) and any(map(bench.has, readers)), timeout)
-    return [file for file in readers if bench.has(file)] if received else [], writers, []
+    _wait_for_sockets(readers, writers, timeout)
+    return [file for file in readers if bench.has(file)] if bench.received else [], writers, []
 
 
 class _Poll:
@@ -498,7 +513,9 @@ class _Poll:
 
     def poll(self, timeout: float | None = None, maxevents: int = -1) -> list[tuple[int, int]]:
         seconds = None if timeout is None or timeout < 0 else timeout / self.SECOND
-        bench.wait_for(lambda: bool(self._events()), seconds)
+        readers = [number for number, mask in self.masks.items() if mask & self.IN]
+        writers = [number for number, mask in self.masks.items() if mask & self.OUT]
+        _wait_for_sockets(readers, writers, seconds)
         return self._events()
 
 
@@ -720,6 +737,7 @@ def _replace(module: Any, **values: Any) -> None:
 
 
 _RealSocket, _real_select, _real_write, _real_setitimer = socket.socket, select.select, os.write, signal.setitimer
+_real_process_time = time.process_time
 bench = _Bench()
 outputs = _Output(1), _Output(2)
 keyboard = _Keyboard()
@@ -752,6 +770,10 @@ _replace(
     perf_counter=lambda: (BOOT_NS + bench.look()) / 1e9,
     clock_gettime_ns=lambda clock: time.time_ns() if clock == 0 else time.monotonic_ns(),
     clock_gettime=lambda clock: time.clock_gettime_ns(clock) / 1e9,
+    process_time_ns=lambda: bench.processor_time(),
+    thread_time_ns=lambda: bench.processor_time(),
+    process_time=lambda: bench.processor_time() / 1e9,
+    thread_time=lambda: bench.processor_time() / 1e9,
     sleep=_sleep,
     localtime=_of_now(time.localtime),
     gmtime=_of_now(time.gmtime),
