@@ -110,7 +110,15 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
 ///
 /// If the program is neither.
 pub fn check_python(program: &Path) -> Result<(), String> {
-    match starts_python(&String::from_utf8_lossy(&read_head(program, SCRIPT_BYTES))) {
+    let script = String::from_utf8_lossy(&read_head(program, SCRIPT_BYTES)).into_owned();
+    if let Some(option) = isolating_option(&script) {
+        return Err(format!(
+            "replica {}: its first line starts Python with {option}, which keeps out the bench's virtual time; leave \
+             that out, or run it in real time, without --virtual",
+            program.display()
+        ));
+    }
+    match starts_python(&script) {
         true => Ok(()),
         false => Err(format!(
             "replica {}: only programs in Python can run in virtual time, and its first line does not name \
@@ -118,6 +126,13 @@ pub fn check_python(program: &Path) -> Result<(), String> {
             program.display()
         )),
     }
+}
+
+/// Finds an option of Python in a `#!` line that makes it ignore `PYTHONPATH` or `sitecustomize`.
+fn isolating_option(script: &str) -> Option<&str> {
+    let words = script.lines().next()?.strip_prefix("#!")?.split_whitespace();
+    let mut options = words.skip_while(|word| !word.contains("python")).filter(|word| word.starts_with('-'));
+    options.find(|word| !word.starts_with("-W") && !word.starts_with("-X") && word.contains(['I', 'E', 'S']))
 }
 
 fn starts_python(script: &str) -> bool {
@@ -209,6 +224,13 @@ mod tests {
         for script in ["", "python3 raft.py", "#!/bin/sh\n# was Python\njava Raft", "#!/usr/bin/env node\n'python'"] {
             assert!(!starts_python(script), "{script}");
         }
+    }
+
+    #[test]
+    fn options_that_isolate_python_are_found_in_the_first_line() {
+        assert_eq!(isolating_option("#!/usr/bin/python3 -uI\n"), Some("-uI"));
+        assert_eq!(isolating_option("#!/usr/bin/env -S python3 -u -E\n"), Some("-E"));
+        assert_eq!(isolating_option("#!/usr/bin/env -S python3 -u -Wignore::ImportWarning\n# -I"), None);
     }
 
     #[test]

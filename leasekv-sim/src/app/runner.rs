@@ -263,9 +263,8 @@ impl ResultCollector<'_> {
             let line = results::json_line(&report, self.way.is_virtual, command, violation.as_deref());
             json.append(&line, &mut self.written);
         }
-        // A run that ended early is not repeated: a hang or a storm would take its time again.
         if let Some(trace) = &trace
-            && !report.ended_early()
+            && again::is_cheap(&report)
             && matches!(self.replicas, ReplicaMode::Python(..))
         {
             self.failed.push(again::FailedRun { task: task.with_seed(task.seed), digest: file::digest(trace) });
