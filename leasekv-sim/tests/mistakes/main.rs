@@ -19,7 +19,12 @@ fn main() {
     let mut all = Vec::from(trials!(python, [mistakes_in_the_hello, mistakes_in_elections, other_styles_of_messages]));
     all.extend(trials!(
         python,
-        [a_deposed_leader_answers_a_get, an_inherited_put_is_never_answered, a_refused_put_takes_effect]
+        [
+            a_deposed_leader_answers_a_get,
+            an_inherited_put_is_never_answered,
+            a_refused_put_takes_effect,
+            an_earlier_leader_lacked_a_put
+        ]
     ));
     all.extend(trials!(python, [mistakes_in_answers, mistakes_in_replication]).map(needs::slow));
     libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
@@ -210,6 +215,21 @@ fn a_deposed_leader_answers_a_get() {
     let why = why_wrong("NeverStepsDown", &changes);
     let parts = [" still leads in term 1, though ", " has led in term ", "must hear from a majority"];
     assert_says(&why, &parts, &["without that put", "vote"]);
+}
+
+fn an_earlier_leader_lacked_a_put() {
+    let events = |[split, heal, kill]: [f64; 3]| json!([{"type": "part_easy", "time": split}, {"type": "part_end", "time": heal}, {"type": "kill_leader", "time": kill}]);
+    let wrong_value = json!({"seed": 19, "requests": 40, "mix": 0.3, "events": events([0.2, 2.0, 2.8])});
+    let storm = json!({"seed": 16, "requests": 30, "events": events([0.5, 2.5, 3.3])});
+    for changes in [wrong_value, storm] {
+        let result = play("ComparesNoLogs", &changes);
+        let parts = [" without the acknowledged put #", "at least as up to date"];
+        assert_says(
+            result["causes"][0]["text"].as_str().unwrap(),
+            &parts,
+            &["must keep its log", "go back in its log"],
+        );
+    }
 }
 
 fn an_inherited_put_is_never_answered() {

@@ -379,6 +379,11 @@ class WinsOnlyPreVotes(RefusesInWords):
             super().stand()
 
 
+class ComparesNoLogs(Raft):
+    def on_elect(self, message, current):
+        super().on_elect({**message, "last_term": message["term"]}, current)
+
+
 class VotesToItself(Raft):
     def send(self, dst, kind, **keys):
         super().send(self.id if kind == "vote" else dst, kind, **keys)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::cause::{RuleInput, list, milliseconds, seconds};
 use super::reading::{Message, REPLY_TIME, Reading, Role, senders};
+use super::wrong_value;
 use crate::record::exchange::Request;
 use leasekv::id::Id;
 
@@ -12,6 +13,8 @@ use leasekv::id::Id;
 const MIN_REFUSALS: usize = 10;
 /// A leader that sends again within this time of a reply is answering that reply.
 const AT_ONCE: Duration = Duration::from_millis(2);
+/// At most this many leaders are checked for a missing put.
+const MAX_REIGNS: usize = 4;
 /// No usual buffer for `recv` is smaller than this many bytes.
 const MIN_BUFFER: usize = 512;
 
@@ -129,9 +132,17 @@ fn endless_refusals(reading: &Reading<'_>, leader: Id, since: Duration) -> Optio
     let (first, last) = (row[0], row[row.len() - 1]);
     let mut sent = reading.during(first.time, last.time).iter();
     let refused = sent.rfind(|it| (it.from, it.to, it.role) == (leader, last.from, Role::Leads))?;
-    let advice = match last.term > refused.term && refused.term.is_some() {
-        true => "the refusals have a higher term, and a leader that sees a higher term must step down",
-        false => {
+    // After a leader that lacked a committed entry, the logs may be beyond repair.
+    let reigns = reading.reigns.iter().rev().filter(|it| it.since <= first.time);
+    let lacking = reigns.take(MAX_REIGNS).find_map(|reign| {
+        let mut acknowledged = reading.requests.iter().filter(|it| it.value.is_some());
+        let put = acknowledged.rfind(|it| it.ok.is_some_and(|(time, _)| time < reign.since))?;
+        wrong_value::led_without(reading, put, reign)
+    });
+    let advice = match (last.term > refused.term && refused.term.is_some(), &lacking) {
+        (true, _) => "the refusals have a higher term, and a leader that sees a higher term must step down",
+        (false, Some(why)) => why,
+        (false, None) => {
             "the logs never came to match. After a refusal the leader must go back in its log (the next index), and \
              the missing entries must be sent again; the follower must accept them where the previous entry matches"
         }

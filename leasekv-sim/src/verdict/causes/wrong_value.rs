@@ -251,21 +251,8 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
     let leads = format!("began to lead{} at {}", in_term(reign.term), seconds(reign.since));
     // A leader in between that lacked the put may have removed it from the others' logs.
     let mut between = reading.reigns.iter().filter(|it| acknowledged < it.since && it.since < reign.since);
-    let lacks_put = |it: &&Reign| {
-        let has_sent =
-            || reading.during(put.time, wrong.time).iter().any(|sent| sent.from == it.leader && sent.carries(put));
-        let mut deliveries = reading.deliveries(put, it.since).into_iter();
-        it.leader != acknowledged_by && !deliveries.any(|(sent, _)| sent.to == it.leader) && !has_sent()
-    };
-    if let Some(earlier) = between.find(lacks_put).filter(|_| reading.shows_puts()) {
-        let why = broken.or_else(|| elected_without(reading, put, earlier));
-        return Some(format!(
-            "{} had begun to lead{} at {} without that put{}",
-            earlier.leader,
-            in_term(earlier.term),
-            seconds(earlier.since),
-            why.map_or_else(String::new, |why| format!("; {why}")),
-        ));
+    if let Some(why) = between.find_map(|it| led_without(reading, put, it)) {
+        return Some(broken.unwrap_or(why));
     }
     let deliveries = reading.deliveries(put, reign.since);
     let delivery = deliveries.iter().find(|(it, _)| it.to == by).map(|(it, _)| it.time);
@@ -299,6 +286,23 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         Some(why) => format!("{by} {leads} without that put; {why}"),
         None => format!("{by} {leads} without that put"),
     })
+}
+
+/// Describes the leader of `reign`, if the messages show that it lacked the acknowledged `put`.
+pub(super) fn led_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Option<String> {
+    let (leader, number) = (reign.leader, put.number);
+    let has_put = put.ok?.1 == leader
+        || reading.deliveries(put, reign.since).iter().any(|(sent, _)| sent.to == leader)
+        || reading.during(put.time, reign.until).iter().any(|sent| sent.from == leader && sent.carries(put));
+    if has_put || !reading.shows_puts() {
+        return None;
+    }
+    Some(format!(
+        "{leader} had begun to lead{} at {} without the acknowledged put #{number}{}",
+        in_term(reign.term),
+        seconds(reign.since),
+        elected_without(reading, put, reign).map_or_else(String::new, |why| format!("; {why}")),
+    ))
 }
 
 /// Explains how a replica that never took `put` could win its election.
