@@ -37,6 +37,8 @@ pub struct Envelope<C> {
 struct Peer {
     /// The time of the last message from the peer.
     heard_at: Option<Time>,
+    /// Whether the peer was the leader when it was last heard from.
+    was_leading: bool,
     /// The random ID of the peer's storage, as first seen by this replica. A peer that loses its data comes back with a
     /// new ID, and its messages are then ignored.
     incarnation: Option<Incarnation>,
@@ -458,7 +460,19 @@ impl<C: Command> Core<C> {
     pub(super) fn note_heard(&mut self, peer: Id) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.heard_at = Some(self.now);
+            peer.was_leading = false;
         }
+    }
+
+    /// Records that an append of the peer has arrived, directly or along a route.
+    pub(super) fn note_heard_as_leader(&mut self, peer: Id) {
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.was_leading = true;
+        }
+    }
+
+    pub(super) fn was_last_heard_as_leader(&self, peer: Id) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.was_leading)
     }
 
     /// The time of the last message from the peer.
@@ -527,12 +541,13 @@ impl<C: Command> Core<C> {
         let news = Some(leader_commit).filter(|(_, index)| *index > log.commit_index());
         news.hash(hasher);
         log.fingerprint(scale, options, hasher);
-        for (id, Peer { heard_at, incarnation }) in peers {
+        for (id, Peer { heard_at, was_leading, incarnation }) in peers {
             // All peers that have been silent for longer than `campaign_timeout` are treated alike. Cap the age there,
             // so that the model checker has fewer states to explore.
             let lately = options.timing.campaign_timeout;
             let age = heard_at.map(|at| scale.age(at, lately));
-            (id, age, incarnation).hash(hasher);
+            // `was_leading` matters only while a pre-candidate waits for objections.
+            (id, age, incarnation, *was_leading && !options.timing.objection_time.is_zero()).hash(hasher);
         }
         // Also hash the order in which the peers were last heard from, which the capped ages can hide. It matters
         // because a new leader prefers the most recently heard followers for its routes.

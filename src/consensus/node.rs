@@ -456,6 +456,7 @@ impl<C: Command> Consensus<C> {
 
     /// Handles an append from the current term's leader. It may have come directly or through other followers.
     fn on_append(&mut self, leader: Id, append: Append<C>) {
+        self.core.note_heard_as_leader(leader);
         // Normally an append cancels this replica's attempt to elect a new leader. But if the leader itself doubts that
         // it still has a quorum, only store the entries, and let the attempt continue.
         if self.core.leader.is_none() && append.in_doubt && self.wants_election() {
@@ -519,6 +520,11 @@ impl<C: Command> Consensus<C> {
                 core.send(from, Body::PreVoteResponse(core.vote_response(granted)));
             }
             Role::Leader(leader) => leader.replicator.note_seeks_leader(from),
+        }
+        if let Role::PreCandidate(candidate) = &self.role
+            && request.last < core.log.last()
+        {
+            candidate.on_weaker_rival(core, from);
         }
     }
 

@@ -63,7 +63,7 @@ pub struct Timing {
     /// eighth of this time.
     pub objection_time: Duration,
     /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, up to
-    /// `campaign_retry_max`. If nobody has responded to a pre-vote, the candidate is probably cut off, so it
+    /// `campaign_retry_max`. If too few have responded to a pre-vote, the candidate is probably cut off, so it
     /// multiplies the delay by 16 to save messages.
     pub campaign_retry_min: Duration,
     /// The maximum time before a candidate repeats its request to replicas that have not responded.

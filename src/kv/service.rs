@@ -423,7 +423,7 @@ impl Service {
             unreachable!("only puts enter the log");
         };
         let last_on_route = routes.end_of_next_route(consensus);
-        let answerer = self.replies.answerer(consensus, routes);
+        let answerer = self.replies.answerer_of_key(client, &key).or_else(|| self.replies.answerer(consensus, routes));
         let put = Arc::new(Put { key, value, client, mid, answerer: answerer.unwrap_or(last_on_route) });
         let at = consensus.propose(Command::Put(Arc::clone(&put))).expect("only a leader accepts puts");
         debug!("the put of client {client} is entry {at}; {} is to answer it", put.answerer);

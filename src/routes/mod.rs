@@ -68,11 +68,21 @@ pub struct Routes {
     waiting_reads: usize,
     /// The end of the chain of followers along which the next append will be forwarded; `None` if not chosen yet.
     next_end: Option<Id>,
-    /// One tuple for each follower that owes the leader a response: the follower's ID, when the wait began, and whether
-    /// the network was lossy when the wait began.
-    silent: Vec<(Id, Time, bool)>,
+    /// The followers that owe the leader a response.
+    silent: Vec<SilentFollower>,
     /// Whether the log has last said that this leader doubts its quorum.
     has_logged_doubt: bool,
+}
+
+/// The leader's wait for a response from one follower.
+#[derive(Clone, Copy, Debug)]
+struct SilentFollower {
+    id: Id,
+    since: Time,
+    /// Whether the network was lossy when the wait began.
+    was_lossy: bool,
+    /// The time from which message loss cannot explain the silence; `None` while too few appends are unanswered.
+    surely_dead_at: Option<Time>,
 }
 
 /// Evidence that helps the leader decide whether an unresponsive follower has failed.
@@ -283,27 +293,41 @@ impl Routes {
         let progress = consensus.replicator()?.find(follower)?;
         Some(Silence {
             since: progress.contact.awaiting_since,
-            is_surely_dead: self.delivery.is_surely_dead(progress.contact.unanswered),
+            is_surely_dead: self.surely_dead_at(consensus, follower).is_some_and(|at| consensus.now() >= at),
             is_missing: progress.contact.missing,
             was_lossy: self.was_lossy(follower, progress),
         })
     }
 
-    /// Whether the network was already lossy when the follower stopped responding.
-    fn was_lossy(&self, id: Id, progress: &Progress) -> bool {
-        let is_same_wait = |it: &&(Id, Time, bool)| it.0 == id && Some(it.1) == progress.contact.awaiting_since;
-        self.silent.iter().find(is_same_wait).is_some_and(|it| it.2)
+    /// The time from which `follower` counts as dead unless it responds. `None` while message loss can explain its
+    /// silence.
+    pub(crate) fn surely_dead_at<C: Command>(&self, consensus: &Consensus<C>, follower: Id) -> Option<Time> {
+        self.find_silent(follower, consensus.replicator()?.find(follower)?)?.surely_dead_at
     }
 
-    /// Records which followers owe the leader a response, and whether the network was lossy when each wait began.
+    /// Whether the network was already lossy when the follower stopped responding.
+    fn was_lossy(&self, id: Id, progress: &Progress) -> bool {
+        self.find_silent(id, progress).is_some_and(|it| it.was_lossy)
+    }
+
+    fn find_silent(&self, id: Id, progress: &Progress) -> Option<SilentFollower> {
+        self.silent.iter().find(|it| it.id == id && Some(it.since) == progress.contact.awaiting_since).copied()
+    }
+
+    /// Updates the list of followers that owe the leader a response.
     fn note_silence<C: Command>(&mut self, consensus: &Consensus<C>) {
         let Some(replicator) = consensus.replicator() else {
             return;
         };
         let silent = replicator.followers().filter_map(|(id, progress)| {
             let since = progress.contact.awaiting_since?;
-            let before = self.silent.iter().find(|it| (it.0, it.1) == (id, since));
-            Some(*before.unwrap_or(&(id, since, self.delivery.is_lossy())))
+            let before = self.find_silent(id, progress);
+            // The last of the unanswered appends may still be on its way. It proves nothing until it has timed out.
+            let timed_out_at = || progress.contact.sent_at + consensus.response_timeout();
+            let surely_dead_at = (self.delivery.is_surely_dead(progress.contact.unanswered))
+                .then(|| before.and_then(|it| it.surely_dead_at).unwrap_or_else(timed_out_at));
+            let was_lossy = before.map_or(self.delivery.is_lossy(), |it| it.was_lossy);
+            Some(SilentFollower { id, since, was_lossy, surely_dead_at })
         });
         self.silent = silent.collect();
     }
@@ -467,13 +491,14 @@ impl Routes {
             true => attempt.retry_at.min(now + timeout),
             false => now + timeout,
         };
+        let next_end = self.next_end.take();
         match seems_cut_off {
             true => {
                 debug!("sending to each follower directly: too many routes have failed");
                 self.send_to_lagging(consensus);
             }
             false => {
-                let end = self.next_end.take().or(self.route_end(consensus));
+                let end = next_end.or(self.route_end(consensus));
                 self.send_route(consensus, end);
                 for _ in 1..count.min(u64::from(self.options.burst_routes)) {
                     if !self.has_unserved(consensus) {
@@ -649,8 +674,9 @@ impl Routes {
         };
         let timing = &consensus.options().timing;
         let doubt = timing.quorum_doubt.max(timing.max_response_timeout());
-        let lossy = silent.iter().map(|(id, _, is_lossy)| (id, is_lossy));
-        lossy.for_each(|it| it.hash(hasher));
+        for it in silent {
+            (it.id, it.was_lossy, it.surely_dead_at.map(|at| scale.until(at))).hash(hasher);
+        }
         (term, scale.age(*progress_at, doubt), dispatched).hash(hasher);
         (is_announced, delivery, awaited_answerer, waiting_reads, next_end).hash(hasher);
         // The intervals between entries only affect how long the leader postpones a retry to save messages. If messages

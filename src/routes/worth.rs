@@ -28,7 +28,7 @@ const SINGLE_COPY_COST: f64 = 18.0;
 
 /// The assumed probability that a copy is useless, because the leader or its followers are cut off. Each missing
 /// response makes that more likely. The value is tuned: it is far above `FAILURE_PRIOR`, but costs few requests.
-const USELESS_COPY_PRIOR: f64 = 0.06;
+const USELESS_COPY_PRIOR: f64 = 0.12;
 
 /// How many times worse it is to delay a read than a write. Each second of a read's wait counts once as latency, and
 /// `SINGLE_COPY_COST` times as risk: reads are not replicated, so a waiting read is lost if the leader fails.
@@ -225,7 +225,7 @@ mod tests {
         let gap = silence(15).expected_gap();
         assert_eq!(
             [1, 2, 3, 4, 5, 6].map(|failures| copy_from(failures) <= gap),
-            [true, true, true, true, false, false]
+            [true, true, true, false, false, false]
         );
     }
 

@@ -23,6 +23,9 @@ use crate::consensus::timers::Timer;
 use crate::consensus::types::{Index, LogId};
 use crate::id::Id;
 
+/// The maximum number of entries that an append on a route repeats although they are not overdue.
+const MAX_REPEATED_ENTRIES: u64 = 8;
+
 /// The leader's replication state.
 #[derive(Clone, Debug)]
 pub(crate) struct Replicator {
@@ -312,6 +315,16 @@ impl Replicator {
         // Compacted entries cannot be sent. A follower that needs them will reject this append, and then get a
         // snapshot.
         start = start.max(core.log.base().index.next());
+        // This append may overtake an earlier one that takes another route, and would then be refused. So repeat the
+        // unacknowledged entries, if they are few and leave room for the new ones.
+        let matched = route.iter().map(|&id| self.follower(id).matched).filter(|&index| index > Index::ZERO);
+        let early = matched.min().map_or(start, |index| index.max(core.log.base().index).next());
+        if route.len() > 1 && early < start && start.0 - early.0 <= MAX_REPEATED_ENTRIES {
+            let entries = core.log.batch(early, &core.options.limits);
+            if early.0 + entries.len() as u64 > core.log.last_index().0 {
+                return (early, entries);
+            }
+        }
         (start, core.log.batch(start, &core.options.limits))
     }
 

@@ -144,12 +144,19 @@ impl PreCandidate {
         let is_request_due = core.timers.take_expired(Timer::Request, now);
         let has_quorum = self.campaign.has_quorum(core) && !self.saw_longer_log;
         if is_request_due && has_quorum {
-            // A quorum has granted the pre-vote, but a silent replica may have a longer log.
-            debug!("asking for pre-votes again: not all replicas have responded");
-            self.send_requests(core);
+            // A quorum has granted the pre-vote, but a silent replica may have a longer log. Former leaders that have
+            // not been heard since have probably failed.
+            let mut voters = core.members.other_voters();
+            voters.retain(|&id| !core.was_last_heard_as_leader(id) && !self.campaign.answered.contains(&id));
+            if !voters.is_empty() {
+                debug!("asking for pre-votes again: not all replicas have responded");
+            }
+            self.campaign.send_requests(core, &voters, Body::PreVote);
         } else if is_request_due {
-            // If nobody has responded, this replica is probably cut off. Back off to save messages.
-            if self.campaign.last_log_ids.is_empty() {
+            // If too few have responded, this replica is probably cut off. Back off to save messages. While there is
+            // evidence that the leader has failed, a single response is reason enough to keep trying.
+            let needed = if self.campaign.leader_suspected { 1 } else { core.members.quorum() - 1 };
+            if self.campaign.last_log_ids.len() < needed {
                 self.campaign.back_off(core);
             }
             // Start a fresh pre-vote round. Stop waiting for a replica with a longer log to take the lead: it has had
@@ -198,6 +205,17 @@ impl PreCandidate {
         core.members
             .is_quorum(|id| self.votes.contains(&id))
             .then(|| Transition::Leader { last_log_ids: std::mem::take(&mut self.campaign.last_log_ids) })
+    }
+
+    /// Handles a pre-vote request from a replica with a shorter log. That replica cannot win, and has just shown that
+    /// it is reachable. So if the next round is far off, ask for its pre-vote now.
+    pub(crate) fn on_weaker_rival<C: Command>(&self, core: &mut Core<C>, rival: Id) {
+        let has_backed_off = self.campaign.retry_delay > 4 * core.options.timing.campaign_retry_min;
+        if has_backed_off && !self.campaign.supporters.contains(&rival) {
+            debug!("asking {rival} for its pre-vote again: it campaigns with a shorter log");
+            let request = VoteRequest { last: core.log.last(), leader_suspected: self.campaign.leader_suspected };
+            core.send(rival, Body::PreVote(request));
+        }
     }
 
     pub(crate) fn suspects_leader(&self) -> bool {

@@ -221,6 +221,16 @@ impl Replies {
         (!is_missing).then_some(last)
     }
 
+    /// The replica that may still have to answer a put of `client` to `key`. It must also answer the client's next put
+    /// to that key, even if it is unreachable now. Otherwise the earlier put would be superseded, and never answered.
+    pub(in crate::kv) fn answerer_of_key(&self, client: Id, key: &str) -> Option<Id> {
+        if !self.ledger.has_unsettled(client, key) {
+            return None;
+        }
+        let (_, last) = self.ledger.of_key(key).rfind(|(_, item)| item.put.client == client)?;
+        Some(last.assignment().answerer)
+    }
+
     /// Records that this replica, as the leader, has added a put to the log.
     pub(in crate::kv) fn note_proposed(&mut self, at: LogId, put: &Arc<Put>) {
         self.proposed.add(at, put);
@@ -417,7 +427,7 @@ impl Replies {
             let Some(time) = silence.since.map(|since| now.since(since)) else {
                 continue;
             };
-            let is_gone = take_over_timeout(silence, timing).is_some_and(|timeout| time >= timeout);
+            let is_gone = silence.is_surely_dead && time >= take_over_timeout(silence, timing);
             let is_too_long = time >= timing.answerer_return || self.ledger.len() > options.limits.max_unsettled;
             let after = match (is_too_long, is_gone) {
                 (true, _) => answered,
@@ -446,7 +456,8 @@ impl Replies {
         let deadlines = answerers.filter_map(|answerer| {
             let silence = routes.silence(consensus, answerer)?;
             let since = silence.since?;
-            let soon = take_over_timeout(silence, timing).map(|timeout| since + timeout);
+            let dead_at = routes.surely_dead_at(consensus, answerer);
+            let soon = dead_at.map(|at| at.max(since + take_over_timeout(silence, timing)));
             Some([soon, Some(since + timing.answerer_return)])
         });
         let deadlines = deadlines.flatten().flatten();
@@ -465,12 +476,11 @@ impl Replies {
     }
 }
 
-/// How long a follower may stay silent before the leader answers the current term's puts in its place. Returns `None`
-/// if the follower has ignored so few messages that they may all have been lost.
-fn take_over_timeout(silence: Silence, timing: &Timing) -> Option<Duration> {
-    let timeout = match silence.was_lossy {
+/// How long a follower that is surely dead must have been silent before the leader answers the current term's puts in
+/// its place.
+fn take_over_timeout(silence: Silence, timing: &Timing) -> Duration {
+    match silence.was_lossy {
         true => timing.answerer_doubt,
         false => timing.answerer_patience,
-    };
-    silence.is_surely_dead.then_some(timeout)
+    }
 }
