@@ -111,12 +111,8 @@ pub fn check(program: &Path) -> Result<PathBuf, String> {
 /// If the program is neither.
 pub fn check_python(program: &Path) -> Result<(), String> {
     let script = String::from_utf8_lossy(&read_head(program, SCRIPT_BYTES)).into_owned();
-    if let Some(option) = isolating_option(&script) {
-        return Err(format!(
-            "replica {}: its first line starts Python with {option}, which keeps out the bench's virtual time; leave \
-             that out, or run it in real time, without --virtual",
-            program.display()
-        ));
+    if let Some(why) = isolation(&script) {
+        return Err(format!("replica {}: {why}, or run it in real time, without --virtual", program.display()));
     }
     match starts_python(&script) {
         true => Ok(()),
@@ -128,11 +124,47 @@ pub fn check_python(program: &Path) -> Result<(), String> {
     }
 }
 
-/// Finds an option of Python in a `#!` line that makes it ignore `PYTHONPATH` or `sitecustomize`.
-fn isolating_option(script: &str) -> Option<&str> {
-    let words = script.lines().next()?.strip_prefix("#!")?.split_whitespace();
-    let mut options = words.skip_while(|word| !word.contains("python")).filter(|word| word.starts_with('-'));
-    options.find(|word| !word.starts_with("-W") && !word.starts_with("-X") && word.contains(['I', 'E', 'S']))
+/// Describes a line that keeps the bench's module out of the replica's Python, and what to do about it.
+fn isolation(script: &str) -> Option<String> {
+    let is_python = script.lines().next()?.contains("python");
+    let lines = (1..).zip(script.lines()).take(if is_python { 1 } else { usize::MAX });
+    let mut commands = lines.filter(|(number, line)| *number == 1 || !line.trim_start().starts_with('#'));
+    let keeps_path = script.contains("$PYTHONPATH") || script.contains("${PYTHONPATH");
+    commands.find_map(|(number, line)| {
+        // A shell script may run other Python programs first. Only the replica is given the script's arguments.
+        let starts_replica = is_python || ["$@", "$*", "$1", "${@", "${*", "${1"].iter().any(|it| line.contains(it));
+        if let Some(option) = isolating_option(line).filter(|_| starts_replica) {
+            return Some(format!(
+                "line {number} starts Python with {option}, which keeps out the bench's virtual time; leave that out"
+            ));
+        }
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let sets_path = words.iter().any(|word| word.starts_with("PYTHONPATH="));
+        let lasts = words.len() == 1 || words.first() == Some(&"export");
+        (sets_path && !keeps_path && (starts_replica || lasts)).then(|| {
+            format!(
+                "line {number} replaces PYTHONPATH, which keeps out the bench's virtual time; add to it, as in \
+                 PYTHONPATH=\"$PYTHONPATH:src\""
+            )
+        })
+    })
+}
+
+/// Finds an option of Python in a command that makes it ignore `PYTHONPATH` or `sitecustomize`.
+fn isolating_option(command: &str) -> Option<&str> {
+    let is_python = |word: &str| word.rsplit('/').next().is_some_and(|name| name.starts_with("python"));
+    let mut words = command.split_whitespace().skip_while(|word| !is_python(word)).skip(1);
+    while let Some(word) = words.next().filter(|word| word.starts_with('-')) {
+        // What follows one of these letters is its value.
+        let flags = word.split(['W', 'X', 'c', 'm']).next()?;
+        if flags.contains(['I', 'E', 'S']) {
+            return Some(word);
+        }
+        if matches!(&word[flags.len()..], "W" | "X") {
+            words.next();
+        }
+    }
+    None
 }
 
 fn starts_python(script: &str) -> bool {
@@ -227,10 +259,25 @@ mod tests {
     }
 
     #[test]
-    fn options_that_isolate_python_are_found_in_the_first_line() {
-        assert_eq!(isolating_option("#!/usr/bin/python3 -uI\n"), Some("-uI"));
-        assert_eq!(isolating_option("#!/usr/bin/env -S python3 -u -E\n"), Some("-E"));
-        assert_eq!(isolating_option("#!/usr/bin/env -S python3 -u -Wignore::ImportWarning\n# -I"), None);
+    fn lines_that_keep_out_virtual_time_are_found() {
+        for (script, said) in [
+            ("#!/usr/bin/python3 -uI\n", "line 1 starts Python with -uI,"),
+            ("#!/usr/bin/env -S python3 -u -E\n", "line 1 starts Python with -E,"),
+            ("#!/bin/sh\n\nexec /usr/bin/python3 -X utf8 -I raft.py \"$@\"", "line 3 starts Python with -I,"),
+            ("#!/bin/sh\nPYTHONPATH=src python3 -m raft $*", "line 2 replaces PYTHONPATH"),
+            ("#!/bin/sh\nexport PYTHONPATH=\"$(dirname \"$0\")\"\npython3 -m raft $@", "line 2 replaces PYTHONPATH"),
+        ] {
+            assert!(isolation(script).is_some_and(|why| why.starts_with(said)), "{script}");
+        }
+        for script in [
+            "#!/usr/bin/env -S python3 -uWignore::ImportWarning\n# -I",
+            "#!/usr/bin/env python3\nPYTHONPATH='src'",
+            "#!/bin/sh\npython3 -I check.py\npython3 raft.py -E \"$@\"\n# python3 -I raft.py $@",
+            "#!/bin/sh\nPYTHONPATH=tools python3 check.py\npython3 raft.py $@",
+            "#!/bin/sh\nPYTHONPATH=src:${PYTHONPATH:-} python3 -m raft $@",
+        ] {
+            assert_eq!(isolation(script), None, "{script}");
+        }
     }
 
     #[test]
