@@ -12,16 +12,15 @@ use crate::drivers::real::processes::RunContext;
 use crate::trace::file;
 use crate::verdict::report::Report;
 use crate::verdict::samples::Sweep;
+use crate::world::simulation::STORM_RETRIES;
 
 /// The maximum number of seeds in a rerun command that is suggested to the user.
 const MAX_SEEDS: usize = 50;
-/// A run in which clients retried this often is a storm, even if it was played to its end.
-const MAX_RETRIES: u64 = 50_000;
 
 /// Whether a run can be repeated. A hang or a storm would take its time again.
 pub fn is_cheap(report: &Report) -> bool {
     let counters = &report.counters;
-    !report.ended_early() && counters.redirects + counters.get_failures + counters.put_failures < MAX_RETRIES
+    !report.ended_early() && counters.redirects + counters.get_failures + counters.put_failures < STORM_RETRIES as u64
 }
 
 /// A failed run that will be repeated to check that it is reproducible.

@@ -99,7 +99,8 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
             tasks.iter_mut().for_each(|task| task.seed = first.unwrap_or(task.seed));
             tasks
         }
-        (Some(seeds), _) => tasks.iter().flat_map(|task| seeds.iter().map(|seed| task.with_seed(seed))).collect(),
+        // Play in rounds, so that a time limit costs each test some of its runs, and no test all of them.
+        (Some(seeds), _) => seeds.iter().flat_map(|seed| tasks.iter().map(move |task| task.with_seed(seed))).collect(),
         (None, Some(runs)) => (0..runs)
             .flat_map(|run| tasks.iter().map(move |task| task.with_seed(task.seed.wrapping_add(run))))
             .collect(),

@@ -131,8 +131,8 @@ struct Request {
     started: Duration,
     /// The time at which the request was answered with `ok`.
     completed: Option<Duration>,
-    /// Whether a replica has ever answered this request with `redirect` or `fail`.
-    refused: bool,
+    /// How often replicas have answered this request with `redirect` or `fail`.
+    refusals: u32,
 }
 
 #[derive(Debug)]
@@ -243,7 +243,7 @@ impl Clients {
             }
         };
         let value = value.map(Arc::from);
-        self.requests.push(Request { client: chosen, op, key, value, started: now, completed: None, refused: false });
+        self.requests.push(Request { client: chosen, op, key, value, started: now, completed: None, refusals: 0 });
         self.start_attempt(number, now, alive)
     }
 
@@ -290,7 +290,7 @@ impl Clients {
         self.record(now, HistoryKind::from(answer.kind), mid, number, answer.value.as_deref());
 
         let request = &mut self.requests[number as usize];
-        request.refused |= answer.kind != AnswerKind::Ok;
+        request.refusals += u32::from(answer.kind != AnswerKind::Ok);
         match (answer.kind, request.op) {
             (AnswerKind::Ok, _) => self.complete(number, answer.value.as_deref(), now, counters),
             (AnswerKind::Redirect, _) => {
@@ -354,6 +354,11 @@ impl Clients {
     /// The number of requests sent, including retries.
     pub fn attempt_count(&self) -> usize {
         self.attempts.len()
+    }
+
+    /// How often the request to which the attempt `mid` belongs has been refused.
+    pub fn refusals(&self, mid: Mid) -> u32 {
+        self.attempts.get(&mid).map_or(0, |attempt| self.requests[attempt.request as usize].refusals)
     }
 
     /// Returns the history of the clients' operations, or `None` if `keep_history` was off.
@@ -440,7 +445,7 @@ impl Clients {
         let origin = match (to_key.filter(same).last(), puts.clone().find(same)) {
             _ if value.is_empty() => Origin::Empty,
             (Some((put, at)), _) if put.completed.is_some() => Origin::Overwritten(at),
-            (Some((put, at)), _) if put.refused => Origin::Refused(at),
+            (Some((put, at)), _) if put.refusals > 0 => Origin::Refused(at),
             (Some((_, at)), _) => Origin::Pending(at),
             (None, Some((_, at))) => Origin::OtherKey(at),
             (None, None) => Origin::Unknown,

@@ -20,7 +20,7 @@ use super::schedule::{Due, Schedule};
 use super::turn::Turn;
 use crate::config::{Config, PlannedEvent};
 use crate::fault::{FaultKind, KillMode, Sides, Who};
-use crate::protocol::message::{Answer, AnswerKind, Body, Envelope, Op};
+use crate::protocol::message::{Answer, AnswerKind, Body, ClientRequest, Envelope, Op};
 use crate::protocol::roster::Roster;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, Journal, MessageNumber};
@@ -38,8 +38,13 @@ const MAX_RETRIES: usize = if cfg!(test) { 10_000 } else { 1_000_000 };
 const RETRIES_AFTER_FAILURE: usize = 5_000;
 /// A storm is also hopeless after this many retries and [`STALL`] without a completed request or a fault, if the
 /// requests that wait are enough to fail the run.
-const RETRIES_IN_STALL: usize = if cfg!(test) { 500 } else { 50_000 };
+const RETRIES_IN_STALL: usize = if cfg!(test) { 500 } else { 5_000 };
 const STALL: Duration = Duration::from_secs(10);
+/// A run with this many retries has a storm. From then on, requests that were refused [`STORM_REFUSALS`] times share
+/// one retry in each [`STORM_PACE`].
+pub const STORM_RETRIES: usize = if cfg!(test) { 200 } else { 20_000 };
+const STORM_REFUSALS: u32 = 20;
+const STORM_PACE: Duration = Duration::from_millis(1);
 
 /// What is needed to tell that a storm of retries is hopeless.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,6 +55,8 @@ struct StormWatch {
     progress: (u64, usize),
     /// When `progress` last changed, and the number of retries from which those of the stall are counted.
     stalled_since: (Duration, usize),
+    /// When the last slowed retry is sent.
+    paced_until: Duration,
 }
 
 /// The state of a simulated run.
@@ -132,6 +139,20 @@ impl<P: Clone> Simulation<P> {
         self.storm_watch = Some(StormWatch::default());
     }
 
+    /// Returns how long to hold back `request`. A storm that may still end cannot be cut off, so it is slowed down.
+    pub fn pace(&mut self, request: &ClientRequest) -> Duration {
+        let is_storm = self.retries() >= STORM_RETRIES && self.clients.refusals(request.mid) >= STORM_REFUSALS;
+        let Some(watch) = self.storm_watch.as_mut().filter(|_| is_storm) else {
+            return Duration::ZERO;
+        };
+        watch.paced_until = watch.paced_until.max(self.output.now) + STORM_PACE;
+        watch.paced_until.saturating_sub(self.output.now)
+    }
+
+    fn retries(&self) -> usize {
+        self.clients.attempt_count().saturating_sub(self.clients.request_count() as usize)
+    }
+
     /// Fails and ends the run, because a replica has been stuck from `since` on. `how` continues the words "0000
     /// hangs".
     pub fn end_for_hang(&mut self, now: Duration, replica: usize, since: Duration, how: &str) {
@@ -183,9 +204,9 @@ impl<P: Clone> Simulation<P> {
 
     /// Describes the storm of retries, if there is one that is not worth playing to its end.
     fn hopeless_storm(&mut self) -> Option<String> {
+        let retries = self.retries();
         let watch = self.storm_watch.as_mut()?;
         let Output { now, counters, timeline, .. } = &self.output;
-        let retries = self.clients.attempt_count().saturating_sub(self.clients.request_count() as usize);
         let has_failed = counters.incorrect > 0 || (0..self.config.replicas).any(|it| self.states.has_died(it));
         if has_failed && retries >= *watch.retries_at_failure.get_or_insert(retries) + RETRIES_AFTER_FAILURE {
             return Some(format!("{RETRIES_AFTER_FAILURE} retries after the run had failed"));

@@ -4,6 +4,8 @@
 mod needs;
 
 use std::fs;
+use std::net::UdpSocket;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -29,6 +31,9 @@ fn main() {
             a_hang_costs_only_its_run,
             a_sweep_marks_the_runs_that_ended_early,
             a_storm_after_a_crash_ends_early,
+            a_storm_that_lasts_is_slowed_down_and_not_repeated,
+            all_tests_get_a_seed_before_any_gets_the_next,
+            a_datagram_to_the_ipv6_loopback_address_is_lost,
             the_standard_library_behaves_as_in_real_time,
             only_one_replica_can_bind_a_port,
             a_shell_script_can_start_python,
@@ -192,6 +197,44 @@ fn a_storm_after_a_crash_ends_early() {
     let result = &failed_results("crashing_leader.py", &["--seed", "1"])[0];
     assert_eq!(result["causes"][0]["kind"], "crash");
     assert!(result["warnings"][0].as_str().unwrap().contains("5000 retries after the run had failed"), "{result:#}");
+}
+
+fn a_storm_that_lasts_is_slowed_down_and_not_repeated() {
+    let (output, folder) = play("redirecting.py", &["--seed", "1", "--json", "r.jsonl"]);
+    let result: Value = serde_json::from_slice(&fs::read(folder.path().join("r.jsonl")).unwrap()).unwrap();
+    assert_eq!((&result["passed"], &result["incomplete"]), (&false.into(), &false.into()), "{output:?}");
+    assert!((20_000..30_000).contains(&result["redirects"].as_u64().unwrap()), "{result:#}");
+    assert_eq!(fs::read_to_string(folder.path().join("starts")).unwrap().lines().count(), 5);
+}
+
+fn all_tests_get_a_seed_before_any_gets_the_next() {
+    let folder = TempDir::new().unwrap();
+    let configs = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../configs")).unwrap();
+    for config in configs.map(Result::unwrap).filter(|it| it.path().is_file()) {
+        fs::write(folder.path().join(config.file_name()), CONFIG).unwrap();
+    }
+    // This program ends at once, without the time that Python takes to start.
+    let program = folder.path().join("3700kvstore");
+    fs::write(&program, "#!/bin/sh\nexit 1\npython3\n").unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+        .args(["all", "-c", ".", "--virtual", "--seeds", "2", "--json", "-"])
+        .current_dir(&folder)
+        .output()
+        .unwrap();
+    let seed = |line: &str| serde_json::from_str::<Value>(line).unwrap()["seed"].as_u64().unwrap();
+    let seeds: Vec<u64> = text(&output.stdout).lines().map(seed).collect();
+    assert_eq!(seeds, [[0; 17], [1; 17]].concat(), "{output:?}");
+}
+
+fn a_datagram_to_the_ipv6_loopback_address_is_lost() {
+    if UdpSocket::bind("[::1]:0").is_err() {
+        return eprintln!("this machine has no IPv6");
+    }
+    let (output, _) = play_with(&[("HOST", "::ffff:127.0.0.1")], "ipv6.py", &["--seed", "1"]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    let (output, _) = play_with(&[("HOST", "::1")], "ipv6.py", &["--seed", "1", "--json", "-"]);
+    assert!(text(&output.stdout).contains(r#""kind":"no_hello""#), "{output:?}");
 }
 
 fn check_standard_library(variables: &[(&str, &str)]) {

@@ -449,7 +449,8 @@ impl<'o> Driver<'o> {
                 Action::Deliver { to, payload, delay } => self.post(to, payload, number, delay),
                 Action::Request { to, request } => {
                     let bytes = datagram::encode(&request, self.roster.replica(to));
-                    self.post(to, bytes.into(), number, Duration::ZERO);
+                    let delay = self.simulation.pace(&request);
+                    self.post(to, bytes.into(), number, delay);
                 }
                 Action::Fault(replica, fault) => match fault {
                     FaultKind::Kill { .. } => {
