@@ -23,7 +23,8 @@ fn main() {
             a_deposed_leader_answers_a_get,
             an_inherited_put_is_never_answered,
             a_refused_put_takes_effect,
-            an_earlier_leader_lacked_a_put
+            an_earlier_leader_lacked_a_put,
+            an_unclear_reply_is_no_confirmation
         ]
     ));
     all.extend(trials!(python, [mistakes_in_answers, mistakes_in_replication]).map(needs::slow));
@@ -230,6 +231,12 @@ fn an_earlier_leader_lacked_a_put() {
             &["must keep its log", "go back in its log"],
         );
     }
+}
+
+fn an_unclear_reply_is_no_confirmation() {
+    let changes = json!({"drops": 0.2, "requests": 100, "events": [{"type": "kill_non_leader", "time": 3}]});
+    let why = play("RefusesByIndex", &changes)["causes"][0]["text"].take();
+    assert_says(why.as_str().unwrap(), &["do not show whether they accept it"], &["makes a majority", "dead replicas"]);
 }
 
 fn an_inherited_put_is_never_answered() {

@@ -411,6 +411,19 @@ class ReadsShortDatagrams(Raft):
             super().replicate(others)
 
 
+class RefusesByIndex(Raft):
+    """Never goes back in its log. A refusal differs from a confirmation only in the name of its index."""
+
+    def send(self, dst, kind, **keys):
+        if kind == "stored" and not keys.pop("fits"):
+            keys["resume"] = keys.pop("index")
+        super().send(dst, kind, **keys)
+
+    def on_stored(self, message, current):
+        if "index" in message:
+            super().on_stored({**message, "fits": True}, current)
+
+
 class NamesNoLeader(WaitsForAll):
     """Names the leader only to clients."""
 

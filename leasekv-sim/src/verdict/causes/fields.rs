@@ -16,13 +16,17 @@ const TERM: [&str; 5] = ["term", "epoch", "ballot", "view", "generation"];
 const ENTRY: [&str; 6] = ["prev", "last", "log", "entry", "conflict", "commit"];
 const AMOUNT: [&str; 6] = ["ind", "idx", "len", "count", "num", "votes"];
 /// Parts of names that mean yes, that mean no, and of flags that mean neither.
-const YES: [&str; 5] = ["grant", "succe", "accept", "ok", "vote"];
+const YES: [&str; 6] = ["grant", "succe", "accept", "ok", "vote", "yes"];
 const NO: [&str; 8] = ["reject", "deny", "denied", "refus", "fail", "nack", "conflict", "mismatch"];
 const NEITHER: [&str; 4] = ["beat", "pre", "read", "empty"];
 /// Whole words that mean yes and no.
 const YES_WORDS: [&str; 7] = ["true", "yes", "ok", "success", "granted", "accept", "accepted"];
-const NO_WORDS: [&str; 10] =
-    ["false", "no", "not", "fail", "failed", "failure", "deny", "denied", "reject", "rejected"];
+const NO_WORDS: [&str; 12] =
+    ["false", "no", "not", "fail", "failed", "failure", "deny", "denied", "reject", "rejected", "refused", "nack"];
+/// Whole words for a confirmation, and parts of the names of fields that may take it back.
+const CONFIRMATIONS: [&str; 9] =
+    ["ack", "acked", "ok", "success", "accept", "accepted", "confirm", "confirmed", "appended"];
+const OUTCOME: [&str; 5] = ["status", "result", "reason", "err", "code"];
 
 /// The fields of a message, by name.
 pub(super) struct Fields<'a>(BTreeMap<String, &'a RawValue>);
@@ -76,6 +80,17 @@ impl<'a> Fields<'a> {
             None if has_part(&kind, &NO) || words(&kind).any(|word| NO_WORDS.contains(&&*word)) => (Some(false), None),
             None => (None, None),
         }
+    }
+
+    /// Whether the type or the outcome is a word such as `ack`, and no field suggests otherwise.
+    pub(super) fn acknowledges(&self) -> bool {
+        let is_word = |text: &str| words(text).any(|word| CONFIRMATIONS.contains(&&*word));
+        let outcomes: Vec<_> = self.own().filter(|(name, _)| has_part(name, &OUTCOME)).collect();
+        let is_named = match outcomes[..] {
+            [] => is_word(&self.kind()),
+            _ => outcomes.iter().all(|(_, value)| is_word(value)),
+        };
+        is_named && self.own().all(|(_, value)| value != "-1")
     }
 
     /// Whether each field is a term, describes the log, or names the receiver or the sender.
@@ -149,6 +164,8 @@ mod tests {
             (r#"{"status": "yes"}"#, Some(true)),
             (r#"{"vote": 0, "term": 1}"#, Some(false)),
             (r#"{"MID": 0, "data": {"term": 1, "granted": false}}"#, Some(false)),
+            (r#"{"yes": 0}"#, Some(false)),
+            (r#"{"status": "NACK"}"#, Some(false)),
             (r#"{"type": "vote_no"}"#, Some(false)),
             (r#"{"type": "VoteNo"}"#, Some(false)),
             (r#"{"type": "NO_VOTE"}"#, Some(false)),
@@ -158,6 +175,19 @@ mod tests {
             ("[]", None),
         ] {
             assert_eq!(Fields::new(text).answer().0, agrees, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_word_for_it_makes_a_reply_an_acknowledgement() {
+        for (text, acknowledges) in [
+            (r#"{"type": "AppendAck", "index": 3}"#, true),
+            (r#"{"type": "reply", "status": "ACK"}"#, true),
+            (r#"{"type": "ack", "status": "behind"}"#, false),
+            (r#"{"type": "ack", "index": -1}"#, false),
+            (r#"{"type": "go_back", "index": 3}"#, false),
+        ] {
+            assert_eq!(Fields::new(text).acknowledges(), acknowledges, "{text}");
         }
     }
 

@@ -195,6 +195,11 @@ impl<'a> Message<'a> {
         self.agrees == Some(false)
     }
 
+    /// Whether this reply certainly accepts entries. One that neither confirms nor refuses may do either.
+    pub(super) fn confirms(&self) -> bool {
+        self.agrees.unwrap_or_else(|| Fields::new(self.text).acknowledges())
+    }
+
     /// Whether the key and the value of `put` are in the message.
     pub(super) fn carries(&self, put: &Request) -> bool {
         let has = |word: &str| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::cause::{RuleInput, list, milliseconds, seconds};
 use super::reading::{Message, REPLY_TIME, Reading, Role, senders};
+use super::standstill::BEFORE_KILL;
 use super::wrong_value;
 use crate::record::exchange::Request;
 use leasekv::id::Id;
@@ -29,25 +30,29 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
     let deliveries = reading.deliveries(put, Duration::MAX);
     let replies = deliveries.iter().filter_map(|(_, reply)| *reply);
     let replies: Vec<&Message<'_>> = replies.filter(|it| it.passed && it.to == leader).collect();
-    if !replies.is_empty() && replies.len() + 1 >= reading.majority {
-        let all = input.observed.replicas.iter();
-        let acknowledged = input.observed.last_put.unwrap_or_default();
-        let mut dead = all.filter(|it| it.id != leader).filter_map(|it| it.down_since());
-        // Waiting for the dead explains only a standstill that began with a death.
-        let advice = match dead.any(|since| since <= time + AT_ONCE && acknowledged <= since + AT_ONCE) {
-            true => "commit and acknowledge a put when a majority has it, without waiting for dead replicas",
-            false => "a put that a majority has must be committed, and its client answered",
-        };
+    let has_majority = !replies.is_empty() && replies.len() + 1 >= reading.majority;
+    let confirmed: Vec<&Message<'_>> = replies.iter().copied().filter(|it| it.confirms()).collect();
+    let replied = |replies: &[&Message<'_>]| {
+        let who = list(&senders(replies.iter().copied()));
+        format!("{got}, and {who} replied to its `{}` by {}", deliveries[0].0.kind, replies[0].quoted())
+    };
+    if has_majority && confirmed.len() + 1 >= reading.majority && !confirmed.is_empty() {
         return Some(format!(
-            "{got}, and {} replied to its `{}` by {}, which makes a majority with the leader, but it never \
-             acknowledged the put: {advice}",
-            list(&senders(replies.iter().copied())),
-            deliveries[0].0.kind,
-            replies[0].quoted(),
+            "{}, which makes a majority with the leader, but it never acknowledged the put: {}",
+            replied(&confirmed),
+            advice_on_commits(input, reading, leader, time),
         ));
     }
     if let Some(why) = endless_refusals(reading, leader, time).or_else(|| too_long(reading)) {
         return Some(format!("{got}; {why}"));
+    }
+    if has_majority {
+        return Some(format!(
+            "{}, but it never acknowledged the put. The replies do not show whether they accept it. If they do: {}. If \
+             not, the leader must go back in its log, and send the missing entries",
+            replied(&replies),
+            advice_on_commits(input, reading, leader, time),
+        ));
     }
     let Some(first) = sent.first() else {
         let is_proven = reign.until >= time && (reading.shows_puts() || input.observed.last_put.is_none());
@@ -69,6 +74,19 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
             seconds(lost.time),
         )
     })
+}
+
+/// Advises a leader that got a put at `time`, and did not acknowledge it although a majority had it.
+fn advice_on_commits(input: &RuleInput<'_>, reading: &Reading<'_>, leader: Id, time: Duration) -> &'static str {
+    let acknowledged = input.observed.last_put.unwrap_or_default();
+    let stuck = reading.requests.iter().find(|it| it.value.is_some() && it.time > acknowledged);
+    let latest = stuck.map_or(Duration::MAX, |it| it.time + BEFORE_KILL).min(time + AT_ONCE);
+    let mut dead = input.observed.replicas.iter().filter(|it| it.id != leader).filter_map(|it| it.down_since());
+    // Waiting for the dead explains only a standstill that began with a death.
+    match dead.any(|since| since <= latest && acknowledged <= since + AT_ONCE) {
+        true => "commit and acknowledge a put when a majority has it, without waiting for dead replicas",
+        false => "a put that a majority has must be committed, and its client answered",
+    }
 }
 
 /// Describes followers that answer short messages with puts, but none above some length.

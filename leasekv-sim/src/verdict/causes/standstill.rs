@@ -12,7 +12,7 @@ use crate::record::exchange::{Moment, Request};
 /// Without a kill, it takes this many waiting puts to show a standstill.
 const MIN_WAITING: usize = 3;
 /// A put that was made this long before a kill, and not acknowledged, did not get stuck because of the kill.
-const BEFORE_KILL: Duration = Duration::from_millis(500);
+pub(super) const BEFORE_KILL: Duration = Duration::from_millis(500);
 /// A request is refused persistently if it gets this many `fail`s.
 const MIN_FAILS: u64 = 20;
 /// At most this many waiting puts are searched for in the messages.

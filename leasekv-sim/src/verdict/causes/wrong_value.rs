@@ -148,7 +148,8 @@ fn story(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Vec<Eviden
     let replies: Vec<_> = deliveries.iter().filter_map(|it| it.1).filter(|it| it.passed && it.time <= until).collect();
     if let Some(last) = replies.iter().max_by_key(|it| it.time) {
         let who = list(&senders(replies.iter().copied()));
-        tell(last.time, last.to, format!("it is confirmed by {who} ({})", last.quoted()));
+        let verb = if replies.iter().all(|it| it.confirms()) { "confirmed" } else { "answered" };
+        tell(last.time, last.to, format!("it is {verb} by {who} ({})", last.quoted()));
     }
     let since = received.map_or(put.time, |it| it.0);
     let reigns = reading.reigns.iter().filter(|it| since < it.since && it.since <= wrong.time);
@@ -255,9 +256,14 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         return Some(broken.unwrap_or(why));
     }
     let deliveries = reading.deliveries(put, reign.since);
-    let delivery = deliveries.iter().find(|(it, _)| it.to == by).map(|(it, _)| it.time);
-    if let Some(time) = delivery.or(put.received.filter(|it| it.1 == by).map(|it| it.0)) {
+    let delivery = deliveries.iter().find(|(it, _)| it.to == by);
+    if let Some(time) = delivery.map(|(it, _)| it.time).or(put.received.filter(|it| it.1 == by).map(|it| it.0)) {
         let seen = format!("{by} received that put at {}, and {leads}", seconds(time));
+        let is_unclear = acknowledged_by != by && delivery.is_some_and(|it| it.1.is_none_or(|reply| !reply.confirms()));
+        let unless = match is_unclear {
+            true => " (unless it refused the put, which the messages do not show; then it must not win an election)",
+            false => "",
+        };
         let is_own = |(time, id): (Duration, Id)| id == by && reign.since <= time && time < wrong.time;
         let own = reading
             .requests
@@ -266,13 +272,14 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         return Some(match (broken, own) {
             (Some(broken), _) => format!("{seen}; {broken}"),
             (None, Some(own)) => format!(
-                "{seen}; it had acknowledged the later put #{} by then, so it dropped or skipped the entry: a new \
+                "{seen}; it had acknowledged the later put #{} by then, so it dropped or skipped the entry{unless}: a new \
                  leader must keep its log, and every replica must apply each committed entry",
                 own.number
             ),
             (None, None) => format!(
-                "{seen}, {} before its answer, but had not applied the put: a new leader must keep its log, and commit \
-                 and apply it before it answers a get; followers must apply committed entries, too",
+                "{seen}, {} before its answer, which lacked the put{unless}: a new leader must keep its log and \
+                 its store, and commit and apply the log before it answers a get; followers must apply committed \
+                 entries, too",
                 milliseconds(wrong.time.saturating_sub(reign.since))
             ),
         });
@@ -308,11 +315,8 @@ pub(super) fn led_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -
 /// Explains how a replica that never took `put` could win its election.
 fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Option<String> {
     let (acknowledged, by) = put.ok?;
-    let holders = |until| {
-        let others = reading.deliveries(put, until).into_iter().map(|(it, _)| it.to);
-        others.filter(|id| *id != by).chain([by]).collect::<Vec<Id>>()
-    };
-    let early = holders(acknowledged);
+    let others = reading.deliveries(put, acknowledged).into_iter().map(|(it, _)| it.to);
+    let early: Vec<Id> = others.filter(|id| *id != by).chain([by]).collect();
     if early.len() < reading.majority {
         return Some(format!(
             "only {} had it when it was acknowledged: a majority must have a put before it is committed",
@@ -335,9 +339,10 @@ fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Optio
             ));
         }
     }
-    let holders = holders(reign.since);
+    let replies = reading.deliveries(put, reign.since).into_iter().filter_map(|it| it.1);
+    let holders = senders(replies.filter(|it| it.confirms()));
     let mut votes = elections::votes_for(reading, reign);
-    votes.retain(|it| holders.contains(&it.from));
+    votes.retain(|it| it.from == by || holders.contains(&it.from));
     let kind = reading.request_kind(&reading.elections[reign.election?]);
     Some(format!(
         "{} had received the put, and answered its `{kind}` by {}: vote only for a candidate whose log is at least as up \
