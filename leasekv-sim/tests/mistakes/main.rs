@@ -24,6 +24,7 @@ fn main() {
             an_inherited_put_is_never_answered,
             a_refused_put_takes_effect,
             an_earlier_leader_lacked_a_put,
+            a_value_is_read_too_early,
             an_unclear_reply_is_no_confirmation
         ]
     ));
@@ -237,6 +238,13 @@ fn an_unclear_reply_is_no_confirmation() {
     let changes = json!({"drops": 0.2, "requests": 100, "events": [{"type": "kill_non_leader", "time": 3}]});
     let why = play("RefusesByIndex", &changes)["causes"][0]["text"].take();
     assert_says(why.as_str().unwrap(), &["do not show whether they accept it"], &["makes a majority", "dead replicas"]);
+}
+
+fn a_value_is_read_too_early() {
+    let changes =
+        json!({"seed": 2, "requests": 200, "clients": 1, "mix": 0.5, "events": [{"type": "kill_leader", "time": 1}]});
+    let why = why_wrong("ReadsOnArrival", &changes);
+    assert_says(&why, &["before it acknowledged that put", "when its answer is sent"], &["did not apply"]);
 }
 
 fn an_inherited_put_is_never_answered() {

@@ -424,6 +424,19 @@ class RefusesByIndex(Raft):
             super().on_stored({**message, "fits": True}, current)
 
 
+class ReadsOnArrival(Raft):
+    """Looks up the value when a get arrives, and answers with it after the puts that came before."""
+
+    def request(self, request):
+        super().request({**request, "found": self.store.get(request["key"], "")})
+
+    def answer(self, request, kind):
+        if (kind, request["type"]) == ("ok", "get"):
+            self.send(request["src"], kind, MID=request["MID"], value=request["found"])
+        else:
+            super().answer(request, kind)
+
+
 class NamesNoLeader(WaitsForAll):
     """Names the leader only to clients."""
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, list, milliseconds, seconds};
 use super::elections;
-use super::reading::{Reading, Reign, Role, in_term, senders};
+use super::reading::{Message, Reading, Reign, Role, in_term, senders};
 use crate::record::exchange::Request;
 use crate::record::observed::{Origin, WrongValue};
 use leasekv::id::Id;
@@ -243,6 +243,14 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         ));
     }
     if acknowledged_by == by && reign.since <= acknowledged {
+        let asked = reading.requests.get(wrong.request as usize).and_then(|get| get.received);
+        if let Some((time, _)) = asked.filter(|(time, _)| *time <= acknowledged) {
+            return Some(format!(
+                "it got the get at {}, before it acknowledged that put; a get must return what the store holds when \
+                 its answer is sent, and a put must be applied before it is acknowledged",
+                seconds(time)
+            ));
+        }
         return Some(format!(
             "it led{} all that time, so it did not apply that put to its store, applied an old put again, or looks \
              up something else for a get",
@@ -328,7 +336,7 @@ fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Optio
     for later in reading.requests.iter().filter(is_next).take(5) {
         let deliveries = reading.deliveries(later, reign.since);
         let taken = deliveries.iter().find(|(it, _)| it.to == reign.leader && it.role == Role::Leads);
-        if let Some((sent, Some(reply))) = taken.filter(|(_, reply)| reply.is_some_and(|it| it.agrees == Some(true))) {
+        if let Some((sent, Some(reply))) = taken.filter(|(_, reply)| reply.is_some_and(Message::confirms)) {
             return Some(format!(
                 "at {} it accepted `{}` with the later put #{} ({}): a follower must refuse entries unless its log \
                  matches at the previous index and term",
