@@ -44,7 +44,8 @@ const STALL: Duration = Duration::from_secs(10);
 /// one retry in each [`STORM_PACE`].
 pub const STORM_RETRIES: usize = if cfg!(test) { 200 } else { 20_000 };
 const STORM_REFUSALS: u32 = 20;
-const STORM_PACE: Duration = Duration::from_millis(1);
+/// This is short enough that a storm still keeps a time-out of 10 ms for `select` from expiring, as in real time.
+const STORM_PACE: Duration = Duration::from_micros(250);
 
 /// What is needed to tell that a storm of retries is hopeless.
 #[derive(Clone, Copy, Debug, Default)]

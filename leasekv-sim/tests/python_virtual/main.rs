@@ -203,7 +203,7 @@ fn a_storm_that_lasts_is_slowed_down_and_not_repeated() {
     let (output, folder) = play("redirecting.py", &["--seed", "1", "--json", "r.jsonl"]);
     let result: Value = serde_json::from_slice(&fs::read(folder.path().join("r.jsonl")).unwrap()).unwrap();
     assert_eq!((&result["passed"], &result["incomplete"]), (&false.into(), &false.into()), "{output:?}");
-    assert!((20_000..30_000).contains(&result["redirects"].as_u64().unwrap()), "{result:#}");
+    assert!((20_000..45_000).contains(&result["redirects"].as_u64().unwrap()), "{result:#}");
     assert_eq!(fs::read_to_string(folder.path().join("starts")).unwrap().lines().count(), 5);
 }
 
