@@ -219,6 +219,8 @@ impl Service {
             Leadership::Following(leader) if !self.waiting.held.is_empty() => {
                 info!("redirecting held requests to {leader}: {}", self.waiting.held.len());
             }
+            // The clients of a deposed leader's puts wait until it hears from its successor, which answers a campaign.
+            Leadership::Leaderless if self.replies.pending_proposals() > 0 => consensus.hurry_election(),
             Leadership::Following(_) | Leadership::Leaderless => {}
         }
         if matches!(before, Leadership::Leading(_)) && self.options.makes(Mistake::RedirectInLimbo) {

@@ -113,6 +113,7 @@ scripts! { kv, crate::kv_script::KvScript:
     compaction,
     delivered_twice,
     deposed_reads,
+    deposed_seeks_leader,
     disk_answers,
     disk_snapshots,
     held_bytes,
