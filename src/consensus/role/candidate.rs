@@ -153,9 +153,10 @@ impl PreCandidate {
             }
             self.campaign.send_requests(core, &voters, Body::PreVote);
         } else if is_request_due {
-            // If too few have responded, this replica is probably cut off. Back off to save messages. While there is
-            // evidence that the leader has failed, a single response is reason enough to keep trying.
-            let needed = if self.campaign.leader_suspected { 1 } else { core.members.quorum() - 1 };
+            // If too few have responded, this replica is probably cut off. Back off to save messages. A single response
+            // is enough if the leader seems to have failed, or if the silent voters may be busy with their disks.
+            let keeps_trying = self.campaign.leader_suspected || core.options.storage == Storage::Stable;
+            let needed = if keeps_trying { 1 } else { core.members.quorum() - 1 };
             if self.campaign.last_log_ids.len() < needed {
                 self.campaign.back_off(core);
             }
@@ -208,10 +209,11 @@ impl PreCandidate {
     }
 
     /// Handles a pre-vote request from a replica with a shorter log. That replica cannot win, and has just shown that
-    /// it is reachable. So if the next round is far off, ask for its pre-vote now.
+    /// it is reachable. So if the next round is far off, ask for its pre-vote now. With disks, it must
+    /// not hurry: a new election voids the votes that slow replicas are still storing.
     pub(crate) fn on_weaker_rival<C: Command>(&self, core: &mut Core<C>, rival: Id) {
         let has_backed_off = self.campaign.retry_delay > 4 * core.options.timing.campaign_retry_min;
-        if has_backed_off && !self.campaign.supporters.contains(&rival) {
+        if has_backed_off && core.options.storage == Storage::Memory && !self.campaign.supporters.contains(&rival) {
             debug!("asking {rival} for its pre-vote again: it campaigns with a shorter log");
             let request = VoteRequest { last: core.log.last(), leader_suspected: self.campaign.leader_suspected };
             core.send(rival, Body::PreVote(request));
