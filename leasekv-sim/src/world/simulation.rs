@@ -40,8 +40,8 @@ const RETRIES_AFTER_FAILURE: usize = 5_000;
 /// requests that wait are enough to fail the run.
 const RETRIES_IN_STALL: usize = if cfg!(test) { 500 } else { 5_000 };
 const STALL: Duration = Duration::from_secs(10);
-/// A run with this many retries has a storm. From then on, requests that were refused [`STORM_REFUSALS`] times share
-/// one retry in each [`STORM_PACE`].
+/// A run with this many retries has a storm. From then on, requests that were refused `STORM_REFUSALS` times share
+/// one retry in each `STORM_PACE`.
 pub const STORM_RETRIES: usize = if cfg!(test) { 200 } else { 20_000 };
 const STORM_REFUSALS: u32 = 20;
 /// This is short enough that a storm still keeps a time-out of 10 ms for `select` from expiring, as in real time.
