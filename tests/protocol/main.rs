@@ -138,6 +138,7 @@ scripts! { kv, crate::kv_script::KvScript:
     superseded,
     suspicion,
     take_over,
+    take_over_avoids_answerer,
     take_over_in_turn,
     take_over_returns,
     take_over_undecided,
