@@ -93,8 +93,8 @@ fn play(test: &str, mistake: &str, extra_args: &[&str]) -> Result<Runs, String> 
     for line in results.lines() {
         let run: Value = serde_json::from_str(line).map_err(|error| error.to_string())?;
         count += 1;
-        // A run counts as a success only if it passed the test and the clients saw no wrong values.
-        if run["passed"] == true && run["violation"].is_null() {
+        // A run counts as a success only if it passed the test or is excused, and the clients saw no wrong values.
+        if (run["passed"] == true || run["excused"] == true) && run["violation"].is_null() {
             continue;
         }
         failed += 1;

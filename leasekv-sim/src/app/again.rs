@@ -35,7 +35,7 @@ pub struct FailedRun {
 pub fn rerun_commands(sweeps: &[Sweep]) -> String {
     let mut text = String::new();
     for sweep in sweeps {
-        let failed = sweep.samples.iter().filter(|sample| !sample.passed || sample.violation.is_some());
+        let failed = sweep.samples.iter().filter(|sample| sample.has_failed() || sample.violation.is_some());
         let seeds: Vec<String> = failed.map(|sample| sample.seed.to_string()).collect();
         if !seeds.is_empty() {
             let shown = &seeds[..seeds.len().min(MAX_SEEDS)];

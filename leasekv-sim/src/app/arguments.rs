@@ -45,8 +45,9 @@ const EXAMPLES: [(&str, &str); 11] = [
 ];
 
 const STATUSES: &str = "\
-Exit status: 0 passed, 1 a test failed or something is worse than the baseline, 2 bad usage, a bad
-config or a file that could not be written, 130 interrupted.
+Exit status: 0 passed (or excused: no replica can pass the draw), 1 a test failed or something is
+worse than the baseline, 2 bad usage, a bad config or a file that could not be written,
+130 interrupted.
 With --check: 0 linearizable, 1 not, 2 not a history, 3 too hard to decide. With --disk: 0 sound,
 1 damaged, 2 no directory.";
 
@@ -189,7 +190,7 @@ pub struct Options {
     pub(super) json: Option<PathBuf>,
 
     /// Write the results into FILE as Gradescope reads them: each test's points times the share of
-    /// its runs that passed
+    /// its runs that passed or are excused
     #[arg(long, value_name = "FILE", help_heading = "Results")]
     pub(super) gradescope: Option<PathBuf>,
 

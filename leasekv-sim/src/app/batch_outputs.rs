@@ -34,7 +34,7 @@ impl Summary<'_> {
         self.sweeps.iter().map(|sweep| sweep.samples.len()).sum()
     }
 
-    /// The last line of output: the number of runs, of failures and of violations.
+    /// The last line of output: the number of runs, of failures, of violations, and of excused runs if there are any.
     pub fn last_line(&self) -> String {
         let interrupted = match self.was_interrupted {
             true if self.planned == 1 => "Interrupted before the run was done: ".to_owned(),
@@ -45,7 +45,11 @@ impl Summary<'_> {
         let failed: usize = self.sweeps.iter().map(Sweep::failed).sum();
         let seconds = self.took.as_secs_f64();
         let violations = self.violations();
-        format!("{interrupted}{runs} in {seconds:.1} s, {failed} failed, {violations} with a violation.\n")
+        let excused = match self.sweeps.iter().map(Sweep::excused).sum() {
+            0_usize => String::new(),
+            excused => format!(", {excused} excused (no replica can pass the draw)"),
+        };
+        format!("{interrupted}{runs} in {seconds:.1} s, {failed} failed, {violations} with a violation{excused}.\n")
     }
 
     /// Writes the HTML page, unless there were no runs.

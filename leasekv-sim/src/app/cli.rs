@@ -2,7 +2,7 @@
 //!
 //! | status | meaning |
 //! | --- | --- |
-//! | 0 | passed |
+//! | 0 | passed, or excused because no replica can pass the draw |
 //! | 1 | a test failed, or something is worse than the baseline |
 //! | 2 | bad usage, a bad config, nothing could be run, or a result could not be written |
 //! | 128 + n | ended by signal n |

@@ -229,7 +229,7 @@ fn run_one(
     if let (Some(target), Some(events)) = (task.history.take(), &report.history) {
         written.note("history", target.write(|to| history::write(events, to)));
     }
-    let went_wrong = report.complete && !(report.passed() && violations.is_empty());
+    let went_wrong = report.complete && !(report.earns_credit() && violations.is_empty());
     let keep = settings.keep_failed && went_wrong;
     let mut trace = None;
     if keep || task.trace_files.are_wanted() {

@@ -12,6 +12,11 @@ use super::perform::report_summary;
 use super::plan::BatchOutputs;
 use super::replay;
 use super::runner::{BatchStatus, Outcome};
+use crate::trace::run_results::RunResults;
+
+/// The note on results of the first version of the verdict.
+const MILDER_RULE: &str = "Results of release 0.2.0 or earlier keep their verdict. The course may fail more of them, \
+                           for gets that had to become puts.\n";
 
 /// Reads the files and reports the results of all their runs.
 ///
@@ -21,9 +26,13 @@ use super::runner::{BatchStatus, Outcome};
 /// - A file cannot be read, or is not a results file.
 /// - The same config was run under different conditions.
 /// - Two virtual-time runs of a config have the same seed.
-pub fn merge(files: &[PathBuf], outputs: BatchOutputs) -> Result<Outcome, String> {
+pub fn merge(files: &[PathBuf], mut outputs: BatchOutputs) -> Result<Outcome, String> {
     let started = Instant::now();
-    let sweeps = baseline::read(files)?;
+    let RunResults { sweeps, versions, .. } = baseline::read_results(files)?;
+    if versions.values().any(|versions| versions.contains(&1)) {
+        outputs.caveat = MILDER_RULE;
+    }
+    outputs.baseline = outputs.baseline.map(|baseline| baseline.for_stored(versions));
     for sweep in sweeps.iter().filter(|sweep| sweep.run_mode.is_virtual) {
         let mut seen = HashSet::with_capacity(sweep.samples.len());
         if let Some(twice) = sweep.samples.iter().find(|it| !seen.insert(it.seed)) {

@@ -34,8 +34,9 @@ pub struct Outcome {
 /// The overall result of the planned runs, or the reason why they ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchStatus {
-    /// All tests have passed, without a violation, and nothing is worse than the baseline. For the built-in replica in
-    /// virtual time, `--seeds` and `--merge` are more lenient: a run may fail its test, as long as it has no violation.
+    /// All tests have passed or are excused, without a violation, and nothing is worse than the baseline. For the
+    /// built-in replica in virtual time, `--seeds` and `--merge` are more lenient: a run may fail its test, as long as
+    /// it has no violation.
     Passed,
     /// A test has failed, has a violation, or is worse than the baseline.
     Failed,
@@ -221,7 +222,7 @@ struct ResultCollector<'p> {
     failed: Vec<again::FailedRun>,
     /// The number of runs that have a result, that is, were not interrupted.
     complete: usize,
-    /// Whether all runs so far have passed without a violation.
+    /// Whether all runs so far have passed or are excused, without a violation.
     all_good: bool,
     /// The reports for the table at the end of a suite.
     reports: Vec<Report>,
@@ -257,7 +258,7 @@ impl ResultCollector<'_> {
             return;
         }
         self.complete += 1;
-        self.all_good &= report.passed();
+        self.all_good &= report.earns_credit();
         if let Some(json) = &mut self.json {
             let command = &circumstances.command;
             let line = results::json_line(&report, self.way.is_virtual, command, violation.as_deref());

@@ -97,9 +97,13 @@ impl Search<'_, '_> {
         let Some(run) = self.play(self.task.with_seed(self.task.seed))? else {
             return Ok(BatchStatus::OutputClosed);
         };
-        if run.report.passed() && run.violation().is_none() {
+        if run.report.earns_credit() && run.violation().is_none() {
             let find = format!("{} --seeds 100", self.task.command(self.replicas));
-            self.say(format!("Nothing to shrink: the run passes. Look for a seed that fails:\n  {find}"));
+            let why = match run.report.is_excused() {
+                true => "the run is excused, because no replica can pass its draw",
+                false => "the run passes",
+            };
+            self.say(format!("Nothing to shrink: {why}. Look for a seed that fails:\n  {find}"));
             return Ok(BatchStatus::Passed);
         }
         let Some(failure) = Failure::of(&run.report, run.broken_invariant.as_ref()) else {

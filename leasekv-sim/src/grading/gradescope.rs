@@ -1,7 +1,7 @@
 //! The file `results.json`, from which Gradescope reads the results of an autograder.
 //!
-//! A test's score is its points times the share of its runs that have passed. The points file can make tiers and early
-//! acknowledgements count as well.
+//! A test's score is its points times the share of its runs that have passed or are excused. The points file can make
+//! tiers and early acknowledgements count as well.
 
 use std::time::Duration;
 

@@ -3,15 +3,20 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::{description, good_runs, is_good, why};
+use super::{EXCUSED, description, good_runs, is_good, why};
 use crate::verdict::samples::Sweep;
 
-/// Returns the results as XML, with a test case for each config.
+/// Returns the results as XML, with a test case for each config. A case whose runs are all excused is skipped.
 pub fn xml(sweeps: &[Sweep], took: Duration) -> String {
     let has_failed = |sweep: &&Sweep| good_runs(sweep) < sweep.samples.len();
     let (tests, failures) = (sweeps.len(), sweeps.iter().filter(has_failed).count());
     let seconds = took.as_secs_f64();
-    let counts = format!("tests=\"{tests}\" failures=\"{failures}\" errors=\"0\" time=\"{seconds:.3}\"");
+    let is_skipped = |sweep: &Sweep| sweep.excused() == sweep.samples.len();
+    let skipped = match sweeps.iter().filter(|sweep| is_skipped(sweep)).count() {
+        0 => String::new(),
+        skipped => format!(" skipped=\"{skipped}\""),
+    };
+    let counts = format!("tests=\"{tests}\" failures=\"{failures}\" errors=\"0\"{skipped} time=\"{seconds:.3}\"");
     let mut text = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n<testsuite name=\"leasekv\" {counts}>\n"
     );
@@ -20,6 +25,9 @@ pub fn xml(sweeps: &[Sweep], took: Duration) -> String {
         let failed = sweep.samples.iter().find(|sample| !is_good(sample));
         let result = match failed.map(|sample| escaped(why(sample))) {
             None if sweep.samples.is_empty() => "<skipped/>".to_owned(),
+            None if is_skipped(sweep) => {
+                format!("<skipped message=\"excused: {EXCUSED}\"/><system-out>{details}</system-out>")
+            }
             None => format!("<system-out>{details}</system-out>"),
             Some(why) => format!("<failure message=\"{why}\">{details}</failure>"),
         };

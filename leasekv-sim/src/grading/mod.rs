@@ -23,13 +23,16 @@ use crate::verdict::scoring::Tier;
 
 /// The largest number of failed runs that are described for each test.
 const MAX_DESCRIBED: usize = 10;
+/// Why a run is excused.
+const EXCUSED: &str = "the course would fail such a run, but no replica can pass its draw, because too many clients begin \
+                       with a get";
 
-/// Whether a run passed, with no broken invariant, wrong answer or non-linearizable history.
+/// Whether a run passed or is excused, with no broken invariant, wrong answer or non-linearizable history.
 fn is_good(sample: &Sample) -> bool {
-    sample.passed && sample.violation.is_none()
+    !sample.has_failed() && sample.violation.is_none()
 }
 
-/// The number of runs that have passed without a violation.
+/// The number of runs that have passed without a violation, or are excused.
 fn good_runs(sweep: &Sweep) -> usize {
     sweep.samples.iter().filter(|sample| is_good(sample)).count()
 }
@@ -39,16 +42,26 @@ fn why(sample: &Sample) -> &str {
     if said.is_empty() { "no cause is known" } else { said }
 }
 
-/// Summarizes the runs of one test: how many passed, and how to repeat the failed ones. If all passed, the summary
+/// Summarizes the runs of one test: how many passed, and how to repeat the failed ones. If none failed, the summary
 /// includes the metrics.
 fn description(sweep: &Sweep) -> String {
     let (good, all) = (good_runs(sweep), sweep.samples.len());
-    let mut text = match (good, all) {
+    let excused = sweep.excused();
+    let mut text = match (good - excused, all) {
         (_, 0) => "Not run.\n".to_owned(),
         (1, 1) => "Passed.\n".to_owned(),
+        (0, 1) if excused == 1 => "Excused.\n".to_owned(),
         (0, 1) => "Failed.\n".to_owned(),
-        _ => format!("{good} of {all} runs passed.\n"),
+        (passed, _) => format!("{passed} of {all} runs passed.\n"),
     };
+    if excused > 0 {
+        let seeds = sweep.samples.iter().filter(|sample| sample.is_excused()).take(MAX_DESCRIBED);
+        let seeds: Vec<String> = seeds.map(|sample| sample.seed.to_string()).collect();
+        let (runs, seeds) = (plural(excused as u64, "run"), seeds.join(", "));
+        let more = if excused > MAX_DESCRIBED { ", ..." } else { "" };
+        writeln!(text, "{runs} excused (seed {seeds}{more}): {EXCUSED}. This costs no points.")
+            .expect("writing to a string cannot fail");
+    }
     let failed = sweep.samples.iter().filter(|sample| !is_good(sample));
     for sample in failed.take(MAX_DESCRIBED) {
         let (seed, why, command) = (sample.seed, why(sample), &sweep.command);

@@ -61,7 +61,7 @@ fn sweep(sweep: &Sweep) -> Value {
         .filter_map(|sample| {
             let kind = match &sample.violation {
                 Some(_) => "violation",
-                None if !sample.passed => "failed",
+                None if sample.has_failed() => "failed",
                 None => return None,
             };
             let text: String = sample.why().chars().take(MAX_FAILURE_CHARACTERS).collect();
@@ -70,6 +70,7 @@ fn sweep(sweep: &Sweep) -> Value {
         })
         .collect();
     let violations = sweep.violations().count();
+    let excused = sweep.samples.iter().filter(|sample| sample.is_excused());
     let seeds = || sweep.samples.iter().map(|sample| sample.seed);
     // Only the first failures are shown, so put the most serious kind first: correctness violations.
     let mut shown_failures = failures.clone();
@@ -83,6 +84,8 @@ fn sweep(sweep: &Sweep) -> Value {
         "first": seeds().min(),
         "last": seeds().max(),
         "passed": sweep.samples.iter().filter(|sample| sample.passed).count(),
+        "excused": sweep.excused(),
+        "excused_seeds": excused.take(MAX_FAILURES).map(|sample| sample.seed).collect::<Vec<_>>(),
         "incomplete": sweep.incomplete(),
         "violations": violations,
         "failures": shown_failures,

@@ -76,6 +76,18 @@ pub fn text(comparison: &Comparison, baseline: &str) -> String {
     text
 }
 
+/// Names the configs whose failed runs were not compared. The text is empty if there are none.
+pub(crate) fn judged_differently(configs: &[String]) -> String {
+    match configs {
+        [] => String::new(),
+        _ => format!(
+            "Judged by different rules on gets that had to become puts, so failed runs and their lost tiers are not \
+             compared: {}.\n",
+            named(configs)
+        ),
+    }
+}
+
 fn named(configs: &[String]) -> String {
     match configs.len().checked_sub(MAX_NAMED) {
         None | Some(0) => configs.join(", "),

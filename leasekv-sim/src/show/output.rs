@@ -19,6 +19,7 @@ use crate::trace::Violation;
 use crate::verdict::causes::Cause;
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::report::Report;
+use crate::verdict::scoring::UNPASSABLE;
 use leasekv::text::printable;
 
 /// Formats a duration like `1.250 ms`. `None` gives `-`.
@@ -78,6 +79,8 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
     write_errors(text, report, "", !output_shown, paint)?;
     if report.passed_without_violation() {
         writeln!(text, "All correct.")?;
+    } else if report.is_excused() {
+        writeln!(text, "That is the only error, and it is not the replica's fault.")?;
     }
     match &report.linearizability {
         Linearizability::Unchecked if report.counters.completed == 0 => {
@@ -96,7 +99,7 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
     writeln!(text, "\n{}", paint.heading("## Performance Tests"))?;
     if report.violates_linearizability() {
         writeln!(text, "No credit, because the history is not linearizable.")?;
-    } else if report.passed() {
+    } else if report.earns_credit() {
         write_tiers(text, report, paint)?;
     } else {
         writeln!(text, "Not judged, because the run was not correct.")?;
@@ -107,6 +110,9 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
 
 /// The caveat printed below latencies if the replicas' computing time was simulated rather than measured.
 pub const ESTIMATED: &str = "Times are estimates, because the seed decides how long the program computes.";
+
+/// The explanation of the word in tables.
+pub(super) const EXCUSED: &str = "excused: the course would fail the run, but no replica can pass its draw";
 
 fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
     for (index, metric) in Metric::ALL.into_iter().enumerate() {
@@ -135,16 +141,20 @@ fn write_tiers(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Re
     Ok(())
 }
 
-/// Writes the `PASSED` or `FAILED` line. For a failure, adds the cause and any linearizability violation.
+/// Writes the `PASSED`, `EXCUSED` or `FAILED` line. For a failure, adds the cause and any linearizability violation.
 fn write_verdict(text: &mut String, report: &Report, paint: Paint) -> std::fmt::Result {
     let name = &report.config.name;
     let good = report.passed_without_violation();
     let verdict = match good {
         true => paint.good(&format!("PASSED {name}")),
+        false if report.is_excused() => paint.apply(Style::new().yellow().bold(), &format!("EXCUSED {name}")),
         false => paint.bad(&format!("FAILED {name}")),
     };
-    let why = report.main_cause().filter(|_| !good);
-    let why = why.map_or(String::new(), |cause| format!(": {}", reasons::sentence(cause)));
+    let why = match report.main_cause() {
+        Some(cause) => format!(": {}", reasons::sentence(cause)),
+        None if report.is_excused() => format!(": the course would fail this run, but {UNPASSABLE}. Try another seed"),
+        None => String::new(),
+    };
     writeln!(text, "\n{verdict} (seed {}){why}", report.seed)?;
     if report.ended_early() {
         let (after, total) = (report.duration.as_secs_f64(), report.config.total().as_secs_f64());
@@ -325,7 +335,8 @@ fn write_errors(text: &mut String, report: &Report, indent: &str, quote: bool, p
         let error =
             error.strip_suffix("or values:").map_or_else(|| error.clone(), |it| format!("{it}or values in all"));
         let error = error.replace('\n', &format!("\n{indent}"));
-        writeln!(text, "{indent}{}", paint.apply(Style::new().red(), &error))?;
+        let style = if error.starts_with(UNPASSABLE) { Style::new().yellow() } else { Style::new().red() };
+        writeln!(text, "{indent}{}", paint.apply(style, &error))?;
     }
     Ok(())
 }
@@ -347,7 +358,7 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
 /// Explains a failed run in three lines: why it failed, when, and which command creates its HTML page. `found` is the
 /// run's first violation, if any. Returns an empty string if the run has not failed.
 pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
-    if found.is_none() && (report.passed() || !report.complete) {
+    if found.is_none() && (report.passed() || report.is_excused() || !report.complete) {
         return String::new();
     }
     let promise = found.filter(|found| found.kind == "invariant");
@@ -403,11 +414,12 @@ pub fn aborted_line(report: &Report, why: &str, paint: Paint) -> String {
     format!("  {mark} {name:<13} Aborted after {after:.1} s, {why} (seed {seed})\n")
 }
 
-/// Formats one run of a series as a `[PASS]` or `[FAIL]` line with the test's `description`. For a failed run, the
-/// cause follows.
+/// Formats one run of a series as a `[PASS]`, `[EXCUSED]` or `[FAIL]` line with the test's `description`. Unless the
+/// run has passed, the cause follows.
 pub fn test_line(description: &str, report: &Report, paint: Paint) -> String {
     let mark = match report.passed_without_violation() {
         true => paint.good("[PASS]"),
+        false if report.is_excused() => paint.apply(Style::new().yellow().bold(), "[EXCUSED]"),
         false => paint.bad("[FAIL]"),
     };
     let tiers = report.verdict.tiers.map(|tier| paint.tier(tier, tier.title()));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, ContentArrangement, Table};
 
+use super::output::EXCUSED;
 use crate::config::Metric;
 use crate::verdict::causes::plural;
 use crate::verdict::samples::Sweep;
@@ -71,7 +72,25 @@ pub fn tables(sweeps: &[Sweep]) -> String {
             .expect("writing to a string cannot fail");
     }
     incomplete(sweeps, &mut text);
+    not_passed(sweeps, &mut text);
     text
+}
+
+/// Writes a table of the configs with runs that have not passed, if any run is excused.
+fn not_passed(sweeps: &[Sweep], text: &mut String) {
+    if sweeps.iter().all(|sweep| sweep.excused() == 0) {
+        return;
+    }
+    let mut table = new_table(&["config", "failed", "excused", "together", "of"]);
+    for sweep in sweeps {
+        let (failed, excused) = (sweep.failed(), sweep.excused());
+        if failed + excused > 0 {
+            let counts = [failed, excused, failed + excused, sweep.samples.len()].map(|count| count.to_string());
+            table.add_row([sweep.config.clone()].into_iter().chain(counts));
+        }
+    }
+    align(&mut table);
+    writeln!(text, "\nruns that did not pass ({EXCUSED})\n{table}").expect("writing to a string cannot fail");
 }
 
 /// Writes a table of the configs with runs that ended early, if there are any.
@@ -169,7 +188,7 @@ pub fn failures(sweep: &Sweep) -> String {
         writeln!(text, "... and {}", plural((violations - MAX_LISTED) as u64, "more violation"))
             .expect("writing to a string cannot fail");
     }
-    let failed = sweep.samples.iter().filter(|sample| sample.violation.is_none() && !sample.passed);
+    let failed = sweep.samples.iter().filter(|sample| sample.violation.is_none() && sample.has_failed());
     for sample in failed.clone() {
         if listed == 3 {
             break;

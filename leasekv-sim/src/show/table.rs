@@ -5,7 +5,7 @@
 use comfy_table::presets::{UTF8_FULL_CONDENSED, UTF8_HORIZONTAL_ONLY};
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, Table};
 
-use super::output::{ESTIMATED, outages, request_latency, value};
+use super::output::{ESTIMATED, EXCUSED, outages, request_latency, value};
 use super::paint::Paint;
 use crate::config::Metric;
 use crate::verdict::report::Report;
@@ -41,7 +41,11 @@ pub fn table(reports: &[Report], tests: usize, paint: Paint, columns: Option<u16
         true => format!("{ESTIMATED}\n"),
         false => String::new(),
     };
-    format!("{table}\n{meaning}{shared}{estimated}Passed {passed} out of {tests} tests\n")
+    let (why, excused) = match reports.iter().filter(|report| report.is_excused()).count() {
+        0 => (String::new(), String::new()),
+        excused => (format!("{EXCUSED}\n"), format!(", {excused} excused")),
+    };
+    format!("{table}\n{meaning}{shared}{estimated}{why}Passed {passed} out of {tests} tests{excused}\n")
 }
 
 /// Creates the table. `narrow` is the number of columns of the terminal, or `None` if the table may be as wide as it
@@ -90,6 +94,7 @@ fn rows(reports: &[Report], paint: Paint, narrow: Option<u16>) -> Table {
     for report in reports {
         let (verdict, colour) = match report.passed_without_violation() {
             true => ("PASS", Color::Green),
+            false if report.is_excused() => ("EXCUSED", Color::Yellow),
             false => ("FAIL", Color::Red),
         };
         let verdict = match report.ended_early() {

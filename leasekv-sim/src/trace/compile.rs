@@ -58,6 +58,8 @@ pub fn compile(
         violations.iter().map(|violation| violation.time_ns).max(),
     ];
     let ended = ended.into_iter().flatten().max().unwrap_or(0);
+    let mut results = results::to_json(report);
+    results["excused"] = json!(report.is_excused() && violations.is_empty());
     Trace {
         start,
         messages: recording.messages,
@@ -72,7 +74,7 @@ pub fn compile(
             passed: report.passed() && violations.is_empty(),
             left_out: recording.left_out,
             output_left_out: recording.output_left_out,
-            results: results::to_json(report),
+            results,
         },
         violations,
     }

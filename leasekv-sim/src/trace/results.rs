@@ -11,7 +11,7 @@ use crate::record::observed::Phase;
 use crate::record::stats::{mean, percentile};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
-use crate::verdict::scoring::Tier;
+use crate::verdict::scoring::{Tier, VERDICT_VERSION};
 
 /// The JSON results list at most this many duplicate answers, and at most this many unanswered requests.
 const MAX_LISTED: usize = 200;
@@ -22,6 +22,8 @@ const MAX_LISTED: usize = 200;
 /// milliseconds. Statistics about answers are `null` if there were no answers. The less obvious fields are:
 ///
 /// - `linearizable`: `null` if the history was not checked or the check took too long
+/// - `unpassable_draw`: whether the seed has drawn requests with which every replica fails
+/// - `excused`: whether that is the run's only error
 /// - `late`: signs that the host machine was overloaded, such as stalls; `null` if there were none
 /// - `reachable`: for each metric, the grade that ideal replicas would have earned, given this run's faults
 /// - `doomed`: the number of request messages whose receiver was killed before it could answer
@@ -78,6 +80,12 @@ pub fn to_json(report: &Report) -> Value {
         "leader": report.leader,
         "duration_s": report.duration.as_secs_f64(),
     });
+    let draw = report.draw();
+    object["verdict_version"] = json!(VERDICT_VERSION);
+    object["excused"] = json!(report.is_excused());
+    object["unpassable_draw"] = json!(draw.is_unpassable());
+    object["failed_to_generate_get_forced"] = json!(draw.forced);
+    object["failed_to_generate_get_allowed"] = json!(draw.allowed);
     object["causes"] = json!(report.causes);
     object["messages_by_phase"] = phases(report);
     object["duplicate_answers"] = duplicates(report);
@@ -90,6 +98,7 @@ pub fn to_json(report: &Report) -> Value {
 pub fn json_line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
     let mut object = to_json(report);
     object["incomplete"] = json!(report.ended_early() || !report.complete);
+    object["excused"] = json!(report.is_excused() && violation.is_none());
     object["virtual"] = json!(is_virtual);
     object["command"] = json!(command);
     object["violation"] = json!(violation);
@@ -102,6 +111,7 @@ pub fn json_line_of_panic(config: &Config, seed: u64, command: &str, violation: 
     let object = json!({
         "config": config.name, "seed": seed, "passed": false, "incomplete": true, "jobs": 1,
         "virtual": true, "command": command, "violation": violation,
+        "verdict_version": VERDICT_VERSION, "excused": false,
         "thresholds": by_metric(&|index| json!(config.benchmarks[index])),
         "reachable": by_metric(&|_| json!(Tier::Bonus.number())),
     });

@@ -3,7 +3,7 @@
 //! Invalid input always gives a one-line error message. Files from older versions lack some fields, which then count as
 //! unknown.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::BufRead;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::config::Metric;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
-use crate::verdict::scoring::Tier;
+use crate::verdict::scoring::{Tier, UNPASSABLE};
 use leasekv::text::Lines;
 
 /// The maximum number of runs in all result files together. At this limit, the results take about 5 GB of memory.
@@ -28,6 +28,9 @@ struct Line {
     config: String,
     seed: u64,
     passed: bool,
+    #[serde(default)]
+    excused: bool,
+    verdict_version: Option<u32>,
     #[serde(default)]
     incomplete: bool,
     /// In older files, only these show that a run ended early.
@@ -77,11 +80,16 @@ fn one() -> usize {
     1
 }
 
+/// Versions of the verdict's rules, by config.
+pub(crate) type VerdictVersions = HashMap<String, BTreeSet<u32>>;
+
 /// The runs that were read, by config. The configs are in the order in which they first occurred.
 #[derive(Debug, Default)]
 pub struct RunResults {
     /// The runs of each config.
     pub sweeps: Vec<Sweep>,
+    /// For each config, the versions of the rules by which its runs were judged.
+    pub(crate) versions: VerdictVersions,
     positions: HashMap<String, usize>,
     runs: usize,
 }
@@ -150,6 +158,7 @@ impl RunResults {
                 line.config, sweep.command, sweep.run_mode.jobs, run_mode.jobs
             ));
         }
+        self.versions.entry(line.config.clone()).or_default().insert(line.verdict_version.unwrap_or(1));
         sweep.samples.push(sample(line)?);
         Ok(())
     }
@@ -192,7 +201,10 @@ fn sample(line: Line) -> Result<Sample, String> {
         passed: line.passed,
         incomplete: line.incomplete || !line.warnings.is_empty(),
         early_answer: line.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
-        main_cause: (line.causes.into_iter().next()).map_or_else(|| line.errors.join("; "), |cause| cause.text),
+        main_cause: match line.excused {
+            true => UNPASSABLE.to_owned(),
+            false => (line.causes.into_iter().next()).map_or_else(|| line.errors.join("; "), |cause| cause.text),
+        },
         violation: violation.or_else(|| not_linearizable.then(|| "not linearizable".to_owned())),
         doomed: line.doomed,
         request_latency: latency,

@@ -24,7 +24,7 @@ const MIN_REAL_TIME_EFFECT: f64 = 0.10;
 
 /// The metrics to compare, each as (name, whether it is a time, how to read it from a run). Lower values are better.
 const METRICS: [(&str, bool, MetricFn); 9] = [
-    ("failed runs", false, |it| Some(f64::from(u8::from(!it.passed)))),
+    ("failed runs", false, |it| Some(f64::from(u8::from(it.has_failed())))),
     ("lost tiers", false, |it| Some(lost_tiers(it))),
     ("messages", false, |it| it.values[0]),
     ("failures", false, |it| it.values[1]),
@@ -34,6 +34,11 @@ const METRICS: [(&str, bool, MetricFn); 9] = [
     ("longest request (ms)", true, |it| Some(ms(it.request_latency?[2]))),
     ("longest outage (ms)", true, |it| it.outages.iter().max().copied().map(ms)),
 ];
+
+/// Replaces the first two of [`METRICS`] if the runs were judged by different rules. Failed runs cannot be compared
+/// then, and neither can the tiers that they have lost by failing.
+const ACROSS_RULES: [(&str, bool, MetricFn); 1] =
+    [("lost tiers", false, |it| (!it.has_failed()).then(|| lost_tiers(it)))];
 
 /// Extracts a metric's value from a run.
 type MetricFn = fn(&Sample) -> Option<f64>;
@@ -81,6 +86,11 @@ pub struct Comparison {
 /// Compares the runs in `now` with those in `before`, config by config. If `before` has all the seeds of `now`, or vice
 /// versa, runs with the same seed are compared in pairs.
 pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
+    compare_across_rules(before, now, &[])
+}
+
+/// Like [`compare`]. `judged_differently` names the configs whose runs were not all judged by the same rules.
+pub(crate) fn compare_across_rules(before: &[Sweep], now: &[Sweep], judged_differently: &[String]) -> Comparison {
     let mut result = Comparison::default();
     let mut found: Vec<Change> = Vec::new();
     let mut run_counts: Vec<(String, usize)> = Vec::new();
@@ -96,7 +106,9 @@ pub fn compare(before: &[Sweep], now: &[Sweep]) -> Comparison {
         let pairs = pairs(&earlier.samples, &sweep.samples);
         let fewest = earlier.samples.len().min(sweep.samples.len());
         run_counts.push((sweep.config.clone(), fewest));
-        for (metric, is_time, value) in METRICS {
+        let (verdicts, measured) = METRICS.split_at(2);
+        let verdicts = if judged_differently.contains(&sweep.config) { &ACROSS_RULES } else { verdicts };
+        for &(metric, is_time, value) in verdicts.iter().chain(measured) {
             if is_time && !has_times {
                 continue;
             }

@@ -3,6 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`scoring`] | the verdict by the university course's rules, and a grade for each metric |
+//! | `draw` | recognises the draws of requests that no replica can pass |
 //! | [`history_check`] | the linearizability check of the clients' history |
 //! | [`violation`] | errors that fail every run, such as broken invariants and wrong answers |
 //! | [`causes`] | the causes of a failure |
@@ -18,6 +19,7 @@
 pub mod causes;
 pub mod comparison;
 pub mod costs;
+pub(crate) mod draw;
 pub mod history_check;
 pub mod noise;
 pub mod report;

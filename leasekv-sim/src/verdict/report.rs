@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::causes::{self, Cause, RuleInput};
+use super::draw::Draw;
 use super::history_check::Linearizability;
-use super::scoring::{Verdict, judge};
+use super::scoring::{Verdict, judge_by_other_rules};
 use crate::config::Config;
 use crate::record::history::HistoryEvent;
 use crate::record::host_delays::HostDelays;
@@ -60,14 +61,20 @@ impl Report {
             _ => (Linearizability::Unchecked, None),
         };
         run.observed.history_violation = explanation;
-        let verdict = judge(&run.config, &run.counters, &run.evidence);
+        let other_rules = judge_by_other_rules(&run.config, &run.counters, &run.evidence);
+        let is_otherwise_correct = other_rules.passed() && linearizability.is_linearizable() != Some(false);
+        let draw = Draw::of(&run.config, run.seed, &run.counters);
+        let mut verdict = other_rules.clone().with_rule_on_gets(&run.config, &run.counters, Some(draw));
+        if is_otherwise_correct && verdict.is_excused() {
+            verdict.grant_tiers(&run.config);
+        }
         let causes = causes::causes(&RuleInput {
             config: &run.config,
             duration: run.duration,
             counters: &run.counters,
             evidence: &run.evidence,
             observed: &run.observed,
-            verdict: &verdict,
+            verdict: if draw.is_unpassable() { &other_rules } else { &verdict },
             linearizability: &linearizability,
         });
         run.observed.exchange = None;
@@ -105,9 +112,24 @@ impl Report {
         self.passed() && !self.violates_linearizability()
     }
 
-    /// The main reason why the run failed. `None` if it did not fail, or was interrupted.
+    /// Whether the course would fail the run only for its draw, which no replica can pass. Such a run has not passed,
+    /// but it is no failure of the replica, and keeps its tiers.
+    pub(crate) fn is_excused(&self) -> bool {
+        self.complete && self.verdict.is_excused() && !self.violates_linearizability()
+    }
+
+    /// Whether the run passed without a violation of linearizability, or is excused.
+    pub(crate) fn earns_credit(&self) -> bool {
+        self.passed_without_violation() || self.is_excused()
+    }
+
+    pub(crate) fn draw(&self) -> Draw {
+        Draw::of(&self.config, self.seed, &self.counters)
+    }
+
+    /// The main reason why the run failed. `None` if it did not fail, is excused, or was interrupted.
     pub fn main_cause(&self) -> Option<&Cause> {
-        let failed = self.complete && !self.passed_without_violation();
+        let failed = self.complete && !self.earns_credit();
         self.causes.first().filter(|_| failed)
     }
 

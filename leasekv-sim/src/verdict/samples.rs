@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::report::Report;
-use super::scoring::{Tier, lost_tiers};
+use super::scoring::{Tier, UNPASSABLE, lost_tiers};
 use super::violation::{Violation, violation};
 use crate::config::{Config, Metric};
 use crate::record::history::HistoryEvent;
@@ -76,7 +76,10 @@ impl Sample {
             reachable: report.verdict.reachable,
             passed: report.passed() && broken.is_none(),
             incomplete: report.ended_early() || !report.complete,
-            main_cause: report.causes.first().map_or_else(String::new, |cause| cause.text.clone()),
+            main_cause: match report.is_excused() && broken.is_none() {
+                true => UNPASSABLE.to_owned(),
+                false => report.causes.first().map_or_else(String::new, |cause| cause.text.clone()),
+            },
             violation: violation(report, broken),
             early_answer: report.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
             doomed: report.evidence.doomed,
@@ -110,6 +113,16 @@ impl Sample {
         }
     }
 
+    /// Whether the course would fail the run only for its draw, which no replica can pass.
+    pub(crate) fn is_excused(&self) -> bool {
+        !self.passed && self.violation.is_none() && self.main_cause == UNPASSABLE
+    }
+
+    /// Whether the run has not passed, and is not excused.
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.passed && !self.is_excused()
+    }
+
     /// Returns what a failed run's `Why:` line says: a broken invariant, or else the main cause. For what the clients
     /// saw, the violation's own text has only the raw values.
     pub fn why(&self) -> &str {
@@ -125,9 +138,14 @@ impl Sweep {
         Sweep { config: config.name.clone(), benchmarks: config.benchmarks, command, run_mode, samples: Vec::new() }
     }
 
-    /// The number of runs that did not pass.
+    /// The number of runs that did not pass, without those whose only error is a draw that no replica can pass.
     pub fn failed(&self) -> usize {
-        self.samples.iter().filter(|sample| !sample.passed).count()
+        self.samples.iter().filter(|sample| sample.has_failed()).count()
+    }
+
+    /// The number of runs whose only error is a draw that no replica can pass.
+    pub(crate) fn excused(&self) -> usize {
+        self.samples.iter().filter(|sample| sample.is_excused()).count()
     }
 
     /// The number of runs that ended before their time.

@@ -1,10 +1,18 @@
 //! Grades a run: pass or fail, plus a grade for each metric. The rules come from the university course CS 3700.
 //!
-//! The verdict must depend only on the config and on the run's `Counters` and `Evidence`.
+//! The verdict must depend only on the config, the draw of requests, and the run's `Counters` and `Evidence`.
 
+use super::causes::plural;
+use super::draw::Draw;
 use crate::config::Config;
 use crate::record::run_data::Evidence;
 use crate::record::stats::Counters;
+
+/// The version of the rules, as stored with results. In version 1, which results do not name, gets that had to become
+/// puts counted only if a put went unanswered.
+pub(crate) const VERDICT_VERSION: u32 = 2;
+/// The beginning of the error that is excused.
+pub(crate) const UNPASSABLE: &str = "no replica can pass this draw";
 
 /// The grade that a run earns for one metric, such as latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,7 +73,7 @@ pub struct Verdict {
     /// The metrics' values, in the order of [`Metric::ALL`](crate::config::Metric::ALL). The latency is `None` if no
     /// request was answered.
     pub values: [Option<f64>; 4],
-    /// Each metric's grade. All are [`Tier::None`] if the run has failed.
+    /// Each metric's grade. All are [`Tier::None`] if the run has failed, unless it is excused.
     pub tiers: [Tier; 4],
     /// For each metric, the grade that an ideal implementation would have earned in this run.
     pub reachable: [Tier; 4],
@@ -86,9 +94,49 @@ impl Verdict {
     pub fn passed(&self) -> bool {
         self.errors.is_empty()
     }
+
+    /// Whether the only error is one that no replica could have avoided.
+    pub(super) fn is_excused(&self) -> bool {
+        matches!(&self.errors[..], [only] if only.starts_with(UNPASSABLE))
+    }
+
+    /// Gives the run the tiers that its metrics have reached, in spite of its errors.
+    pub(super) fn grant_tiers(&mut self, config: &Config) {
+        self.tiers = std::array::from_fn(|index| Tier::of(self.values[index], config.benchmarks[index]));
+    }
+
+    /// Adds the error of the rule on gets that had to become puts, if the run breaks it. `draw` is `None` if it is not
+    /// known.
+    pub(super) fn with_rule_on_gets(mut self, config: &Config, counters: &Counters, draw: Option<Draw>) -> Verdict {
+        let (replaced, planned) = (counters.failed_to_generate_get, counters.generated_get);
+        let fraction = config.maximum_get_generation_fail_fraction;
+        if replaced as f64 <= planned as f64 * fraction {
+            return self;
+        }
+        let limit = format!("the limit is {} of the {planned} gets planned", percent(fraction));
+        self.errors.push(match draw.filter(|draw| draw.is_unpassable()) {
+            Some(Draw { forced, .. }) => format!(
+                "{UNPASSABLE}: {} {} with a get, which has to become a put because nothing is stored yet; {limit}",
+                plural(forced, "client"),
+                if forced == 1 { "begins" } else { "begin" },
+            ),
+            None => {
+                format!("{replaced} gets had to become puts, because their clients had stored nothing yet: {limit}")
+            }
+        });
+        self.tiers = [Tier::None; 4];
+        self
+    }
 }
 
+/// Judges a run by the course's rules. No error is excused here: that takes the seed, which
+/// [`Report::of`](super::report::Report::of) has.
 pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdict {
+    judge_by_other_rules(config, counters, evidence).with_rule_on_gets(config, counters, None)
+}
+
+/// Judges a run by all rules but the one on gets that had to become puts.
+pub(super) fn judge_by_other_rules(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdict {
     let failures = counters.get_failures + counters.put_failures + evidence.unanswered_get + evidence.unanswered_put;
     let median = crate::record::stats::median(&counters.answer_latencies);
     let values = [
@@ -98,10 +146,12 @@ pub fn judge(config: &Config, counters: &Counters, evidence: &Evidence) -> Verdi
         median.map(|time| time.as_secs_f64()),
     ];
     let errors = errors(config, counters, evidence);
-    let tiers = std::array::from_fn(|index| {
-        if errors.is_empty() { Tier::of(values[index], config.benchmarks[index]) } else { Tier::None }
-    });
-    Verdict { errors, values, tiers, reachable: reachable(config, counters, evidence) }
+    let mut verdict =
+        Verdict { errors, values, tiers: [Tier::None; 4], reachable: reachable(config, counters, evidence) };
+    if verdict.passed() {
+        verdict.grant_tiers(config);
+    }
+    verdict
 }
 
 /// Returns the grades that ideal replicas would have earned in this run, or all `Tier::None` if even they would fail.
@@ -113,7 +163,6 @@ fn reachable(config: &Config, counters: &Counters, evidence: &Evidence) -> [Tier
         total_msgs: least as u64,
         generated_get: counters.generated_get,
         generated_put: counters.generated_put,
-        failed_to_generate_get: counters.failed_to_generate_get,
         ..Counters::default()
     };
     let stored = Evidence { any_put_acknowledged: true, has_leader: true, ..Evidence::default() };
@@ -179,23 +228,6 @@ fn errors(config: &Config, counters: &Counters, evidence: &Evidence) -> Vec<Stri
         config.maximum_put_fail_fraction,
         "puts planned",
         " (every attempt counts, also for gets that had to become puts)",
-    );
-    // A client that has not stored any key yet sends a put instead of a planned get. Too many such replacements fail
-    // the run, because they suggest that puts go unanswered. But some happen even with correct replicas. So they count
-    // only if a put did go unanswered, and kills of replicas do not explain all unanswered requests.
-    let unanswered = evidence.unanswered_get + evidence.unanswered_put;
-    let all_answered = evidence.unanswered_put == 0 || unanswered <= evidence.doomed;
-    let without_key = match evidence.any_put_acknowledged && !all_answered {
-        true => counters.failed_to_generate_get,
-        false => 0,
-    };
-    at_most(
-        "gets had to become puts, because their clients had stored nothing yet",
-        without_key,
-        counters.generated_get,
-        config.maximum_get_generation_fail_fraction,
-        "gets planned",
-        "",
     );
     let min_messages = min_messages(config);
     if evidence.any_put_acknowledged && (counters.total_msgs as f64) < min_messages {
@@ -295,22 +327,10 @@ mod tests {
             error_of(|_, evidence| evidence.unanswered_put = 6),
             "6 puts unanswered: the limit is 40% of the 5 puts planned (every attempt counts, also for gets that had to become puts)"
         );
-        // One get was replaced by a put, because its client had no key to read yet. That exceeds the limit, but the
-        // limit applies only if a put went unanswered, so the run passes.
-        assert_eq!(error_of(|counters, _| counters.failed_to_generate_get = 1), "");
-        let unanswered = |counters: &mut Counters, evidence: &mut Evidence| {
-            counters.failed_to_generate_get = 1;
-            evidence.unanswered_put = 1;
-        };
         assert_eq!(
-            error_of(unanswered),
+            error_of(|counters, _| counters.failed_to_generate_get = 1),
             "1 gets had to become puts, because their clients had stored nothing yet: the limit is 10% of the 5 gets planned"
         );
-        let doomed = |counters: &mut Counters, evidence: &mut Evidence| {
-            unanswered(counters, evidence);
-            evidence.doomed = 1;
-        };
-        assert_eq!(error_of(doomed), "");
         let ten = |counters: &mut Counters, _: &mut Evidence| {
             counters.generated_get = 10;
             counters.failed_to_generate_get = 1;

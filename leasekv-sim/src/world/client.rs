@@ -167,6 +167,36 @@ struct RandomChoices {
     rng: StreamRng,
 }
 
+impl RandomChoices {
+    fn of(seed: u64, number: u32, clients: usize, mix: f64) -> RandomChoices {
+        // Draw every random value, needed or not, so that no choice depends on the outcome of another.
+        let mut rng = Stream::Workload(number).rng(seed);
+        RandomChoices {
+            client: rng.random_range(0..clients),
+            wants_get: rng.random_bool(mix),
+            wants_new_key: rng.random_bool(0.5),
+            which_key: rng.random(),
+            rng,
+        }
+    }
+}
+
+/// A request as the seed has drawn it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PlannedRequest {
+    /// The client's index.
+    pub client: usize,
+    pub wants_get: bool,
+}
+
+/// Returns the requests that are planned for a run, in their order.
+pub(crate) fn planned_requests(config: &Config, seed: u64) -> impl Iterator<Item = PlannedRequest> {
+    (0..config.requests).map(move |number| {
+        let RandomChoices { client, wants_get, .. } = RandomChoices::of(seed, number, config.clients, config.mix);
+        PlannedRequest { client, wants_get }
+    })
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AttemptState {
     Open,
@@ -200,15 +230,7 @@ impl Clients {
     }
 
     fn random_choices(&self, number: u32) -> RandomChoices {
-        // Draw every random value, needed or not, so that no choice depends on the outcome of another.
-        let mut rng = Stream::Workload(number).rng(self.seed);
-        RandomChoices {
-            client: rng.random_range(0..self.clients.len()),
-            wants_get: rng.random_bool(self.workload.mix),
-            wants_new_key: rng.random_bool(0.5),
-            which_key: rng.random(),
-            rng,
-        }
+        RandomChoices::of(self.seed, number, self.clients.len(), self.workload.mix)
     }
 
     /// Generates the workload's next get or put. `alive[i]` is whether replica `i` is alive.

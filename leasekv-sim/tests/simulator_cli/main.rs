@@ -5,6 +5,7 @@
 
 mod bench;
 mod course_fidelity;
+mod draws;
 mod endings;
 mod files;
 mod many;

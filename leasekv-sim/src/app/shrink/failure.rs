@@ -23,7 +23,7 @@ impl Failure {
         if let Some(broken) = broken {
             return Some(Failure { key: broken.promise.to_owned(), time: Some(broken.time) });
         }
-        let cause = report.causes.first().filter(|_| !report.passed_without_violation())?;
+        let cause = report.causes.first().filter(|_| !report.earns_credit())?;
         let kind = cause.kind;
         let wrong_value = report.observed.wrong_value.as_ref().filter(|wrong| wrong.is_first);
         let first_violation = || {

@@ -18,6 +18,7 @@
   const plural = (count, thing) => `${count} ${thing}${count === 1 ? "" : "s"}`;
   const total = data.sweeps.reduce((sum, sweep) => sum + sweep.seeds, 0);
   const passed = data.sweeps.reduce((sum, sweep) => sum + sweep.passed, 0);
+  const excused = data.sweeps.reduce((sum, sweep) => sum + sweep.excused, 0);
   const violations = data.sweeps.reduce((sum, sweep) => sum + sweep.violations, 0);
 
   const copy = (command) => {
@@ -152,7 +153,8 @@
       listed(sweep.failures.slice(SHOWN))) : null,
     sweep.failed > sweep.failures.length ? el("p", {}, `and ${sweep.failed - sweep.failures.length} more`) : null) : null);
 
-  const tone = violations ? ["bad", `✗ ${violations} VIOLATION${violations === 1 ? "" : "S"}`] : total < data.planned ? ["bad", "‖ INTERRUPTED"] : passed < total ? ["bad", `${total - passed} FAILED`] : ["good", "✓ ALL PASSED"];
+  const tone = violations ? ["bad", `✗ ${violations} VIOLATION${violations === 1 ? "" : "S"}`] : total < data.planned ? ["bad", "‖ INTERRUPTED"] : passed + excused < total ? ["bad", `${total - passed - excused} FAILED`]
+    : excused ? ["excused", `${passed} PASSED, ${excused} EXCUSED`] : ["good", "✓ ALL PASSED"];
   // Builds the links to the configs that have failed runs.
   const wrong = () => {
     const list = data.sweeps.filter((sweep) => sweep.failed > 0);
@@ -163,17 +165,17 @@
   document.body.append(
     el("header", {}, el("span", { id: "verdict", class: `badge ${tone[0]}` }, tone[1]),
       el("h1", {}, data.sweeps.length === 1 ? data.sweeps[0].config : `${data.sweeps.length} configs`),
-      el("span", { class: "soft" }, `${total < data.planned ? `${total} of ${plural(data.planned, "run")}` : plural(total, "run")} ${way}, ${passed} passed, ${violations} with a violation`),
+      el("span", { class: "soft" }, `${total < data.planned ? `${total} of ${plural(data.planned, "run")}` : plural(total, "run")} ${way}, ${passed} passed, ${excused ? `${excused} excused, ` : ""}${violations} with a violation`),
       el("button", { id: "theme", "aria-label": "Light or dark", onclick: () => L.theme.toggle() }, "Light / dark")),
     el("main", {},
       data.sweeps.length > 1 ? wrong() : null,
       data.sweeps.length > 1 ? el("nav", { class: "scroll", "aria-label": "configs" }, el("table", { class: "numbers" },
-        el("thead", {}, el("tr", {}, ["config", "runs", "failed", "violations", "messages (median)", "failures (greatest)", "median latency", "longest request", "longest outage"].map(
+        el("thead", {}, el("tr", {}, ["config", "runs", "failed", ...(excused ? ["excused"] : []), "violations", "messages (median)", "failures (greatest)", "median latency", "longest request", "longest outage"].map(
           (text) => el("th", { scope: "col" }, text)))),
         el("tbody", {}, data.sweeps.map((sweep) => {
           const [messages, fails, , latency, longest, outage] = sweep.metrics;
           return el("tr", {}, el("th", { scope: "row" }, el("a", { href: `#${sweep.config}` }, sweep.config)), [
-            sweep.seeds, sweep.failed, sweep.violations, number(messages.values.median), number(fails.values.sorted.at(-1)),
+            sweep.seeds, sweep.failed, ...(excused ? [sweep.excused] : []), sweep.violations, number(messages.values.median), number(fails.values.sorted.at(-1)),
             number(latency.values.median, "ms"), number(longest.values.sorted.at(-1), "ms"), number(outage.values.sorted.at(-1), "ms"),
           ].map((text) => el("td", {}, String(text))));
         })))) : null,
@@ -181,6 +183,9 @@
         el("h2", {}, `${sweep.config}: ${sweep.passed} of ${plural(sweep.seeds, "run")} passed ${sweep.seeds === 0 ? "" : `(${sweep.first === sweep.last ? `seed ${sweep.first}` : `seeds ${sweep.first} to ${sweep.last}`})`}`),
         sweep.incomplete ? el("p", { class: "bad incomplete" },
           `Incomplete: ${plural(sweep.incomplete, "run")} ended early, so the figures cover only a part of the test.`) : null,
+        sweep.excused ? el("p", { class: "excused" },
+          `Excused: ${plural(sweep.excused, "run")} (seed ${sweep.excused_seeds.join(", ")}${sweep.excused > sweep.excused_seeds.length ? ", …" : ""}). `,
+          "The course would fail such a run, but no replica can pass its draw, because too many clients begin with a get. It keeps its tiers.") : null,
         failures(sweep),
         el("div", { class: "plots" }, sweep.metrics.map(metric))))));
   window.leasekv = { data };
