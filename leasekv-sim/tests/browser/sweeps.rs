@@ -50,6 +50,24 @@ fn a_sweep_shows_how_its_metrics_are_spread_and_its_worst_seeds() {
     assert_eq!(browser.console_errors(), json!([]));
 }
 
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
+fn excused_runs_are_neither_passed_nor_failed() {
+    let browser = Browser::start();
+    let directory = tempfile::tempdir().unwrap();
+    let page = directory.path().join("sweep.html");
+    simulator(&["simple-2", "--virtual", "--seeds", "1,", "--json", page.with_extension("a").to_str().unwrap()]);
+    simulator(&["advanced-3", "--virtual", "--seeds", "600017,", "--json", page.with_extension("b").to_str().unwrap()]);
+    let [a, b, html] = ["a", "b", "html"].map(|extension| page.with_extension(extension).display().to_string());
+    simulator(&["--merge", &a, &b, "--report", &html]);
+    browser.open(&page);
+    assert_eq!(browser.text("#verdict"), "1 PASSED, 1 EXCUSED");
+    assert!(browser.text("nav").contains("excused"));
+    let section = browser.text("#advanced-3");
+    assert!(section.contains("Excused: 1 run (seed 600017)") && !section.contains("failed"), "{section}");
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
 /// Checks two things:
 /// - The overview page starts with links to the configs that have failed runs.
 /// - The pages say how many runs shared the machine, because that can distort timings.
