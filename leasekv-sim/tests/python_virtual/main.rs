@@ -49,11 +49,12 @@ fn main() {
     libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
 }
 
-/// The config for a short run in which one follower is killed.
+/// The config for a short run in which one follower is killed. It has so few gets that the usual limit on those that
+/// become puts would make many draws unpassable.
 const CONFIG: &str = r#"{
   "lifetime": 5, "start_wait": 5, "end_wait": 1, "replicas": 5, "requests": 60, "mix": 0.5, "drops": 0.0,
   "events": [{"type": "kill_non_leader", "time": 1}],
-  "tests": {"benchmarks": {
+  "tests": {"maximum_get_generation_fail_fraction": 0.5, "benchmarks": {
     "total_msgs": [2000, 4000, 6000], "failures": [1, 2, 10],
     "duplicates": [1, 3, 10], "median_latency": [0.05, 0.1, 0.2]
   }}

@@ -240,9 +240,10 @@ fn merged_parts_are_the_whole() {
     let tables = |output: &Output| {
         let text = stdout(output);
         let (tables, last) = text.split_once("\n10 runs in ").expect("ten runs");
-        assert!(last.contains(" failed, 0 with a violation.\n"), "{last}");
+        let counts = last.lines().next().and_then(|line| line.split_once(" s, ")).expect("counts").1;
+        assert!(counts.contains(" failed, 0 with a violation, 1 excused"), "{last}");
         // Skip the heading with the replica program's name. The output of `--merge` does not have it.
-        tables[tables.find("\ntotal_msgs").expect("a table")..].to_owned()
+        tables[tables.find("\ntotal_msgs").expect("a table")..].to_owned() + counts
     };
     let merged = merge(&["b.jsonl", "a.jsonl", "--report", "merged.html"]);
     assert_eq!(merged.status.code(), Some(0), "{}", stderr(&merged));
