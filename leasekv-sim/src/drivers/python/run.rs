@@ -27,6 +27,7 @@ use crate::drivers::virtual_time::queue::Queue;
 use crate::fault::FaultKind;
 use crate::protocol::datagram::{self, DecodeError};
 use crate::protocol::roster::Roster;
+use crate::protocol::stderr::Tail;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, MessageNumber};
 use crate::record::run_data::RunData;
@@ -41,8 +42,6 @@ use crate::world::simulation::Simulation;
 const HOP: [Duration; 2] = [Duration::from_micros(20), Duration::from_micros(50)];
 /// The largest number of datagrams that wait for a replica. Further ones are lost, as with a socket on Linux.
 const MAX_WAITING: usize = 300;
-/// The number of lines of stderr that are kept for the report of a crash.
-const TAIL_LINES: usize = 60;
 /// The limit on the total number of replica wake-ups in a run. Beyond it, the replicas are assumed to be busy-polling,
 /// and the run is aborted.
 const MAX_TURNS: u64 = 5_000_000;
@@ -111,7 +110,7 @@ struct Replica {
     /// delay can reorder them.
     last_arrival: Duration,
     /// The last lines that the replica has printed on stderr.
-    stderr_tail: VecDeque<String>,
+    stderr_tail: Tail,
     /// Forwards the replica's reported Raft state to the trace; `None` if states are not recorded.
     states: Option<StateSender>,
 }
@@ -191,7 +190,7 @@ impl<'o> Driver<'o> {
                 waiting: VecDeque::new(),
                 is_paused: false,
                 last_arrival: Duration::ZERO,
-                stderr_tail: VecDeque::new(),
+                stderr_tail: Tail::default(),
                 states: driver.states.as_ref().map(|states| states.sender(index)),
             });
             driver.start(index, true)?;
@@ -294,7 +293,7 @@ impl<'o> Driver<'o> {
             Event::Died(how) => {
                 let words = std::mem::take(&mut replica.stderr_tail);
                 self.simulation.step(self.now, how.into_input(index));
-                let words = Input::StderrTail(index, words.into());
+                let words = Input::StderrTail(index, words.lines());
                 self.simulation.step(self.now, words);
             }
             Event::Hung(since, how) => self.simulation.end_for_hang(self.now, index, since, &how),
@@ -360,10 +359,7 @@ impl<'o> Driver<'o> {
             }
             output.record(printed.time, printed.stream, &printed.text);
             if is_stderr {
-                if replica.stderr_tail.len() == TAIL_LINES {
-                    replica.stderr_tail.pop_front();
-                }
-                replica.stderr_tail.push_back(printed.text);
+                replica.stderr_tail.push(printed.text);
             }
         }
         replica.busy_until = turn.now;

@@ -1,6 +1,5 @@
 //! Reads a replica's output line by line, with one thread for each pipe.
 
-use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,18 +8,17 @@ use std::time::Instant;
 
 use super::printed::OutputSink;
 use super::state_lines::StateSender;
+use crate::protocol::stderr::Tail;
 use leasekv::id::Id;
 
 /// The longest line that is shown, in bytes. The rest of a longer line is dropped.
 const MAX_LINE_BYTES: u64 = 4096;
-/// The number of stderr lines kept to show why a replica died. It should be enough for a whole traceback.
-const TAIL_LINES: usize = 60;
 
 /// The state shared with the threads that read a replica's stdout and stderr.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PipeState {
     /// The last lines that the process has printed on stderr.
-    tail: Arc<Mutex<VecDeque<String>>>,
+    tail: Arc<Mutex<Tail>>,
     /// The number of pipes that are still being read.
     open_pipes: Arc<AtomicUsize>,
 }
@@ -32,8 +30,7 @@ impl PipeState {
 
     /// Returns the last lines of stderr so far.
     pub(super) fn stderr_tail(&self) -> Vec<String> {
-        let tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
-        tail.iter().cloned().collect()
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner).lines()
     }
 }
 
@@ -70,7 +67,7 @@ impl Reader {
         })
     }
 
-    fn read(&self, stream: &'static str, pipe: impl Read, tail: &Mutex<VecDeque<String>>) {
+    fn read(&self, stream: &'static str, pipe: impl Read, tail: &Mutex<Tail>) {
         let is_stderr = stream == "stderr";
         let mut pipe = BufReader::new(pipe);
         while let Some(line) = read_line(&mut pipe) {
@@ -81,11 +78,7 @@ impl Reader {
             }
             self.output.record(self.began.elapsed(), stream, &line);
             if is_stderr {
-                let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
-                if tail.len() == TAIL_LINES {
-                    tail.pop_front();
-                }
-                tail.push_back(line);
+                tail.lock().unwrap_or_else(PoisonError::into_inner).push(line);
             }
         }
     }

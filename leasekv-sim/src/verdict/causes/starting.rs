@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, plural, seconds};
+use crate::protocol::stderr;
 use crate::record::observed::{Death, ObservedReplica};
 use leasekv::id::Id;
-
-/// The exit status of a script whose interpreter does not exist.
-const COMMAND_NOT_FOUND: i32 = 127;
 
 /// A replica counts as slow to start if it takes this long to send its `hello`.
 const SLOW_START: Duration = Duration::from_secs(1);
@@ -185,16 +183,9 @@ fn dead<'a>(input: &RuleInput<'a>, which: impl Fn(&ObservedReplica) -> bool) -> 
     dead
 }
 
-/// Picks the line of stderr that best explains a replica's death. Normally picks the last line, where Python names the
-/// exception. For a missing interpreter, picks the first line, because the rest is only advice.
+/// Returns the error on stderr that explains a replica's death.
 fn most_relevant_line(death: &Death) -> String {
-    let words = death.stderr_tail.iter().map(|line| line.trim());
-    let mut said = words.filter(|it| !it.is_empty());
-    let told = match death.exit_code == Some(COMMAND_NOT_FOUND) {
-        true => said.next(),
-        false => said.next_back(),
-    };
-    told.unwrap_or("nothing on stderr").to_owned()
+    stderr::error_line(&death.stderr_tail).unwrap_or_else(|| "nothing on stderr".to_owned())
 }
 
 /// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the first crashed replica's stderr.
