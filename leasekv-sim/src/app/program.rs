@@ -198,19 +198,27 @@ fn check_shebang(head: &[u8]) -> Result<(), String> {
     }
     let line = head.split(|&byte| byte == b'\n').next();
     let line = String::from_utf8_lossy(line.unwrap_or_default());
-    if let Some(line) = line.strip_prefix("\u{feff}#!") {
-        let line = line.trim_end();
-        return Err(format!(
-            "the first line must be `#!{line}`, without the byte-order mark before it; save the file as UTF-8 without BOM"
-        ));
-    }
-    let Some(interpreter) = line.strip_prefix("#!") else {
+    let Some(command) = line.trim_start_matches('\u{feff}').strip_prefix("#!") else {
         return Err(format!("{PYTHON}, or name the interpreter of another language"));
     };
-    if let Some(line) = line.strip_suffix('\r') {
+    let command = command.trim();
+    let (path, argument) = command.split_once(char::is_whitespace).unwrap_or((command, ""));
+    let argument = argument.trim();
+    let is_env = Path::new(path).file_name() == Some(OsStr::new("env"));
+    let lacks_split = is_env && needs_split(argument);
+    let right = if lacks_split { format!("#!{path} -S {argument}") } else { format!("#!{command}") };
+    if line.starts_with('\u{feff}') {
         return Err(format!(
-            "the first line must be `{line}`, without the carriage return at its end; save the file with Unix line endings"
+            "the first line must be `{right}`, without the byte-order mark before it; save the file as UTF-8 without BOM"
         ));
+    }
+    if line.ends_with('\r') {
+        return Err(format!(
+            "the first line must be `{right}`, without the carriage return at its end; save the file with Unix line endings"
+        ));
+    }
+    if path.is_empty() || is_env && argument.is_empty() {
+        return Err(format!("{PYTHON}, or name the interpreter of another language"));
     }
     let missing = |name: &str| {
         let missing = format!("its first line names `{name}`, which is not installed");
@@ -219,23 +227,40 @@ fn check_shebang(head: &[u8]) -> Result<(), String> {
             false => missing,
         }
     };
-    let interpreter = interpreter.trim();
-    let (path, argument) = interpreter.split_once(char::is_whitespace).unwrap_or((interpreter, ""));
     if !Path::new(path).exists() {
-        return Err(missing(path));
+        let name = path.rsplit('/').next().unwrap_or(path);
+        if !is_installed(name) || name.contains("python") && name != "python3" {
+            return Err(missing(path));
+        }
+        let command = if is_env { argument.to_owned() } else { format!("{name} {argument}").trim_end().to_owned() };
+        let split = if needs_split(&command) { "-S " } else { "" };
+        return Err(format!(
+            "its first line names `{path}`, but `{name}` is installed elsewhere; the first line must be \
+             `#!/usr/bin/env {split}{command}`"
+        ));
     }
-    // For `#!/usr/bin/env NAME`, check that NAME is installed. On Linux, NAME is everything after `env`, including any
-    // spaces.
-    let name = match cfg!(target_os = "linux") {
-        true => argument.trim(),
-        false => argument.split_whitespace().next().unwrap_or_default(),
-    };
-    let is_name = !name.is_empty() && !name.starts_with('-') && !name.contains('=');
-    let is_env = Path::new(path).file_name() == Some(OsStr::new("env"));
-    match is_env && is_name && !is_installed(name) {
-        true => Err(missing(name)),
-        false => Ok(()),
+    let absent = program_of_env(argument).filter(|name| is_env && !is_installed(argument) && !is_installed(name));
+    match (absent, lacks_split) {
+        (Some(name), true) => Err(format!("{}; also, `env` needs `-S` for arguments", missing(name))),
+        (Some(name), false) => Err(missing(name)),
+        (None, true) => Err(format!("`env` needs `-S` for arguments: the first line must be `{right}`")),
+        (None, false) => Ok(()),
     }
+}
+
+/// Whether `env` would take several words for one. Linux passes it the rest of a `#!` line as a single argument.
+fn needs_split(argument: &str) -> bool {
+    let flags = argument.strip_prefix('-').map(|it| it.trim_start_matches(['i', 'v']));
+    let splits = flags.is_some_and(|it| it.starts_with('S') || it.starts_with("-s"));
+    cfg!(target_os = "linux") && argument.contains(char::is_whitespace) && !splits && !is_installed(argument)
+}
+
+/// The program that `env` looks for in `$PATH`. `None` if options, quotes or variables leave that unclear.
+fn program_of_env(argument: &str) -> Option<&str> {
+    let mut words = argument.strip_prefix("-S").unwrap_or(argument).split_whitespace();
+    let name = words.find(|word| !word.contains('=') || word.starts_with("PATH=") || word.starts_with('-'))?;
+    let is_plain = !name.starts_with('-') && !name.contains('=') && !argument.contains(['"', '\'', '$', '\\']);
+    is_plain.then_some(name)
 }
 
 /// Whether a program can be found in `$PATH`.
@@ -296,7 +321,7 @@ mod tests {
         for bad in ["#!/usr/bin/env python3\r\nimport socket\r\n", "\u{feff}#!/usr/bin/env python3\r\n"] {
             assert!(wrong(bad).starts_with(&format!("{python}, without the ")), "{bad:?}");
         }
-        for bad in ["#!/no/python\n", "#!/usr/bin/env python9\n", "#!/usr/bin/env python3 -u\n"] {
+        for bad in ["#!/no/python\n", "#!/usr/bin/env python9\n", "#!/usr/bin/env -S python9 -u\n"] {
             let said = wrong(bad);
             assert!(said.ends_with(&format!(", which is not installed; {python}")), "{said}");
         }
@@ -305,5 +330,33 @@ mod tests {
             "its first line names `no-such-language`, which is not installed"
         );
         assert_eq!(check_shebang(b"\xFF\xFE#\0!\0").unwrap_err(), "saved as UTF-16; save it as UTF-8");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_first_line_is_corrected_to_one_that_works() {
+        let wrong = |start: &str| check_shebang(start.as_bytes()).err().unwrap_or_default();
+        for (bad, why, good) in [
+            ("#!/usr/bin/env sh -e", "`env` needs `-S` for arguments", "#!/usr/bin/env -S sh -e"),
+            ("#!/usr/bin/env A=1 sh", "`env` needs `-S` for arguments", "#!/usr/bin/env -S A=1 sh"),
+            ("#!/usr/bin/env -u A sh", "`env` needs `-S` for arguments", "#!/usr/bin/env -S -u A sh"),
+            ("#!/usr/bin/env sh -e\r\n", "carriage return", "#!/usr/bin/env -S sh -e"),
+            ("#!/usr/bin/env -S sh -e\r\n", "carriage return", "#!/usr/bin/env -S sh -e"),
+            ("\u{feff}#!/usr/bin/env sh -e", "byte-order mark", "#!/usr/bin/env -S sh -e"),
+            ("#!/opt/none/sh", "`sh` is installed elsewhere", "#!/usr/bin/env sh"),
+            ("#!sh -e", "`sh` is installed elsewhere", "#!/usr/bin/env -S sh -e"),
+            ("#!/user/bin/env sh", "`env` is installed elsewhere", "#!/usr/bin/env sh"),
+        ] {
+            let said = wrong(bad);
+            assert!(said.contains(why) && said.contains(&format!("must be `{good}`")), "{bad:?}: {said}");
+            assert_eq!(wrong(good), "");
+        }
+        assert_eq!(
+            wrong("#!/usr/bin/env no-such-language -x"),
+            "its first line names `no-such-language`, which is not installed; also, `env` needs `-S` for arguments"
+        );
+        for good in ["#!/usr/bin/env sh \n", "#!/usr/bin/env -vS sh -e", "#!/usr/bin/env -S PATH=/opt/bin other"] {
+            assert_eq!(wrong(good), "", "{good:?}");
+        }
     }
 }
