@@ -3,15 +3,16 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::bands::{self, Band};
 use super::printed::{self, Output};
 use crate::record::journal::Message;
-use crate::record::timeline::{Fault, Leader, Note};
+use crate::record::timeline::{Claims, Fault, Leader, Note, Reign};
 use crate::trace::record::{End, Start, State, Trace, Violation};
 use leasekv::course::state::StateChange;
 use leasekv::id::Id;
@@ -50,6 +51,8 @@ struct Data<'a> {
     states: States<'a>,
     output: Output<'a>,
     leaders: &'a [Leader],
+    /// When each replica named itself as the leader. Filled only if the trace has no replica states.
+    claims: Vec<Reign>,
     faults: &'a [Fault],
     notes: &'a [Note],
     violations: &'a [Violation],
@@ -173,11 +176,31 @@ fn to_json_within(trace: &Trace, term_key: &str, budget: Budget) -> String {
         states: states(&trace.states, &party, &position, budget.states),
         output: printed::trim(&trace.output, &trace.start.replicas, budget.output_bytes),
         leaders: &trace.leaders,
+        claims: if trace.states.is_empty() { claims(trace) } else { Vec::new() },
         faults: &trace.faults,
         notes: &trace.notes,
         violations: &trace.violations,
     };
     serde_json::to_string(&data).expect("plain data can be written to memory")
+}
+
+/// Returns when each replica named itself as the leader, as far as the trace has messages.
+fn claims(trace: &Trace) -> Vec<Reign> {
+    #[derive(Deserialize)]
+    struct Named {
+        leader: Id,
+    }
+    let mut claims = Claims::default();
+    for message in trace.messages.iter().filter(|it| it.copy_of.is_none() && it.request.is_none()) {
+        if let Ok(Named { leader }) = serde_json::from_str(message.data.get())
+            && trace.start.replicas.contains(&message.from)
+        {
+            let note = if message.mid.is_some() { Claims::note_answer } else { Claims::note };
+            note(&mut claims, Duration::from_nanos(message.time_ns), message.from, leader);
+        }
+    }
+    let last = trace.messages.last().filter(|_| trace.end.left_out > 0);
+    claims.reigns(&trace.faults, Duration::from_nanos(last.map_or(trace.end.time_ns, |it| it.time_ns)))
 }
 
 /// Returns each message's Raft term, read from the JSON field `key`. The term is -1 for a client message or if the

@@ -9,6 +9,7 @@
 //! | `printed` | the replicas' output |
 //! | `sweep` | the data of a page about many runs |
 //! | `assets/model.js` | the run's data for the other scripts: replicas' states over time, the messages of a request |
+//! | `assets/reigns.js` | who led when, also at the same time |
 //! | `assets/theme.js` | colours, dashes and shapes for light and dark mode |
 //! | `assets/lanes.js` | the lanes of the diagram: roles, leases, commits, partitions |
 //! | `assets/bands.js` | bands of messages, and marks for lines of output |
@@ -32,8 +33,9 @@ use crate::trace::Trace;
 use crate::verdict::samples::Sweep;
 
 const STYLE: &str = include_str!("assets/style.css");
-const RUN_SCRIPTS: [&str; 10] = [
+const RUN_SCRIPTS: [&str; 11] = [
     include_str!("assets/theme.js"),
+    include_str!("assets/reigns.js"),
     include_str!("assets/model.js"),
     include_str!("assets/lanes.js"),
     include_str!("assets/bands.js"),

@@ -22,6 +22,8 @@ pub struct Timeline {
     pub leaders: Vec<Leader>,
     /// The number of leader changes that are missing from `leaders` because the list was full.
     pub leaders_left_out: u64,
+    /// When each replica named itself as the leader. Unlike in `leaders`, several can lead at once.
+    pub(crate) claims: Claims,
     /// The faults that happened in the run.
     pub faults: Vec<Fault>,
     /// The simulator's messages to the user, including those about faults.
@@ -37,6 +39,94 @@ pub struct Leader {
     pub time: Duration,
     /// The new leader, or [`Id::UNKNOWN`] if none is known.
     pub leader: Id,
+}
+
+/// Follows which replicas claim to lead, by the `leader` field of their own messages.
+///
+/// A replica leads from a message in which it names itself until a message to a peer in which it does not. If it falls
+/// silent instead, it leads until the next claim of another replica.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Claims {
+    /// At most [`MAX_LEADERS`] series of claims, in the order of their beginnings.
+    series: Vec<Series>,
+    /// The indices of the series whose replica has not named another leader since.
+    open: Vec<usize>,
+}
+
+/// Consecutive messages in which a replica names itself.
+#[derive(Clone, Debug, PartialEq)]
+struct Series {
+    leader: Id,
+    first: Duration,
+    last: Duration,
+    end: Option<Duration>,
+}
+
+/// A time in which a living replica claimed to lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Reign {
+    pub leader: Id,
+    #[serde(with = "super::time")]
+    pub from: Duration,
+    #[serde(with = "super::time")]
+    pub to: Duration,
+}
+
+impl Claims {
+    /// Records that an answer to a client names `leader`. That ends no reign, since a leader may send clients elsewhere.
+    pub(crate) fn note_answer(&mut self, time: Duration, sender: Id, leader: Id) {
+        if leader == sender {
+            self.note(time, sender, leader);
+        }
+    }
+
+    /// Records that a message of `sender` to a peer names `leader`, whether or not the message arrives.
+    pub(crate) fn note(&mut self, time: Duration, sender: Id, leader: Id) {
+        let own = self.open.iter().position(|&at| self.series[at].leader == sender);
+        if leader != sender {
+            if let Some(own) = own {
+                self.series[self.open.swap_remove(own)].end.get_or_insert(time);
+            }
+            return;
+        }
+        for &at in &self.open {
+            let series = &mut self.series[at];
+            if series.leader == sender {
+                (series.last, series.end) = (time, None);
+            } else {
+                series.end.get_or_insert(time);
+            }
+        }
+        if own.is_none() && self.series.len() < MAX_LEADERS {
+            self.open.push(self.series.len());
+            self.series.push(Series { leader, first: time, last: time, end: None });
+        }
+    }
+
+    /// Returns the reigns of a run that ended at `end`, in the order of their beginnings. A death ends a reign.
+    pub(crate) fn reigns(&self, faults: &[Fault], end: Duration) -> Vec<Reign> {
+        let mut reigns = Vec::new();
+        for &Series { leader, first, last, end: until } in &self.series {
+            let until = until.unwrap_or(end).min(end);
+            let mut from = Some(first);
+            let later = &faults[faults.partition_point(|it| it.time < first)..];
+            for fault in later.iter().take_while(|it| it.time < until) {
+                match fault.kind {
+                    FaultKind::Kill { replica, .. } | FaultKind::Died { replica } if replica == leader => {
+                        reigns.extend(from.take().map(|from| Reign { leader, from, to: fault.time }));
+                    }
+                    FaultKind::Start { replica, .. } if replica == leader && fault.time <= last => {
+                        from = Some(fault.time);
+                    }
+                    _ => {}
+                }
+            }
+            reigns.extend(from.map(|from| Reign { leader, from, to: until }));
+        }
+        reigns.retain(|it| it.from < it.to);
+        reigns.sort_by_key(|it| it.from);
+        reigns
+    }
 }
 
 /// A message from the simulator to the user.
@@ -126,5 +216,55 @@ impl Timeline {
         if self.notes.len() < MAX_NOTES {
             self.notes.push(Note { time, text: text.to_owned() });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The reigns in a run of 20 s, as (leader, from, to). Each message is (second, sender, named leader).
+    fn reigns(messages: &[(u64, u16, u16)], faults: &[(u64, FaultKind)]) -> Vec<(Id, u64, u64)> {
+        let s = Duration::from_secs;
+        let mut claims = Claims::default();
+        for &(time, sender, leader) in messages {
+            claims.note(s(time), Id(sender), Id(leader));
+        }
+        let fault = |(time, kind): &(u64, FaultKind)| Fault {
+            time: s(*time),
+            kind: kind.clone(),
+            leader: false,
+            text: String::new(),
+        };
+        let faults: Vec<Fault> = faults.iter().map(fault).collect();
+        claims.reigns(&faults, s(20)).iter().map(|it| (it.leader, it.from.as_secs(), it.to.as_secs())).collect()
+    }
+
+    #[test]
+    fn a_deposed_leader_leads_until_it_names_another() {
+        let messages = [(1, 0, 0), (5, 1, 1), (6, 0, 0), (7, 2, 1), (9, 0, 1), (10, 1, 1)];
+        assert_eq!(reigns(&messages, &[]), [(Id(0), 1, 9), (Id(1), 5, 20)]);
+    }
+
+    #[test]
+    fn a_silent_leader_leads_until_its_successor_does() {
+        assert_eq!(reigns(&[(1, 0, 0), (5, 1, 1), (9, 0, 1)], &[]), [(Id(0), 1, 5), (Id(1), 5, 20)]);
+    }
+
+    #[test]
+    fn a_leader_that_redirects_a_client_still_leads() {
+        let s = Duration::from_secs;
+        let mut claims = Claims::default();
+        claims.note_answer(s(1), Id(0), Id(0));
+        claims.note_answer(s(2), Id(0), Id(1));
+        assert_eq!(claims.reigns(&[], s(9)), [Reign { leader: Id(0), from: s(1), to: s(9) }]);
+    }
+
+    #[test]
+    fn a_dead_replica_does_not_lead() {
+        let kill = FaultKind::Kill { replica: Id(0), how: KillMode::Restart };
+        let faults = [(4, kill), (6, FaultKind::Start { replica: Id(0), wiped: false })];
+        assert_eq!(reigns(&[(1, 0, 0)], &faults), [(Id(0), 1, 4)]);
+        assert_eq!(reigns(&[(1, 0, 0), (7, 0, 0)], &faults), [(Id(0), 1, 4), (Id(0), 6, 20)]);
     }
 }

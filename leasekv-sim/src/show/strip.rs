@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::paint::Paint;
 use crate::fault::FaultKind;
-use crate::record::timeline::Timeline;
+use crate::record::timeline::{Reign, Timeline};
 use crate::verdict::report::Report;
 use leasekv::id::Id;
 
@@ -43,13 +43,18 @@ pub fn chart(report: &Report, style: ChartStyle) -> String {
     let slices = Slices { count: slices, total };
     let timeline = &report.timeline;
     let mut legend = vec![leader_legend(report.config.roster().replicas())];
+    let leaders = leaders(report, &slices, style);
+    if leaders.len() > 1 {
+        legend.push("also: claims to lead, too".to_owned());
+    }
     let (faults, named) = faults(timeline, &slices, style);
     legend.extend(named);
     let waiting = waiting(timeline, &slices, style);
     let mut text = format!("\n{}\n", style.paint.heading("## Over Time"));
-    for (name, row) in
-        [("s", axis(&slices)), ("leader", leaders(report, &slices, style)), ("faults", faults), ("unanswered", waiting)]
-    {
+    let mut rows = vec![("s", axis(&slices))];
+    rows.extend(std::iter::once("leader").chain(std::iter::repeat("also")).zip(leaders));
+    rows.extend([("faults", faults), ("unanswered", waiting)]);
+    for (name, row) in rows {
         let row = row.trim_end();
         text.push_str(format!("{name:<NAMES$}{row}").trim_end());
         text.push('\n');
@@ -122,38 +127,47 @@ fn symbol(replica: u32) -> char {
     digit.to_ascii_uppercase()
 }
 
-fn leaders(report: &Report, slices: &Slices, style: ChartStyle) -> String {
-    let roster = report.config.roster();
-    // `led[slice][i]` is how long replica `i` was the leader during that time slice. The extra element
-    // `led[slice][replicas]` is how long there was no leader.
-    let replicas = roster.replicas();
-    let mut led = vec![vec![0.0; replicas + 1]; slices.count];
-    let changes = &report.timeline.leaders;
-    let mut from = Duration::ZERO;
-    let mut leader = replicas;
-    let ends = changes.iter().map(|change| (change.time, roster.replica_index(change.leader)));
-    for (time, next) in ends.chain([(slices.total, None)]) {
-        let time = time.min(slices.total);
-        for (slice, led) in led.iter_mut().enumerate().take(slices.of(time) + 1).skip(slices.of(from)) {
-            let begin = slices.begin(slice).max(from);
-            let end = slices.begin(slice + 1).min(time);
-            led[leader] += end.saturating_sub(begin).as_secs_f64();
-        }
-        from = time;
-        leader = next.unwrap_or(replicas);
+/// Returns who claimed to lead. If no replica ever named itself, returns whom the others named.
+fn reigns(timeline: &Timeline, end: Duration) -> Vec<Reign> {
+    let claimed = timeline.claims.reigns(&timeline.faults, end);
+    if !claimed.is_empty() {
+        return claimed;
     }
-    let nobody = if style.unicode { '·' } else { '.' };
-    let row = led.iter().map(|led| {
-        let most = led.iter().enumerate().max_by(|a, b| a.1.total_cmp(b.1));
-        match most.map(|(leader, _)| leader).filter(|leader| *leader < replicas) {
-            Some(leader) => {
-                let sign = symbol(leader as u32);
-                style.paint.palette(leader, &sign.to_string())
+    let ends = timeline.leaders.iter().skip(1).map(|next| next.time).chain([end]);
+    timeline.leaders.iter().zip(ends).map(|(it, to)| Reign { leader: it.leader, from: it.time, to }).collect()
+}
+
+/// Returns the row of the newest leader, and further rows if others lead at the same time.
+fn leaders(report: &Report, slices: &Slices, style: ChartStyle) -> Vec<String> {
+    let roster = report.config.roster();
+    // For each slice, the replicas that led in it and for how long, the newest leader first.
+    let mut led: Vec<Vec<(usize, Duration)>> = vec![Vec::new(); slices.count];
+    for Reign { leader, from, to } in reigns(&report.timeline, slices.total).into_iter().rev() {
+        let Some(leader) = roster.replica_index(leader) else { continue };
+        for (slice, led) in led.iter_mut().enumerate().take(slices.of(to) + 1).skip(slices.of(from)) {
+            let time = slices.begin(slice + 1).min(to).saturating_sub(slices.begin(slice).max(from));
+            match led.iter_mut().find(|(known, _)| *known == leader) {
+                Some((_, sum)) => *sum += time,
+                None => led.push((leader, time)),
             }
-            None => nobody.to_string(),
         }
-    });
-    row.collect()
+    }
+    let width = slices.begin(1);
+    for led in &mut led {
+        let without_leader = width.saturating_sub(led.iter().map(|(_, time)| *time).sum());
+        let longest = led.iter().copied().max_by_key(|(_, time)| *time).filter(|(_, time)| *time > without_leader);
+        // Two replicas that each led for more than half of a slice did so at the same time.
+        led.retain(|it| it.1 > width / 2 || Some(*it) == longest);
+    }
+    let nobody = if style.unicode { "·" } else { "." };
+    let row = |row: usize| -> String {
+        let signs = led.iter().map(|led| match led.get(row) {
+            Some(&(leader, _)) => style.paint.palette(leader, &symbol(leader as u32).to_string()),
+            None => if row == 0 { nobody } else { " " }.to_owned(),
+        });
+        signs.collect()
+    };
+    (0..led.iter().map(Vec::len).fold(1, usize::max)).map(row).collect()
 }
 
 fn faults(timeline: &Timeline, slices: &Slices, style: ChartStyle) -> (String, Vec<String>) {
@@ -295,6 +309,22 @@ X kill
 unanswered: requests that wait for 50 ms or more, + from 10 on
 ";
         assert_eq!(drawn(53, false), expected);
+    }
+
+    #[test]
+    fn leaders_at_the_same_time_have_a_row_each() {
+        let mut report = golden::report();
+        report.timeline = Timeline::default();
+        for second in 0..20 {
+            for (id, leads) in [(0, 2..16), (1, 6..20), (2, 9..12)] {
+                let named = if leads.contains(&second) { Id(id) } else { Id::UNKNOWN };
+                report.timeline.claims.note(Duration::from_secs(second), Id(id), named);
+            }
+        }
+        let slices = Slices { count: 20, total: Duration::from_secs(20) };
+        let look = ChartStyle { columns: None, unicode: false, paint: Paint::new(false) };
+        let rows = ["..000011122211111111", "      000111000     ", "         000        "];
+        assert_eq!(leaders(&report, &slices, look), rows);
     }
 
     #[test]

@@ -115,6 +115,9 @@ fn terms_and_deaths_of_strangers_are_seen() {
         if line["event"] == "message" && line["MID"].is_null() {
             line["data"]["epoch"] = json!(41);
         }
+        if line["event"] == "message" && line["time_ns"].as_u64() > Some(time) {
+            line["data"]["leader"] = kill["replica"].clone();
+        }
     }
     let page = played.render_with(&lines, &["--term-key", "epoch"]);
     browser.open(&page);

@@ -9,26 +9,36 @@ L.causes = (model, hooks) => {
   const request = (id) => (id !== undefined && model.requests.has(id)
     ? [" ", el("button", { class: "link", onclick: () => hooks.followRequest(id) }, `#${id}`)] : []);
 
+  // The evidence for a wrong value is its story, which ends with what the cause has said already.
+  const isWrongValue = (cause) => ["incorrect", "not_linearizable"].includes(cause.kind)
+    && (cause.evidence ?? []).some((it) => it.time_ns !== undefined);
+
   // Builds the list item for a cause and its evidence. A quote from a replica is shown in full.
   const item = (cause, index) => {
     const evidence = (cause.evidence ?? []).map((it) => el("li", {},
       it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], it.text, request(it.request)));
     if (cause.left_out) evidence.push(el("li", {}, `and ${cause.left_out} more like these`));
     const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, cause.quote.join("\n")) : null;
-    const more = evidence.length || quote ? el("details", { open: index === 0 && !cause.hint && evidence.length < 6 },
+    const more = evidence.length || quote ? el("details", { open: index === 0 && !cause.hint && evidence.length < 6 && !isWrongValue(cause) },
       el("summary", {}, "evidence"), quote, el("ul", {}, evidence)) : null;
-    const mark = !failed ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
-    return el("li", { class: failed ? "bad cause" : "hint" }, `${mark}${cause.text}`, more);
+    const explains = failed && (leads || !cause.hint);
+    const mark = !explains ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
+    return el("li", { class: explains ? "bad cause" : "hint" }, `${mark}${cause.text}`, more);
   };
   // A hint is a cause that is only probable. If a failed run has no certain cause, its hints are shown first.
-  const failed = data.end.complete && (!data.end.passed || data.violations.length > 0) && causes.length > 0;
+  const failed = data.end.complete && (!(data.end.passed || results.excused) || data.violations.length > 0) && causes.length > 0;
   const leads = failed && causes[0].hint;
-  const sure = causes.filter((cause) => leads || !cause.hint);
+  // A wrong value is not linearizable either, which is no further cause.
+  const repeats = (cause) => cause.kind === "not_linearizable" && !isWrongValue(cause) && causes.some(isWrongValue);
+  const sure = causes.filter((cause) => (leads || !cause.hint) && !repeats(cause));
+  // Whether the causes speak of a violation, so that the top of the page need not state it again.
+  const tells = (violation) => failed && violation.kind !== "invariant"
+    && causes.some((cause) => cause.kind === (violation.kind === "history" ? "not_linearizable" : violation.kind));
   const hints = causes.filter((cause) => !leads && cause.hint);
   // The time of the `When:` line: the main cause's earliest evidence, or the end of a wrong value's story. Undefined
   // if there is none.
   const times = (failed ? causes[0].evidence ?? [] : []).map((it) => it.time_ns).filter(Number.isFinite);
-  const isStory = times.length > 0 && ["incorrect", "not_linearizable"].includes(causes[0].kind);
+  const isStory = failed && isWrongValue(causes[0]);
   const began = times.length ? Math.min(...times) : undefined;
   const when = isStory ? Math.max(...times) : began;
 
@@ -87,5 +97,5 @@ L.causes = (model, hooks) => {
     ["the others", "are in the trace only"],
   ];
   const clamp = (time) => Math.min(Math.max(time, 0), end);
-  return { sure: sure.map(item), hints: hints.map(item), causes, isStory, began, when, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
+  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, began, when, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
 };

@@ -169,35 +169,11 @@ L.model = (data) => {
     commits.push(ticks);
   });
 
-  // For each replica, `[send time, term]` of all its messages that carry a term.
-  const termsOf = Array.from({ length: replicas }, () => []);
-  (messages.term ?? []).forEach((term, n) => {
-    if (term >= 0 && isReplica(messages.from[n])) termsOf[messages.from[n]].push([messages.sent[n], term]);
-  });
-  const termAt = (replica, from, to) => termsOf[replica].find(([time]) => time >= from && time <= to)?.[1] ?? null;
-
-  // The periods during which the simulator regarded one replica as the leader.
-  const reigns = [];
-  data.leaders.forEach((change, index) => {
-    const leader = number.get(change.leader);
-    // The period ends when the leader dies, even if other replicas still name it as leader.
-    const stop = lives[leader]?.downs.find(([from]) => from >= change.time_ns)?.[0] ?? lives[leader]?.dead ?? end;
-    const to = Math.min(data.leaders[index + 1]?.time_ns ?? end, stop);
-    if (leader === undefined || to <= change.time_ns) return;
-    // Find the leader's term, because the page colours each period by its term.
-    const stretch = toldAnything && roles[leader]?.findLast((it) => it.role === "leader" && it.from < to);
-    // If the replicas do not report their state, use the term in the leader's messages.
-    const told = termAt(leader, change.time_ns, to);
-    const [term, last] = [stretch ? stretch.term : told ?? leader, reigns.at(-1)];
-    // Merge two periods with the same leader and term if the gap between them is short.
-    if (last && last.leader === leader && last.term === term && change.time_ns - last.to < end / 400) last.to = to;
-    else reigns.push({ from: change.time_ns, to, leader, term, told });
-  });
+  const reigns = L.reigns(data, { end, number, lives, roles, toldAnything, firstAtLeast });
 
   // The leaders of each term, earliest first. With a correct replica, there is only one.
   const leadersOf = new Map();
-  const claims = roles.flatMap((own, leader) => own.filter((it) => it.role === "leader").map((it) => ({ ...it, leader })));
-  for (const { term, leader } of [...claims.sort((a, b) => a.from - b.from), ...reigns]) {
+  for (const { term, leader } of reigns) {
     if (!leadersOf.has(term)) leadersOf.set(term, []);
     if (!leadersOf.get(term).includes(leader)) leadersOf.get(term).push(leader);
   }
@@ -408,6 +384,22 @@ L.model = (data) => {
     return output.text.flatMap((said, line) => (said.toLowerCase().includes(wanted) ? [line] : []));
   };
 
+  // The standstills: times in which several puts wait and none is acknowledged. One begins when its first put is made.
+  // Those that begin with the kill of a leader are left out, because the page shows them as outages.
+  const standstills = [];
+  const [MIN_STANDSTILL, MIN_WAITING, BEFORE_KILL] = [2e9, 3, 5e8];
+  const puts = [...requests.values()].filter((request) => attempts.put[request.attempts[0]]);
+  const made = Float64Array.from(puts, (put) => put.made).sort();
+  const acks = Float64Array.from(puts.filter((put) => put.done !== null), (put) => put.done).sort();
+  [...acks, data.end.left_out ? sent.at(-1) ?? 0 : end].forEach((to, index) => {
+    const before = acks[index - 1] ?? 0;
+    const first = firstAtLeast(made, before);
+    const from = made[first];
+    if (firstAtLeast(made, to) - first < MIN_WAITING || to - from < MIN_STANDSTILL) return;
+    const kills = data.faults.filter((it) => it.kind === "kill" && it.leader && it.time_ns >= before && it.time_ns < to);
+    if (kills.every((it) => it.time_ns > from + BEFORE_KILL)) standstills.push({ from, to, kills, open: index === acks.length });
+  });
+
   // The events that the user can jump to: faults, elections and violations.
   const events = [];
   for (const fault of data.faults) {
@@ -424,11 +416,7 @@ L.model = (data) => {
       if (stretch.role === "leader") took.push({ time: stretch.from, replica, term: stretch.term });
     }));
   } else {
-    let last = -1;
-    for (const reign of reigns) {
-      if (reign.leader !== last) took.push({ time: reign.from, replica: reign.leader, term: reign.told });
-      last = reign.leader;
-    }
+    reigns.filter((it) => it.isTurn).forEach((it) => took.push({ time: it.from, replica: it.leader, term: it.told }));
   }
   for (const { time, replica, term } of took) {
     let from = time - 1e7;
@@ -466,7 +454,7 @@ L.model = (data) => {
     data, messages, attempts, states, replicas, end, count, number, isReplica, name, lane, finish, usual,
     order, visible, stateAt, toldAnything, lives, splits, cuts, roles, leases, commits, reigns, leaderColour,
     bands, output, printed, unprinted, linesWith, total: data.total ?? count, numberOf: (n) => messages.number?.[n] ?? n,
-    requests, answers, follow, find, effectsOf, events, byMid, firstAtLeast, times, byReplica,
+    requests, standstills, answers, follow, find, effectsOf, events, byMid, firstAtLeast, times, byReplica,
     lanes: replicas + 1,
     laneName: (index) => (index === 0 ? "clients" : data.parties[index - 1]),
   };

@@ -57,7 +57,7 @@
     followRequest: (id) => followAttempts(model.requests.get(id).attempts),
     messageLink: (n, text) => messageLink(n, text),
   });
-  const { story, verdict, metrics, whoLed } = L.story(model, plots, words, { goTo, followAttempts });
+  const { story, verdict, metrics, whoLed } = L.story(model, plots, words, { goTo, followAttempts, showAround });
 
   // Replaces the contents of the details panel.
   const fill = (title, ...content) => {
@@ -260,7 +260,7 @@
       el("ul", { class: "signs" },
         ...[...(model.toldAnything ? [["thick band", "leads a term; thin: follows; hatched: stands for election"],
           ["striped line above", "the leader's lease"], ["green ticks below", "entries become known as committed"],
-        ] : [["thick band", "is believed to lead"]]),
+        ] : [["thick band", "leads, by the messages"]]),
           ...(model.output.time.length ? [["grey or red ticks below", "lines printed to stdout or stderr; click on the lane to read them"]] : []),
           ...(model.unprinted.flat().length ? [["thin line below", "printed lines that are not on this page"]] : []),
           ["hatched lane", "cut off from the majority"], ["red cross", "a message that never arrived, or a kill"],
@@ -414,6 +414,11 @@
     followRequest: (id) => { if (model.requests.has(id)) followAttempts(model.requests.get(id).attempts); },
   });
   const violationEvents = model.events.filter((event) => event.kind === "violation");
+  const told = violationEvents.filter((event) => words.tells(event.violation));
+  const untold = violationEvents.filter((event) => !words.tells(event.violation));
+  // A wrong answer that also breaks linearizability gets one button.
+  const distinct = violationEvents.filter((event) => event.violation.kind !== "history"
+    || !violationEvents.some((other) => other.violation.kind === "incorrect" && other.time === event.time));
   // The maximum number of buttons for violations, and for all other events. A run can have far more events: if replicas
   // disagree about who leads, every answer to a client can look like a change of leader.
   const MOST_EVENTS = 200;
@@ -430,11 +435,11 @@
       el("button", { id: "theme", "aria-label": "Light or dark", onclick: () => L.theme.toggle() }, "Light / dark")),
     el("main", {},
       el("section", { class: "summary", "aria-label": "verdict" },
-        el("dl", { class: "metrics" }, metrics()),
-        el("div", {}, el("ul", { id: "story" }, story()), el("p", { class: "soft" }, whoLed()), words.costs())),
-      ...(violationEvents.length ? [violations(violationEvents[0])] : []),
+        el("div", {}, el("dl", { class: "metrics" }, metrics()), el("p", { id: "led", class: "soft" }, whoLed())),
+        el("div", {}, el("ul", { id: "story" }, story()), el("div", { class: "costs" }, words.costs()))),
+      untold.slice(0, 1).map(violations.section),
       el("section", { "aria-label": "overview" }, overviewCanvas),
-      el("nav", { class: "events", "aria-label": "faults, elections and violations" }, [...violationEvents.slice(0, MOST_EVENTS), ...others.slice(0, MOST_EVENTS)].map(eventButton),
+      el("nav", { class: "events", "aria-label": "faults, elections and violations" }, [...distinct.slice(0, MOST_EVENTS), ...others.slice(0, MOST_EVENTS)].map(eventButton),
         others.length > MOST_EVENTS ? el("span", { class: "soft" }, `and ${others.length - MOST_EVENTS} more`) : null),
       el("section", { class: "main" },
         el("div", { class: "stage" },
@@ -446,7 +451,8 @@
               clientFilter, reset, el("span", { class: "spring" }), shownCount)),
           el("p", { id: "keys", class: "soft keys" }, "Wheel or + − zoom, drag or ← → pan, Home shows all, N P messages, F follow its request, L replicas’ states, Esc clears the selection.")),
         panel),
-      ...violationEvents.slice(1).map(violations),
+      untold.slice(1).map(violations.section),
+      told.length ? violations.appendix(told) : null,
       el("section", { class: "plots", "aria-label": "plots" },
         el("figure", {}, el("figcaption", {}, "Latency of each answer, by the time of its request; ▲ never answered"),
           latencyCanvas, legend([["ok"], ["redirect", "diamond"], ["fail", "cross"]]), latencyTable()),
@@ -495,7 +501,7 @@
   };
 
   // Shows up to a second on each side of `time`, and less if the arrows would be too many to tell apart.
-  const showAround = (time) => {
+  function showAround(time) {
     const MOST_ARROWS = 150;
     const arrows = (half) => {
       const [from, to] = model.visible(time - half, time + half);
@@ -505,12 +511,17 @@
     while (half > 1e6 && arrows(half) > MOST_ARROWS) half /= 2;
     diagram.setView(Math.max(time - half, 0), Math.min(time + half, end));
     diagram.mark(time);
-  };
+  }
   // A failed run opens at the time of its `When:` line. A broken invariant takes priority there, too.
   const first = violationEvents[0];
   const when = first?.violation.kind === "invariant" ? undefined : words.when;
   const attemptsOf = (ids) => [...new Set(ids)].flatMap((id) => model.requests.get(id)?.attempts ?? []);
   const involved = when === undefined ? [] : attemptsOf(words.causes[0].evidence.map((it) => it.request));
+  // If the failure has no time of its own, or is only a later part of a standstill, open where the standstill began.
+  const isLate = ({ from, to }) => ["no_recovery", "unanswered"].includes(words.causes[0].kind) && from < when && when <= to;
+  const [standstill] = model.standstills.filter((it) => when === undefined || isLate(it))
+    .sort((a, b) => b.to - b.from - (a.to - a.from));
+  const hasFailed = data.end.complete && !data.end.passed && !data.end.results?.excused;
   if (first && when === undefined) {
     diagram.fit(first.from, first.to);
     diagram.mark(first.time);
@@ -520,9 +531,11 @@
     diagram.fit(Math.min(words.began, first.from), Math.max(when, first.to));
     followAttempts(involved, false);
     diagram.mark(when);
+  } else if (standstill && hasFailed) {
+    showAround(standstill.from);
   } else if (when !== undefined) {
     showAround(words.clamp(when));
-  } else if (data.end.complete && !data.end.passed && model.count) {
+  } else if (hasFailed && model.count) {
     // The run failed "by the end", so show its last messages.
     showAround(words.clamp(messages.sent[model.order.at(-1)]));
   } else {

@@ -81,8 +81,11 @@ L.plots = (model, hooks) => {
   // The overview shows leaders, faults and slow requests for the whole run. Dragging in it sets the diagram's range.
   const slow = [...model.requests.values()].filter((request) => (request.done ?? end) - request.made >= 50e6);
   const overview = (canvas) => {
-    const height = 92;
-    plot(canvas, height, 74, (context, width, chrome, x) => {
+    // Leaders at the same time have a row each, and move the other rows down.
+    const rows = model.reigns.reduce((most, it) => Math.max(most, it.row + 1), 1);
+    const rowHeight = rows === 1 ? 18 : Math.min(14, 70 / rows);
+    const extra = Math.ceil(rows * rowHeight) - 18;
+    plot(canvas, 92 + extra, 74 + extra, (context, width, chrome, x) => {
       const row = (text, y) => {
         context.fillStyle = chrome.soft;
         context.font = "12px system-ui, sans-serif";
@@ -90,27 +93,28 @@ L.plots = (model, hooks) => {
         context.textBaseline = "middle";
         context.fillText(text, LEFT - 8, y);
       };
-      row("leader", 14);
-      row("faults", 37);
-      row("waiting", 59);
+      row(rows > 1 ? "leaders" : "leader", 14 + extra / 2);
+      row("faults", 37 + extra);
+      row("waiting", 59 + extra);
       context.fillStyle = chrome.lane;
-      context.fillRect(LEFT, 5, width - LEFT - RIGHT, 18);
-      for (const { from, to, leader, term } of model.reigns) {
-        const [a, w] = [x(from), Math.max(x(to) - x(from), 1)];
+      context.fillRect(LEFT, 5, width - LEFT - RIGHT, 18 + extra);
+      for (const { from, to, leader, term, row: place } of model.reigns) {
+        const [a, w, y] = [x(from), Math.max(x(to) - x(from), 1), 5 + place * rowHeight];
         context.fillStyle = model.leaderColour(term, leader);
         context.globalAlpha = 0.85;
-        context.fillRect(a, 5, w - 0.5, 18);
+        context.fillRect(a, y, w - 0.5, rowHeight - (rows > 1 ? 1 : 0));
         context.globalAlpha = 1;
         context.font = "600 12px ui-monospace, monospace";
         const fits = (text) => context.measureText(text).width + 8 < w;
         const long = model.toldAnything ? `${model.name(leader)} term ${term}` : model.name(leader);
         const text = [long, model.name(leader)].find(fits);
-        if (text) {
+        if (text && rowHeight >= 12) {
           context.fillStyle = L.theme.dark() ? "#10141a" : "#ffffff";
           context.textAlign = "center";
-          context.fillText(text, a + w / 2, 14.5);
+          context.fillText(text, a + w / 2, y + rowHeight / 2 + 0.5);
         }
       }
+      context.translate(0, extra);
       shadeFaults(context, chrome, x, 28, 18);
       context.font = "11px system-ui, sans-serif";
       const isDeath = (fault) => fault.kind === "kill" || fault.kind === "died";
@@ -164,7 +168,7 @@ L.plots = (model, hooks) => {
         context.strokeStyle = chrome.bad;
         context.lineWidth = 2;
         context.beginPath();
-        context.moveTo(x(violation.time_ns), 0);
+        context.moveTo(x(violation.time_ns), -extra);
         context.lineTo(x(violation.time_ns), 72);
         context.stroke();
       }

@@ -13,15 +13,16 @@ L.story = (model, plots, told, hooks) => {
     const lines = [...told.sure];
     const go = (event) => el("button", { class: "link", onclick: () => hooks.goTo(event) }, L.seconds(event.time, 3e10));
     // Skip the first violation, because the page shows it in full just below this list.
-    data.violations.slice(0, 4).forEach((violation, index) => {
-      if (index === 0) return;
-      const event = model.events.find((e) => e.kind === "violation" && e.index === index);
-      lines.push(el("li", { class: "bad" }, `✗ ${violation.name} at `, go(event), `: ${violation.text}`));
+    const untold = model.events.filter((event) => event.kind === "violation" && !told.tells(event.violation));
+    untold.slice(1, 4).forEach((event) => {
+      lines.push(el("li", { class: "bad" }, `✗ ${event.violation.name} at `, go(event), `: ${event.violation.text}`));
     });
-    if (data.violations.length > 4) lines.push(el("li", { class: "bad" }, `✗ and ${data.violations.length - 4} more violations`));
+    if (untold.length > 4) lines.push(el("li", { class: "bad" }, `✗ and ${untold.length - 4} more violations`));
     if (!data.end.complete && !data.violations.length) {
       // List no errors for an interrupted run, because the interruption itself may have caused them.
       lines.push(el("li", { class: "bad" }, `‖ The run was interrupted at ${L.seconds(end, 3e10)} and is not judged.`));
+    } else if (results.excused) {
+      lines.push(el("li", {}, `The course would fail this run, but ${results.errors?.[0]}. That is the only error, and it is not the replica's fault.`));
     } else if (!data.violations.length) {
       const texts = told.causes.flatMap((cause) => [cause.text, ...(cause.evidence ?? []).map((it) => it.text)]);
       const known = (error) => texts.includes(error.trim()) || /^replica \w+ (died|counts as (dead|died)|is closed)|incorrect messages or values:$/.test(error);
@@ -29,9 +30,16 @@ L.story = (model, plots, told, hooks) => {
     }
     (results.warnings ?? []).forEach((warning) => lines.push(el("li", { class: "bad" }, `! ${warning}`)));
     if (results.jobs > 1) lines.push(el("li", {}, `${results.jobs} runs at a time: they share the machine, which affects these times.`));
-    plots.outages.forEach(({ kill, lasted, open }) => {
-      const event = model.events.find((e) => e.fault === kill);
-      lines.push(el("li", {}, `Leader ${kill.replica} killed at `, go(event), open
+    const goToKill = (kill) => go(model.events.find((e) => e.fault === kill));
+    const stalls = [...model.standstills].sort((a, b) => b.to - b.from - (a.to - a.from)).slice(0, 3);
+    stalls.sort((a, b) => a.from - b.from).forEach(({ from, to, kills, open }) => {
+      lines.push(el("li", { class: "standstill" }, "Standstill from ",
+        el("button", { class: "link", onclick: () => hooks.showAround(from) }, L.seconds(from, 3e10)),
+        ` ${open ? "on" : `to ${L.seconds(to, 3e10)}`}: no put was acknowledged`,
+        kills.flatMap((kill) => [`; it began before leader ${kill.replica} was killed at `, goToKill(kill)])));
+    });
+    plots.outages.filter(({ kill }) => !stalls.some((it) => it.kills.includes(kill))).forEach(({ kill, lasted, open }) => {
+      lines.push(el("li", {}, `Leader ${kill.replica} killed at `, goToKill(kill), open
         ? ": no put was acknowledged any more" : `: the next put was acknowledged ${L.duration(lasted)} later`));
     });
     const longest = [...plots.slow].sort((a, b) => (b.done ?? Infinity) - b.made - ((a.done ?? Infinity) - a.made));
@@ -59,6 +67,7 @@ L.story = (model, plots, told, hooks) => {
     const incomplete = results.warnings?.length ? ", INCOMPLETE" : "";
     if (data.violations.length) return ["bad", `✗ VIOLATION${incomplete}`];
     if (!data.end.complete) return ["bad", "‖ INTERRUPTED"];
+    if (results.excused) return ["excused", `EXCUSED${incomplete}`];
     return data.end.passed ? ["good", `✓ PASSED${incomplete}`] : ["bad", `✗ FAILED${incomplete}`];
   };
   const TIERS = ["Bonus!", "Full credit", "Partial credit", "No credit"];
@@ -68,8 +77,9 @@ L.story = (model, plots, told, hooks) => {
     const tier = results.tiers?.[key];
     const shown = value === null || value === undefined ? "–"
       : key === "median_latency" ? L.duration(value * 1e9) : String(value);
+    const isJudged = data.end.passed || results.excused;
     return el("div", { class: "metric" }, el("dt", {}, text), el("dd", {}, shown),
-      el("dd", { class: data.end.passed ? `tier tier-${tier}` : "tier" }, data.end.passed ? TIERS[tier] ?? "" : "not judged"));
+      el("dd", { class: isJudged ? `tier tier-${tier}` : "tier" }, isJudged ? TIERS[tier] ?? "" : "not judged"));
   });
   const whoLed = () => {
     const led = new Map();
@@ -77,9 +87,15 @@ L.story = (model, plots, told, hooks) => {
     const parts = [...led].filter(([, time]) => time >= 5e7).map(([leader, time]) => `${model.name(leader)} ${L.seconds(time, 3e10)}`);
     const turns = model.events.filter((event) => event.kind === "election").length;
     if (!parts.length) return "Nobody led.";
-    // If the replicas do not report their state, the leader can only be inferred from their answers.
-    return model.toldAnything ? `Led: ${list(parts)}; ${plural(turns, "election")}.`
-      : `Believed to lead, by the answers: ${list(parts)}; ${plural(turns, "turn")}.`;
+    const rival = model.reigns.find((it) => it.row > 0);
+    const most = model.reigns.reduce((rows, it) => Math.max(rows, it.row + 1), 1);
+    // Leaders of different terms are normal during a partition.
+    const terms = new Map(model.reigns.map((it) => [it.told, it.leader]));
+    const differ = model.reigns.every((it) => it.told !== null && terms.get(it.told) === it.leader) ? " in different terms" : "";
+    const atOnce = rival ? ` ${most > 2 ? "Up to " : ""}${most} at once${differ}, first at ${L.seconds(rival.from, 3e10)}.` : "";
+    // If the replicas do not report their state, the leader can only be inferred from their messages.
+    return model.toldAnything ? `Led: ${list(parts)}; ${plural(turns, "election")}.${atOnce}`
+      : `Led, by the messages: ${list(parts)}; ${plural(turns, "turn")}.${atOnce}`;
   };
 
   return { story, verdict, metrics, whoLed };

@@ -107,7 +107,7 @@ L.violations = (model, hooks) => {
         L.el("tbody", {}, rows)));
   };
 
-  return (event) => {
+  const section = (event) => {
     const { violation, mids } = event;
     const kind = { invariant: "A guarantee of the protocol was broken", history: "What clients saw cannot be explained",
       incorrect: "A wrong answer or message" }[violation.kind] ?? "A violation";
@@ -124,4 +124,20 @@ L.violations = (model, hooks) => {
       violation.operations?.length ? operations(violation) : null,
       violation.kind === "incorrect" ? null : logs(violation, mids));
   };
+
+  // Shows the violations that the causes have stated: only the proof of a history, and a closed list of the others.
+  const appendix = (events) => {
+    const MOST = 200;
+    const moment = (event) => L.el("button", { class: "link", onclick: () => hooks.goTo(event) }, L.seconds(event.time, 1));
+    const proofs = events.filter((event) => event.violation.operations?.length);
+    const others = events.filter((event) => !proofs.includes(event));
+    return L.el("section", { id: "proofs", "aria-label": "violations" },
+      proofs.map((event) => L.el("figure", {},
+        L.el("figcaption", {}, "The operations that are not linearizable, at ", moment(event)), operations(event.violation))),
+      others.length ? L.el("details", {}, L.el("summary", {}, `Incorrect answers and messages: ${others.length}`),
+        L.el("ul", {}, others.slice(0, MOST).map((event) => L.el("li", {}, moment(event), ` ${event.violation.text}`)),
+          others.length > MOST ? L.el("li", {}, `and ${others.length - MOST} more`) : null)) : null);
+  };
+
+  return { section, appendix };
 };
