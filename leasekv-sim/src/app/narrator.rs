@@ -1,5 +1,6 @@
 //! `RUST_LOG` support for replicas that run inside the simulator. Each log message is shown with the virtual time and
-//! the replica's ID, in the same format as the output of a replica process.
+//! the replica's ID, in the same format as the output of a replica process. With processes, only the
+//! simulator's marks of lost messages come this way.
 
 use std::io::{self, Write};
 
@@ -7,6 +8,7 @@ use env_logger::{Builder, Env, Target};
 
 use crate::drivers::virtual_time::speaker::running_replica;
 use crate::show::terminal::LineSender;
+use crate::world::LOG_TARGET;
 
 /// Shows the replicas' log messages from now on, as selected by `RUST_LOG`.
 pub fn start(lines: LineSender) {
@@ -15,6 +17,7 @@ pub fn start(lines: LineSender) {
         .format(|to, record| {
             let (level, what) = (record.level(), record.args());
             match running_replica() {
+                _ if record.target() == LOG_TARGET => writeln!(to, "{what}"),
                 Some((time, id)) if id.is_unknown() => writeln!(to, "[{:.4}  Simulator]: {what}", time.as_secs_f64()),
                 Some((time, id)) => {
                     let time = time.as_secs_f64();

@@ -108,7 +108,7 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
         sweeps: Vec::new(),
         written: Written::default(),
     };
-    if collector.way.is_virtual && plan.show_output {
+    if plan.show_output {
         narrator::start(context.terminal.lines());
     }
     collector.print_next_heading(context.terminal);

@@ -33,3 +33,6 @@ pub mod replica_states;
 pub mod schedule;
 pub mod simulation;
 pub mod turn;
+
+/// The target of the simulation's log messages. They begin with the run's time, so the logger adds nothing.
+pub(crate) const LOG_TARGET: &str = "leasekv_sim::network";

@@ -6,6 +6,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use log::debug;
+
+use super::LOG_TARGET;
 use super::client::Dispatch;
 use super::interface::Action;
 use super::observer::Observer;
@@ -108,6 +111,18 @@ impl<P: Clone> Output<P> {
         self.counters.outages.extend(ended);
     }
 
+    /// Marks a message that will not arrive, among the replicas' lines at the log level `debug`.
+    fn log_loss(&self, (from, to): (Id, Id), kind: &str, fate: Fate) {
+        let mark = match fate {
+            Fate::Delivered | Fate::UnderWay => return,
+            Fate::Lost | Fate::Overflow => "lost",
+            Fate::Cut => "cut",
+            Fate::Dead | Fate::NotReady => "no receiver",
+        };
+        let time = self.now.as_secs_f64();
+        debug!(target: LOG_TARGET, "[{time:.4}  Simulator]: {mark}: {from} -> {to} {}", kind.escape_debug());
+    }
+
     /// Records a message between replicas for the trace. Returns the record's ID, or 0 if recording is off.
     pub(super) fn record_peer_message(
         &mut self,
@@ -115,6 +130,7 @@ impl<P: Clone> Output<P> {
         payload: &P,
         copy_of: Option<MessageNumber>,
     ) -> MessageNumber {
+        self.log_loss(ends, kind, fate);
         let Some(journal) = &mut self.journal else {
             return 0;
         };
@@ -125,12 +141,13 @@ impl<P: Clone> Output<P> {
     /// Records a client's request or retry for the trace. `to` is the receiving replica, or [`Id::UNKNOWN`] if there is
     /// none.
     pub(super) fn record_request(&mut self, dispatch: &Dispatch, to: Id, fate: Fate) -> MessageNumber {
+        let request = &dispatch.request;
+        let (ends, kind) = ((request.client, to), request.op.name());
+        self.log_loss(ends, kind, fate);
         let Some(journal) = &mut self.journal else {
             return 0;
         };
-        let request = &dispatch.request;
         let data = Data::Request(request.clone());
-        let (ends, kind) = ((request.client, to), request.op.name());
         journal.push(Message {
             sent_ns: Some(nanoseconds(self.now)),
             mid: Some(request.mid.to_string()),
@@ -147,6 +164,7 @@ impl<P: Clone> Output<P> {
         answer: &Answer<'_>,
         fate: Fate,
     ) -> MessageNumber {
+        self.log_loss(ends, answer.kind.name(), fate);
         let Some(journal) = &mut self.journal else {
             return 0;
         };
