@@ -3,8 +3,10 @@
 //! This module must not depend on the roles (follower, candidate, leader). Their handlers borrow the `Core`, and return
 //! the next role if it changes.
 
+mod fingerprint;
+
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{Hash, Hasher};
+use std::hash::Hash;
 use std::time::Duration;
 
 use ::log::{error, info};
@@ -13,7 +15,6 @@ use rand::{RngExt, SeedableRng};
 
 use super::durable::{HardState, HardStateSummary, LogChanges, Restored, Write, WriteTracker};
 use super::entry::{Command, Entry, Payload};
-use super::fingerprint::{TimeScale, hash_order};
 use super::log::Log;
 use super::members::{MAX_MEMBERS, Members};
 use super::message::{Body, Message, VoteResponse};
@@ -68,8 +69,6 @@ pub(super) struct Core<C> {
 
     /// The leader of this term, if it is known and not suspected to have failed.
     pub leader: Option<Id>,
-    /// How often this replica has suspected a leader failure in the current term.
-    pub suspicions: u32,
     /// Whether entries are sent only once; see `links.rs`.
     pub has_reliable_links: bool,
     /// The latest commit index received from a leader, with the time at which it was sent (on the leader's clock).
@@ -132,7 +131,6 @@ impl<C: Command> Core<C> {
             voted_for: None,
             log,
             leader: None,
-            suspicions: 0,
             has_reliable_links: false,
             leader_commit: (Time::ZERO, Index::ZERO),
             first_leader_commit: None,
@@ -212,6 +210,12 @@ impl<C: Command> Core<C> {
         self.members.is_voter(self.own_id()) && (self.may_bootstrap || self.log.last() != LogId::default())
     }
 
+    /// Whether a campaign begins without pre-votes: in term 0, there is no leader that it could disrupt. A server asks
+    /// all the same: while one member syncs its vote, the others would become candidates too, and split the votes.
+    pub(super) fn skips_pre_votes(&self) -> bool {
+        self.term == Term(0) && !self.has_reliable_links
+    }
+
     pub(super) fn own_id(&self) -> Id {
         self.members.own_id()
     }
@@ -247,7 +251,6 @@ impl<C: Command> Core<C> {
         // This timestamp is from the old leader's clock. Reset it, because the next leader's clock is unrelated.
         self.leader_commit.0 = Time::ZERO;
         self.first_leader_commit = None;
-        self.suspicions = 0;
     }
 
     /// Votes for `candidate` in the current term.
@@ -484,79 +487,5 @@ impl<C: Command> Core<C> {
     pub(super) fn random_duration(&mut self, low: Duration, high: Duration) -> Duration {
         let nanos = self.rng.random_range(low.as_nanos() as u64..=high.as_nanos() as u64);
         Duration::from_nanos(nanos)
-    }
-
-    /// Hashes the role-independent state for the model checker.
-    pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
-        let Core {
-            // The model checker can ignore the members, because they are derived from the log.
-            members: _,
-            // The model checker can ignore the initial members, because they never change.
-            initial_members: _,
-            options,
-            // The model checker can ignore the random number generator, which it reseeds before each step.
-            rng: _,
-            now: _,
-            // The model checker's replicas are never busy.
-            input_read_at: _,
-            busy_at: _,
-            timers,
-            term,
-            voted_for,
-            log,
-            leader,
-            suspicions,
-            // A setting, like the options.
-            has_reliable_links: _,
-            leader_commit,
-            // The model checker's replicas have no reliable links.
-            first_leader_commit: _,
-            incarnation,
-            peers,
-            known_incarnations,
-            is_newcomer,
-            may_bootstrap,
-            snapshot,
-            is_snapshot_new,
-            transfer_term,
-            incoming,
-            outbox,
-            write_tracker,
-            held_messages,
-            vote_write,
-        } = self;
-        // The model checker needs to know only whether this replica has suspected the leader, not how many times.
-        (term, voted_for, leader, suspicions.min(&1)).hash(hasher);
-        (incarnation, known_incarnations, is_newcomer, may_bootstrap, outbox).hash(hasher);
-        timers.fingerprint(scale, hasher);
-        write_tracker.fingerprint(scale, hasher);
-        for (number, envelope) in held_messages {
-            (write_tracker.distance(*number), envelope).hash(hasher);
-        }
-        vote_write.map(|write| write_tracker.distance(write)).hash(hasher);
-        (snapshot, is_snapshot_new, incoming).hash(hasher);
-        (*transfer_term == Some(log.last().term)).hash(hasher);
-        // Hash the commit index received from the leader only while it is ahead of this replica's own. After that it
-        // has no effect, and would only make the model checker explore more states.
-        let news = Some(leader_commit).filter(|(_, index)| *index > log.commit_index());
-        news.hash(hasher);
-        log.fingerprint(scale, options, hasher);
-        for (id, Peer { heard_at, was_leading, incarnation }) in peers {
-            // All peers that have been silent for longer than `campaign_timeout` are treated alike. Cap the age there,
-            // so that the model checker has fewer states to explore.
-            let lately = options.timing.campaign_timeout;
-            let age = heard_at.map(|at| scale.age(at, lately));
-            // `was_leading` matters only while a pre-candidate waits for objections.
-            (id, age, incarnation, *was_leading && !options.timing.objection_time.is_zero()).hash(hasher);
-        }
-        // Also hash the order in which the peers were last heard from, which the capped ages can hide. It matters
-        // because a new leader prefers the most recently heard followers for its routes.
-        hash_order(peers.values().map(|peer| peer.heard_at).zip(0..), hasher);
-    }
-
-    /// Reseeds the random number generator, so that a step of the model checker does not depend on earlier random
-    /// draws.
-    pub(super) fn reseed(&mut self, seed: u64) {
-        self.rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     }
 }

@@ -12,11 +12,12 @@
 //!
 //! This module must not depend on files, storage formats or roles.
 
+mod fingerprint;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::entry::{Command, Entry, Payload};
-use super::fingerprint::TimeScale;
 use super::members::Members;
 use super::message::Receipt;
 use super::snapshot::Snapshot;
@@ -161,16 +162,6 @@ impl LogWriteTracker {
 
     pub(super) fn durable(&self) -> Index {
         self.durable
-    }
-
-    /// Hashes this state for the model checker. States that differ only in their writes' sequence numbers hash alike.
-    pub(super) fn fingerprint(&self, hasher: &mut impl std::hash::Hasher) {
-        use std::hash::Hash;
-        let LogWriteTracker { submitted, pending_truncation, is_replaced, in_flight, durable } = self;
-        (submitted, pending_truncation, is_replaced, durable, in_flight.len()).hash(hasher);
-        for (_, through) in in_flight {
-            through.hash(hasher);
-        }
     }
 
     /// Records that the whole log was replaced by a snapshot that ends at index `base`. Nothing counts as durable until
@@ -367,22 +358,6 @@ impl WriteTracker {
         let durable = self.durable;
         let (_, owed) = self.pending_receipts.pop_front_if(|(write, _)| *write <= durable)?;
         Some(owed)
-    }
-
-    /// Hashes this state for the model checker. Sequence numbers are hashed as offsets from the last durable write, so
-    /// that equivalent states hash alike.
-    pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl std::hash::Hasher) {
-        use std::hash::Hash;
-        let WriteTracker { is_restored, submitted, durable, written, timed, sync_time, pending_receipts } = self;
-        let timed = timed.map(|(write, at)| (self.distance(write), scale.age(at, Duration::MAX)));
-        (timed, sync_time).hash(hasher);
-        let has_identity = *is_restored || *durable > 0;
-        (submitted - durable, has_identity, written, pending_receipts.len()).hash(hasher);
-        for (after, owed) in pending_receipts {
-            let PendingReceipt { term, leader, matched, receipts, may_commit, response_wanted, sent_at } = owed;
-            (self.distance(*after), term, leader, matched, receipts).hash(hasher);
-            (may_commit, response_wanted, sent_at).hash(hasher);
-        }
     }
 }
 

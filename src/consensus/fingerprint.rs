@@ -1,14 +1,20 @@
 //! Fingerprints of replicas for the model checker, which runs this code and must recognise states that it has visited
 //! before.
 //!
-//! Each structure has its own `fingerprint` function. It destructures the value field by field, so a new field does
-//! not compile until its author has decided how to treat it. A fingerprint must include everything that can affect
-//! the replica's behaviour, and computing it must not change the replica.
+//! Each structure has its own `fingerprint` function, in the nearest `fingerprint.rs`. It destructures the value field
+//! by field, so a new field does not compile until its author has decided how to treat it. A fingerprint must include
+//! everything that can affect the replica's behaviour, and computing it must not change the replica.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use super::core::Core;
+use super::entry::Command;
+use super::lease::{Lease, duration};
+use super::node::Consensus;
+use super::role::Role;
 use super::time::Time;
+use super::timers::Timers;
 
 /// Makes timestamps relative before they are hashed: each becomes its distance from `now`. So two states get the same
 /// fingerprint if one is just the other shifted in time.
@@ -59,5 +65,44 @@ pub(crate) fn hash_order<T: Copy + Ord>(times: impl Iterator<Item = (T, usize)>,
     let mut before = None;
     for (time, peer) in order {
         (peer, before.replace(time) == Some(time)).hash(hasher);
+    }
+}
+
+impl Lease {
+    /// Hashes the lease for the model checker.
+    pub(super) fn fingerprint<C: Command>(&self, scale: TimeScale, core: &Core<C>, hasher: &mut impl Hasher) {
+        let Lease { start, is_given_up } = self;
+        let until = start.map(|from| scale.until(from + duration(core)));
+        (start.is_some(), is_given_up, until.unwrap_or(0)).hash(hasher);
+    }
+}
+
+impl<C: Command> Consensus<C> {
+    /// Hashes everything that determines this replica's future behaviour, except for its options and its random number
+    /// generator (see [`reseed`](Self::reseed)).
+    pub fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
+        let Consensus { core, role } = self;
+        core.fingerprint(scale, hasher);
+        std::mem::discriminant(role).hash(hasher);
+        let options = &core.options;
+        match role {
+            Role::Follower(follower) => follower.fingerprint(scale, &options.timing, hasher),
+            Role::PreCandidate(candidate) => candidate.fingerprint(hasher),
+            Role::Candidate(candidate) => candidate.fingerprint(hasher),
+            Role::Leader(leader) => leader.fingerprint(scale, core, hasher),
+        }
+    }
+
+    /// Reseeds the random number generator. The model checker calls this so that a step's outcome does not depend on
+    /// how many random numbers were drawn before.
+    pub fn reseed(&mut self, seed: u64) {
+        self.core.reseed(seed);
+    }
+}
+
+impl Timers {
+    /// Hashes the timers for the model checker.
+    pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
+        self.0.map(|end| end.map(|end| scale.until(end))).hash(hasher);
     }
 }

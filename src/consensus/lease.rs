@@ -24,12 +24,10 @@
 //! - A later leader appended K. A leader must commit an entry before it may change the configuration, so the old lease
 //!   had already ended.
 
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use super::core::Core;
 use super::entry::Command;
-use super::fingerprint::TimeScale;
 use super::mistakes::Mistake;
 use super::time::Time;
 use super::types::Index;
@@ -38,9 +36,9 @@ use super::types::Index;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lease {
     /// The start of the lease: the time at which this leader created its latest committed entry.
-    start: Option<Time>,
+    pub(super) start: Option<Time>,
     /// Whether the leader has given up its lease for a leadership transfer. Later commits do not bring the lease back.
-    is_given_up: bool,
+    pub(super) is_given_up: bool,
 }
 
 impl Lease {
@@ -64,13 +62,6 @@ impl Lease {
     pub(super) fn remaining<C: Command>(&self, core: &Core<C>) -> Option<Duration> {
         let (now, until) = (core.now, self.start? + duration(core));
         (now < until && !self.is_given_up).then(|| until.since(now))
-    }
-
-    /// Hashes the lease for the model checker.
-    pub(super) fn fingerprint<C: Command>(&self, scale: TimeScale, core: &Core<C>, hasher: &mut impl Hasher) {
-        let Lease { start, is_given_up } = self;
-        let until = start.map(|from| scale.until(from + duration(core)));
-        (start.is_some(), is_given_up, until.unwrap_or(0)).hash(hasher);
     }
 }
 

@@ -1,14 +1,11 @@
 //! The public interface of a Raft replica: its inputs and outputs. Also handles changes of term and role.
 
-use std::hash::{Hash, Hasher};
-
 use ::log::{error, info, warn};
 
 use super::configuration::Configuration;
 use super::core::{Core, Envelope};
 use super::durable::{Restored, Write};
 use super::entry::{Command, Payload};
-use super::fingerprint::TimeScale;
 use super::members::Members;
 use super::message::{Append, AppendResponse, Body, Message, SnapshotPart, VoteRequest};
 use super::mistakes::Mistake;
@@ -521,11 +518,6 @@ impl<C: Command> Consensus<C> {
             }
             Role::Leader(leader) => leader.replicator.note_seeks_leader(from),
         }
-        if let Role::PreCandidate(candidate) = &self.role
-            && request.last < core.log.last()
-        {
-            candidate.on_weaker_rival(core, from);
-        }
     }
 
     fn on_vote(&mut self, from: Id, request: VoteRequest) {
@@ -604,9 +596,7 @@ impl<C: Command> Consensus<C> {
                 self.role = Role::Follower(Follower::begin(core));
                 None
             }
-            // Skip the pre-vote in term 0: there is no leader yet that an election could disrupt. A server asks all
-            // the same: while one member syncs its vote, the others would become candidates too, and split the votes.
-            Transition::PreCandidate { leader_suspected, .. } if core.term == Term(0) && !core.has_reliable_links => {
+            Transition::PreCandidate { leader_suspected, .. } if core.skips_pre_votes() => {
                 Some(Transition::Candidate {
                     leader_suspected,
                     voters: core.members.other_voters(),
@@ -639,27 +629,6 @@ impl<C: Command> Consensus<C> {
                 None
             }
         }
-    }
-
-    /// Hashes everything that determines this replica's future behaviour, except for its options and its random number
-    /// generator (see [`reseed`](Self::reseed)).
-    pub fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
-        let Consensus { core, role } = self;
-        core.fingerprint(scale, hasher);
-        std::mem::discriminant(role).hash(hasher);
-        let options = &core.options;
-        match role {
-            Role::Follower(follower) => follower.fingerprint(scale, &options.timing, hasher),
-            Role::PreCandidate(candidate) => candidate.fingerprint(hasher),
-            Role::Candidate(candidate) => candidate.fingerprint(hasher),
-            Role::Leader(leader) => leader.fingerprint(scale, core, hasher),
-        }
-    }
-
-    /// Reseeds the random number generator. The model checker calls this so that a step's outcome does not depend on
-    /// how many random numbers were drawn before.
-    pub fn reseed(&mut self, seed: u64) {
-        self.core.reseed(seed);
     }
 
     /// Checks conditions that must hold after every step, whatever the inputs were. A replica that violates one has a

@@ -50,17 +50,13 @@ pub struct Timing {
     /// How long after hearing from the leader a follower refuses pre-votes, if the candidate reports that the leader
     /// seems dead. This time can be short: a live leader gets the request too, and its response ends the campaign.
     pub suspected_stickiness: Duration,
-    /// A shorter election timeout, used when a follower suspects that the leader has failed. If the follower has
-    /// suspected the same leader before in this term, it waits four times as long.
+    /// A shorter election timeout, used when a follower suspects that the leader has failed.
     ///
     /// A value below about half the lease duration gains nothing, because the new leader cannot commit until the old
     /// lease has expired.
     pub suspicion_patience: Duration,
     /// How long a pre-candidate waits for all replicas to respond, even if a quorum has granted the pre-vote. A late
     /// response may reveal a longer log or a live leader.
-    ///
-    /// If the leader seems dead, one missing response is to be expected. The wait for that last response is only an
-    /// eighth of this time.
     pub objection_time: Duration,
     /// The initial delay before a candidate repeats an unanswered request. Each retry multiplies the delay by 4, up to
     /// `campaign_retry_max`. If too few have responded to a pre-vote, the candidate is probably cut off, so it
@@ -118,7 +114,7 @@ impl Default for Timing {
             leader_stickiness: Duration::from_millis(2_200),
             suspected_stickiness: Duration::from_millis(100),
             suspicion_patience: Duration::from_millis(150),
-            objection_time: Duration::from_millis(40),
+            objection_time: Duration::from_millis(20),
             campaign_retry_min: Duration::from_millis(10),
             campaign_retry_max: Duration::from_millis(2_000),
             campaign_timeout: Duration::from_millis(100),

@@ -1,8 +1,5 @@
 //! The timers of the Raft roles, such as the election timeout and the heartbeat timer.
 
-use std::hash::{Hash, Hasher};
-
-use super::fingerprint::TimeScale;
 use super::time::Time;
 
 /// The kinds of timers. Each variant says which role uses it, and what that role does when the timer fires. A change of
@@ -13,9 +10,6 @@ pub(super) enum Timer {
     Election,
     /// Candidate or pre-candidate: resend the vote or pre-vote request to replicas that have not responded.
     Request,
-    /// Pre-candidate: stop waiting for the old leader's pre-vote response. This timer fires before `OtherResponses`. It
-    /// counts only if that leader seems dead and just one voter, presumably the leader, has not responded.
-    LeaderResponse,
     /// Pre-candidate: settle for a quorum of pre-votes. Until this timer fires, the replica waits for all voters, in
     /// case one of them is the leader or has a longer log.
     OtherResponses,
@@ -32,7 +26,7 @@ const COUNT: usize = Timer::Heartbeat as usize + 1;
 
 /// Each timer's deadline, or `None` if the timer is not running.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Timers([Option<Time>; COUNT]);
+pub(super) struct Timers(pub(super) [Option<Time>; COUNT]);
 
 impl Timers {
     /// Sets the timer to fire at `end`, replacing its previous deadline.
@@ -69,10 +63,5 @@ impl Timers {
     /// The time at which the next timer fires; `None` if no timer is running.
     pub(super) fn next(&self) -> Option<Time> {
         self.0.iter().flatten().min().copied()
-    }
-
-    /// Hashes the timers for the model checker.
-    pub(super) fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
-        self.0.map(|end| end.map(|end| scale.until(end))).hash(hasher);
     }
 }

@@ -17,10 +17,12 @@
 //! | [`replies`] | which replica answers a put, and when |
 //! | [`options`] | all constants, with their units, reasons and constraints |
 //! | `mistakes` | classic mistakes that tests can switch on, to test the checks |
+//! | `fingerprint` | hashes of the state for the model checker |
 
 mod chunks;
 pub mod client;
 pub mod command;
+mod fingerprint;
 mod frozen;
 mod hash;
 pub mod mistakes;

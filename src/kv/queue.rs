@@ -1,13 +1,12 @@
 //! A queue of waiting client requests, ordered both by arrival and by timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
+use std::hash::Hash;
 use std::time::Duration;
 
 use super::client::{Operation, Request};
-use super::options::{Limits, Timing};
+use super::options::Limits;
 use crate::consensus::Time;
-use crate::consensus::fingerprint::TimeScale;
 
 /// A waiting request.
 #[derive(Clone, Debug)]
@@ -32,7 +31,7 @@ type ArrivalKey = (Time, u64);
 /// Waiting requests, limited in number and total size.
 #[derive(Clone, Debug)]
 pub(super) struct Queue<T> {
-    by_arrival: BTreeMap<ArrivalKey, Held<T>>,
+    pub(super) by_arrival: BTreeMap<ArrivalKey, Held<T>>,
     by_deadline: BTreeSet<(Time, ArrivalKey)>,
     bytes: usize,
     arrivals: u64,
@@ -104,18 +103,7 @@ impl<T> Queue<T> {
     }
 }
 
-impl<T: Hash> Queue<T> {
-    /// Hashes the queue for the model checker.
-    pub(super) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
-        self.len().hash(hasher);
-        for held in self.by_arrival.values() {
-            let Held { request, since, until, extra } = held;
-            (request, extra).hash(hasher);
-            let age = scale.age(*since, timing.client_hold_max);
-            (age, scale.until(*until)).hash(hasher);
-        }
-    }
-}
+impl<T: Hash> Queue<T> {}
 
 /// The total length of a request's strings, in bytes.
 fn size(request: &Request) -> usize {

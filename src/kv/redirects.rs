@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use super::client::{Operation, Request};
 use crate::consensus::Time;
-use crate::consensus::fingerprint::TimeScale;
 use crate::id::Id;
 
 /// Each client's last redirect to the current leader, as (time, hash of the request). Only a hash is stored, because
 /// requests can be large.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Redirects(BTreeMap<Id, (Time, u64)>);
+pub(super) struct Redirects(pub(super) BTreeMap<Id, (Time, u64)>);
 
 impl Redirects {
     /// Records that a client is redirected to the leader. If `limit` redirects are already stored, they are all dropped
@@ -38,16 +37,6 @@ impl Redirects {
     /// Forgets all redirects, because the leader has changed.
     pub(super) fn clear(&mut self) {
         self.0.clear();
-    }
-
-    /// Hashes the redirects for the model checker.
-    pub(super) fn fingerprint(&self, scale: TimeScale, window: Duration, hasher: &mut impl Hasher) {
-        for (client, (at, request)) in &self.0 {
-            let left = scale.until(*at + window);
-            if left > 0 {
-                (client, left, request).hash(hasher);
-            }
-        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! This module uses Raft through [`Consensus`], and must not depend on Raft's messages.
 
-use std::hash::{Hash, Hasher};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use ::log::{debug, info};
@@ -16,7 +16,6 @@ use super::redirects::Redirects;
 use super::replies::{AnswerReport, Replies};
 use super::store::Store;
 use super::waiting::Waiting;
-use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::log::Log;
 use crate::consensus::snapshot::SnapshotState;
 use crate::consensus::{Compactor, Consensus, Index, Term, Time};
@@ -30,31 +29,31 @@ const MAX_APPLIED_PER_STEP: u64 = 512;
 /// One replica's store, and its state for serving clients.
 #[derive(Clone, Debug)]
 pub struct Service {
-    options: Options,
-    store: Store,
-    compactor: Compactor<Store>,
+    pub(super) options: Options,
+    pub(super) store: Store,
+    pub(super) compactor: Compactor<Store>,
     /// A snapshot that has been taken but not yet handed to Raft, as (last applied index, copy of the store).
-    next_snapshot: Option<(Index, Arc<dyn SnapshotState>)>,
+    pub(super) next_snapshot: Option<(Index, Arc<dyn SnapshotState>)>,
     /// The index of the last entry that has been applied to the store.
-    applied: Index,
+    pub(super) applied: Index,
     /// Whether the last step hit the limit `MAX_APPLIED_PER_STEP` and left committed entries unapplied. If so, the next
     /// step must run immediately.
-    has_apply_backlog: bool,
+    pub(super) has_apply_backlog: bool,
     /// The commit index at the last call of `redirect_overwritten`, which looks for proposed puts that can no longer be
     /// committed. Only a new commit can rule out a put, so that call does nothing while the commit index is unchanged.
-    checked_commit: Index,
-    replies: Replies,
+    pub(super) checked_commit: Index,
+    pub(super) replies: Replies,
     /// Requests that have arrived since the last step.
-    inbox: Vec<Request>,
-    waiting: Waiting,
-    redirects: Redirects,
-    leadership: Leadership,
-    answers: Vec<Answer>,
+    pub(super) inbox: Vec<Request>,
+    pub(super) waiting: Waiting,
+    pub(super) redirects: Redirects,
+    pub(super) leadership: Leadership,
+    pub(super) answers: Vec<Answer>,
 }
 
 /// This replica's relation to the leader: it leads, follows, or knows no leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Leadership {
+pub(super) enum Leadership {
     Leading(Term),
     Following(Id),
     Leaderless,
@@ -533,36 +532,5 @@ impl Service {
     /// The settings for serving clients, such as timeouts and size limits.
     pub fn options(&self) -> &Options {
         &self.options
-    }
-
-    /// Hashes the state for the model checker. The hash deliberately ignores one detail: where clients are redirected
-    /// while there is no leader.
-    pub fn fingerprint(&self, scale: TimeScale, hasher: &mut impl Hasher) {
-        let Service {
-            options,
-            store,
-            compactor,
-            next_snapshot,
-            applied,
-            has_apply_backlog,
-            checked_commit,
-            replies,
-            inbox,
-            waiting,
-            redirects,
-            leadership,
-            answers,
-        } = self;
-        (applied, has_apply_backlog, checked_commit, leadership, inbox, answers).hash(hasher);
-        store.fingerprint(hasher);
-        next_snapshot.as_ref().map(|(through, _)| through).hash(hasher);
-        compactor.received().is_some().hash(hasher);
-        if let Some(received) = compactor.received() {
-            received.fingerprint(hasher);
-        }
-        replies.fingerprint(matches!(leadership, Leadership::Leading(_)), hasher);
-        let timing = &options.timing;
-        waiting.fingerprint(scale, timing, hasher);
-        redirects.fingerprint(scale, timing.suspicion_window, hasher);
     }
 }

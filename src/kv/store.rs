@@ -1,7 +1,6 @@
 //! The key-value store: the result of applying the committed puts in order.
 
 use std::collections::VecDeque;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::chunks::ChunkMap;
@@ -14,8 +13,8 @@ use crate::consensus::snapshot::{Restorable, SnapshotState};
 #[derive(Clone, Debug)]
 pub struct Store {
     /// The latest put to each key.
-    latest: ChunkMap,
-    recent: RecentPuts,
+    pub(super) latest: ChunkMap,
+    pub(super) recent: RecentPuts,
 }
 
 impl Store {
@@ -69,15 +68,6 @@ impl Store {
         }
         Ok(store)
     }
-
-    /// Hashes the store's content, for the model checker and for checks that compare replicas.
-    pub fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let Store { latest, recent } = self;
-        for put in latest.iter_from(0) {
-            (&put.key, &put.value).hash(hasher);
-        }
-        (latest.len(), &recent.order).hash(hasher);
-    }
 }
 
 impl Restorable for Store {
@@ -106,10 +96,10 @@ impl Restorable for Store {
 /// Detects duplicate puts. Holds a hash of `(client, message ID)` for each recently applied put. All replicas hold the
 /// same hashes.
 #[derive(Clone, Debug)]
-struct RecentPuts {
+pub(super) struct RecentPuts {
     limit: usize,
     /// The hashes of the recently applied puts, oldest first.
-    order: VecDeque<u64>,
+    pub(super) order: VecDeque<u64>,
     known: PrehashedSet,
 }
 

@@ -2,14 +2,11 @@
 //!
 //! Redirecting is always safe, because these requests are not in the log and have had no effect.
 
-use std::hash::{Hash, Hasher};
-
 use super::client::Request;
 use super::command::Command;
-use super::options::{Options, Timing};
+use super::options::Options;
 use super::queue::{Held, Queue};
 use super::reads::ReadPoint;
-use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::{Consensus, Time};
 use crate::id::Id;
 
@@ -24,7 +21,7 @@ pub(super) struct Waiting {
     /// The last time at which this replica knew who the leader was.
     pub leader_known_at: Time,
     /// A round-robin counter. It selects the peer to redirect a client to while no leader is known.
-    redirect_counter: usize,
+    pub(super) redirect_counter: usize,
 }
 
 impl Waiting {
@@ -102,24 +99,6 @@ impl Waiting {
         match candidates.len() {
             0 => consensus.members().own_id(),
             count => candidates[self.redirect_counter % count],
-        }
-    }
-
-    /// Hashes the waiting requests for the model checker.
-    pub(super) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
-        let Waiting {
-            held,
-            reads,
-            leader_known_at,
-            // Not hashed: this counter only selects the target of a redirect, which does not affect safety.
-            redirect_counter: _,
-        } = self;
-        held.fingerprint(scale, timing, hasher);
-        reads.fingerprint(scale, timing, hasher);
-        // The time without a leader determines how long a new request may wait, between `client_hold` and
-        // `client_hold_max`. If these two are equal, that time has no effect and need not be hashed.
-        if timing.client_hold < timing.client_hold_max {
-            scale.age(*leader_known_at, 8 * timing.client_hold_max).hash(hasher);
         }
     }
 }

@@ -4,13 +4,10 @@
 //! Unlike in standard Raft, the leader can delegate answering the clients to a follower. The attempt then lasts until
 //! that follower reports that it has applied the entries.
 
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use super::options::Options;
 use super::worth::{RetryEstimate, RetryModel};
 use crate::consensus::Time;
-use crate::consensus::fingerprint::TimeScale;
 
 /// The leader's retry state while it waits for a quorum to acknowledge entries. One such state covers all outstanding
 /// entries, and is reset whenever a quorum acknowledges some of them.
@@ -101,18 +98,5 @@ impl Attempt {
         }
         after.retry_at = now + after.delay;
         (RetryDecision::Retry, after)
-    }
-
-    /// Hashes the attempt for the model checker.
-    pub(crate) fn fingerprint(&self, scale: TimeScale, timeout: Duration, options: &Options, hasher: &mut impl Hasher) {
-        let Attempt { began, sent_at, retry_at, delay, failures, newest_sends, copies, has_failed } = self;
-        scale.age(*sent_at, timeout).hash(hasher);
-        (scale.until(*retry_at), delay, failures, copies).hash(hasher);
-        // Leave out fields that have no effect, so that the model checker has fewer distinct states to explore: those
-        // for the worth of messages if `message_price` is 0, and `has_failed` if `remembered_attempts` is 0.
-        let has_price = !options.message_price.is_zero();
-        let waited = has_price.then(|| ([began, sent_at].map(|at| scale.age(*at, Duration::MAX)), newest_sends));
-        let has_failed = *has_failed && options.remembered_attempts > 0;
-        (waited, has_failed).hash(hasher);
     }
 }

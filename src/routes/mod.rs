@@ -19,16 +19,15 @@
 //! | `worth` | whether sending again saves enough time for the messages that it costs |
 //! | `delivery` | the estimated rate of lost messages |
 //! | `intervals` | measured intervals between entries |
+//! | `fingerprint` | hashes of the state for the model checker |
 
 mod attempt;
 mod choice;
 mod delivery;
+mod fingerprint;
 mod intervals;
 pub mod options;
 mod worth;
-
-use std::hash::{Hash, Hasher};
-use std::time::Duration;
 
 use ::log::{debug, info};
 
@@ -38,7 +37,6 @@ use intervals::EntryIntervals;
 pub use options::{Options, Plan};
 use worth::{RetryEstimate, RetryModel};
 
-use crate::consensus::fingerprint::{TimeScale, hash_order};
 use crate::consensus::{Body, Command, Consensus, Index, Message, Progress, State, Term, Time};
 use crate::id::Id;
 
@@ -58,9 +56,6 @@ pub struct Routes {
     is_announced: bool,
     attempt: Option<Attempt>,
     delivery: DeliveryRate,
-    /// The send time of the last append that was counted as lost, and the estimate `delivery` from before that loss. If
-    /// a response to that append arrives after all, `delivery` is reset to the saved estimate.
-    presumed_lost: Option<(Time, DeliveryRate)>,
     intervals: EntryIntervals,
     /// The follower to which the leader has delegated answering the pending puts, and the index of the first such put.
     awaited_answerer: Option<(Id, Index)>,
@@ -136,7 +131,6 @@ impl Routes {
             is_announced: false,
             attempt: None,
             delivery: DeliveryRate::new(remembered),
-            presumed_lost: None,
             intervals: EntryIntervals::default(),
             awaited_answerer: None,
             waiting_reads: 0,
@@ -163,9 +157,9 @@ impl Routes {
         }
     }
 
-    /// Updates the retry state after an append response. Call it once `consensus` has accepted the response. `sent_at`
-    /// is the send time of the append; see [`echoed_sent_at`].
-    pub fn on_response<C: Command>(&mut self, consensus: &Consensus<C>, sent_at: Time) {
+    /// Updates the retry state after an append response. Call it once `consensus` has accepted the response.
+    /// `_sent_at`, from [`echoed_sent_at`], has no effect.
+    pub fn on_response<C: Command>(&mut self, consensus: &Consensus<C>, _sent_at: Time) {
         self.sync_with_consensus(consensus);
         if self.term.is_none() || self.options.plan == Plan::Star {
             return;
@@ -174,14 +168,6 @@ impl Routes {
         if let Some(attempt) = self.attempt.as_mut().filter(|_| !in_doubt) {
             // `failures` counts unanswered appends, and one has just been answered. But one follower ends no doubt.
             attempt.failures = attempt.failures.saturating_sub(1);
-        }
-        let is_same_append = |(at, _): &mut (Time, _)| *at == sent_at;
-        if let Some((_, known_before)) = self.presumed_lost.take_if(is_same_append) {
-            // The append was counted as lost, but its response was only late. Restore the earlier loss estimate.
-            self.delivery = known_before;
-            if let Some(attempt) = &mut self.attempt {
-                attempt.has_failed = false;
-            }
         }
         let quorum_index = consensus.held_by_quorum();
         if std::mem::replace(&mut self.quorum_index, quorum_index) < quorum_index {
@@ -476,10 +462,8 @@ impl Routes {
         self.intervals.note(now);
         let began = self.stalled_since(consensus).unwrap_or(now);
         // The new append doubles as a retry, because it repeats all entries that have not reached a quorum. So restart
-        // the retry timer, unless those entries are overdue. Without that exception, the timer would never fire under
-        // steady load.
+        // the retry timer.
         let seems_cut_off = self.seems_cut_off();
-        let is_overdue = now.since(began) >= consensus.options().timing.max_response_timeout();
         let attempt = self.attempt.get_or_insert(Attempt::new(now, timeout));
         attempt.began = began;
         attempt.failures = attempt.failures.saturating_add(1);
@@ -487,10 +471,7 @@ impl Routes {
         attempt.copies = 0;
         attempt.sent_at = now;
         attempt.delay = timeout;
-        attempt.retry_at = match is_overdue {
-            true => attempt.retry_at.min(now + timeout),
-            false => now + timeout,
-        };
+        attempt.retry_at = now + timeout;
         let next_end = self.next_end.take();
         match seems_cut_off {
             true => {
@@ -555,12 +536,10 @@ impl Routes {
         if now < attempt.retry_at {
             return;
         }
-        let is_first_timeout = !std::mem::replace(&mut attempt.has_failed, true);
-        let mut attempt = *attempt;
-        if is_first_timeout && !self.is_old_silence(consensus, attempt.began) {
-            self.presumed_lost = Some((attempt.sent_at, self.delivery));
+        if !std::mem::replace(&mut attempt.has_failed, true) {
             self.delivery.note(false, self.options.remembered_attempts);
         }
+        let mut attempt = *attempt;
         let method = match (lacks_quorum, awaited) {
             (false, Some(awaited)) => RetryMethod::Poll(awaited),
             _ if self.seems_cut_off() => RetryMethod::Direct,
@@ -593,13 +572,6 @@ impl Routes {
         self.attempt = Some(attempt);
     }
 
-    /// Whether the answerer of the pending puts had already gone silent, on a reliable network, when the current
-    /// attempt began at `time`. It has then probably crashed, so the attempt's timeout must not count as message loss.
-    fn is_old_silence<C: Command>(&self, consensus: &Consensus<C>, time: Time) -> bool {
-        let silence = self.awaited_answerer.and_then(|(id, _)| self.silence(consensus, id));
-        silence.is_some_and(|it| !it.was_lossy && it.since.is_some_and(|since| since < time))
-    }
-
     fn retry_model<C: Command>(&self, consensus: &Consensus<C>, attempt: Attempt) -> RetryModel {
         let log = consensus.log();
         let uncommitted = log.last_index().0 - log.commit_index().0;
@@ -617,6 +589,7 @@ impl Routes {
             reads: u32::try_from(self.waiting_reads).unwrap_or(u32::MAX),
             entry_interval: self.intervals.expected(),
             retry_max: consensus.options().timing.retry_max,
+            committed: log.commit_index().0,
         }
     }
 
@@ -644,56 +617,6 @@ impl Routes {
         if let Some(id) = next {
             self.send(consensus, &[id], false);
         }
-    }
-
-    /// Hashes the state for the model checker.
-    pub fn fingerprint<C: Command>(&self, consensus: &Consensus<C>, scale: TimeScale, hasher: &mut impl Hasher) {
-        let Routes {
-            options,
-            term,
-            // Not hashed: this is derived from the followers' progress, which is hashed with the Raft state.
-            quorum_index: _,
-            progress_at,
-            dispatched,
-            is_announced,
-            attempt,
-            delivery,
-            // Not hashed: this only serves to correct the estimated loss rate, and the model checker turns that
-            // estimate off (`remembered_attempts` is 0).
-            presumed_lost: _,
-            intervals,
-            awaited_answerer,
-            waiting_reads,
-            next_end,
-            silent,
-            // Not hashed: this only affects the log.
-            has_logged_doubt: _,
-        } = self;
-        let Some(replicator) = consensus.replicator() else {
-            return;
-        };
-        let timing = &consensus.options().timing;
-        let doubt = timing.quorum_doubt.max(timing.max_response_timeout());
-        for it in silent {
-            (it.id, it.was_lossy, it.surely_dead_at.map(|at| scale.until(at))).hash(hasher);
-        }
-        (term, scale.age(*progress_at, doubt), dispatched).hash(hasher);
-        (is_announced, delivery, awaited_answerer, waiting_reads, next_end).hash(hasher);
-        // The intervals between entries only affect how long the leader postpones a retry to save messages. If messages
-        // cost nothing, it never postpones, so the intervals need no hashing.
-        if !options.message_price.is_zero() {
-            let last = intervals.last().map(|at| scale.age(at, Duration::MAX));
-            (last, intervals.expected()).hash(hasher);
-        }
-        attempt.is_some().hash(hasher);
-        if let Some(attempt) = attempt {
-            attempt.fingerprint(scale, consensus.response_timeout(), options, hasher);
-        }
-        // Hash the order in which the followers were last sent a message, and the order in which they last responded.
-        // Both affect which followers get the next append.
-        let followers = replicator.followers();
-        hash_order(followers.clone().map(|(_, it)| it.contact.sent_at).zip(0..), hasher);
-        hash_order(followers.map(|(_, it)| it.contact.heard_at).zip(0..), hasher);
     }
 }
 

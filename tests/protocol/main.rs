@@ -90,7 +90,6 @@ scripts! { consensus, crate::consensus_script::ConsensusScript:
     pre_vote_idle_cluster,
     pre_vote_refused,
     pre_vote_repeated,
-    pre_vote_weaker_rival,
     pre_vote_yields,
     repair,
     route,

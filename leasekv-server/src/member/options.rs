@@ -82,6 +82,8 @@ fn consensus_options() -> consensus::Options {
             leader_stickiness: Duration::from_millis(500),
             suspected_stickiness: Duration::from_millis(20),
             suspicion_patience: Duration::from_millis(20),
+            // A failed leader never responds, so this wait is part of every failover.
+            objection_time: Duration::from_millis(5),
             // Retry soon, because a voter ignores vote requests while it is writing its vote to disk.
             campaign_retry_max: Duration::from_millis(250),
             // A follower that does not respond within this time counts as silent. Most disks sync faster than that.

@@ -1,10 +1,7 @@
 //! The leader's record of how responsive a follower is. The state of the follower's log is tracked elsewhere.
 
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use crate::consensus::fingerprint::TimeScale;
-use crate::consensus::options::Timing;
 use crate::consensus::time::Time;
 
 /// The times of the leader's latest messages to and from one follower.
@@ -70,28 +67,5 @@ impl Contact {
     pub(crate) fn note_busy(&mut self, now: Time) {
         self.awaiting_since = None;
         self.busy_at = now;
-    }
-
-    /// Hashes this state for the model checker.
-    pub(crate) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
-        let Contact {
-            seeks_leader,
-            missing,
-            sent_at,
-            awaiting_since,
-            unanswered,
-            // This time is only used to rank the followers, and `Routes` adds that ranking to the hash.
-            heard_at: _,
-            // The model checker's replicas have no reliable links, and are never busy.
-            was_told_doubt: _,
-            busy_at: _,
-        } = self;
-        (seeks_leader, missing, unanswered).hash(hasher);
-        let interval = timing.heartbeat_interval;
-        // Hash ages instead of absolute times, so that the model checker can merge equivalent states. All ages beyond
-        // the relevant timeout count as equal.
-        let longest = scale.horizon().max(4 * interval).max(timing.retry_max);
-        let awaiting = awaiting_since.map(|at| scale.age(at, longest));
-        (scale.age(*sent_at, interval), awaiting).hash(hasher);
     }
 }

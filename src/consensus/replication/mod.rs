@@ -19,8 +19,10 @@
 //! | [`transfer`] | leader: a snapshot that is being sent to one follower |
 //! | [`window`] | leader: the unacknowledged appends on a reliable link |
 //! | [`round_trips`] | leader: measured round-trip times |
+//! | `fingerprint` | hashes of the state for the model checker |
 
 mod contact;
+mod fingerprint;
 mod forwarding;
 pub(super) mod installing;
 pub(super) mod progress;

@@ -1,14 +1,12 @@
 //! The leader's state for one follower: replication progress, and the schedule for sending messages.
 
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use super::contact::Contact;
 use super::transfer::SnapshotTransfer;
 use super::window::Window;
-use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::log::Log;
-use crate::consensus::options::{Limits, Timing};
+use crate::consensus::options::Limits;
 use crate::consensus::time::Time;
 use crate::consensus::types::{Index, LogId};
 
@@ -206,30 +204,5 @@ impl Progress {
         self.window = Window::default();
         self.backed_off_at = now;
         self.state = State::Probe { is_refused: true };
-    }
-
-    /// Hashes the follower's state for the model checker.
-    pub(crate) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
-        let Progress {
-            state,
-            matched,
-            next,
-            sent_through,
-            sent_commit,
-            has_backlog,
-            contact,
-            // The model checker's replicas have no reliable links.
-            window: _,
-            backed_off_at: _,
-        } = self;
-        (matched, next, sent_through, sent_commit, has_backlog).hash(hasher);
-        let interval = timing.heartbeat_interval;
-        std::mem::discriminant(state).hash(hasher);
-        match state {
-            State::Probe { is_refused } => is_refused.hash(hasher),
-            State::Replicate => {}
-            State::Snapshot(transfer) => transfer.fingerprint(scale, interval, hasher),
-        }
-        contact.fingerprint(scale, timing, hasher);
     }
 }

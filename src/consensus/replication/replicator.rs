@@ -2,7 +2,6 @@
 //! (Raft §5.3, §7).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use ::log::{debug, error, info};
@@ -13,11 +12,10 @@ use super::round_trips::RttEstimator;
 use super::transfer::SnapshotTransfer;
 use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Entry};
-use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::members::nth_largest;
 use crate::consensus::message::{Append, AppendOutcome, AppendResponse, Body, SnapshotResponse};
 use crate::consensus::mistakes::Mistake;
-use crate::consensus::options::{Options, Timing};
+use crate::consensus::options::Timing;
 use crate::consensus::time::Time;
 use crate::consensus::timers::Timer;
 use crate::consensus::types::{Index, LogId};
@@ -31,12 +29,12 @@ const MAX_REPEATED_ENTRIES: u64 = 8;
 pub(crate) struct Replicator {
     /// The followers in ascending order of their IDs. This is a vector instead of a map, because a cluster has few
     /// members and the leader iterates over all of them several times in each step.
-    followers: Vec<(Id, Progress)>,
+    pub(super) followers: Vec<(Id, Progress)>,
     /// The time before which nothing may be committed, because a deposed leader may still have a lease.
-    earliest_commit_time: Time,
-    round_trips: RttEstimator,
+    pub(super) earliest_commit_time: Time,
+    pub(super) round_trips: RttEstimator,
     /// The followers that need a snapshot which has not been taken yet.
-    awaiting_snapshot: BTreeSet<Id>,
+    pub(super) awaiting_snapshot: BTreeSet<Id>,
 }
 
 impl Replicator {
@@ -522,24 +520,6 @@ impl Replicator {
             assert!(progress.next > progress.matched);
             assert!(progress.sent_through <= core.log.last_index());
         }
-    }
-
-    /// Hashes the replication state for the model checker.
-    pub(crate) fn fingerprint(&self, scale: TimeScale, options: &Options, hasher: &mut impl Hasher) {
-        let Replicator {
-            followers,
-            earliest_commit_time,
-            // The model checker need not tell states apart by round-trip times. They only affect the retry timeout,
-            // which is hashed below.
-            round_trips: _,
-            awaiting_snapshot,
-        } = self;
-        awaiting_snapshot.hash(hasher);
-        for (_, progress) in followers {
-            progress.fingerprint(scale, &options.timing, hasher);
-        }
-        let timeout = self.response_timeout(&options.timing);
-        (scale.until(*earliest_commit_time), timeout).hash(hasher);
     }
 }
 

@@ -4,10 +4,8 @@
 //! snapshot. So before resending, the leader asks how many of the snapshot's items the follower has. To ask, it sends
 //! an empty part with an offset beyond the snapshot's end.
 
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::message::{SnapshotPart, SnapshotResponse};
 use crate::consensus::snapshot::Snapshot;
 use crate::consensus::time::Time;
@@ -17,14 +15,14 @@ use crate::consensus::types::LogId;
 /// transfer might then never finish.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotTransfer {
-    snapshot: Snapshot,
+    pub(super) snapshot: Snapshot,
     /// The number of snapshot items (such as key-value pairs) that the follower has confirmed.
-    confirmed_items: u64,
+    pub(super) confirmed_items: u64,
     /// When the leader sent the latest message of this transfer; `None` if the leader is not waiting for a response.
-    sent_at: Option<Time>,
+    pub(super) sent_at: Option<Time>,
     /// The number of messages sent since the follower's last accepted response. The first has snapshot data; the later
     /// ones only ask how much has arrived.
-    tries: u32,
+    pub(super) tries: u32,
 }
 
 impl SnapshotTransfer {
@@ -104,12 +102,5 @@ impl SnapshotTransfer {
             self.sent_at = None;
             self.tries = 0;
         }
-    }
-
-    /// Hashes the transfer for the model checker.
-    pub(crate) fn fingerprint(&self, scale: TimeScale, limit: Duration, hasher: &mut impl Hasher) {
-        let SnapshotTransfer { snapshot, confirmed_items, sent_at, tries } = self;
-        (snapshot, confirmed_items, tries).hash(hasher);
-        sent_at.map(|at| scale.age(at, limit)).hash(hasher);
     }
 }

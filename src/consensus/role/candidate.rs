@@ -14,7 +14,6 @@
 //! - A vote still counts if it arrives after the candidate has timed out.
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use ::log::{debug, info};
@@ -31,17 +30,17 @@ use crate::id::Id;
 
 /// The state of a campaign for votes or pre-votes.
 #[derive(Clone, Debug)]
-struct Campaign {
+pub(super) struct Campaign {
     /// The replicas that have granted their vote or pre-vote. The candidate counts itself, unless it may have lost its
     /// stored state and so forgotten an earlier vote.
-    supporters: Vec<Id>,
+    pub(super) supporters: Vec<Id>,
     /// The replicas that have responded.
-    answered: Vec<Id>,
+    pub(super) answered: Vec<Id>,
     /// The last log ID of each replica, as reported in its vote or pre-vote response.
-    last_log_ids: BTreeMap<Id, LogId>,
-    leader_suspected: bool,
+    pub(super) last_log_ids: BTreeMap<Id, LogId>,
+    pub(super) leader_suspected: bool,
     /// The delay before the vote or pre-vote request is resent.
-    retry_delay: Duration,
+    pub(super) retry_delay: Duration,
 }
 
 impl Campaign {
@@ -96,26 +95,19 @@ impl Campaign {
             self.supporters.push(from);
         }
     }
-
-    fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let Campaign { supporters, answered, last_log_ids, leader_suspected, retry_delay } = self;
-        hash_set(supporters, hasher);
-        hash_set(answered, hasher);
-        (last_log_ids, leader_suspected, retry_delay).hash(hasher);
-    }
 }
 
 /// A replica in the pre-vote phase: it asks whether it could win an election before raising its term. This keeps a
 /// partitioned replica from running up its term and deposing the leader once the partition heals.
 #[derive(Clone, Debug)]
 pub(crate) struct PreCandidate {
-    campaign: Campaign,
+    pub(super) campaign: Campaign,
     /// Whether another replica has reported a longer log in this pre-vote round. If so, this replica does not stand for
     /// election.
-    saw_longer_log: bool,
+    pub(super) saw_longer_log: bool,
     /// The votes that this replica collected as a candidate, if its election timed out and it fell back to pre-votes.
     /// The term is still the same, so late votes can complete the quorum.
-    votes: Vec<Id>,
+    pub(super) votes: Vec<Id>,
 }
 
 impl PreCandidate {
@@ -125,9 +117,7 @@ impl PreCandidate {
             saw_longer_log: false,
             votes,
         };
-        let (now, timeout) = (core.now, core.options.timing.objection_time);
-        core.timers.start(Timer::LeaderResponse, now + timeout / 8);
-        core.timers.start(Timer::OtherResponses, now + timeout);
+        core.timers.start(Timer::OtherResponses, core.now + core.options.timing.objection_time);
         candidate.send_requests(core);
         candidate
     }
@@ -139,7 +129,6 @@ impl PreCandidate {
 
     pub(crate) fn advance<C: Command>(&mut self, core: &mut Core<C>) -> Option<Transition> {
         let now = core.now;
-        core.timers.take_expired(Timer::LeaderResponse, now);
         core.timers.take_expired(Timer::OtherResponses, now);
         let is_request_due = core.timers.take_expired(Timer::Request, now);
         let has_quorum = self.campaign.has_quorum(core) && !self.saw_longer_log;
@@ -208,18 +197,6 @@ impl PreCandidate {
             .then(|| Transition::Leader { last_log_ids: std::mem::take(&mut self.campaign.last_log_ids) })
     }
 
-    /// Handles a pre-vote request from a replica with a shorter log. That replica cannot win, and has just shown that
-    /// it is reachable. So if the next round is far off, ask for its pre-vote now. With disks, it must
-    /// not hurry: a new election voids the votes that slow replicas are still storing.
-    pub(crate) fn on_weaker_rival<C: Command>(&self, core: &mut Core<C>, rival: Id) {
-        let has_backed_off = self.campaign.retry_delay > 4 * core.options.timing.campaign_retry_min;
-        if has_backed_off && core.options.storage == Storage::Memory && !self.campaign.supporters.contains(&rival) {
-            debug!("asking {rival} for its pre-vote again: it campaigns with a shorter log");
-            let request = VoteRequest { last: core.log.last(), leader_suspected: self.campaign.leader_suspected };
-            core.send(rival, Body::PreVote(request));
-        }
-    }
-
     pub(crate) fn suspects_leader(&self) -> bool {
         self.campaign.leader_suspected
     }
@@ -244,34 +221,20 @@ impl PreCandidate {
         })
     }
 
-    /// Whether all voters have responded to the pre-vote, or have had enough time to. If the leader seems dead and just
-    /// one response is missing, the wait is shorter, because that response is presumably the leader's.
+    /// Whether all voters have responded to the pre-vote, or have had enough time to.
     fn is_done_waiting<C: Command>(&self, core: &Core<C>) -> bool {
-        let peers = core.members.other_voters().len();
-        let answered = self.campaign.answered.len();
-        answered >= peers
+        self.campaign.answered.len() >= core.members.other_voters().len()
             || core.timers.is_expired(Timer::OtherResponses, core.now)
-            || self.campaign.leader_suspected
-                && answered + 1 >= peers
-                && core.timers.is_expired(Timer::LeaderResponse, core.now)
-    }
-
-    /// Hashes the pre-candidate for the model checker.
-    pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let PreCandidate { campaign, saw_longer_log, votes } = self;
-        campaign.fingerprint(hasher);
-        hash_set(votes, hasher);
-        saw_longer_log.hash(hasher);
     }
 }
 
 /// A replica that stands for election in the current term.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
-    campaign: Campaign,
+    pub(super) campaign: Campaign,
     /// The replicas to ask for votes. With disks, these are all other voters. Otherwise they are usually those that
     /// granted the pre-vote.
-    voters: Vec<Id>,
+    pub(super) voters: Vec<Id>,
 }
 
 impl Candidate {
@@ -350,18 +313,4 @@ impl Candidate {
             .has_quorum(core)
             .then(|| Transition::Leader { last_log_ids: std::mem::take(&mut self.campaign.last_log_ids) })
     }
-
-    /// Hashes the candidate for the model checker.
-    pub(crate) fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let Candidate { campaign, voters } = self;
-        campaign.fingerprint(hasher);
-        hash_set(voters, hasher);
-    }
-}
-
-/// Hashes IDs independently of their order.
-fn hash_set(ids: &[Id], hasher: &mut impl Hasher) {
-    let mut sorted = ids.to_vec();
-    sorted.sort_unstable();
-    sorted.hash(hasher);
 }

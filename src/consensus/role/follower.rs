@@ -2,7 +2,6 @@
 //!
 //! For how a follower appends entries to its log, see `replication/storing.rs`.
 
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use ::log::info;
@@ -11,10 +10,8 @@ use super::transition::Transition;
 use super::voter;
 use crate::consensus::core::Core;
 use crate::consensus::entry::Command;
-use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::message::{Body, VoteRequest};
 use crate::consensus::mistakes::Mistake;
-use crate::consensus::options::Timing;
 use crate::consensus::time::Time;
 use crate::consensus::timers::Timer;
 use crate::consensus::types::Term;
@@ -23,17 +20,17 @@ use crate::id::Id;
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
     /// The time of the leader's last message; `None` if the leader is unknown or seems to have failed.
-    heard_at: Option<Time>,
+    pub(super) heard_at: Option<Time>,
     /// Whether this follower suspects that the leader has failed. Hearing from the leader clears the flag.
-    suspected: bool,
+    pub(super) suspected: bool,
     /// Whether the leader's last message was free of doubt about its quorum.
-    is_leader_sure: bool,
+    pub(super) is_leader_sure: bool,
     /// When this follower last told the leader that a long message is still arriving.
-    reported_at: Time,
+    pub(super) reported_at: Time,
     /// When a part of a long message last arrived from a leader that is free of doubt.
-    receiving_at: Option<Time>,
+    pub(super) receiving_at: Option<Time>,
     /// Until when a suspicion starts no campaign, because this follower has granted a pre-vote.
-    supports_until: Time,
+    pub(super) supports_until: Time,
 }
 
 impl Follower {
@@ -91,6 +88,7 @@ impl Follower {
         match core.leader {
             _ if !core.may_campaign() => {}
             Some(leader) => info!("nothing heard from leader {leader}: asking for pre-votes"),
+            None if core.skips_pre_votes() => info!("no leader yet"),
             None => info!("no leader in term {}: asking for pre-votes", core.term),
         }
         Some(Transition::PreCandidate { leader_suspected: self.suspected, votes: Vec::new() })
@@ -153,12 +151,10 @@ impl Follower {
     /// Marks the leader as probably failed, and shortens the election timeout.
     ///
     /// The suspicion may be wrong, so the election starts only once `suspicion_patience` has passed since the leader's
-    /// last message. If this replica has already suspected the leader in this term, it waits four times as long. It
-    /// also leaves time to a pre-candidate that it has just supported.
+    /// last message. It also leaves time to a pre-candidate that this follower has just supported.
     pub(crate) fn suspect_leader<C: Command>(&mut self, core: &mut Core<C>) {
-        let timeout = core.options.timing.suspicion_patience * 4u32.pow(core.suspicions.min(1));
+        let timeout = core.options.timing.suspicion_patience;
         let heard_at = self.heard_at.take().unwrap_or(core.now);
-        core.suspicions += 1;
         core.leader = None;
         self.suspected = true;
         let soon = core.now.max(heard_at + timeout).max(self.supports_until) + jitter(core);
@@ -206,27 +202,6 @@ impl Follower {
             restart_election_timeout(core);
         }
         core.send(from, Body::VoteResponse(core.vote_response(granted)));
-    }
-
-    /// Hashes the follower for the model checker.
-    pub(crate) fn fingerprint(&self, scale: TimeScale, timing: &Timing, hasher: &mut impl Hasher) {
-        let Follower {
-            heard_at,
-            suspected,
-            // The model checker's messages arrive whole, and then these have no effect.
-            is_leader_sure: _,
-            reported_at: _,
-            receiving_at: _,
-            supports_until,
-        } = self;
-        let limits = [
-            timing.suspected_stickiness,
-            timing.leader_stickiness,
-            timing.suspicion_patience,
-            timing.suspicion_patience * 4,
-        ];
-        heard_at.map(|at| limits.map(|limit| scale.until(at + limit))).hash(hasher);
-        (suspected, scale.until(*supports_until)).hash(hasher);
     }
 }
 

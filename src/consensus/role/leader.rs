@@ -7,7 +7,6 @@
 //!   its appends, `in_doubt`, which allows the followers to elect another leader.
 
 use std::collections::BTreeMap;
-use std::hash::Hasher;
 use std::time::Duration;
 
 use ::log::info;
@@ -15,7 +14,6 @@ use ::log::info;
 use crate::consensus::configuration::Configuration;
 use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Payload};
-use crate::consensus::fingerprint::TimeScale;
 use crate::consensus::lease::{self, Lease};
 use crate::consensus::message::{AppendResponse, Body};
 use crate::consensus::mistakes::Mistake;
@@ -27,7 +25,7 @@ use crate::id::Id;
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     pub replicator: Replicator,
-    lease: Lease,
+    pub(super) lease: Lease,
 }
 
 impl Leader {
@@ -177,12 +175,5 @@ impl Leader {
             "a lease rests on a committed entry of the leader's own term"
         );
         self.replicator.assert_invariants(core);
-    }
-
-    /// Hashes the leader for the model checker.
-    pub(crate) fn fingerprint<C: Command>(&self, scale: TimeScale, core: &Core<C>, hasher: &mut impl Hasher) {
-        let Leader { replicator, lease } = self;
-        replicator.fingerprint(scale, &core.options, hasher);
-        lease.fingerprint(scale, core, hasher);
     }
 }

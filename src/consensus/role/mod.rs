@@ -9,8 +9,10 @@
 //! | [`voter`] | the shared rules for granting votes and pre-votes (§5.2, §5.4.1) |
 //! | [`candidate`] | asking for pre-votes and votes (§5.2; thesis §9.6) |
 //! | [`leader`] | committing entries, and the lease (§5.4.2; the LeaseGuard paper) |
+//! | `fingerprint` | hashes of the state for the model checker |
 
 pub(super) mod candidate;
+mod fingerprint;
 pub(super) mod follower;
 pub(super) mod leader;
 pub(super) mod transition;

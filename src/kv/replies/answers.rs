@@ -32,7 +32,6 @@
 //!   without answering their clients.
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,25 +50,25 @@ use crate::routes::{Routes, Silence};
 /// Tracks which puts still need a reply to their client, and which replica must send each reply.
 #[derive(Clone, Debug)]
 pub(in crate::kv) struct Replies {
-    own: Id,
-    proposed: ProposedPuts,
-    ledger: Ledger,
+    pub(super) own: Id,
+    pub(super) proposed: ProposedPuts,
+    pub(super) ledger: Ledger,
     /// The highest known applied index of each replica, including this one.
-    applied: BTreeMap<Id, Index>,
+    pub(super) applied: BTreeMap<Id, Index>,
     /// A log index up to which the clients of all puts are known to have been answered. It comes from a peer's report,
     /// from a snapshot, or from the disk after a restart.
-    reported_settled: Index,
+    pub(super) reported_settled: Index,
     /// For each restarted peer, the index at which its log ended at the restart. Followers answer clients too, but a
     /// restarted peer cannot remember which puts up to this index it has answered.
-    forgotten: BTreeMap<Id, Index>,
+    pub(super) forgotten: BTreeMap<Id, Index>,
     /// The index at which this replica's log ended at its restart. Answers to clients are not recorded on disk, so the
     /// replica cannot tell which puts up to this index it has answered.
-    own_forgotten: Index,
-    is_leader: bool,
+    pub(super) own_forgotten: Index,
+    pub(super) is_leader: bool,
     /// The index at which this replica's most recent term as leader began.
-    term_start: Index,
+    pub(super) term_start: Index,
     /// Whether the unanswered puts need to be rechecked, for example because a replica's applied index has advanced.
-    needs_settling: bool,
+    pub(super) needs_settling: bool,
 }
 
 impl Replies {
@@ -180,32 +179,6 @@ impl Replies {
     /// which a deposed leader redirects clients whose puts may still commit.
     pub(in crate::kv) fn take_all_proposed(&mut self) -> Vec<Arc<Put>> {
         self.proposed.take_all()
-    }
-
-    /// Hashes the state for the model checker.
-    pub(in crate::kv) fn fingerprint(&self, is_leader: bool, hasher: &mut impl Hasher) {
-        let Replies {
-            own: _,
-            proposed,
-            ledger,
-            applied,
-            reported_settled,
-            forgotten,
-            own_forgotten,
-            // Not hashed here, because `Service::fingerprint` covers it.
-            is_leader: _,
-            term_start,
-            needs_settling,
-        } = self;
-        (forgotten, own_forgotten).hash(hasher);
-        proposed.fingerprint(hasher);
-        ledger.fingerprint(hasher);
-        // `settled_through()` and `reported_settled` both mean "all puts up to here are answered", so hash only the
-        // higher one.
-        let told_settled = self.settled_through().max(*reported_settled);
-        (applied, told_settled, needs_settling).hash(hasher);
-        // Only a leader uses the index at which its term began, so leave it out of other replicas' hashes.
-        is_leader.then_some(term_start).hash(hasher);
     }
 }
 

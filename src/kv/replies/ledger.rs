@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::hash::{Hash, Hasher};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use crate::consensus::Index;
@@ -63,16 +63,16 @@ impl TrackedPut {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
     /// The puts with their indices, in the order of the log.
-    items: VecDeque<(Index, TrackedPut)>,
+    pub(super) items: VecDeque<(Index, TrackedPut)>,
     /// The index of the last log entry that this table reflects.
-    seen: Index,
+    pub(super) seen: Index,
     /// The hash of each put's key, in the order of `items`. A separate array is faster to search.
-    key_hashes: VecDeque<u64>,
+    pub(super) key_hashes: VecDeque<u64>,
     /// For each replica, the number of puts that it may still have to answer, including uncommitted ones.
-    answerers: Vec<(Id, usize)>,
+    pub(super) answerers: Vec<(Id, usize)>,
     /// The number of possibly unanswered puts, keyed by a hash of `(client, key)`. A get must wait for the same
     /// client's puts to the same key, and this map makes that check fast.
-    unsettled_by_client_key: PrehashedMap<usize>,
+    pub(super) unsettled_by_client_key: PrehashedMap<usize>,
 }
 
 impl Ledger {
@@ -225,21 +225,6 @@ impl Ledger {
     /// Empties the table, because a snapshot has replaced the log up to and including `base`.
     pub(super) fn reset_to_snapshot(&mut self, base: Index) {
         *self = Ledger { seen: base, ..Ledger::default() };
-    }
-
-    /// Hashes the table for the model checker.
-    pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
-        let Ledger {
-            items,
-            seen,
-            // `key_hashes` and `unsettled_by_client_key` are derived from `items`, so they need no hashing.
-            key_hashes: _,
-            // Hashed, because the order of this list affects what the leader does next. If several followers fail while
-            // they owe clients an answer, the leader takes over from them in this order.
-            answerers,
-            unsettled_by_client_key: _,
-        } = self;
-        (items, seen, answerers).hash(hasher);
     }
 }
 

@@ -10,11 +10,13 @@
 //! | `ledger` | the puts that may not have been answered yet, and the replicas that have to answer them |
 //! | `proposed` | puts that this replica has added to the log as the leader |
 //! | [`report`] | what replicas report to each other about answered puts |
+//! | `fingerprint` | hashes of the state for the model checker |
 //!
 //! This module sends nothing itself. It only tells its caller which clients to answer, which entries to append and
 //! which replica to wait for.
 
 mod answers;
+mod fingerprint;
 mod ledger;
 mod proposed;
 pub mod report;

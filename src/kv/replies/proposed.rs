@@ -5,7 +5,6 @@
 //! has failed only once a conflicting entry is *committed*.
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use ::log::info;
@@ -16,7 +15,7 @@ use crate::kv::command::{Command, Put};
 
 /// The puts that this replica has added to the log, by the index and term of their entries.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ProposedPuts(BTreeMap<(Index, Term), Arc<Put>>);
+pub(super) struct ProposedPuts(pub(super) BTreeMap<(Index, Term), Arc<Put>>);
 
 impl ProposedPuts {
     pub(super) fn len(&self) -> usize {
@@ -68,10 +67,5 @@ impl ProposedPuts {
     /// Removes and returns all puts, even those that may still commit. Used only to inject a bug in tests.
     pub(super) fn take_all(&mut self) -> Vec<Arc<Put>> {
         std::mem::take(&mut self.0).into_values().collect()
-    }
-
-    /// Hashes this state, so that the model checker can recognise states that it has already visited.
-    pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
-        self.0.hash(hasher);
     }
 }
