@@ -37,14 +37,14 @@ pub struct FailureKind {
 
 /// Returns the text by which similar failures are grouped, in the form `kind: detail`.
 ///
-/// The detail is usually the last line quoted from a replica's output. For a wrong answer or a broken test rule, it is
+/// The detail is usually the error in a replica's quoted output. For a wrong answer or a broken test rule, it is
 /// the simulator's description of the failure.
 pub fn group_key(cause: &Cause) -> String {
     let detail = match cause.kind {
-        "incorrect" | "rule" => &cause.text,
-        _ => cause.quote.last().map_or("", String::as_str),
+        "incorrect" | "rule" => cause.text.clone(),
+        _ => crate::protocol::stderr::error_line(&cause.quote).unwrap_or_default(),
     };
-    format!("{}: {}", cause.kind, normalize(detail))
+    format!("{}: {}", cause.kind, normalize(&detail))
 }
 
 /// Returns the facts that tell the causes of wrong values apart: where the value came from, and in which role the

@@ -404,6 +404,11 @@ impl<P: Clone> Simulation<P> {
             self.output.observer.note_hello(from, self.output.now);
             return;
         }
+        let (claims, sender) = (&mut self.output.timeline.claims, self.roster.replica(from));
+        match body {
+            Body::Answer(_) => claims.note_answer(self.output.now, sender, leader),
+            _ => claims.note(self.output.now, sender, leader),
+        }
         // The simulator learns who leads from the `leader` field of each message, unless the sender is cut off from the
         // majority. The field counts even if the rest of the message is invalid, or if it says that no leader is known.
         if self.network.is_on_majority_side(src) {
