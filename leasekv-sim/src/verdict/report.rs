@@ -68,7 +68,7 @@ impl Report {
         if is_otherwise_correct && verdict.is_excused() {
             verdict.grant_tiers(&run.config);
         }
-        let causes = causes::causes(&RuleInput {
+        let input = RuleInput {
             config: &run.config,
             duration: run.duration,
             counters: &run.counters,
@@ -76,7 +76,11 @@ impl Report {
             observed: &run.observed,
             verdict: if draw.is_unpassable() { &other_rules } else { &verdict },
             linearizability: &linearizability,
-        });
+        };
+        let mut causes = causes::causes(&input);
+        if is_otherwise_correct && !verdict.passed() && !draw.is_unpassable() {
+            causes::blame_late_puts(&input, run.seed, &run.timeline.requests, &mut causes);
+        }
         run.observed.exchange = None;
         Report {
             verdict,

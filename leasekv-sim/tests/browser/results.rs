@@ -40,6 +40,19 @@ fn a_run_that_ended_early_is_marked() {
     assert_eq!(browser.console_errors(), json!([]));
 }
 
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]
+fn an_excused_run_says_why_and_shows_its_tiers() {
+    let browser = Browser::start();
+    let played = FinishedRun::new("configs/advanced-3.json", 600_017);
+    browser.open(&played.render(&played.lines));
+    assert_eq!(browser.text("#verdict"), "EXCUSED");
+    let story = browser.text("#story");
+    assert!(story.contains("no replica can pass this draw: 4 clients") && !story.contains('✗'), "{story}");
+    assert!(!browser.text("body").contains("not judged"));
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
 /// If a run ended early but passed, its HTML report must show no sign of failure.
 #[test]
 #[ignore = "needs Debian's chromium and chromium-driver: cargo test --test browser -- --ignored"]

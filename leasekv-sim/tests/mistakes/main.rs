@@ -170,7 +170,7 @@ fn mistakes_in_elections() {
         ],
     );
     let rare: Mistake = ("RareHeartbeats", "silent_leader", &["leaders may send too few heartbeats"]);
-    check(&json!({"requests": 4}), &[rare]);
+    check(&json!({"requests": 4, "mix": 0}), &[rare]);
 }
 
 fn other_styles_of_messages() {

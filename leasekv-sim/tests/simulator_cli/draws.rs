@@ -107,6 +107,13 @@ fn a_run_with_late_first_puts_fails_and_loses_its_tiers() {
     assert!(status == 1 && text.contains("\nFAILED short") && text.contains("Not judged"), "{text}");
     let run = &results(&bench, "r")[0];
     assert_eq!([&run["passed"], &run["excused"], &run["unpassable_draw"]], [false; 3]);
+    let cause = &run["causes"][0];
+    let first = format!("#{} of ", cause["evidence"][0]["request"]);
+    let why = text.lines().find(|line| line.starts_with("Why:")).unwrap();
+    assert!(cause["kind"] == "late_puts" && why.contains("answered too late: ") && why.contains(&first), "{text}");
+    let count = |key: &str| run[key].as_u64().unwrap();
+    let avoidable = count("failed_to_generate_get") - count("failed_to_generate_get_forced");
+    assert!(why.contains(&format!(", {avoidable} of them for this reason")), "{why}");
 }
 
 #[test]

@@ -13,6 +13,7 @@
 //! | `wrong_value` | rules about a get's wrong value, and its story |
 //! | `standstill` | rules about puts that are no longer acknowledged, and repeated `fail`s |
 //! | `silence` | rules about requests that are never answered |
+//! | `late_puts` | the rule about first puts that are answered too late |
 //! | `traffic` | rules about message storms, silent leaders, two leaders, and printed output |
 //! | `fields` | what one message between replicas says; no rules |
 //! | `reading` | terms, elections and leaders, as the replicas' own messages show them; no rules |
@@ -25,6 +26,7 @@ mod cause;
 mod elections;
 mod fields;
 mod hanging;
+mod late_puts;
 mod reading;
 mod replication;
 mod silence;
@@ -38,6 +40,7 @@ use reading::Reading;
 pub(crate) use cause::plural;
 pub use cause::{Cause, Evidence, RuleInput};
 pub(super) use cause::{join_with_and, milliseconds, seconds};
+pub(super) use late_puts::blame_late_puts;
 pub(super) use traffic::by_count;
 
 /// Diagnoses a run. Returns the definite causes, root cause first, and then the hints (causes that are only likely).
