@@ -2,14 +2,15 @@
 //!
 //! Such a test is shown as ignored, with the name of what is missing. With `LEASEKV_TOOLS=required` it fails instead.
 //!
-//! Rust's own harness cannot ignore a test at run time. So these test programs have `harness = false` and list their
-//! tests in `main`. The test attribute has no effect in them.
+//! Rust's own harness cannot ignore a test at run time. So the programs `server_tools` and `sim_tools` have
+//! `harness = false`, and each of their modules lists its tests in a function `trials`. A test that is not listed causes
+//! a warning about dead code. The test attribute has no effect there.
 
 #![allow(dead_code, reason = "each test program uses a part")]
 
 use std::process::{Command, Stdio};
 
-use libtest_mimic::Trial;
+use libtest_mimic::{Arguments, Trial};
 
 /// Something that tests need.
 #[derive(Clone)]
@@ -50,6 +51,14 @@ impl Need {
         Trial::test(format!("{name} (needs {missing})"), move || Err(format!("missing: {missing}").into()))
             .with_ignored_flag(!is_required)
     }
+}
+
+/// Runs named groups of tests, and ends the program. The tests start in this order, so long ones should come first.
+pub(crate) fn run(groups: impl IntoIterator<Item = (&'static str, Vec<Trial>)>) {
+    let mut arguments = Arguments::from_args();
+    arguments.test_threads = arguments.test_threads.or_else(|| std::env::var("RUST_TEST_THREADS").ok()?.parse().ok());
+    let trials = groups.into_iter().flat_map(|(name, trials)| trials.into_iter().map(move |it| it.with_kind(name)));
+    libtest_mimic::run(&arguments, trials.collect()).exit();
 }
 
 /// Marks a test as slow, so that only `.ci/long` runs it.

@@ -8,8 +8,8 @@ use std::thread;
 use redis::cluster::{ClusterClient, ClusterConnection};
 use redis::{Commands, RedisResult};
 
-use crate::log::{Log, Request};
-use crate::{KEYS, WORKERS};
+use super::log::{Log, Request};
+use super::{KEYS, WORKERS};
 
 /// A common interface to the Redis clients under test.
 pub(crate) trait Store {

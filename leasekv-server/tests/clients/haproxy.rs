@@ -9,11 +9,11 @@ use libtest_mimic::Trial;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use super::standalone::Members;
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::needs::{Need, slow};
-use crate::standalone::Members;
 
 const PAGE: &str = include_str!("../../../docs/haproxy.md");
 

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use crate::WORKERS;
+use super::WORKERS;
 use crate::cluster::wait_until;
 
 /// The history of all requests in one test.

@@ -17,11 +17,11 @@ use libtest_mimic::Trial;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tempfile::TempDir;
 
+use super::haproxy::{self, Haproxy};
+use super::standalone::{Members, url};
+use super::{node_packages, path_of, python_modules};
 use crate::cluster::{Cluster, wait_until};
-use crate::haproxy::{self, Haproxy};
 use crate::needs::{Need, slow};
-use crate::standalone::{Members, url};
-use crate::{node_packages, path_of, python_modules};
 
 /// The number of jobs that the test enqueues as one batch.
 const JOBS: usize = 10;

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::thread;
 
+use super::log::Log;
+use super::path_of;
 use crate::cluster::wait_until;
-use crate::log::Log;
-use crate::path_of;
 
 /// Runs a script until the test ends. `kind` is the client's kind, `cluster` or `sentinel`.
 pub(crate) fn run(program: &str, script: &str, kind: &str, servers: &[SocketAddr], log: &Log) {

@@ -6,11 +6,11 @@ use std::process::{Child, Command, Stdio};
 
 use libtest_mimic::Trial;
 
+use super::standalone::Members;
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value};
 use crate::cluster::wait_until;
 use crate::needs::{Need, slow};
-use crate::standalone::Members;
 
 /// Where `.ci/install-long` puts it.
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/traefik-3/bin/traefik");

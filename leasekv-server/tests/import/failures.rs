@@ -1,9 +1,9 @@
 //! Imports during which something goes wrong.
 
+use super::contents::{assert_equal, fill, repeat, send};
+use super::programs::{Redis, Running, import, run};
 use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
-use crate::contents::{assert_equal, fill, repeat, send};
-use crate::programs::{Redis, Running, import, run};
 use crate::proxy::Proxy;
 
 /// Starts a source with a key in database 0, and 6 MB in a few lists in database 1, which take several batches.

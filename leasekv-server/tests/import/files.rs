@@ -3,10 +3,10 @@
 use std::fs;
 use std::io::Write;
 
+use super::contents::{assert_equal, call, repeat, send};
+use super::programs::{Running, import, run};
 use crate::client::{Value, request};
 use crate::cluster::Cluster;
-use crate::contents::{assert_equal, call, repeat, send};
-use crate::programs::{Running, import, run};
 
 pub(crate) fn a_backup_is_restored_only_if_it_is_whole() {
     let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-request", "4096"]));

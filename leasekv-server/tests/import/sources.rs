@@ -7,12 +7,12 @@ use std::process::{Command, Stdio};
 
 use rcgen::DnType;
 
+use super::contents::{assert_equal, call, fill, send};
+use super::programs::{Redis, Running, import, run};
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
-use crate::contents::{assert_equal, call, fill, send};
-use crate::programs::{Redis, Running, import, run};
 
 /// Imports through a follower, and restores a backup into a second server of the source's kind.
 fn move_in_and_out(program: &str) {

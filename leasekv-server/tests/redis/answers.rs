@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::server::{Redis, encode_request};
+use super::server::{Redis, encode_request};
 
 const SEQUENCES: u64 = 2000;
 const COMMANDS: usize = 40;

@@ -4,8 +4,8 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
+use super::server::Redis;
 use crate::cluster::{Cluster, STANDALONE};
-use crate::server::Redis;
 
 /// The requests to send to both servers. Each line uses a new connection, and `|` separates requests.
 const STREAMS: &str = "

@@ -8,9 +8,9 @@ use leasekv_server::redis::{Keyspace, Protocol, Reply, look_up};
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::answers::{self, Both, format_commands, now_ms, parse_commands};
-use crate::server::{Redis, encode_request};
-use crate::types;
+use super::answers::{self, Both, format_commands, now_ms, parse_commands};
+use super::server::{Redis, encode_request};
+use super::types;
 
 const SEQUENCES: u64 = 1_000;
 const COMMANDS: usize = 60;

@@ -8,7 +8,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::server::{Redis, encode_request};
+use super::server::{Redis, encode_request};
 
 const STREAMS: u64 = 2000;
 

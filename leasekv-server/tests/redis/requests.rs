@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::server::encode_request;
+use super::server::encode_request;
 
 const STREAMS: u64 = 300;
 

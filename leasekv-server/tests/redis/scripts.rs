@@ -6,8 +6,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::answers::Both;
-use crate::server::Redis;
+use super::answers::Both;
+use super::server::Redis;
 
 const SEQUENCES: u64 = 2000;
 const SCRIPTS: usize = 10;

@@ -1,45 +1,37 @@
 //! Starts a real Redis without persistence.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::Duration;
+
+use crate::addresses::free_addresses;
+use crate::cluster::wait_until;
 
 pub(crate) const PROGRAM: &str = "redis-server";
 
 pub(crate) struct Redis {
     process: Child,
-    port: u16,
+    address: SocketAddr,
 }
 
 impl Redis {
     /// Starts Redis on a free port, and waits until it accepts connections.
     pub(crate) fn start() -> Redis {
-        loop {
-            let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-            let port = free.local_addr().expect("its address").port();
-            drop(free);
-            let process = Command::new(PROGRAM)
-                .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
-                .args(["--save", "", "--appendonly", "no", "--proto-max-bulk-len", "16mb"])
-                .stdout(Stdio::null())
-                .spawn()
-                .expect("redis-server starts");
-            let mut redis = Redis { process, port };
-            // Wait until Redis accepts connections. If Redis exits instead, another process has probably taken the
-            // port, so retry on a different port.
-            while redis.process.try_wait().expect("a state").is_none() {
-                if TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok() {
-                    return redis;
-                }
-                thread::sleep(Duration::from_millis(5));
-            }
-        }
+        let address = free_addresses(1)[0];
+        let process = Command::new(PROGRAM)
+            .args(["--port", &address.port().to_string(), "--bind", "127.0.0.1"])
+            .args(["--save", "", "--appendonly", "no", "--proto-max-bulk-len", "16mb"])
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("redis-server starts");
+        let redis = Redis { process, address };
+        wait_until("Redis listens", || TcpStream::connect(address).ok());
+        redis
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port).into()
+        self.address
     }
 
     pub(crate) fn connect(&self) -> TcpStream {

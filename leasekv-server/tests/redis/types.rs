@@ -7,8 +7,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::answers::{Both, format_commands, now_ms, parse_commands};
-use crate::server::Redis;
+use super::answers::{Both, format_commands, now_ms, parse_commands};
+use super::server::Redis;
 
 const SEQUENCES: u64 = 2_250;
 const COMMANDS: usize = 100;

@@ -4,8 +4,8 @@ use leasekv_server::redis::{Keyspace, Protocol};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use crate::answers::Both;
-use crate::server::Redis;
+use super::answers::Both;
+use super::server::Redis;
 
 /// A Redis and a keyspace that get the same commands.
 struct Pair {

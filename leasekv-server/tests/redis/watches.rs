@@ -8,10 +8,10 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::answers::command;
+use super::answers::command;
+use super::server::{Redis, encode_request};
 use crate::client::{Client, Value};
 use crate::cluster::Cluster;
-use crate::server::{Redis, encode_request};
 
 const SEQUENCES: u64 = 300;
 /// The number of pipelines in each random test case. Each pipeline is sent on a random connection.

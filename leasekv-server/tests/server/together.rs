@@ -11,15 +11,9 @@ use crate::cluster::wait_until;
 
 #[test]
 fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
-    let port = loop {
-        // The servers use three consecutive ports. Reserve all of them, so that no other test gets one.
-        let addresses = free_addresses(3);
-        if addresses[2].port() == addresses[0].port() + 2 {
-            break addresses[0].port();
-        }
-    };
+    let [port, standalone_port] = [(); 2].map(|()| free_addresses(3)[0].port());
     let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"))
-        .args(["cluster", "--port", &port.to_string()])
+        .args(["cluster", "--port", &port.to_string(), "--standalone-port", &standalone_port.to_string()])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()

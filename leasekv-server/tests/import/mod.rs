@@ -2,37 +2,20 @@
 //!
 //! The source is Debian's `redis-server`. The slow tests use Redis 8 and Valkey 9, which `.ci/install-long` installs.
 
-#[path = "../server/addresses.rs"]
-mod addresses;
-#[path = "../server/certificates.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod certificates;
-#[path = "../server/client.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod client;
-#[path = "../server/cluster.rs"]
-#[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
-mod cluster;
-#[path = "../../../tests/needs/mod.rs"]
-mod needs;
-#[path = "../server/proxy.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod proxy;
-
 mod contents;
 mod failures;
 mod files;
 mod programs;
 mod sources;
 
-use libtest_mimic::Arguments;
+use libtest_mimic::Trial;
 
+use crate::needs::{Need, slow, trials};
 use failures::*;
 use files::*;
-use needs::{Need, slow, trials};
 use sources::*;
 
-fn main() {
+pub(crate) fn trials() -> Vec<Trial> {
     let mut all = Vec::from(trials!(
         Need::program("redis-server").and(&Need::program("redis-cli")),
         [
@@ -67,5 +50,5 @@ fn main() {
         let test = move || a_newer_server_moves_in_and_out(&program);
         all.push(slow(Need::program("redis-cli").trial(&format!("{name}_moves_in_and_out"), test)));
     }
-    libtest_mimic::run(&Arguments::from_args(), all).exit();
+    all
 }

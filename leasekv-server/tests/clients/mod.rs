@@ -16,23 +16,9 @@
 //! A test is ignored if its client is not installed. `.ci/install` installs all of them in `target/clients`. Name
 //! that directory in `PYTHONPATH`, and its `node_modules` in `NODE_PATH`.
 
-#[path = "../server/addresses.rs"]
-mod addresses;
-#[path = "../server/certificates.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod certificates;
-#[path = "../server/client.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod client;
-#[path = "../server/cluster.rs"]
-#[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
-mod cluster;
-
 mod embedded;
 mod haproxy;
 mod log;
-#[path = "../../../tests/needs/mod.rs"]
-mod needs;
 mod queues;
 mod script;
 mod standalone;
@@ -46,13 +32,13 @@ use std::thread;
 
 use leasekv::linearizability::history::History;
 use leasekv::linearizability::{Outcome, check};
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::Trial;
 use rustix::process::Signal;
 
-use cluster::Cluster;
+use self::log::Log;
+use crate::cluster::{self, Cluster};
+use crate::needs::Need;
 use haproxy::Haproxy;
-use log::Log;
-use needs::Need;
 use standalone::Members;
 
 /// The number of concurrent clients (workers) in a test. No two of them write the same key.
@@ -101,8 +87,7 @@ const NODE_LIBRARIES: [&str; 17] = [
 /// A function that runs Redis clients against the given servers until the test ends.
 type Workload = fn(&[SocketAddr], &Log);
 
-fn main() {
-    let arguments = Arguments::from_args();
+pub(crate) fn trials() -> Vec<Trial> {
     let redis_py = &python_modules(Command::new("python3"), &["redis.cluster"]);
     let ioredis = &node_packages(&["ioredis"]);
     let node_clients = &node_packages(&["ioredis", "redis"]);
@@ -146,7 +131,7 @@ fn main() {
     ]);
     // The tests of job queue libraries are slow, so start them first.
     let trials = queues::trials().chain(haproxy::trials()).chain(trials);
-    libtest_mimic::run(&arguments, trials.collect()).exit();
+    trials.collect()
 }
 
 fn python_modules(mut python: Command, modules: &[&str]) -> Need {

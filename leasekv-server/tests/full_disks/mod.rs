@@ -1,19 +1,5 @@
 //! Tests of servers on small file systems that they fill. They need mount namespaces.
 
-#[path = "server/addresses.rs"]
-mod addresses;
-#[path = "server/certificates.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod certificates;
-#[path = "server/client.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod client;
-#[path = "server/cluster.rs"]
-#[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
-mod cluster;
-#[path = "../../tests/needs/mod.rs"]
-mod needs;
-
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -21,16 +7,16 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use libtest_mimic::Trial;
 use tempfile::TempDir;
 
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
+use crate::needs::{Need, trials};
 
-use needs::{Need, trials};
-
-fn main() {
+pub(crate) fn trials() -> Vec<Trial> {
     let tmpfs = Need::new("a tmpfs from `unshare -rm`", Disk::new().is_some());
-    let all = Vec::from(trials!(
+    Vec::from(trials!(
         tmpfs,
         [
             writes_that_add_no_data_never_fill_a_short_disk,
@@ -38,8 +24,7 @@ fn main() {
             data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots,
             a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions,
         ]
-    ));
-    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+    ))
 }
 
 const DISK_BYTES: usize = 16 << 20;

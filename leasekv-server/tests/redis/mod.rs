@@ -19,22 +19,9 @@
 //! | more than 1,048,576 arguments | waits for them | an error |
 //! | an inline `POST` or `Host:` | closes the connection | sends an error, and then closes the connection |
 
-#[path = "../server/addresses.rs"]
-mod addresses;
 mod answers;
-#[path = "../server/certificates.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod certificates;
-#[path = "../server/client.rs"]
-#[allow(dead_code, reason = "the server's tests use the rest")]
-mod client;
-#[path = "../server/cluster.rs"]
-#[allow(dead_code, unused_imports, unused_macros, reason = "the server's tests use the rest")]
-mod cluster;
 mod connections;
 mod events;
-#[path = "../../../tests/needs/mod.rs"]
-mod needs;
 mod parsing;
 mod requests;
 mod scripts;
@@ -44,15 +31,14 @@ mod values;
 mod watches;
 
 use leasekv_server::redis::Protocol;
-use libtest_mimic::Arguments;
+use libtest_mimic::Trial;
 
-use needs::Need;
+use crate::needs::Need;
 
-fn main() {
-    let arguments = Arguments::from_args();
+pub(crate) fn trials() -> Vec<Trial> {
     let redis = Need::program(server::PROGRAM);
     let against_redis = |name: &str, test: fn()| redis.trial(name, test);
-    let trials = vec![
+    vec![
         Need::NOTHING.trial("requests_are_those_of_redis_protocol", requests::compare_with_crate),
         Need::NOTHING.trial("a_get_allocates_nothing", requests::get_without_allocating),
         against_redis("replies_are_the_same_in_resp2", || answers::compare(Protocol::Resp2)),
@@ -77,6 +63,5 @@ fn main() {
         against_redis("streams_are_taken_apart_alike", parsing::compare),
         against_redis("connections_are_told_the_same", connections::compare),
         against_redis("connections_are_told_the_same_with_a_password", connections::compare_with_password),
-    ];
-    libtest_mimic::run(&arguments, trials).exit();
+    ]
 }

@@ -1,0 +1,30 @@
+//! The server's tests that need something that a machine may lack: see [`needs`]. All others are in `server`.
+
+#[path = "../../tests/needs/mod.rs"]
+mod needs;
+
+#[path = "server"]
+#[allow(dead_code, unused_imports, unused_macros, reason = "the program `server` uses the rest")]
+mod harness {
+    pub(crate) mod addresses;
+    pub(crate) mod certificates;
+    pub(crate) mod client;
+    pub(crate) mod cluster;
+    pub(crate) mod proxy;
+}
+
+mod clients;
+mod full_disks;
+mod import;
+mod redis;
+
+use harness::{addresses, certificates, client, cluster, proxy};
+
+fn main() {
+    needs::run([
+        ("full_disks", full_disks::trials()),
+        ("clients", clients::trials()),
+        ("import", import::trials()),
+        ("redis", redis::trials()),
+    ]);
+}
