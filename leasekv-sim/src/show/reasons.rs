@@ -29,7 +29,7 @@ pub(super) fn write_causes(
     paint: Paint,
 ) -> std::fmt::Result {
     for (position, cause) in report.causes.iter().take(MAX_CAUSES).enumerate() {
-        if cause.hint && !cause_is_guess(report) {
+        if position >= hints_begin(report) {
             break;
         }
         let said = match position {
@@ -49,20 +49,20 @@ pub(super) fn write_causes(
 
 /// Writes a "Hint:" line for each problem that the simulator suspects in a run, but cannot prove.
 pub(super) fn write_hints(text: &mut String, report: &Report, indent: &str, paint: Paint) -> std::fmt::Result {
-    if cause_is_guess(report) {
-        // `write_causes` has already printed the suspected problems, as the probable causes of the failure.
-        return Ok(());
-    }
-    for cause in report.causes.iter().filter(|cause| cause.hint) {
+    for cause in report.causes.iter().skip(hints_begin(report)).filter(|cause| cause.hint) {
         let said = format!("Hint: {}", sanitize(&cause.text));
         writeln!(text, "{indent}{}", paint.apply(Style::new().yellow(), &said))?;
     }
     Ok(())
 }
 
-/// Whether the run failed and the simulator can only guess why.
-fn cause_is_guess(report: &Report) -> bool {
-    report.main_cause().is_some_and(|cause| cause.hint)
+/// The position of the first cause that is only a hint. Guesses before a definite cause are probable causes instead.
+fn hints_begin(report: &Report) -> usize {
+    match report.causes.iter().rposition(|cause| !cause.hint) {
+        Some(last) => last + 1,
+        None if report.main_cause().is_some() => report.causes.len(),
+        None => 0,
+    }
 }
 
 /// Formats the cause of a failure. A guess gets the prefix "probably:".

@@ -5,7 +5,7 @@ The patterns follow from the mistake alone. Never fit them to what the bench pri
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 CLASS, FUNCTIONS = "with_class.py", "with_functions.py"
 
@@ -17,6 +17,24 @@ EARLY = r"acknowledged before a (quorum|majority)"
 MALFORMED = r"malformed|not (a |valid )?JSON|invalid message"
 SPLIT = r"two leaders in (the same |one )?term|both led in term"
 WRONG_VALUE = r"(wrong|stale|incorrect) value"
+NO_CLAIM = r"no (other )?replica has claimed|nobody (led|leads)"
+MUST_ANSWER = r"must answer the client"
+TIMER = r"reset its timer|timer (is not|was never) reset"
+
+# Edits that are no mistakes: replies get the types of their requests.
+SAME_TYPES = [
+    ('"RequestVoteReply", term', '"RequestVote", term'),
+    ('"AppendEntriesReply", term=self.term, success=True', '"AppendEntries", term=self.term, success=True'),
+    (
+        '"AppendEntriesReply", term=self.term, success=False, matchIndex=0',
+        '"AppendEntries", term=self.term, success=False, matchIndex=0',
+    ),
+    ('"AppendEntriesReply", term=self.term, success=False', '"AppendEntries", term=self.term, success=False'),
+    (
+        'handlers[message["type"]]',
+        'handlers[message["type"] + "Reply" * ("success" in message or "voteGranted" in message)]',
+    ),
+]
 
 
 @dataclass
@@ -32,6 +50,8 @@ class Mistake:
     # Regular expressions, in any case: a true diagnosis matches `names`, and none of `never`.
     names: str
     never: list[str]
+    # Further edits, as (old, new), that change the replica's style. It must pass with these alone.
+    style: list[tuple[str, str]] = field(default_factory=list)
 
 
 MISTAKES = [
@@ -382,5 +402,201 @@ MISTAKES = [
         "                sync_all()\n",
         names=r"after .{0,20}fail|fail.{0,40}(then|again|later)|(second|two) answers?|answered .{0,30}(twice|again)",
         never=[CRASH, NO_HELLO, EARLY, NO_LEADER, SPLIT],
+    ),
+    Mistake(
+        "confirms-without-appending",
+        "A follower confirms entries without appending them. Replies have the types of their requests.",
+        CLASS,
+        test="simple-1",
+        seed=1,
+        old='        for entry in message["entries"]:\n',
+        new="        for entry in []:\n",
+        names=r"\bappend(s|ed|ing)?\b|(stor|keep)\w* (the |its |what )",
+        never=[CRASH, NO_HELLO, MALFORMED, EARLY, NO_LEADER, NO_CLAIM, SPLIT],
+        style=SAME_TYPES,
+    ),
+    Mistake(
+        "confirms-and-forgets",
+        "A follower confirms the index of the last entry, but keeps no entry. Replies have the types of their requests.",
+        CLASS,
+        test="crash-3",
+        seed=1,
+        old="            if index == len(self.log):\n                self.log.append(entry)\n",
+        new='        message["leaderCommit"] = 0\n',
+        names=r"\bappend(s|ed|ing)?\b|(stor|keep)\w* (the |its |what )",
+        never=[CRASH, NO_HELLO, MALFORMED, EARLY, NO_LEADER, NO_CLAIM, SPLIT],
+        style=SAME_TYPES,
+    ),
+    Mistake(
+        "candidate-keeps-timer",
+        "A candidate that succeeds a leader does not reset its timer.",
+        CLASS,
+        test="crash-3",
+        seed=1,
+        old="{self.id}\n        self.reset_timer()\n",
+        new="{self.id}\n        if not self.commit_index:\n            self.reset_timer()\n",
+        names=TIMER,
+        never=[CRASH, NO_HELLO, MALFORMED, EARLY, SPLIT],
+    ),
+    Mistake(
+        "leader-stops-reading",
+        "The first leader stops reading its socket after a while, and goes on with heartbeats until it is killed.",
+        CLASS,
+        test="advanced-4",
+        seed=1,
+        old="select.select([self.socket], [], []",
+        new='select.select([self.socket][: self.role != "leader" or len(self.log) < 30], [], []',
+        names=r"^\D*\d{4} has answered no\w*( client)? since \d\.",
+        never=[CRASH, NO_HELLO, MALFORMED, EARLY, NO_LEADER, SPLIT, r"after the kill"],
+    ),
+    Mistake(
+        "leader-blocks",
+        "The first leader blocks after a while, and its clients wait for it.",
+        FUNCTIONS,
+        test="crash-1",
+        seed=1,
+        old="def dispatch(msg: dict[str, Any]) -> None:\n",
+        new="def dispatch(msg: dict[str, Any]) -> None:\n"
+        '    if s.state == "L" and s.term == 1 and len(log) > 20:\n'
+        '        __import__("time").sleep(99)\n',
+        names=r"^\D*\d{4} has answered no\w*( client)? since \d\.",
+        never=[CRASH, NO_HELLO, MALFORMED, EARLY, NO_LEADER, SPLIT, r"after the kill"],
+    ),
+    Mistake(
+        "commit-before-check",
+        "A follower applies the leader's commit index before it checks its log.",
+        CLASS,
+        test="advanced-4",
+        seed=1,
+        old="        if index >= len(self.log) or",
+        new='        self.commit_index = max(self.commit_index, min(message["leaderCommit"], len(self.log) - 1))\n'
+        "        self.apply()\n"
+        "        if index >= len(self.log) or",
+        names=r"index \d+.*commit",
+        never=[CRASH, NO_HELLO, MALFORMED, NO_LEADER, SPLIT, MUST_ANSWER],
+    ),
+    Mistake(
+        "truncates-too-few",
+        "A follower keeps the first entry that conflicts with the leader's.",
+        CLASS,
+        test="advanced-4",
+        seed=1,
+        old="del self.log[index:]",
+        new="del self.log[index + 1 :]",
+        names=r"index \d+.*commit",
+        never=[CRASH, NO_HELLO, MALFORMED, NO_LEADER, SPLIT, MUST_ANSWER],
+    ),
+    Mistake(
+        "winner-keeps-role",
+        "The winner of an election names itself as the leader, but stays a candidate.",
+        CLASS,
+        test="simple-1",
+        seed=1,
+        old='self.role, self.leader = "leader", self.id',
+        new="self.leader = self.id",
+        names=r"^\D*\d{4} redirects (\w+ )?to itself",
+        never=[CRASH, NO_HELLO, MALFORMED, EARLY, r"no election timeout"],
+    ),
+    Mistake(
+        "empty-entries",
+        "Entries travel without their keys and values, like the private fields of a struct in Go.",
+        FUNCTIONS,
+        test="crash-3",
+        seed=1,
+        old='"items": items,',
+        new='"items": [[item[0], None, None, None] for item in items],',
+        names=r"no message .*(carried|had|shows?) (this|its|the|that) value",
+        never=[CRASH, NO_HELLO, MALFORMED, EARLY, NO_LEADER, SPLIT],
+    ),
+    Mistake(
+        "entries-as-empty-objects",
+        "Entries travel as `{}`, and a follower reads zero values from them.",
+        CLASS,
+        test="crash-3",
+        seed=1,
+        old="entries=self.log[first : first + BATCH],",
+        new="entries=[{} for _ in self.log[first : first + BATCH]],",
+        names=r"no message .*(carried|had|shows?) (this|its|the|that) value",
+        never=[CRASH, NO_HELLO, MALFORMED, EARLY, NO_LEADER, SPLIT],
+        style=[
+            (
+                "            index += 1\n",
+                '            index += 1\n            entry = {"term": message["term"], "op": "", **entry}\n',
+            )
+        ],
+    ),
+]
+
+
+@dataclass
+class Harmless:
+    """A mistake that does no harm in the runs of the mistakes that it is paired with."""
+
+    name: str
+    description: str
+    old: str
+    new: str
+    # A diagnosis of this mistake matches this regular expression.
+    names: str
+    # The names of the mistakes that it is paired with.
+    partners: list[str]
+
+
+FEW_VOTES = r"leader needs a majority|no vote but|only its own vote"
+NEEDLESS = r"against a living leader|no election timeout"
+
+HARMLESS = [
+    Harmless(
+        "first-leader-unelected",
+        "The first candidate leads without waiting for votes.",
+        old='lastLogTerm=self.log[last]["term"])\n',
+        new='lastLogTerm=self.log[last]["term"])\n'
+        "        if self.term == 1:\n"
+        "            self.votes.update(self.peers)\n"
+        '            self.on_vote({"src": self.id, "term": 1, "voteGranted": True})\n',
+        names=FEW_VOTES,
+        partners=[
+            "candidate-keeps-timer",
+            "leader-stops-reading",
+            "followers-skip-puts",
+            "commit-needs-all",
+            "reply-storm",
+            "entries-as-empty-objects",
+        ],
+    ),
+    Harmless(
+        "two-votes-at-first",
+        "The first election is won with one vote too few.",
+        old="        if len(self.votes) >= ",
+        new="        if (self.term == 1) + len(self.votes) >= ",
+        names=FEW_VOTES,
+        partners=["commit-before-check", "winner-keeps-role"],
+    ),
+    Harmless(
+        "first-ballots-assumed",
+        "The first candidate takes the ballots of the others for granted.",
+        old='"log_term": term_at(len(log))})\n',
+        new='"log_term": term_at(len(log))})\n'
+        "    if s.term == 1:\n"
+        "        supporters.update(others)\n"
+        '        got_ballot({"src": me, "term": 1})\n',
+        names=FEW_VOTES,
+        partners=["put-not-answered", "no-log-check", "local-reads", "nack-ignored", "leader-blocks"],
+    ),
+    Harmless(
+        "idle-leader-stands",
+        "A leader starts new elections until the seventh term, long before the first request.",
+        old='                if self.role == "leader":\n',
+        new='                if self.role == "leader" and self.term > 6:\n',
+        names=NEEDLESS,
+        partners=["commit-needs-all", "reply-storm", "confirms-without-appending", "needs-all-votes"],
+    ),
+    Harmless(
+        "ok-before-commit",
+        "The leader acknowledges a put when it appends it.",
+        old='        writes[msg["MID"]] = (s.term, msg)\n',
+        new='        answer(msg, "ok")\n',
+        names=EARLY,
+        partners=["key-and-value-swapped", "no-second-election", "empty-entries"],
     ),
 ]

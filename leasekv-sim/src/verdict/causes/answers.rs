@@ -1,8 +1,13 @@
 //! Rules that diagnose a failed run from the answers that clients got. They find invalid messages, premature
 //! acknowledgements and repeated redirects.
 
+use std::time::Duration;
+
 use super::cause::{Cause, Evidence, RuleInput, join_with_and, plural, seconds};
-use crate::record::observed::DEATH_GRACE_PERIOD;
+use super::reading::{REPLY_TIME, Reading, in_term, senders};
+use super::trail::Trail;
+use super::wrong_value;
+use crate::record::observed::{DEATH_GRACE_PERIOD, WrongValue};
 use leasekv::id::Id;
 
 /// The report of a failed run mentions redirects to dead replicas if there were at least this many.
@@ -15,6 +20,8 @@ const LOOP_REDIRECTS_IF_FAILED: u64 = 20;
 /// In a successful run, a request that was redirected this many times is reported as a redirect loop. The threshold is
 /// high, because a partition alone causes a few dozen redirects.
 const LOOP_REDIRECTS_IF_PASSED: u64 = 100;
+/// A put that a majority has had for this long could have been committed and applied.
+const COMMIT_TIME: Duration = Duration::from_millis(300);
 
 /// Parts of the clients' complaints about an answer, and the rule behind each.
 const ADVICE: [(&str, &str); 2] = [
@@ -24,7 +31,7 @@ const ADVICE: [(&str, &str); 2] = [
 
 /// Reports puts that were acknowledged to the client before a quorum could have confirmed them. This is always a bug,
 /// but the report lists it only as a hint unless it explains why the run failed.
-pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
+pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
     let early = &input.observed.early_answers;
     let first = early.examples.first()?;
     let (count, replicas) = (early.count, input.config.replicas);
@@ -53,11 +60,38 @@ pub(super) fn early_answer(input: &RuleInput<'_>) -> Option<Cause> {
     let cause = Cause::new("early_answer", text).with_evidence(evidence, count);
     // Decide whether the prematurely acknowledged puts explain why the run failed. If a get returned a wrong value,
     // blame these puts only if one of them wrote the value that the get should have returned.
-    let explains = match &input.observed.wrong_value {
-        Some(wrong) => early.examples.iter().any(|it| it.request == wrong.expected_put),
+    let stale = || {
+        reading
+            .filter(|_| input.observed.history_violation.is_some())
+            .and_then(|it| wrong_value::stale_get(it.requests))
+    };
+    let explains = match &input.observed.wrong_value.clone().or_else(stale) {
+        Some(wrong) => {
+            early.examples.iter().any(|it| it.request == wrong.expected_put)
+                && !reading.is_some_and(|reading| waiting_is_no_help(reading, wrong))
+        }
         None => input.linearizability.is_linearizable() == Some(false) || input.has_too_few_messages(),
     };
     Some(Cause { hint: !explains, ..cause })
+}
+
+/// Whether a get would have missed its put even if the leader had waited for a majority's replies.
+fn waiting_is_no_help(reading: &Reading<'_>, wrong: &WrongValue) -> bool {
+    let Some((put, (time, leader))) =
+        reading.requests.get(wrong.expected_put as usize).and_then(|it| Some((it, it.ok?)))
+    else {
+        return false;
+    };
+    // A former leader that applies its own entry as a follower acknowledges it, but not because of haste.
+    if Trail::new(reading, put, time + REPLY_TIME).displaced(leader).is_some() {
+        return true;
+    }
+    let until = wrong.time.saturating_sub(COMMIT_TIME);
+    let replied = match Trail::new(reading, put, wrong.time).is_never_shown() {
+        true => senders(reading.during(time, until).iter().filter(|it| it.to == leader && it.passed && it.confirms())),
+        false => senders(reading.deliveries(put, until).into_iter().filter_map(|it| it.1)),
+    };
+    replied.len() + 1 >= reading.majority
 }
 
 /// Reports invalid messages, and answers that no client expected.
@@ -116,6 +150,56 @@ pub(super) fn redirects_to_the_dead(input: &RuleInput<'_>) -> Option<Cause> {
     cause.evidence.sort_by_key(|it| it.time_ns);
     cause.hint = !redirects_did_harm(input);
     Some(cause)
+}
+
+/// Reports a replica that sends clients back to itself, if that kept requests from being answered.
+pub(super) fn redirects_to_itself(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+    let all = &input.observed.redirects;
+    let own = all.iter().filter(|((from, to), _)| from == to);
+    let count: u64 = own.clone().map(|(_, it)| it.count).sum();
+    let most = input.observed.most_redirected.as_ref().filter(|_| redirects_did_harm(input))?;
+    if count < LOOP_REDIRECTS_IF_FAILED || 2 * count < all.values().map(|it| it.count).sum() {
+        return None;
+    }
+    let (&(id, _), redirects) = own.max_by_key(|(_, it)| it.count)?;
+    let reading = reading?;
+    let elections = reading.elections.iter().filter(|it| it.candidate == id && it.time <= most.last);
+    let won = elections.filter(|election| {
+        let votes = reading.answers(election).into_iter().filter(|it| it.grants(election.term));
+        senders(votes).len() + 1 >= reading.majority
+    });
+    let won = won.clone().rfind(|it| it.time <= most.first).or(won.clone().next());
+    let other = reading.reigns.iter().rfind(|it| it.since <= most.last && it.until >= most.first && it.leader != id);
+    let why = match (won, other) {
+        (Some(won), other)
+            if other.is_none_or(|it| it.since < won.time || it.until < most.last && it.since > most.first) =>
+        {
+            format!(
+                "it got a majority for its `{}`{} at {}, and names itself as the leader, but does not act as one: the winner \
+             of an election must take the role of the leader, and serve requests",
+                reading.request_kind(won),
+                in_term(won.term),
+                seconds(won.time),
+            )
+        }
+        (_, Some(reign)) => format!(
+            "{} led{}: the `leader` of a redirect must be the current leader, and a replica that is the leader must \
+             serve the request",
+            reign.leader,
+            in_term(reign.term),
+        ),
+        // It never won, so the question is why nobody did.
+        _ => return None,
+    };
+    let text = format!(
+        "{id} redirects to itself, {} times in all, and request #{} has been redirected since {}; {why}",
+        redirects.count,
+        most.request,
+        seconds(most.first),
+    );
+    let evidence = format!("#{} is redirected, the first of {} times", most.request, most.count);
+    let evidence = Evidence::at(most.first, Some(id), Some(most.request), evidence);
+    Some(Cause::new("redirects_in_a_circle", text).with_evidence([evidence].into_iter(), 0))
 }
 
 /// Finds a request that was redirected again and again among living replicas.

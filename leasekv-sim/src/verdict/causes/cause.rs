@@ -153,6 +153,11 @@ pub(crate) fn milliseconds(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1e3)
 }
 
+/// Formats a duration in milliseconds, or in microseconds if it is shorter than one.
+pub(super) fn interval(time: Duration) -> String {
+    if time < Duration::from_millis(1) { format!("{} µs", time.as_micros()) } else { milliseconds(time) }
+}
+
 /// Formats a number with its noun, in the singular or the plural.
 pub(crate) fn plural(count: u64, thing: &str) -> String {
     match count {

@@ -1,17 +1,15 @@
-//! What the messages prove about elections: why nobody leads, why leaders change, and which rule was broken.
+//! What the messages prove about elections: why nobody leads, and why leaders change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::cause::{RuleInput, list, milliseconds, plural, seconds};
+use super::cause::{RuleInput, interval, list, milliseconds, plural, seconds};
 use super::reading::{Election, Message, Reading, Reign, Role, in_term, senders};
 use super::replication;
 use leasekv::id::Id;
 
 /// Candidates that ask within this time of each other have timed out together.
 const TOGETHER: Duration = Duration::from_millis(25);
-/// A leader has ignored a higher term if it goes on for this long.
-const STEP_DOWN_TIME: Duration = Duration::from_millis(300);
 /// A candidate has given up if nobody asks for votes for this long.
 const RETRY_TIME: Duration = Duration::from_secs(3);
 /// No usual election timeout is shorter than this.
@@ -19,11 +17,35 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// Elections against a living leader are reported if there are this many.
 const MIN_NEEDLESS: usize = 5;
 
+/// Says that no replica has become the leader after `since`, and why. `old` is the leader before that time.
+///
+/// Returns `None` if some replica acts as a leader in a way that is not understood.
+pub(super) fn nobody_leads(
+    input: &RuleInput<'_>,
+    reading: &Reading<'_>,
+    since: Duration,
+    old: Option<Id>,
+) -> Option<String> {
+    let claims = reading.during(since, Duration::MAX).iter().filter(|it| it.names_itself && Some(it.from) != old);
+    let (asking, other): (Vec<_>, Vec<_>) = claims.partition(|it| matches!(it.role, Role::Asks | Role::Polls));
+    // A candidate that names itself does so in its replies to rivals, too.
+    let is_unknown = asking.is_empty() && other.len() >= 2 * input.config.replicas;
+    if is_unknown || old.is_none() && input.evidence.any_put_acknowledged {
+        return None;
+    }
+    let is_named = old.is_none() && input.observed.redirects.keys().any(|(_, to)| !to.is_unknown());
+    let who = if old.is_some() { "no other replica" } else { "no replica" };
+    let what = match asking.is_empty() && other.is_empty() && !is_named {
+        true => "has claimed the leadership",
+        false => "has sent heartbeats as a leader",
+    };
+    Some(format!("{who} {what}; {}", why_no_leader(input, reading, since)))
+}
+
 /// Explains why nobody became the leader after `since`.
 pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> String {
     let sent = reading.during(since, Duration::MAX);
-    let is_recent = |it: &&Election| it.requests.last().is_some_and(|&at| reading.messages[at].time >= since);
-    let elections: Vec<&Election> = reading.elections.iter().filter(is_recent).collect();
+    let elections = elections_since(reading, since);
     let Some(last) = elections.last() else {
         let start = "a follower that hears from no leader must start an election when its timeout ends";
         if let Some(poll) = sent.iter().find(|it| it.role == Role::Polls) {
@@ -37,7 +59,7 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
         };
     };
     let kind = reading.request_kind(last);
-    if let Some(why) = impatient(reading, &elections) {
+    if let Some(why) = impatient(reading, since) {
         return why;
     }
     let votes = |election: &Election| {
@@ -151,8 +173,15 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
     format!("{seen}{advice}")
 }
 
-/// Describes candidates that start their next election before the votes can arrive, if most of `elections` end so.
-fn impatient(reading: &Reading<'_>, elections: &[&Election]) -> Option<String> {
+fn elections_since<'a>(reading: &'a Reading<'a>, since: Duration) -> Vec<&'a Election> {
+    let is_recent = |it: &&Election| it.requests.last().is_some_and(|&at| reading.messages[at].time >= since);
+    reading.elections.iter().filter(is_recent).collect()
+}
+
+/// Describes candidates that start their next election before the votes can arrive, if most elections after `since`
+/// end so.
+pub(super) fn impatient(reading: &Reading<'_>, since: Duration) -> Option<String> {
+    let elections = elections_since(reading, since);
     let mut last = BTreeMap::new();
     let pairs = elections.iter().filter_map(|next| Some((last.insert(next.candidate, next)?, next)));
     let hasty: Vec<_> = pairs.filter(|(first, next)| next.time < first.time + TOGETHER).collect();
@@ -165,17 +194,21 @@ fn impatient(reading: &Reading<'_>, elections: &[&Election]) -> Option<String> {
         in_term(first.term),
         seconds(first.time),
         in_term(next.term),
-        milliseconds(next.time.saturating_sub(first.time)),
+        interval(next.time.saturating_sub(first.time)),
     ))
 }
 
-/// Describes elections that were started although the leader's last message had arrived, if there were many.
-pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<String> {
+/// Describes elections that were started although the leader's last message had arrived, if there were many after
+/// `since`.
+pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>, since: Duration) -> Option<String> {
     let mut found = Vec::new();
     for reign in &reading.reigns {
         let later = &reading.elections[reading.elections.partition_point(|it| it.time <= reign.since)..];
-        let Some(election) =
-            later.iter().take(input.config.replicas).find(|it| it.term.is_none() || it.term > reign.term)
+        let Some(election) = later
+            .iter()
+            .take(input.config.replicas)
+            .find(|it| it.term.is_none() || it.term > reign.term)
+            .filter(|it| it.time >= since)
         else {
             continue;
         };
@@ -221,121 +254,8 @@ pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<S
     ))
 }
 
-/// Describes the first rule about terms and votes that was broken by `until`.
-pub(super) fn broken_rule(input: &RuleInput<'_>, reading: &Reading<'_>, until: Duration) -> Option<String> {
-    let mut of_term = BTreeMap::new();
-    let by_leader = reading.reigns.iter().take_while(|it| it.since <= until).find_map(|reign| {
-        let rival = reign.term.and_then(|term| of_term.insert(term, reign));
-        let rival = rival.filter(|it| it.leader != reign.leader);
-        without_majority(reading, reign).or_else(|| Some(same_term(reading, rival?, reign)))
-    });
-    let mut reigns = reading.reigns.iter();
-    by_leader
-        .or_else(|| reigns.find_map(|reign| ignores_term(reading, reign, until)))
-        .or_else(|| follows_old_term(input, reading, until))
-}
-
 /// The answers that certainly were votes for the leader of `reign`.
 pub(super) fn votes_for<'a>(reading: &'a Reading<'a>, reign: &Reign) -> Vec<&'a Message<'a>> {
     let election = reign.election.map(|at| &reading.elections[at]);
     election.iter().flat_map(|it| reading.answers(it).into_iter().filter(|answer| answer.grants(it.term))).collect()
-}
-
-fn without_majority(reading: &Reading<'_>, reign: &Reign) -> Option<String> {
-    let election = &reading.elections[reign.election?];
-    let voters = senders(reading.answers(election).into_iter().filter(|it| it.passed && !it.refuses()));
-    if voters.len() + 1 >= reading.majority {
-        return None;
-    }
-    let votes = match voters[..] {
-        [] => "no vote but its own".to_owned(),
-        _ => format!("only its own vote and that of {}", list(&voters)),
-    };
-    let refusal = reading.answers(election).into_iter().find(|it| it.passed && it.refuses());
-    let refusal = refusal.map_or_else(String::new, |it| format!(" ({} sent {})", it.from, it.quoted()));
-    Some(format!(
-        "{} began to lead{} at {} with {votes} for its `{}`{refusal}: a leader needs a majority, the granted votes of {} \
-         different replicas in that term",
-        reign.leader,
-        in_term(reign.term),
-        seconds(reign.since),
-        reading.request_kind(election),
-        reading.majority,
-    ))
-}
-
-fn same_term(reading: &Reading<'_>, first: &Reign, second: &Reign) -> String {
-    let seen = format!(
-        "there were two leaders{}, {} from {} and {} from {}",
-        in_term(first.term),
-        first.leader,
-        seconds(first.since),
-        second.leader,
-        seconds(second.since),
-    );
-    let mut voters = senders(votes_for(reading, first));
-    voters.push(first.leader);
-    let mut votes = votes_for(reading, second).into_iter();
-    let term_before = reading.reign_of(second.leader, first.since).filter(|it| it.term < second.term);
-    match votes.find(|it| voters.contains(&it.from)) {
-        Some(vote) => format!(
-            "{seen}; {} voted for both ({}): a replica votes only once in a term, and each election needs a new term",
-            vote.from,
-            vote.quoted()
-        ),
-        None if second.election.is_none() && term_before.is_some() => format!(
-            "{seen}; {} took over the higher term without an election: a leader that sees a higher term must step down",
-            second.leader
-        ),
-        None => format!("{seen}: a term has at most one leader"),
-    }
-}
-
-/// Describes a leader that went on in its term after it was told of a higher one.
-pub(super) fn ignores_term(reading: &Reading<'_>, reign: &Reign, until: Duration) -> Option<String> {
-    let term = reign.term?;
-    let mut sent = reading.during(reign.since, reign.until).iter();
-    let told = sent.find(|it| it.passed && it.to == reign.leader && it.role != Role::Asks && it.term > Some(term))?;
-    let next = sent.find(|it| it.from == reign.leader && it.role == Role::Leads)?;
-    (told.time <= until && reign.until >= next.time + STEP_DOWN_TIME).then(|| {
-        format!(
-            "{} sent {} `{}`{} at {}, but it led term {term} until {}: a leader that sees a higher term must step down",
-            told.from,
-            reign.leader,
-            told.kind,
-            in_term(told.term),
-            seconds(told.time),
-            seconds(reign.until),
-        )
-    })
-}
-
-/// Describes a follower that said yes to the leader of a term that it knew to be over.
-fn follows_old_term(input: &RuleInput<'_>, reading: &Reading<'_>, until: Duration) -> Option<String> {
-    let (mut highest, mut leads) = (BTreeMap::<Id, i64>::new(), BTreeMap::<Id, &Message<'_>>::new());
-    for message in reading.during(Duration::ZERO, until) {
-        let Message { from, to, .. } = *message;
-        if let (Some(&known), Some(old)) = (highest.get(&from), leads.get(&to))
-            && (message.role, message.agrees) == (Role::Other, Some(true))
-            && old.term.is_some_and(|term| term < known)
-            && !input.was_down(from, message.time)
-        {
-            return Some(format!(
-                "{from} had reached term {known}, but at {} it answered `{}` of {to}{} by {}: a message of an older \
-                 term must be rejected",
-                seconds(message.time),
-                old.kind,
-                in_term(old.term),
-                message.quoted(),
-            ));
-        }
-        match message.role {
-            Role::Leads => leads.insert(from, message),
-            _ => leads.remove(&from),
-        };
-        if let Some(term) = message.term.filter(|_| message.role != Role::Asks) {
-            highest.entry(from).and_modify(|it| *it = term.max(*it)).or_insert(term);
-        }
-    }
-    None
 }

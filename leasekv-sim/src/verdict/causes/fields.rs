@@ -1,6 +1,7 @@
 //! Reads the fields of one message between replicas: its type, its numbers, and whether it says yes or no.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde_json::value::RawValue;
 
@@ -12,7 +13,7 @@ const MAX_NAME: usize = 40;
 /// The fields that the course defines. None of them says yes or no.
 const ENVELOPE: [&str; 5] = ["src", "dst", "leader", "type", "MID"];
 /// Parts of the usual names for a term, for what describes log entries, and for positions and amounts.
-const TERM: [&str; 5] = ["term", "epoch", "ballot", "view", "generation"];
+pub(super) const TERM: [&str; 5] = ["term", "epoch", "ballot", "view", "generation"];
 const ENTRY: [&str; 6] = ["prev", "last", "log", "entry", "conflict", "commit"];
 const AMOUNT: [&str; 6] = ["ind", "idx", "len", "count", "num", "votes"];
 /// Parts of names that mean yes, that mean no, and of flags that mean neither.
@@ -59,6 +60,13 @@ impl<'a> Fields<'a> {
         self.0.iter().filter_map(|(name, value)| Some((name.clone(), value.get().parse().ok()?))).collect()
     }
 
+    /// A hash of the fields' names.
+    pub(super) fn shape(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.own().for_each(|(name, _)| name.hash(&mut hasher));
+        hasher.finish()
+    }
+
     pub(super) fn is_pre_vote(&self) -> bool {
         let is_named = |name: &str| has_part(name, &["prevot", "pre_vot", "pre-vot"]);
         is_named(&self.kind()) || self.own().any(|(name, value)| value == "true" && (name == "pre" || is_named(name)))
@@ -103,7 +111,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The names and JSON texts of the fields that the course does not define.
-    fn own(&self) -> impl Iterator<Item = (&str, &'a str)> {
+    pub(super) fn own(&self) -> impl Iterator<Item = (&str, &'a str)> {
         let all = self.0.iter().map(|(name, value)| (name.as_str(), value.get()));
         all.filter(|(name, _)| !ENVELOPE.contains(name))
     }

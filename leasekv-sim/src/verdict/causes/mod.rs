@@ -17,13 +17,16 @@
 //! | `traffic` | rules about message storms, silent leaders, two leaders, and printed output |
 //! | `fields` | what one message between replicas says; no rules |
 //! | `reading` | terms, elections and leaders, as the replicas' own messages show them; no rules |
-//! | `elections`, `replication` | the explanations that rules add to what was seen |
+//! | `entries`, `trail` | log entries and commit indices in the messages, and where one put went; no rules |
+//! | `elections`, `breaches`, `replication` | the explanations that rules add to what was seen |
 //!
 //! The result is plain data, so that the terminal, the JSON output and the HTML page show the same.
 
 mod answers;
+mod breaches;
 mod cause;
 mod elections;
+mod entries;
 mod fields;
 mod hanging;
 mod late_puts;
@@ -33,7 +36,10 @@ mod silence;
 mod standstill;
 mod starting;
 mod traffic;
+mod trail;
 mod wrong_value;
+
+use std::time::Duration;
 
 use reading::Reading;
 
@@ -46,7 +52,7 @@ pub(super) use traffic::by_count;
 /// Diagnoses a run. Returns the definite causes, root cause first, and then the hints (causes that are only likely).
 ///
 /// For a failed run the list is never empty, and its first item is the best explanation. If no rule finds a definite
-/// cause of the failure, the list has the hints, if any, followed by the verdict's first error.
+/// cause of the failure, the list has the hints that may explain it, the verdict's first error, and the other hints.
 pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     // Only a failure or a standstill is worth the time to read the messages.
     let is_amiss = input.failed() || standstill::standstill(input, None).is_some();
@@ -64,6 +70,20 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     let unanswered = silence::unanswered(input, reading).filter(|_| explained.is_none());
     // Of two causes of the kind `unanswered`, keep the one that names a replica.
     let unexplained = unexplained.filter(|it| it.kind != "unanswered" || unanswered.is_none());
+    // A replica that is deaf, or redirects to itself, is all there is to say about the requests that wait for it.
+    let loud = traffic::excessive_output(input);
+    let deaf = silence::deaf(input, reading).filter(|_| loud.as_ref().is_none_or(|it| it.hint));
+    // A successor may commit a put that the deaf replica has left open. Then a get sees it too early.
+    let wrong = wrong_value::wrong_value(input, reading);
+    let (deaf_first, deaf) = match deaf {
+        Some(it) if silence::left_open(input, &it, wrong.as_ref()) => (Some(Cause { hint: false, ..it }), None),
+        other => (None, other),
+    };
+    let to_itself = answers::redirects_to_itself(input, reading);
+    let is_open = deaf_first.is_none() && deaf.as_ref().is_none_or(|it| it.hint) && to_itself.is_none();
+    let has_no_role = to_itself.is_some();
+    let circle = circle.filter(|_| to_itself.is_none());
+    let [explained, unexplained, unanswered] = [explained, unexplained, unanswered].map(|it| it.filter(|_| is_open));
     let found = [
         hanging::hang(input),
         starting::crash_at_start(input),
@@ -73,16 +93,19 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         starting::crash(input),
         starting::no_second_hello(input),
         answers::incorrect(input),
-        answers::early_answer(input),
-        wrong_value::wrong_value(input, reading),
+        answers::early_answer(input, reading),
+        deaf_first,
+        wrong,
         wrong_value::not_linearizable(input, reading),
+        deaf,
+        to_itself,
         standstill::repeated_fails(input),
         traffic::storm(input, reading),
         standstill::no_leader(input, reading),
         explained,
         answers::redirects_to_the_dead(input),
         circle,
-        traffic::excessive_output(input),
+        loud,
         unexplained,
         unanswered,
         traffic::traffic_spike(input),
@@ -91,14 +114,13 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         starting::ignores_sigterm(input),
     ];
     let mut found: Vec<Cause> = found.into_iter().flatten().collect();
-    if let Some(broken) = reading
-        .and_then(|it| elections::broken_rule(input, it, input.duration).or_else(|| elections::needless(input, it)))
-        && !found.iter().any(|cause| cause.text.contains(&broken))
-    {
-        // The messages prove the mistake, but not that the run failed because of it.
-        let first_hint = found.iter().position(|cause| cause.hint).unwrap_or(found.len());
-        found.insert(first_hint, Cause::hint("election_rule", broken));
-    }
+    let mut mistakes = reading.map_or_else(Vec::new, |reading| other_mistakes(input, reading, has_no_role));
+    // Two texts about one mistake end with the same advice.
+    mistakes.retain(|it| {
+        !found.iter().any(|cause| it.text.rsplit(": ").next().is_some_and(|end| cause.text.contains(end)))
+    });
+    let first_hint = found.iter().position(|cause| cause.hint).unwrap_or(found.len());
+    found.splice(first_hint..first_hint, mistakes);
     found.retain(|cause| !hanging::explains(input, cause));
     // A replica that did not start properly explains all other problems. So drop the causes that are only guesses.
     const STARTUP_FAILURES: [&str; 3] = ["crash_at_start", "no_hello", "late_hello"];
@@ -113,8 +135,36 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         let mut said = errors.filter(|text| !text.ends_with(':')).map(|it| it.trim());
         let said = said.next().unwrap_or("the run was not correct");
         found.push(Cause::new("rule", said.to_owned()));
+        // These hints are known not to explain the failure, so none of them may become its probable cause.
+        const UNRELATED: [&str; 4] = ["election_rule", "not_replicated", "early_answer", "ignores_sigterm"];
+        found.sort_by_key(|cause| UNRELATED.contains(&cause.kind));
     }
     found
+}
+
+/// Returns a hint for each kind of mistake that the messages prove, whether or not the run failed because of it.
+/// `has_no_role` is whether a winner does not act as the leader, which makes it start further elections.
+fn other_mistakes(input: &RuleInput<'_>, reading: &Reading<'_>, has_no_role: bool) -> Vec<Cause> {
+    let mut texts: Vec<String> = Vec::new();
+    let mut rules = Vec::new();
+    for breach in breaches::find(input, reading) {
+        let rule = match breach.rule {
+            breaches::Rule::Unelected { .. } => breaches::Rule::LedEarly,
+            other => other,
+        };
+        if !rules.contains(&rule) {
+            rules.push(rule);
+            texts.push(breach.text);
+        }
+    }
+    texts.extend(elections::impatient(reading, Duration::ZERO));
+    texts.extend(elections::needless(input, reading, Duration::ZERO).filter(|_| !has_no_role));
+    let mut hints: Vec<Cause> = texts.into_iter().map(|text| Cause::hint("election_rule", text)).collect();
+    let put = reading.requests.iter().find(|it| it.value.is_some() && it.ok.is_some());
+    let trail = put.filter(|_| input.config.replicas > 1).map(|put| trail::Trail::new(reading, put, Duration::MAX));
+    let unstored = trail.and_then(|it| replication::not_stored(input, &it));
+    hints.extend(unstored.map(|text| Cause::hint("not_replicated", text)));
+    hints
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::cause::seconds;
+use super::entries::{Layout, has_value, has_word};
 use super::fields::{Fields, has_part, is_term};
 use crate::record::exchange::{Datagram, Exchange, Request};
 use crate::record::journal::Fate;
@@ -14,6 +15,10 @@ use leasekv::id::Id;
 
 /// A follower that sends nothing back within this time has not answered.
 pub(super) const REPLY_TIME: Duration = Duration::from_millis(25);
+/// A message can be the reply to one of the same type for this long.
+const OPEN_TIME: Duration = Duration::from_secs(1);
+/// The copies of one request to several replicas are sent within this time.
+const BURST_TIME: Duration = Duration::from_millis(5);
 
 /// A message between replicas, as far as it is understood.
 #[derive(Debug)]
@@ -34,8 +39,13 @@ pub(super) struct Message<'a> {
     /// Whether it has no field that could be a refusal in an unknown form.
     is_plain: bool,
     is_broadcast: bool,
-    names_itself: bool,
-    numbers: Vec<(String, i64)>,
+    /// Whether `leader` is its sender, or its receiver.
+    pub names_itself: bool,
+    names_receiver: bool,
+    /// Whether it answers a message of its own type.
+    is_reply: bool,
+    shape: u64,
+    pub numbers: Vec<(String, i64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +92,7 @@ pub(super) struct Reading<'a> {
     pub reigns: Vec<Reign>,
     pub elections: Vec<Election>,
     pub majority: usize,
+    pub layout: Option<Layout>,
 }
 
 impl<'a> Reading<'a> {
@@ -89,10 +100,20 @@ impl<'a> Reading<'a> {
         let (looped, between): (Vec<_>, Vec<_>) = exchange.datagrams.iter().partition(|it| it.from == it.to);
         let mut messages: Vec<Message<'a>> = between.into_iter().map(Message::new).collect();
         find_terms(&mut messages);
+        find_replies(&mut messages);
         let has_led = exchange.requests.iter().any(|it| it.value.is_some() && it.ok.is_some());
         find_roles(&mut messages, has_led);
         let (reigns, elections) = find_reigns(&messages);
-        Reading { messages, looped, requests: &exchange.requests, reigns, elections, majority: replicas / 2 + 1 }
+        let layout = Layout::new(&messages, &exchange.requests);
+        Reading {
+            messages,
+            looped,
+            requests: &exchange.requests,
+            reigns,
+            elections,
+            majority: replicas / 2 + 1,
+            layout,
+        }
     }
 
     /// The messages from `since` to `until`, both included.
@@ -113,6 +134,11 @@ impl<'a> Reading<'a> {
     /// The last reign of `leader` that had begun by `time`.
     pub(super) fn reign_of(&self, leader: Id, time: Duration) -> Option<&Reign> {
         self.reigns.iter().rfind(|it| it.leader == leader && it.since <= time)
+    }
+
+    /// Whether `id` led from `time` on for at least `lasting`.
+    pub(super) fn is_led(&self, id: Id, time: Duration, lasting: Duration) -> bool {
+        self.reign_of(id, time).is_some_and(|it| it.until >= time + lasting)
     }
 
     /// Describes a receiver of the type of `request` that addressed its reply to itself.
@@ -136,7 +162,8 @@ impl<'a> Reading<'a> {
     /// Whether puts can be seen in the messages. They cannot if the replicas compress them, for example.
     pub(super) fn shows_puts(&self) -> bool {
         let acknowledged = self.requests.iter().filter(|it| it.value.is_some() && it.ok.is_some());
-        acknowledged.take(3).any(|put| self.messages.iter().any(|it| it.carries(put)))
+        let first = self.requests.iter().filter(|it| it.value.is_some()).take(3);
+        acknowledged.take(3).chain(first).any(|put| self.messages.iter().any(|it| it.carries(put)))
     }
 
     /// The first message with `put` that each replica was passed by `until` and did not refuse, and its next message
@@ -176,6 +203,9 @@ impl<'a> Message<'a> {
             is_plain: fields.is_plain(datagram.from, datagram.to),
             is_broadcast: fields.names("dst", Id::UNKNOWN),
             names_itself: fields.names("leader", datagram.from),
+            names_receiver: fields.names("leader", datagram.to),
+            is_reply: false,
+            shape: fields.shape(),
             numbers: fields.numbers(),
         }
     }
@@ -202,11 +232,7 @@ impl<'a> Message<'a> {
 
     /// Whether the key and the value of `put` are in the message.
     pub(super) fn carries(&self, put: &Request) -> bool {
-        let has = |word: &str| {
-            let mut ends = self.text.match_indices(word).map(|(at, _)| &self.text[at + word.len()..]);
-            self.text.contains(word) && ends.any(|rest| !rest.starts_with(char::is_alphanumeric))
-        };
-        put.value.as_deref().is_some_and(has) && has(&put.key)
+        has_value(self.text, put) && has_word(self.text, &put.key)
     }
 
     /// Quotes the type, and the field that says yes or no.
@@ -258,6 +284,43 @@ fn find_terms(messages: &mut [Message<'_>]) {
     }
 }
 
+/// Marks the replies of replicas that give them the types of their requests.
+fn find_replies(messages: &mut [Message<'_>]) {
+    // Whether a message is one of several that its sender sent to different replicas at once.
+    let (mut fans_out, mut last) = (vec![false; messages.len()], BTreeMap::new());
+    for (at, it) in messages.iter().enumerate() {
+        if let Some(before) = last.insert(it.from, at) {
+            let other = &messages[before];
+            let is_alike = (&other.kind, other.term, other.agrees) == (&it.kind, it.term, it.agrees);
+            if is_alike && other.to != it.to && it.time <= other.time + BURST_TIME {
+                (fans_out[before], fans_out[at]) = (true, true);
+            }
+        }
+    }
+    let (mut open, mut counts) = (BTreeMap::<_, &Message<'_>>::new(), BTreeMap::<&str, (usize, usize)>::new());
+    let mut replies = Vec::new();
+    for (at, it) in messages.iter().enumerate() {
+        let request = open.get(&(it.to, it.from, &it.kind)).filter(|request| it.time <= request.time + OPEN_TIME);
+        let is_reply = request.is_some_and(|request| {
+            let is_evident =
+                it.agrees.is_some() && request.agrees.is_none() || it.names_receiver && request.names_itself;
+            !it.is_broadcast && (is_evident || !fans_out[at] && (it.shape != request.shape || it.term == request.term))
+        });
+        let count = counts.entry(&it.kind).or_default();
+        *count = (count.0 + usize::from(is_reply), count.1 + 1);
+        if is_reply {
+            replies.push(at);
+        } else if it.passed {
+            open.insert((it.from, it.to, &it.kind), it);
+        }
+    }
+    // Requests of rivals cross now and then. Replies are a large part of their type.
+    replies.retain(|&at| counts.get(&*messages[at].kind).is_some_and(|(replies, all)| 6 * replies >= *all));
+    for at in replies {
+        messages[at].is_reply = true;
+    }
+}
+
 /// Finds the types that leaders send, and the type that asks for votes: the one that most often begins a term.
 /// `has_led` is whether a put was acknowledged.
 fn find_roles(messages: &mut [Message<'_>], has_led: bool) {
@@ -272,7 +335,7 @@ fn find_roles(messages: &mut [Message<'_>], has_led: bool) {
     }
     let mut uses: BTreeMap<String, Use> = BTreeMap::new();
     let mut highest = None;
-    for (at, message) in messages.iter().filter(|it| it.role != Role::Polls).enumerate() {
+    for (at, message) in messages.iter().filter(|it| it.role != Role::Polls && !it.is_reply).enumerate() {
         let used = uses.entry(message.kind.clone()).or_default();
         used.all += 1;
         used.as_leader += usize::from(message.names_itself);
@@ -289,7 +352,7 @@ fn find_roles(messages: &mut [Message<'_>], has_led: bool) {
     // Some leaders name themselves only to clients. Their types are those that one replica sends to many.
     let are_unnamed =
         has_led && highest.is_some() && !uses.iter().any(|(kind, used)| Some(kind) != asking && of_leaders(used));
-    for message in messages.iter_mut().filter(|it| it.role != Role::Polls) {
+    for message in messages.iter_mut().filter(|it| it.role != Role::Polls && !it.is_reply) {
         let used = &uses[&message.kind];
         let leads = match are_unnamed {
             true => {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::cause::{RuleInput, list, milliseconds, seconds};
+use super::cause::{RuleInput, interval, list, seconds};
 use super::reading::{Message, REPLY_TIME, Reading, Role, senders};
 use super::standstill::BEFORE_KILL;
+use super::trail::Trail;
 use super::wrong_value;
 use crate::record::exchange::Request;
 use leasekv::id::Id;
@@ -36,11 +37,20 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
         let who = list(&senders(replies.iter().copied()));
         format!("{got}, and {who} replied to its `{}` by {}", deliveries[0].0.kind, replies[0].quoted())
     };
+    let trail = Trail::new(reading, put, Duration::MAX);
+    if let Some(why) = trail.committed().is_none().then(|| not_stored(input, &trail)).flatten() {
+        return Some(format!("{got}; {why}"));
+    }
     if has_majority && confirmed.len() + 1 >= reading.majority && !confirmed.is_empty() {
+        let went = trail.index().and(trail.summary()).map_or_else(String::new, |it| format!("; {it}"));
         return Some(format!(
-            "{}, which makes a majority with the leader, but it never acknowledged the put: {}",
+            "{}, which makes a majority with the leader, but it never acknowledged the put{went}: {}",
             replied(&confirmed),
-            advice_on_commits(input, reading, leader, time),
+            match trail.committed() {
+                Some((commit, _)) if commit.from == leader =>
+                    "a leader must answer the client of each put that it commits",
+                _ => advice_on_commits(input, reading, leader, time),
+            },
         ));
     }
     if let Some(why) = endless_refusals(reading, leader, time).or_else(|| too_long(reading)) {
@@ -74,6 +84,12 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
             seconds(lost.time),
         )
     })
+}
+
+/// Explains why a put did not get into the followers' logs, if the fault is not in which entries were sent.
+pub(super) fn not_stored(input: &RuleInput<'_>, trail: &Trail<'_>) -> Option<String> {
+    let mut steady = input.observed.replicas.iter().filter(|it| it.started.is_zero());
+    trail.uncarried().filter(|_| trail.is_never_shown()).or_else(|| steady.find_map(|it| trail.unkept(it.id)))
 }
 
 /// Advises a leader that got a put at `time`, and did not acknowledge it although a majority had it.
@@ -176,26 +192,34 @@ fn endless_refusals(reading: &Reading<'_>, leader: Id, since: Duration) -> Optio
 }
 
 /// Explains what the last leader did in a storm, if it sent much of it.
-pub(super) fn why_storm(reading: &Reading<'_>) -> Option<String> {
-    let recent = &reading.messages[reading.messages.len() / 2..];
+pub(super) fn why_storm(input: &RuleInput<'_>, reading: &Reading<'_>, recent: &[Message<'_>]) -> Option<String> {
     let mut links: BTreeMap<(Id, Id), Vec<&Message<'_>>> = BTreeMap::new();
     for message in recent.iter().filter(|it| it.role == Role::Leads) {
         links.entry((message.from, message.to)).or_default().push(message);
     }
     let (&(leader, follower), sent) = links.iter().max_by_key(|(_, sent)| sent.len())?;
+    let puts = reading.requests.iter().filter(|it| it.value.is_some() && it.received.is_some_and(|it| it.1 == leader));
+    if MIN_REFUSALS * recent.iter().filter(|it| it.refuses()).count() > recent.len()
+        && let Some(why) = puts
+            .clone()
+            .take(1)
+            .chain(puts.rev().take(MAX_REIGNS))
+            .find_map(|put| not_stored(input, &Trail::new(reading, put, Duration::MAX)))
+    {
+        return Some(why);
+    }
     if let Some(refusals) = endless_refusals(reading, leader, Duration::ZERO) {
         return Some(refusals);
     }
     if sent.len() < MIN_REFUSALS || 20 * sent.len() < recent.len() {
         return None;
     }
-    let (first, last) = (sent[0], sent[sent.len() - 1]);
+    let last = sent[sent.len() - 1];
     let mut gaps: Vec<Duration> = sent.windows(2).map(|it| it[1].time.saturating_sub(it[0].time)).collect();
     gaps.sort_unstable();
     let gap = gaps[gaps.len() / 2];
     let repeated = sent.windows(2).filter(|it| it[0].text == it[1].text).count();
-    let every = if gap < Duration::from_millis(1) { format!("{} µs", gap.as_micros()) } else { milliseconds(gap) };
-    let seen = format!("from {} on, {leader} sent {follower} `{}` every {every}", seconds(first.time), last.kind);
+    let seen = format!("in the end, {leader} sent {follower} `{}` every {}", last.kind, interval(gap));
     Some(match 2 * repeated > sent.len() {
         true if gap < AT_ONCE => format!(
             "{seen}, mostly the same message: send heartbeats by a timer, and answer a reply only if entries are missing"

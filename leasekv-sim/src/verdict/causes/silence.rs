@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, plural, seconds};
-use super::reading::{Reading, in_term};
+use super::reading::{REPLY_TIME, Reading, Role, in_term};
+use super::standstill::{BEFORE_KILL, NEAR};
 use super::{elections, replication};
 use crate::protocol::message::Op;
 use crate::record::journal::Fate;
-use crate::record::observed::{ObservedReplica, Unanswered};
+use crate::record::observed::{ObservedReplica, Origin, Unanswered};
 use leasekv::id::Id;
 
 /// A replica must leave at least this many requests unanswered before it is reported as having stopped answering.
@@ -15,6 +16,8 @@ const MIN_UNANSWERED: usize = 3;
 /// If a replica sends a message to a peer more than this long after its last answer to a client, the report says that
 /// the replica is still active.
 const STILL_ACTIVE_AFTER: Duration = Duration::from_secs(1);
+/// At most this many waiting puts are searched for in the messages.
+const MAX_FOLLOWED: usize = 20;
 
 /// Reports answers that a replica sent to itself instead of to clients.
 pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Cause> {
@@ -37,20 +40,107 @@ pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Cause> {
     Some(Cause::new("misdirected_answer", text).with_evidence([evidence].into_iter(), 1))
 }
 
-/// If too many requests went unanswered, reports the replica with the most unanswered requests. Replicas that are dead
-/// or cut off from the majority are not blamed.
+/// The requests that reached `replica` well before its end, and that it never answered.
+fn left<'a>(input: &RuleInput<'a>, replica: &ObservedReplica) -> Vec<&'a Unanswered> {
+    let to = input.observed.unanswered.iter().filter(|it| it.to == Some(replica.id) && it.fate == Fate::UnderWay);
+    to.filter(|it| !input.is_in_flight(it.time) && replica.down_since().is_none_or(|end| it.time + NEAR < end))
+        .collect()
+}
+
+/// Reports a replica that stopped reacting to anything, if most unanswered requests wait for it or a standstill
+/// began with it. This is a hint if the run failed for another reason.
+pub(super) fn deaf(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
+    let reading = reading.filter(|_| input.failed())?;
+    let all = input.observed.replicas.iter().map(|it| (it, left(input, it)));
+    let total: usize = all.clone().map(|(_, left)| left.len()).sum();
+    let mute = all.filter_map(|(replica, mut waiting)| {
+        let since = replica.last_answer?;
+        waiting.retain(|it| it.time >= since);
+        Some((replica, since, waiting)).filter(|it| it.2.len() >= MIN_UNANSWERED)
+    });
+    let mute = mute.filter_map(|(replica, since, waiting)| {
+        Some((replica, since, inactivity(input, reading, replica.id, &waiting)?, waiting))
+    });
+    let mute: Vec<_> = mute.collect();
+    let has_most = 2 * mute.iter().map(|it| it.3.len()).sum::<usize>() >= total;
+    let (replica, since, why, waiting) = mute.into_iter().min_by_key(|it| it.3[0].time)?;
+    let last_put = input.observed.last_put.filter(|time| *time <= since + REPLY_TIME);
+    let begins_standstill = last_put.is_some_and(|time| waiting[0].time <= time + NEAR);
+    if !has_most && !begins_standstill {
+        return None;
+    }
+    let (id, count) = (replica.id, waiting.len() as u64);
+    let text = format!(
+        "{id} has answered nothing since {}, though it got {} more{}; {why}",
+        seconds(since),
+        plural(count, "request"),
+        replica.down_since().map_or_else(String::new, |end| format!(" before it ended at {}", seconds(end))),
+    );
+    let explains = input.has_too_many_unanswered() || begins_standstill;
+    Some(Cause { hint: !explains, ..Cause::new("unanswered", text).with_evidence(evidence(id, &waiting), count) })
+}
+
+/// Whether the `wrong` value is that of a put which waits for the `deaf` replica.
+pub(super) fn left_open(input: &RuleInput<'_>, deaf: &Cause, wrong: Option<&Cause>) -> bool {
+    let is_pending = input.observed.wrong_value.as_ref().is_some_and(|it| matches!(it.origin, Origin::Pending(_)));
+    let mut story = wrong.iter().flat_map(|it| &it.evidence);
+    is_pending && story.any(|told| deaf.evidence.iter().any(|it| it.request == told.request))
+}
+
+/// Says what shows that `id` does not read its messages any more. Returns `None` if it may be waiting for others.
+fn inactivity(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Unanswered]) -> Option<String> {
+    let began = waiting.first()?.time;
+    let later = reading.during(began + REPLY_TIME, Duration::MAX);
+    let Some(last) = later.iter().rfind(|it| it.from == id) else {
+        let last = reading.messages.iter().rfind(|it| it.from == id)?;
+        let ignored = later.iter().filter(|it| it.to == id && it.passed && it.role == Role::Leads).count();
+        return (last.role == Role::Leads || ignored >= MAX_FOLLOWED).then(|| {
+            format!(
+                "its last message to a replica was `{}` at {}: since then it has been blocked, or in a loop that \
+                 does not read its socket",
+                last.kind,
+                seconds(last.time),
+            )
+        });
+    };
+    let puts = waiting.iter().filter(|it| it.op == Op::Put).filter_map(|it| reading.requests.get(it.request as usize));
+    let puts: Vec<_> = puts.take(MAX_FOLLOWED).collect();
+    let own = || reading.during(began, Duration::MAX).iter().filter(|it| it.from == id);
+    let (first, rest) = puts.split_first().filter(|(_, rest)| !rest.is_empty())?;
+    let reacts = own().filter(|it| it.time > first.time + REPLY_TIME).any(|it| {
+        it.role != Role::Leads
+            || rest.iter().any(|put| put.time > first.time + REPLY_TIME && put.value != first.value && it.carries(put))
+    });
+    // It may have sent the first put on before it stopped. Then it may instead be waiting for that put's replies.
+    let replies = reading.deliveries(first, Duration::MAX).into_iter().filter_map(|it| it.1).filter(|it| it.passed);
+    let mut deaths = input.observed.replicas.iter().filter_map(|it| it.down_since());
+    let may_wait = own().any(|it| it.carries(first))
+        && (replies.count() + 1 < reading.majority || deaths.any(|it| it.abs_diff(began) < NEAR));
+    (reading.shows_puts() && reading.is_led(id, began, BEFORE_KILL) && !reacts && !may_wait).then(|| {
+        format!(
+            "it sent `{}` until {}, but never with the later puts: check that it still reads its socket, and that \
+             requests do not wait behind one that is never finished",
+            last.kind,
+            seconds(last.time),
+        )
+    })
+}
+
+fn evidence(id: Id, waiting: &[&Unanswered]) -> impl Iterator<Item = Evidence> {
+    waiting.iter().map(move |it| {
+        let text = format!("{id} gets #{}, and never answers it", it.request);
+        Evidence::at(it.time, Some(id), Some(it.request), text)
+    })
+}
+
+/// If too many requests went unanswered, reports the replica with the most unanswered requests. A replica is not blamed
+/// if it is cut off from the majority, nor for the requests of its last moments.
 pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
     if !input.has_too_many_unanswered() {
         return None;
     }
-    let left = |replica: &ObservedReplica| -> Vec<&Unanswered> {
-        let all = input.observed.unanswered.iter();
-        let to = all.filter(|it| it.to == Some(replica.id) && it.fate == Fate::UnderWay);
-        to.filter(|it| !input.is_in_flight(it.time)).collect()
-    };
     let all_replicas = &input.observed.replicas;
-    let living = all_replicas.iter().filter(|it| it.is_alive() && !it.cut_off);
-    let living: Vec<_> = living.map(|it| (it, left(it))).collect();
+    let living: Vec<_> = all_replicas.iter().filter(|it| !it.cut_off).map(|it| (it, left(input, it))).collect();
     let (worst, waiting) = living.iter().max_by_key(|(_, left)| left.len())?;
     let first = waiting.first()?;
     let count = waiting.len() as u64;
@@ -60,7 +150,7 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     let id = worst.id;
     let text = if worst.answers == 0 {
         let mute = living.iter().filter(|(it, _)| it.answers == 0);
-        let mute: Vec<_> = mute.filter(|(it, _)| it.requests > 0).collect();
+        let mute: Vec<_> = mute.filter(|(_, left)| !left.is_empty()).collect();
         let ids: Vec<Id> = mute.iter().map(|(it, _)| it.id).collect();
         let advice = match worst.last_leader_claim.is_none() && all_replicas.iter().any(|it| it.answers > 0) {
             true => ": a non-leader must answer, too, with `redirect` and the leader's ID",
@@ -75,7 +165,7 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
         )
     } else if silent >= MIN_UNANSWERED && 2 * silent >= waiting.len() {
         let still = match worst.last_message {
-            Some(last) if last > since + STILL_ACTIVE_AFTER => "though it still sends messages to other replicas",
+            Some(last) if last > since + STILL_ACTIVE_AFTER => "though it went on sending messages to other replicas",
             _ => "and fell silent towards other replicas, too",
         };
         format!(
@@ -98,18 +188,23 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     };
     let why = reading.filter(|_| worst.answers > 0).and_then(|reading| explain(input, reading, id, waiting));
     let text = why.map_or_else(|| text.clone(), |why| format!("{text}; {why}"));
-    let evidence = waiting.iter().map(|it| {
-        let text = format!("{id} gets #{}, and never answers it", it.request);
-        Evidence::at(it.time, Some(id), Some(it.request), text)
-    });
-    Some(Cause::new("unanswered", text).with_evidence(evidence, count))
+    Some(Cause::new("unanswered", text).with_evidence(evidence(id, waiting), count))
 }
 
 /// Says what the requests that `id` left unanswered have in common, if the messages show it.
 fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Unanswered]) -> Option<String> {
     let led = |it: &Unanswered| reading.reign_of(id, it.time).filter(|reign| reign.until >= it.time);
     let (as_leader, as_other): (Vec<&Unanswered>, Vec<&Unanswered>) = waiting.iter().partition(|it| led(it).is_some());
-    if let Some(why) = elections::needless(input, reading) {
+    if let Some(why) = replication::too_long(reading) {
+        return Some(why);
+    }
+    // Elections explain only the requests that came shortly before or during one.
+    let is_calm = |it: &&&Unanswered| {
+        reading.reigns.iter().any(|reign| reign.since <= it.time && it.time + BEFORE_KILL <= reign.until)
+    };
+    if 2 * waiting.iter().filter(is_calm).count() < waiting.len()
+        && let Some(why) = elections::needless(input, reading, waiting.first()?.time.saturating_sub(NEAR))
+    {
         return Some(why);
     }
     if as_other.len() > as_leader.len() {
@@ -123,7 +218,9 @@ fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Una
     }
     let replaced = |it: &&&Unanswered| {
         led(it).is_some_and(|own| reading.reigns.iter().any(|next| next.since > own.since && next.leader != id))
-            && led(it).is_some_and(|own| own.until + STILL_ACTIVE_AFTER < input.duration)
+            && led(it).is_some_and(|own| {
+                own.until + STILL_ACTIVE_AFTER < input.duration && !input.was_down(id, own.until + STILL_ACTIVE_AFTER)
+            })
     };
     let orphans: Vec<_> = as_leader.iter().filter(replaced).collect();
     if 2 * orphans.len() > as_leader.len() {

@@ -3,16 +3,20 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::breaches;
 use super::cause::{Cause, Evidence, RuleInput, plural, seconds};
 use super::reading::Reading;
 use super::{elections, replication};
 use crate::protocol::message::Op;
 use crate::record::exchange::{Moment, Request};
+use leasekv::id::Id;
 
 /// Without a kill, it takes this many waiting puts to show a standstill.
 const MIN_WAITING: usize = 3;
 /// A put that was made this long before a kill, and not acknowledged, did not get stuck because of the kill.
 pub(super) const BEFORE_KILL: Duration = Duration::from_millis(500);
+/// What happened more than this long before or after the beginning of a failure does not explain it.
+pub(super) const NEAR: Duration = Duration::from_secs(2);
 /// A request is refused persistently if it gets this many `fail`s.
 const MIN_FAILS: u64 = 20;
 /// At most this many waiting puts are searched for in the messages.
@@ -72,7 +76,13 @@ pub(super) fn no_leader(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) ->
     let reading = reading.filter(|_| input.config.requests == 0 && !input.evidence.has_leader)?;
     let why = match reading.reigns[..] {
         [] => elections::why_no_leader(input, reading, Duration::ZERO),
-        _ => elections::needless(input, reading).or_else(|| elections::broken_rule(input, reading, Duration::MAX))?,
+        _ => {
+            let since = input.duration.saturating_sub(NEAR);
+            let goes_on = reading.elections.last().is_some_and(|it| it.time >= since);
+            let all: Vec<Id> = input.observed.replicas.iter().map(|it| it.id).collect();
+            let needless = elections::needless(input, reading, Duration::ZERO).filter(|_| goes_on);
+            needless.or_else(|| obstruction(input, reading, (since, input.duration), &all))?
+        }
     };
     Some(Cause::new("no_leader", format!("nobody leads when the run ends at {}; {why}", seconds(input.duration))))
 }
@@ -100,48 +110,79 @@ fn never_acknowledged(input: &RuleInput<'_>, since: Duration) -> Option<String> 
     })
 }
 
+/// Describes a breach that kept one of `replicas` from working at some time from `since` to `until`.
+pub(super) fn obstruction(
+    input: &RuleInput<'_>,
+    reading: &Reading<'_>,
+    (since, until): (Duration, Duration),
+    replicas: &[Id],
+) -> Option<String> {
+    let mut all = breaches::find(input, reading).into_iter();
+    all.find(|it| it.obstructs() && it.concerns(since, until, replicas)).map(|it| it.text)
+}
+
 fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u32)]) -> Option<String> {
     let all = &input.observed.replicas;
-    let usable = all.iter().filter(|it| it.is_alive() && !it.cut_off).count();
-    if usable < reading.majority {
-        return Some(format!("in the end, no {} living replicas could reach each other", reading.majority));
-    }
+    let began = waiting.first()?.0;
     let acknowledged = input.observed.last_put.unwrap_or_default();
     let is_usable = |id| all.iter().any(|it| it.id == id && it.is_alive() && !it.cut_off);
+    let puts = waiting.iter().filter_map(|(_, number)| reading.requests.get(*number as usize));
+    let puts: Vec<(&Request, Moment)> = puts.filter_map(|it| Some((it, it.received?))).collect();
+    // Follows the puts that a leader got, and after which it led for `lasting`. One that is killed much later had time.
+    let stuck = |lasting| {
+        let had_time = |id, time| is_usable(id) || input.was_down(id, Duration::MAX) && reading.is_led(id, time, NEAR);
+        let at_leader = puts.iter().filter(|&&(put, (time, id))| {
+            put.fails == 0 && !input.is_in_flight(time) && had_time(id, time) && reading.is_led(id, time, lasting)
+        });
+        at_leader.take(MAX_FOLLOWED).find_map(|(put, _)| replication::why_stuck(input, reading, put))
+    };
+    let receivers: Vec<Id> = puts.iter().take(MAX_FOLLOWED).map(|(_, (_, id))| *id).collect();
+    let obstruction = || obstruction(input, reading, (began.saturating_sub(BEFORE_KILL), began + NEAR), &receivers);
+    // Kills long after the beginning of the standstill do not explain it.
+    let mut deaths = all.iter().filter_map(|it| it.down_since());
+    if deaths.any(|time| time > began + NEAR)
+        && fatal_kill(input, began).is_none()
+        && let Some(why) = obstruction().or_else(|| stuck(NEAR))
+    {
+        return Some(why);
+    }
+    if all.iter().filter(|it| is_usable(it.id)).count() < reading.majority {
+        return Some(format!("in the end, no {} living replicas could reach each other", reading.majority));
+    }
     if !reading.reigns.iter().any(|it| is_usable(it.leader) && it.until >= acknowledged) {
         let Some(last) = reading.reigns.iter().max_by_key(|it| it.until) else {
-            let why = elections::why_no_leader(input, reading, Duration::ZERO);
-            return Some(format!("no replica has claimed the leadership; {why}"));
+            return elections::nobody_leads(input, reading, Duration::ZERO, None);
         };
-        if !is_usable(last.leader) {
+        if !is_usable(last.leader) && last.until <= began + NEAR {
             // Replies to the last leader's last messages say nothing about the time after it.
             let down = all.iter().find(|it| it.id == last.leader).and_then(|it| it.down_since());
+            let down = down.filter(|time| *time <= began + NEAR);
             let since = down.unwrap_or(acknowledged).max(acknowledged);
             let since = since + if down.is_some() { Duration::from_millis(10) } else { Duration::ZERO };
-            let why = elections::why_no_leader(input, reading, since);
-            return Some(format!("no other replica has claimed the leadership; {why}"));
+            return elections::nobody_leads(input, reading, since, Some(last.leader));
+        }
+        if all.iter().any(|it| it.id == last.leader && it.is_alive() && it.cut_off) {
+            return elections::nobody_leads(input, reading, acknowledged, Some(last.leader));
         }
     }
-    let puts = waiting.iter().filter_map(|(_, number)| reading.requests.get(*number as usize));
-    let is_at_leader =
-        |(time, id): Moment| is_usable(id) && reading.reign_of(id, time).is_some_and(|it| it.until >= time);
-    let mut puts = puts
-        .filter(|it| {
-            it.received.is_some_and(is_at_leader)
-                && it.fails == 0
-                && !input.is_in_flight(it.received.map_or(it.time, |it| it.0))
-        })
-        .take(MAX_FOLLOWED);
     let leaderless = || {
-        let end = reading.reigns.iter().map(|it| it.until).max()?;
+        let end = reading.reigns.iter().map(|it| it.until).max().filter(|end| *end <= began + NEAR)?;
         let is_over = reading.elections.iter().filter(|it| it.time > end).count() >= MIN_WAITING;
         is_over.then(|| format!("nobody led after {}; {}", seconds(end), elections::why_no_leader(input, reading, end)))
     };
-    elections::needless(input, reading)
-        .or_else(|| elections::broken_rule(input, reading, Duration::MAX))
+    let since = began.saturating_sub(NEAR);
+    obstruction()
+        .or_else(|| stuck(BEFORE_KILL))
+        .or_else(|| elections::needless(input, reading, since))
         .or_else(leaderless)
-        .or_else(|| puts.find_map(|put| replication::why_stuck(input, reading, put)))
+        .or_else(|| elections::impatient(reading, since).filter(|_| is_stormy(reading, began)))
+        .or_else(|| stuck(Duration::ZERO))
         .or_else(|| waiting.iter().find_map(|(_, number)| ignored(input, reading, *number)))
+}
+
+/// Whether there were several elections near `time`.
+fn is_stormy(reading: &Reading<'_>, time: Duration) -> bool {
+    reading.elections.iter().filter(|it| it.time.abs_diff(time) <= NEAR).count() >= MAX_FOLLOWED
 }
 
 /// Describes a put that a living follower left without any answer, although another replica led all the time.

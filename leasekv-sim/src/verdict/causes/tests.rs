@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Cause, RuleInput, causes};
 use crate::config::tests::config;
 use crate::protocol::message::{Mid, Op};
+use crate::record::exchange::{Exchange, Request};
 use crate::record::journal::Fate;
 use crate::record::observed::{
     Death, Deposed, EarlyAnswer, MessageTypeCounts, Observed, ObservedReplica, Origin, Printed, Redirected, Redirects,
@@ -330,4 +331,138 @@ fn an_unknown_value_is_unknown_only_to_the_client_that_asked() {
     });
     let text = &found[0].text;
     assert!(text.contains("this client has never put"), "{text}");
+}
+
+/// The messages and requests of a made-up run. Times are in milliseconds, and each message has its own.
+#[derive(Clone, Default)]
+struct Script(Exchange);
+
+impl Script {
+    fn send(&mut self, time: u64, from: u16, to: &[u16], leader: u16, fields: &Value) {
+        for &to in to {
+            let mut message = json!({"src": Id(from).to_string(), "leader": Id(leader).to_string()});
+            message.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+            let (time, text) = (Duration::from_millis(time), message.to_string());
+            self.0.add_datagram(time, (Id(from), Id(to)), Fate::UnderWay, text.as_bytes());
+        }
+    }
+
+    /// An election that `leader` wins. As in all these messages, replies have the type and the fields of requests.
+    fn elect(&mut self, time: u64, leader: u16, term: u64, voters: &[u16]) {
+        self.send(time, leader, voters, 0xFFFF, &json!({"type": "vote", "Term": term, "Granted": false}));
+        for &voter in voters {
+            self.send(time + 1, voter, &[leader], 0xFFFF, &json!({"type": "vote", "Term": term, "Granted": true}));
+        }
+    }
+
+    /// A message of `leader` that `to` confirm. `place` is the term, the previous index and the commit index.
+    fn append(&mut self, time: u64, leader: u16, to: &[u16], place: [u64; 3], entries: &Value) {
+        let [term, previous, commit] = place;
+        let mut fields =
+            json!({"type": "ae", "Term": term, "Prev": previous, "Commit": commit, "Log": entries, "Ok": false});
+        self.send(time, leader, to, leader, &fields);
+        (fields["Log"], fields["Ok"]) = (Value::Null, json!(true));
+        for &follower in to {
+            self.send(time + 1, follower, &[leader], leader, &fields);
+        }
+    }
+
+    /// Adds a put that `leader` gets, and returns its entry.
+    fn put(&mut self, time: u64, leader: u16, is_acknowledged: bool) -> Value {
+        let (number, time) = (self.0.requests.len() as u32, Duration::from_millis(time));
+        let (key, value) = (format!("key{number}"), format!("value{number}"));
+        self.0.requests.push(Request {
+            number,
+            time,
+            op: Op::Put,
+            key: key.as_str().into(),
+            value: Some(value.as_str().into()),
+            received: Some((time, Id(leader))),
+            is_refused: false,
+            ok: is_acknowledged.then_some((time + Duration::from_millis(2), Id(leader))),
+            result: None,
+            first_fail: None,
+            fails: 0,
+        });
+        json!([{"Key": key, "Value": value}])
+    }
+
+    /// Diagnoses a wrong answer of 0001 at 9 s, which should have had the value of put #0.
+    fn read_wrongly(&self, origin: Origin) -> Cause {
+        let mut found = diagnose(|scene| {
+            scene.counters.incorrect = 1;
+            scene.observed.last_put = Some(s(8));
+            scene.observed.exchange = Some(self.0.clone());
+            scene.observed.wrong_value = Some(WrongValue {
+                time: s(9),
+                by: Id(1),
+                request: 99,
+                origin,
+                expected_put: 0,
+                acknowledged: self.0.requests[0].ok,
+                named_leader: Id(1),
+                leader: Some(Id(1)),
+                is_first: true,
+            });
+        });
+        found.remove(0)
+    }
+}
+
+/// 0000 sends put #1 at index 2 only to 0001. Then 0002 leads, and at last 0001.
+fn after_a_partition(is_replaced: bool) -> Cause {
+    let mut script = Script::default();
+    script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
+    let entry = script.put(2_000, 0, true);
+    script.append(2_000, 0, &[1, 2, 3, 4], [1, 0, 0], &entry);
+    let entry = script.put(3_000, 0, false);
+    script.append(3_001, 0, &[1], [1, 1, 1], &entry);
+    if is_replaced {
+        script.elect(4_000, 2, 2, &[3, 4]);
+        let other = script.put(5_000, 2, true);
+        script.append(5_000, 2, &[3, 4], [2, 1, 1], &other);
+        script.append(6_000, 2, &[1, 3, 4], [2, 2, 2], &json!([]));
+    }
+    script.elect(7_000, 1, 3, &[2, 3, 4]);
+    script.append(7_100, 1, &[2, 3, 4], [3, 2, 2], &json!([]));
+    script.read_wrongly(Origin::Pending(1))
+}
+
+#[test]
+fn a_put_whose_index_went_to_another_entry_was_applied_without_being_committed() {
+    let cause = after_a_partition(true);
+    let parts = [
+        "put #1 was never committed: 0000 sent it at index 2 in term 1, and 0001 took it; 0002, the leader in term 2",
+        "`Commit: 2` of 0002 first covered it at 6.000 s",
+        "a follower must check that its log matches",
+    ];
+    assert!(parts.iter().all(|it| cause.text.contains(it)), "{}", cause.text);
+    let story: Vec<&str> = cause.evidence.iter().map(|it| &*it.text).collect();
+    assert!(story.contains(&"`ae` of 0000 in term 1 carries its value at index 2 to 0001"), "{story:?}");
+    assert!(story.contains(&"`ae` of 0002 in term 2 has another entry at index 2"), "{story:?}");
+}
+
+#[test]
+fn a_put_that_a_successor_commits_must_be_answered() {
+    let text = after_a_partition(false).text;
+    assert!(text.contains("`Commit: 2` of 0001 first covered that at 7.100 s"), "{text}");
+    assert!(text.contains("must answer the client"), "{text}");
+}
+
+#[test]
+fn a_value_is_said_to_be_missing_only_if_no_message_can_hide_it() {
+    let why = |entries: Value| {
+        let mut script = Script::default();
+        script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
+        script.put(2_000, 0, true);
+        script.append(2_000, 0, &[1, 2, 3, 4], [1, 0, 0], &entries);
+        script.elect(7_000, 1, 2, &[2, 3, 4]);
+        script.append(7_100, 1, &[2, 3, 4], [2, 1, 1], &json!([]));
+        script.read_wrongly(Origin::Empty).text
+    };
+    let empty = why(json!([{}]));
+    assert!(empty.contains("no message between replicas carried this value") && empty.contains("`{}`"), "{empty}");
+    for encoded in [json!("eJyr".repeat(20)), json!(vec![120; 40])] {
+        assert!(!why(encoded).contains("no message"));
+    }
 }

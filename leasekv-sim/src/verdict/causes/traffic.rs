@@ -1,8 +1,10 @@
 //! Finds problems in the replicas' network traffic and printed output, even if the run passed.
 
+use std::time::Duration;
+
 use super::cause::{Cause, Evidence, RuleInput, join_with_and, milliseconds, plural, seconds};
-use super::reading::Reading;
-use super::{elections, replication};
+use super::reading::{Reading, Role, senders};
+use super::{elections, replication, standstill};
 use crate::record::observed::MessageTypeCounts;
 use leasekv::text::printable;
 
@@ -20,6 +22,8 @@ const STORM_MESSAGES: u64 = 2_000;
 const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
 /// The report of a message storm lists at most this many message types.
 const SHOWN_TYPES: usize = 3;
+/// Elections belong to one storm if each follows the one before within this time.
+const STORM_GAP: Duration = Duration::from_millis(100);
 
 /// Reports a run that ended because the replicas had sent more messages than the config allows.
 pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
@@ -27,22 +31,49 @@ pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Opt
     if total < input.config.max_packets {
         return None;
     }
-    let why = reading.and_then(|reading| match reading.reigns[..] {
-        [] if !reading.elections.is_empty() => {
-            Some(elections::why_no_leader(input, reading, std::time::Duration::ZERO))
-        }
-        _ => elections::needless(input, reading)
-            .or_else(|| elections::broken_rule(input, reading, input.duration))
-            .or_else(|| replication::why_storm(reading)),
-    });
+    let why = reading.and_then(|reading| explain_storm(input, reading));
     let why = why.map_or_else(String::new, |why| format!("; {why}"));
     let text = format!(
         "message storm: {total} messages by {}, which ended the run; {}{why}",
         seconds(input.duration),
         describe_types(input),
     );
-    let cause = with_storm_evidence(Cause::new("message_storm", text), input);
+    let mut cause = with_storm_evidence(Cause::new("message_storm", text), input);
+    if let Some((busiest, time)) = cause.evidence.first_mut().zip(reading.and_then(|it| storm_start(input, it))) {
+        *busiest = Evidence::at(time, None, None, std::mem::take(&mut busiest.text));
+    }
     Some(Cause { hint: !input.failed(), ..cause })
+}
+
+/// The time within the busiest second from which messages came at the rate of a storm.
+fn storm_start(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<Duration> {
+    let since = Duration::from_secs(busiest_second(input)?.0 as u64);
+    let mut bursts = reading.during(since, since + Duration::from_secs(1)).windows(STORM_MESSAGES as usize / 40);
+    bursts.find(|it| it[it.len() - 1].time < it[0].time + Duration::from_millis(25)).map(|it| it[0].time)
+}
+
+/// Explains a storm by what its last messages were for.
+fn explain_storm(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<String> {
+    let recent = &reading.messages[reading.messages.len() * 3 / 4..];
+    let since = recent.first()?.time;
+    if reading.reigns.is_empty() && !reading.elections.is_empty() {
+        elections::nobody_leads(input, reading, Duration::ZERO, None)?;
+        return Some(elections::why_no_leader(input, reading, Duration::ZERO));
+    }
+    let obstruction = || standstill::obstruction(input, reading, (since, input.duration), &senders(recent));
+    if 5 * recent.iter().filter(|it| it.role == Role::Asks).count() < recent.len() {
+        return obstruction()
+            .or_else(|| replication::too_long(reading))
+            .or_else(|| replication::why_storm(input, reading, recent))
+            .or_else(|| elections::needless(input, reading, since));
+    }
+    let earlier = reading.elections.iter().rev().filter(|it| it.time < since);
+    let began = earlier.fold(since, |began, it| if it.time + STORM_GAP >= began { it.time } else { began });
+    let is_leaderless = reading.reigns.iter().all(|it| it.until < since);
+    elections::impatient(reading, began)
+        .or_else(|| elections::needless(input, reading, began))
+        .or_else(|| is_leaderless.then(|| elections::why_no_leader(input, reading, since)))
+        .or_else(obstruction)
 }
 
 /// Reports a traffic spike: one second with far more messages than the client load justifies. Skips runs that hit the
@@ -90,7 +121,7 @@ fn with_storm_evidence(cause: Cause, input: &RuleInput<'_>) -> Cause {
     let types = types.iter().map(|it| Evidence::without_time(format!("{} `{}`", it.count(), printable(&it.kind))));
     let busiest = busiest_second(input).map(|(second, count)| {
         let text = format!("the busiest second: {}", plural(count, "message"));
-        let time = std::time::Duration::from_secs(second as u64);
+        let time = Duration::from_secs(second as u64);
         Evidence::at(time, None, None, text)
     });
     cause.with_evidence(busiest.into_iter().chain(types), 0)

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::breaches::{self, Rule};
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, list, milliseconds, seconds};
 use super::elections;
-use super::reading::{Message, Reading, Reign, Role, in_term, senders};
+use super::reading::{Message, REPLY_TIME, Reading, Reign, Role, in_term, senders};
+use super::trail::Trail;
 use crate::record::exchange::Request;
 use crate::record::observed::{Origin, WrongValue};
 use leasekv::id::Id;
@@ -68,7 +70,7 @@ pub(super) fn not_linearizable(input: &RuleInput<'_>, reading: Option<&Reading<'
 }
 
 /// Finds the first get whose value had been overwritten, by an acknowledged put, before the get was made.
-fn stale_get(requests: &[Request]) -> Option<WrongValue> {
+pub(super) fn stale_get(requests: &[Request]) -> Option<WrongValue> {
     let mut puts: BTreeMap<&str, Vec<&Request>> = BTreeMap::new();
     for put in requests.iter().filter(|it| it.value.is_some()) {
         puts.entry(&put.key).or_default().push(put);
@@ -128,22 +130,20 @@ fn describe(input: &RuleInput<'_>, reading: Option<&Reading<'_>>, wrong: &WrongV
     (text, story)
 }
 
-/// Tells who received `put`, who confirmed it, and who led until the wrong answer.
+/// Tells who received `put`, where it went, who confirmed it, and who led until the wrong answer.
 fn story(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Vec<Evidence> {
     let number = put.number;
     let mut story = Vec::new();
-    let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(number), text));
     let received = put.received.filter(|(time, _)| *time <= wrong.time);
     if let Some((time, id)) = received {
         let reign = reading.reign_of(id, time).filter(|it| it.until >= time);
         let leads = reign.map_or_else(String::new, |it| format!(", the leader{},", in_term(it.term)));
-        tell(time, id, format!("{id}{leads} receives put #{number} from its client"));
+        let text = format!("{id}{leads} receives put #{number} from its client");
+        story.push(Evidence::at(time, Some(id), Some(number), text));
     }
     let deliveries = reading.deliveries(put, wrong.time);
-    if let Some((first, _)) = deliveries.first() {
-        let holders: Vec<Id> = deliveries.iter().map(|(it, _)| it.to).collect();
-        tell(first.time, first.from, format!("`{}` begins to carry it to {}", first.kind, list(&holders)));
-    }
+    story.extend(Trail::new(reading, put, wrong.time).story(wrong.by));
+    let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(number), text));
     let until = put.ok.map_or(wrong.time, |(time, _)| time.min(wrong.time));
     let replies: Vec<_> = deliveries.iter().filter_map(|it| it.1).filter(|it| it.passed && it.time <= until).collect();
     if let Some(last) = replies.iter().max_by_key(|it| it.time) {
@@ -170,7 +170,9 @@ fn explain(input: &RuleInput<'_>, wrong: &WrongValue, put: Option<(&Reading<'_>,
     let all = input.observed.replicas.iter();
     let restarted = all.filter(|it| Some(it.started) > since && !it.started.is_zero() && it.started <= wrong.time);
     let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
+    let displaced = || put.and_then(|(reading, put)| Trail::new(reading, put, wrong.time).displaced(wrong.by));
     match wrong.origin {
+        Origin::Pending(_) | Origin::Refused(_) if displaced().is_some() => displaced(),
         Origin::Pending(_) => put.map(|(reading, put)| unacknowledged(reading, put, wrong)),
         Origin::Refused(_) => Some("a request that is answered with redirect or fail must have no effect".to_owned()),
         Origin::OtherKey(_) | Origin::Unknown => {
@@ -199,9 +201,11 @@ fn unacknowledged(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> S
             seconds(time)
         );
     }
-    let seen = format!("put #{number} took effect, but nobody answered it");
+    let trail = Trail::new(reading, put, wrong.time);
+    let went = trail.index().and(trail.summary()).map_or_else(String::new, |it| format!("; {it}"));
+    let seen = format!("put #{number} took effect, but nobody answered it{went}");
     match (put.received, reading.reign_of(wrong.by, wrong.time)) {
-        (Some((time, id)), Some(reign)) if reign.since > time => format!(
+        (Some((time, id)), Some(reign)) if reign.since > time && trail.uncommitted().is_none() => format!(
             "{seen}; {id} got it at {}, and {} inherited it when it began to lead{} at {}: a leader must answer the \
              client of each put that it commits, also from an earlier term",
             seconds(time),
@@ -217,13 +221,32 @@ fn unacknowledged(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> S
 fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Option<String> {
     let by = wrong.by;
     let (acknowledged, acknowledged_by) = put.ok?;
+    let trail = Trail::new(reading, put, wrong.time);
+    let is_other = acknowledged_by != by;
+    // A deposed leader would have missed the put even if it had been sent.
+    let is_deposed = reading.reign_of(by, wrong.time).is_some_and(|it| it.since < acknowledged);
+    if let Some(why) = trail.uncarried().filter(|_| is_other && !is_deposed) {
+        return Some(why);
+    }
+    if let Some(why) = Trail::new(reading, put, acknowledged + REPLY_TIME).displaced(acknowledged_by) {
+        return Some(why);
+    }
     let reign = reading.reign_of(by, wrong.time)?;
-    let broken = elections::broken_rule(input, reading, wrong.time);
+    let mut breaches = breaches::find(input, reading);
+    // An election without a majority lets a replica lead that lacks a put. `elected_without` tells that.
+    breaches.retain(|it| {
+        matches!(it.rule, Rule::SameTerm | Rule::FollowedOldTerm)
+            && it.concerns(put.time, wrong.time, &[by, acknowledged_by])
+    });
+    let broken = breaches.into_iter().next().map(|it| it.text);
     let is_newer = |it: &&Reign| it.leader != by && (it.term, it.since) > (reign.term, reign.since);
     if let Some(newer) = reading.reigns.iter().filter(|it| it.since <= wrong.time).rfind(is_newer) {
         let mut heard = reading.during(newer.since, wrong.time).iter();
         let told = heard.find(|it| it.to == by && it.passed && it.term > reign.term);
-        let why = match (elections::ignores_term(reading, reign, wrong.time).or(broken), told) {
+        let ignored = breaches::ignores_term(reading, reign).filter(|it| it.since <= wrong.time).map(|it| it.text);
+        let unelected =
+            [reign, newer].into_iter().find_map(|it| unelected(reading, it)).filter(|_| newer.term == reign.term);
+        let why = match (ignored.or(unelected).or(broken), told) {
             (Some(broken), _) => broken,
             (None, Some(told)) => format!(
                 "{} sent it `{}`{} at {}, and a leader that sees a higher term must step down",
@@ -261,12 +284,16 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
     // A leader in between that lacked the put may have removed it from the others' logs.
     let mut between = reading.reigns.iter().filter(|it| acknowledged < it.since && it.since < reign.since);
     if let Some(why) = between.find_map(|it| led_without(reading, put, it)) {
-        return Some(broken.unwrap_or(why));
+        return Some(why);
     }
     let deliveries = reading.deliveries(put, reign.since);
     let delivery = deliveries.iter().find(|(it, _)| it.to == by);
     if let Some(time) = delivery.map(|(it, _)| it.time).or(put.received.filter(|it| it.1 == by).map(|it| it.0)) {
-        let seen = format!("{by} received that put at {}, and {leads}", seconds(time));
+        if let Some(why) = trail.unkept(by).or_else(|| trail.blocked(by)) {
+            return Some(why);
+        }
+        let went = trail.index().and(trail.summary()).map_or_else(String::new, |it| format!("{it}; "));
+        let seen = format!("{went}{by} received that put at {}, and {leads}", seconds(time));
         let is_unclear = acknowledged_by != by && delivery.is_some_and(|it| it.1.is_none_or(|reply| !reply.confirms()));
         let unless = match is_unclear {
             true => " (unless it refused the put, which the messages do not show; then it must not win an election)",
@@ -295,7 +322,7 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
     if !reading.shows_puts() {
         return broken;
     }
-    let why = broken.or_else(|| elected_without(reading, put, reign));
+    let why = unelected(reading, reign).or(broken).or_else(|| elected_without(reading, put, reign));
     Some(match why {
         Some(why) if why.contains(&leads) => format!("{by} did not have that put; {why}"),
         Some(why) => format!("{by} {leads} without that put; {why}"),
@@ -320,15 +347,25 @@ pub(super) fn led_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -
     ))
 }
 
+/// Describes the leader of `reign`, if no majority ever voted for it.
+fn unelected(reading: &Reading<'_>, reign: &Reign) -> Option<String> {
+    breaches::without_majority(reading, reign).filter(|it| it.rule != Rule::LedEarly).map(|it| it.text)
+}
+
 /// Explains how a replica that never took `put` could win its election.
 fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Option<String> {
     let (acknowledged, by) = put.ok?;
-    let others = reading.deliveries(put, acknowledged).into_iter().map(|(it, _)| it.to);
-    let early: Vec<Id> = others.filter(|id| *id != by).chain([by]).collect();
-    if early.len() < reading.majority {
+    if let Some(why) = unelected(reading, reign) {
+        return Some(why);
+    }
+    let holders = |until| -> Vec<Id> {
+        let others = reading.deliveries(put, until).into_iter().map(|(it, _)| it.to);
+        others.filter(|id| *id != by).chain([by]).collect()
+    };
+    if holders(reign.since.max(acknowledged)).len() < reading.majority {
         return Some(format!(
             "only {} had it when it was acknowledged: a majority must have a put before it is committed",
-            list(&early)
+            list(&holders(acknowledged))
         ));
     }
     // A replica that accepts what follows a put, without the put, has a gap in its log.
