@@ -21,20 +21,22 @@ L.causes = (model, hooks) => {
     const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, cause.quote.join("\n")) : null;
     const more = evidence.length || quote ? el("details", { open: index === 0 && !cause.hint && evidence.length < 6 && !isWrongValue(cause) },
       el("summary", {}, "evidence"), quote, el("ul", {}, evidence)) : null;
-    const explains = failed && (leads || !cause.hint);
+    const explains = failed && !isHint(cause);
     const mark = !explains ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
     return el("li", { class: explains ? "bad cause" : "hint" }, `${mark}${cause.text}`, more);
   };
   // A hint is a cause that is only probable. If a failed run has no certain cause, its hints are shown first.
   const failed = data.end.complete && (!(data.end.passed || results.excused) || data.violations.length > 0) && causes.length > 0;
-  const leads = failed && causes[0].hint;
+  // Guesses before the last certain cause are probable causes. Those behind it do not explain the failure.
+  const lastCertain = causes.map((cause) => !cause.hint).lastIndexOf(true);
+  const isHint = (cause) => cause.hint && (!failed || (lastCertain >= 0 && causes.indexOf(cause) > lastCertain));
   // A wrong value is not linearizable either, which is no further cause.
   const repeats = (cause) => cause.kind === "not_linearizable" && !isWrongValue(cause) && causes.some(isWrongValue);
-  const sure = causes.filter((cause) => (leads || !cause.hint) && !repeats(cause));
+  const sure = causes.filter((cause) => !isHint(cause) && !repeats(cause));
   // Whether the causes speak of a violation, so that the top of the page need not state it again.
   const tells = (violation) => failed && violation.kind !== "invariant"
     && causes.some((cause) => cause.kind === (violation.kind === "history" ? "not_linearizable" : violation.kind));
-  const hints = causes.filter((cause) => !leads && cause.hint);
+  const hints = causes.filter(isHint);
   // The time of the `When:` line: the main cause's earliest evidence, or the end of a wrong value's story. Undefined
   // if there is none.
   const times = (failed ? causes[0].evidence ?? [] : []).map((it) => it.time_ns).filter(Number.isFinite);
