@@ -14,7 +14,7 @@ use super::names;
 pub struct RealFiles {
     path: PathBuf,
     /// The lock on the directory, held while this file is open. `None` if the directory was opened for reading only.
-    _lock: Option<File>,
+    lock: Option<File>,
 }
 
 impl RealFiles {
@@ -37,7 +37,7 @@ impl RealFiles {
             .open(path.join(names::LOCK))
             .map_err(io_error("create it", lock_path.clone()))?;
         match file.try_lock() {
-            Ok(()) => Ok(RealFiles { path: path.to_owned(), _lock: Some(file) }),
+            Ok(()) => Ok(RealFiles { path: path.to_owned(), lock: Some(file) }),
             Err(TryLockError::WouldBlock) => Err(OpenError::InUse { path: lock_path }),
             Err(TryLockError::Error(error)) => Err(io_error("lock it", lock_path)(error)),
         }
@@ -45,7 +45,16 @@ impl RealFiles {
 
     /// Opens a directory for reading only, even if another process uses it.
     pub(super) fn unlocked(path: &Path) -> RealFiles {
-        RealFiles { path: path.to_owned(), _lock: None }
+        RealFiles { path: path.to_owned(), lock: None }
+    }
+}
+
+impl Drop for RealFiles {
+    fn drop(&mut self) {
+        // Closing is not enough while a child that another thread is starting still has a copy of the file.
+        if let Some(lock) = &self.lock {
+            let _ = lock.unlock();
+        }
     }
 }
 
