@@ -72,14 +72,18 @@ fn non_test_code(path: &Path) -> String {
 
 /// Collects all Rust files in a directory, except for test files.
 fn collect_files(directory: &Path, found: &mut Vec<PathBuf>) {
+    collect_files_if(directory, |name| !name.contains("test") && name != "golden", found);
+}
+
+fn collect_files_if(directory: &Path, is_wanted: fn(&str) -> bool, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(directory).expect("a directory") {
         let path = entry.expect("an entry").path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
-        if name.contains("test") || name == "golden" {
+        if !is_wanted(&name) {
             continue;
         }
         match path.is_dir() {
-            true => collect_files(&path, found),
+            true => collect_files_if(&path, is_wanted, found),
             false if path.extension().is_some_and(|it| it == "rs") => found.push(path),
             false => {}
         }
@@ -158,6 +162,31 @@ fn the_tour_names_real_files_and_functions() {
         }
     }
     assert!(checked > 20, "most of the tour is missing");
+}
+
+/// Cargo builds only the test programs that the manifests name, and no file that is not a module of one of them.
+#[test]
+fn every_file_of_tests_is_part_of_a_program() {
+    for package in ["", "leasekv-sim", "leasekv-server"] {
+        let package = Path::new(env!("CARGO_MANIFEST_DIR")).join(package);
+        let manifest = fs::read_to_string(package.join("Cargo.toml")).expect("a text");
+        let mut files = Vec::new();
+        collect_files_if(&package.join("tests"), |_| true, &mut files);
+        for file in &files {
+            let is_named_by_folder = file.ends_with("mod.rs") || file.ends_with("main.rs");
+            let module = if is_named_by_folder { file.parent().expect("a folder") } else { &file.with_extension("") };
+            let (folder, name) = (module.parent().expect("a folder"), module.file_name().expect("a name").display());
+            let mut parents = files.iter().filter(|it| it.parent() == Some(folder) || it.with_extension("") == folder);
+            let declaration = format!("mod {name};");
+            assert!(
+                parents.any(|it| fs::read_to_string(it).expect("a text").contains(&declaration))
+                    || manifest.contains(&format!("[[test]]\nname = \"{name}\""))
+                    || module.ends_with("tests/needs"),
+                "{} is never compiled: add `{declaration}` to a test program",
+                file.display()
+            );
+        }
+    }
 }
 
 #[test]

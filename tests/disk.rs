@@ -156,7 +156,7 @@ fn a_directory_is_used_once_at_a_time() {
 /// A command that runs one test of this program in another process.
 fn other_process(test: &str, directory: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command.args(["--ignored", "--exact", test, "--nocapture"]).env(DIRECTORY_VARIABLE, directory);
+    command.args(["--ignored", "--exact", &format!("disk::{test}"), "--nocapture"]).env(DIRECTORY_VARIABLE, directory);
     command
 }
 

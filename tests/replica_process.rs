@@ -1,17 +1,16 @@
 //! Tests of the replica as a process: its command line, its reaction to invalid datagrams, and its exit. The module
 //! `net` stands in for the simulator and routes the datagrams.
 
-mod net;
-
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use leasekv::course::MAX_NUMBER;
 use leasekv::course::decode::decode;
-use net::{CLIENT, Net, TIMEOUT};
 use serde_json::{Value, json};
 
-fn replica() -> Command {
+use crate::net::{CLIENT, Net, TIMEOUT};
+
+pub(crate) fn replica() -> Command {
     Command::new(env!("CARGO_BIN_EXE_leasekv"))
 }
 

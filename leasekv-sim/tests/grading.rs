@@ -1,9 +1,6 @@
 //! Tests of grading with replicas in Python. Most run the script `run_autograder` from `docs/instructors.md`, with a
 //! temporary directory for `/autograder`, and one short test for `all`.
 
-#[path = "../../tests/needs/mod.rs"]
-mod needs;
-
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
@@ -12,9 +9,9 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use needs::{Need, trials};
+use crate::needs::{Need, trials};
 
-fn main() {
+pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let as_nobody = ["--reuid=nobody", "--regid=nogroup", "--clear-groups", "env", "python3", "--version"];
     let root = Need::new("root", rustix::process::geteuid().is_root())
         .and(&Need::program("make"))
@@ -29,7 +26,7 @@ fn main() {
             a_submission_cannot_start_the_built_in_replica
         ]
     ));
-    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+    all
 }
 
 const BENCH: &str = env!("CARGO_BIN_EXE_leasekv-sim");
@@ -59,8 +56,7 @@ impl Autograder {
     }
 
     fn write(&self, name: &str, text: &str) {
-        fs::write(self.path(name), text).unwrap();
-        fs::set_permissions(self.path(name), Permissions::from_mode(0o666)).unwrap();
+        crate::programs::write(&self.path(name), text, 0o666);
     }
 
     fn results(&self) -> Value {

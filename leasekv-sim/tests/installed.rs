@@ -1,19 +1,15 @@
 //! Tests that the simulator works when installed. A copy of the binary is put on the `PATH`, and run in folders outside
 //! the repository.
 
-#[path = "../../tests/needs/mod.rs"]
-mod needs;
-
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-use needs::{Need, trials};
+use crate::needs::{self, Need, trials};
 
-fn main() {
+pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
     let mut all = Vec::from(trials!(
         python,
@@ -31,7 +27,7 @@ fn main() {
         ]
     ));
     all.extend(trials!(python, [the_courses_program_in_the_folder_plays]).map(needs::slow));
-    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+    all
 }
 
 const SHEBANG: &str = "#!/usr/bin/env python3";
@@ -56,9 +52,7 @@ impl Installed {
 
     /// Writes a program into the test's working directory.
     fn write(&self, name: &str, text: &str, mode: u32) {
-        let path = self.folder.path().join(name);
-        fs::write(&path, text).unwrap();
-        fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+        crate::programs::write(&self.folder.path().join(name), text, mode);
     }
 
     /// Runs a shell command in the test's working directory.

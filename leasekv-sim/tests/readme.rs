@@ -2,7 +2,7 @@
 //!
 //! A *sample* is a code block that begins with `$ ./run …`. The tests run the command and compare its output with the
 //! block. Samples of `./run cluster` are skipped; the server's tests run that command. To update the blocks, run
-//! `UPDATE_GOLDENFILES=1 cargo test --test readme`.
+//! `UPDATE_GOLDENFILES=1 cargo test --test sim_tools readme`.
 //!
 //! If a block begins with several commands, they are run one after the other in the same directory. Only the output of
 //! the last one is compared.
@@ -20,17 +20,14 @@
 //! real time, all numbers are ignored. The real-time samples take half a minute, so they run only with
 //! `-- --include-ignored`.
 
-#[path = "../../tests/needs/mod.rs"]
-mod needs;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
-use needs::{Need, trials};
+use crate::needs::{self, Need, trials};
 
-fn main() {
+pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
     let mut all = Vec::from(trials!(
         Need::NOTHING,
@@ -44,7 +41,7 @@ fn main() {
         ]
     ));
     all.extend(trials!(python, [samples_of_real_processes_have_the_shape_of_what_is_printed]).map(needs::slow));
-    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+    all
 }
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

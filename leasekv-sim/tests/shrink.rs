@@ -1,21 +1,18 @@
 //! Tests of `--shrink`, with the faulty Python replicas of `mistakes/replica.py`.
 
-#[path = "../../tests/needs/mod.rs"]
-mod needs;
-
 use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use needs::{Need, trials};
+use crate::needs::{self, Need, trials};
 
-fn main() {
+pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
     let mut all = Vec::from(trials!(python, [a_crash_is_cut_to_the_event_that_causes_it, nothing_to_shrink_is_said]));
     all.extend(trials!(python, [a_wrong_value_is_shrunk_and_a_sweep_suggests_that]).map(needs::slow));
-    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+    all
 }
 
 /// A directory with the config `my test.json`, in which only the kill of the leader matters.

@@ -105,9 +105,19 @@ def started(command: list[str], directory: Path) -> Iterator[subprocess.Popen[by
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def free_port() -> int:
-    with socket.create_server((HOST, 0)) as listener:
-        return int(listener.getsockname()[1])
+@contextlib.contextmanager
+def reserved_port() -> Iterator[int]:
+    """Reserves a port in the same way as tests/server/addresses.rs."""
+    for port in range(10_000, 32_000, 100):
+        with socket.socket(type=socket.SOCK_DGRAM) as lock:
+            try:
+                lock.bind((HOST, port))
+                socket.create_server((HOST, port)).close()
+            except OSError:
+                continue
+            yield port
+            return
+    sys.exit("no port is free")
 
 
 def wait_until_listening(server: subprocess.Popen[bytes], port: int) -> None:
@@ -121,7 +131,7 @@ def wait_until_listening(server: subprocess.Popen[bytes], port: int) -> None:
 
 def run_unit(source: Path, program: Path, unit: str) -> Results:
     """Runs one unit in a copy of the suite, against a new server."""
-    with tempfile.TemporaryDirectory() as name:
+    with tempfile.TemporaryDirectory() as name, reserved_port() as port:
         directory = Path(name)
         shutil.copytree(source / "tests", directory / "tests")
         # The suite loads this file after its other support files.
@@ -132,7 +142,6 @@ def run_unit(source: Path, program: Path, unit: str) -> Results:
         sharded.write_text(sharded.read_text().replace(" external:skip", "", 1))
         recorded = directory / "results"
         recorded.touch()
-        port = free_port()
         command = ["tclsh", "tests/test_helper.tcl", "--host", HOST, "--port", str(port), *OPTIONS]
         command += ["--timeout", str(PATIENCE), "--single", f"unit/{unit}"]
         with started([str(program), "--data", "data", "--listen", f"{HOST}:{port}"], directory) as server:

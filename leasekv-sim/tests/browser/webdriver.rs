@@ -1,6 +1,8 @@
 //! A minimal WebDriver client. It controls a browser: its pages, its mouse and its keyboard.
 
-use std::net::TcpListener;
+#[path = "../../../leasekv-server/tests/server/addresses.rs"]
+mod addresses;
+
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -36,9 +38,7 @@ impl Browser {
     pub(crate) fn start() -> Browser {
         let missing = [BROWSER, DRIVER].iter().find(|it| !Path::new(it).exists());
         assert!(missing.is_none(), "{} is missing (Debian: chromium, chromium-driver)", missing.unwrap_or(&""),);
-        // Let the system choose a free port for the driver.
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-        let port = port.expect("a free port").port();
+        let port = addresses::free_addresses(1)[0].port();
         let driver = Command::new(DRIVER)
             .arg(format!("--port={port}"))
             .stdin(Stdio::null())

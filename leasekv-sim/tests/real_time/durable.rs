@@ -40,7 +40,7 @@ fn what_is_acknowledged_survives_twelve_kills() {
 }
 
 #[test]
-#[ignore = "takes three minutes: `cargo test --test real_time durable -- --ignored --nocapture`"]
+#[ignore = "takes three minutes: `cargo test --test sim real_time::durable -- --ignored --nocapture`"]
 fn what_is_acknowledged_survives_two_hundred_kills() {
     survives(200);
 }

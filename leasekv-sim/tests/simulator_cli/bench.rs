@@ -2,7 +2,6 @@
 //! that find processes.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::thread::sleep;
@@ -62,8 +61,8 @@ impl Bench {
     /// replica.
     pub(crate) fn script(&self, name: &str, text: &str) -> PathBuf {
         let echo = echo_replica();
-        let path = self.write(name, &format!("#!/bin/sh\nECHO='{}'\n{text}\n", echo.display()));
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        let path = self.path(name);
+        crate::programs::write(&path, &format!("#!/bin/sh\nECHO='{}'\n{text}\n", echo.display()), 0o755);
         path
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::bench::{Bench, stdout, wait_until};
+use super::bench::{Bench, stdout, wait_until};
 
 /// A run whose replicas are processes that only sleep. The test communicates with the simulator in their place.
 struct Puppets {

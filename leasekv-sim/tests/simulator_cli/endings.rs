@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::bench::{Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stdout, wait_until};
+use super::bench::{Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stdout, wait_until};
 
 /// A shell script that runs the replica (`$ECHO`) as its child. It tests that the simulator kills more than the process
 /// that it has started: if only the shell were killed, the replica would keep running.

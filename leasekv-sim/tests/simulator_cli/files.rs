@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::bench::{Bench, simulator, stderr, stdout};
+use super::bench::{Bench, simulator, stderr, stdout};
 
 /// Makes a short run in virtual time that writes its results, its history and its trace into files.
 fn finished_run() -> Bench {

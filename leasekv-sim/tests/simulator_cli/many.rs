@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::bench::{
+use super::bench::{
     Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stderr, stdout, wait_until,
 };
 

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::bench::{Bench, echo_replica, processes_with, send_signal, simulator, stderr, stdout, wait_until};
+use super::bench::{Bench, echo_replica, processes_with, send_signal, simulator, stderr, stdout, wait_until};
 
 fn configs() -> PathBuf {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs")

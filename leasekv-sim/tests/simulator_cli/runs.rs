@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::bench::{Bench, echo_replica, processes_with, simulator, stderr, stdout, wait_until};
+use super::bench::{Bench, echo_replica, processes_with, simulator, stderr, stdout, wait_until};
 
 #[test]
 fn a_replica_that_exits_at_once_ends_the_run_with_its_last_words() {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::bench::{Bench, echo_replica, simulator, stderr, stdout};
+use super::bench::{Bench, echo_replica, simulator, stderr, stdout};
 
 #[test]
 fn bad_usage_is_said_in_a_few_lines_with_status_2() {

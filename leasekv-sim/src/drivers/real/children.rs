@@ -243,7 +243,6 @@ mod tests {
     use super::super::printed::Outputs;
     use super::*;
     use std::fs;
-    use std::os::unix::fs::PermissionsExt;
 
     fn start(children: &mut Children<'_>, program: &str) {
         let arguments = Arguments { program: program.into(), port: 9, id: Id(0), peers: Vec::new() };
@@ -259,8 +258,9 @@ mod tests {
     /// Creates a shell script in a directory.
     fn program(directory: &Path, text: &str) -> String {
         let path = directory.join("program");
-        fs::write(&path, format!("#!/bin/sh\n{text}\n")).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        // If this process wrote the file, another test's child could inherit it, and it would be too busy to run.
+        let write = r#"printf '#!/bin/sh\n%s\n' "$1" >"$0" && chmod +x "$0""#;
+        assert!(Command::new("sh").args(["-c", write]).arg(&path).arg(text).status().unwrap().success());
         path.to_str().unwrap().to_owned()
     }
 

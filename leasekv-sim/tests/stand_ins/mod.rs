@@ -9,21 +9,19 @@
 //! With `LEASEKV_BROWSER=required`, a page must also open within 3 s. This check is off by default, because it could
 //! fail on a busy machine.
 
-#[path = "../../../tests/needs/mod.rs"]
-mod needs;
 #[path = "../browser/webdriver.rs"]
 #[allow(dead_code, reason = "the other tests use the rest")]
 mod webdriver;
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use libtest_mimic::{Arguments, Trial};
-use needs::Need;
+use libtest_mimic::Trial;
 use serde_json::{Value, json};
+
+use crate::needs::{self, Need};
 use webdriver::Browser;
 
 /// The time limit for drawing an HTML page about a run.
@@ -144,8 +142,7 @@ const ALL: [StandIn; 13] = [
 /// An event that restarts all replicas while clients make requests.
 const POWER_LOSS: &str = r#"[{"type": "power_loss", "time": 2, "down": 0.1}]"#;
 
-fn main() {
-    let mut arguments = Arguments::from_args();
+pub(crate) fn trials() -> Vec<Trial> {
     let python = Need::program("python3");
     let trial = |stand_in: &'static StandIn| {
         let trial = python.trial(stand_in.name, || check_stand_in(stand_in));
@@ -165,10 +162,7 @@ fn main() {
         // The tests above then leave out their pages.
         trials.push(Need::new("chromium and chromium-driver", false).trial("pages", || ()));
     }
-    // By default, run only two tests at a time. Under more load, a replica can start so late that its run fails for the
-    // wrong reason.
-    arguments.test_threads.get_or_insert(2);
-    libtest_mimic::run(&arguments, trials).exit();
+    trials
 }
 
 /// Tests that no data is lost in a power failure if the replicas save each put before they acknowledge it.
@@ -206,8 +200,7 @@ fn check_tutorial_step(step: usize, outcome: &Option<&str>) {
     assert!(lines.count() <= 33, "it stays short");
     let directory = tempfile::tempdir().expect("a directory");
     let program = directory.path().join("replica.py");
-    fs::write(&program, programs[step]).expect("a program");
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("it may be run");
+    crate::programs::write(&program, programs[step], 0o755);
     let (results, terminal) = play(directory.path(), &program, "[]", Clock::Virtual);
     match outcome {
         Some(cause) => assert_eq!(results["causes"][0]["kind"], **cause, "{terminal}"),

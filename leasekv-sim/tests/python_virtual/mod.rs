@@ -1,11 +1,7 @@
 //! Tests that run unmodified Python replicas in virtual time.
 
-#[path = "../../../tests/needs/mod.rs"]
-mod needs;
-
 use std::fs;
 use std::net::UdpSocket;
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -16,9 +12,9 @@ use rayon::prelude::*;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use needs::{Need, trials};
+use crate::needs::{Need, trials};
 
-fn main() {
+pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
     let mut all = Vec::from(trials!(
         python,
@@ -46,7 +42,7 @@ fn main() {
     ));
     let oldest = Need::probe("Python 3.8 from .ci/install", Command::new(oldest_python().join("python3")).arg("-V"));
     all.extend(trials!(oldest, [the_oldest_python_repeats_runs_and_behaves_as_in_real_time]));
-    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+    all
 }
 
 /// The config for a short run in which one follower is killed. It has so few gets that the usual limit on those that
@@ -216,8 +212,7 @@ fn all_tests_get_a_seed_before_any_gets_the_next() {
     }
     // This program ends at once, without the time that Python takes to start.
     let program = folder.path().join("3700kvstore");
-    fs::write(&program, "#!/bin/sh\nexit 1\npython3\n").unwrap();
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    crate::programs::write(&program, "#!/bin/sh\nexit 1\npython3\n", 0o755);
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(["all", "-c", ".", "--virtual", "--seeds", "2", "--json", "-"])
         .current_dir(&folder)

@@ -2,7 +2,7 @@
 //! other activity in the process must not matter.
 //!
 //! Each run logs all its events, and the tests compare the MD5 sums of these logs. The file `golden` pins some of the
-//! sums. `UPDATE_GOLDENFILES=1 cargo test --test determinism` updates it.
+//! sums. `UPDATE_GOLDENFILES=1 cargo test --test sim determinism` updates it.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

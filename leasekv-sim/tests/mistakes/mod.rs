@@ -3,18 +3,15 @@
 //!
 //! `raft.py` is the bug-free replica. `replica.py` has a subclass of it for each bug.
 
-#[path = "../../../tests/needs/mod.rs"]
-mod needs;
-
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use needs::{Need, trials};
+use crate::needs::{self, Need, trials};
 
-fn main() {
+pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
     let mut all = Vec::from(trials!(python, [mistakes_in_the_hello, mistakes_in_elections, other_styles_of_messages]));
     all.extend(trials!(
@@ -29,7 +26,7 @@ fn main() {
         ]
     ));
     all.extend(trials!(python, [mistakes_in_answers, mistakes_in_replication]).map(needs::slow));
-    libtest_mimic::run(&libtest_mimic::Arguments::from_args(), all).exit();
+    all
 }
 
 /// A test case: (name of the mistake, expected kind of diagnosis, substrings that the diagnosis must contain). If the

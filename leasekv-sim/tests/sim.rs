@@ -1,0 +1,12 @@
+//! The bench's tests that need nothing but its program. All others are in `sim_tools`.
+
+mod programs;
+
+mod browser;
+mod check_cli;
+mod determinism;
+mod disk_cli;
+mod real_time;
+mod reference;
+mod run_script;
+mod simulator_cli;
