@@ -46,7 +46,10 @@ impl Bench {
             .current_dir(&self.0)
             .output()
             .unwrap();
-        (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+        let text = String::from_utf8(output.stdout).unwrap();
+        // These lines appear only on a slow machine.
+        let lines = text.split_inclusive('\n').filter(|line| !line.starts_with("Progress after "));
+        (output.status.code().unwrap(), lines.collect())
     }
 
     fn run(&self, mistake: &str, arguments: &str) -> (i32, String) {

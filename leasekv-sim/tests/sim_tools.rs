@@ -19,11 +19,11 @@ use std::process::Command;
 fn main() {
     use_plain_python();
     needs::run([
+        ("python_virtual", python_virtual::trials()),
         ("grading", grading::trials()),
         ("installed", installed::trials()),
         ("stand_ins", stand_ins::trials()),
         ("mistakes", mistakes::trials()),
-        ("python_virtual", python_virtual::trials()),
         ("shrink", shrink::trials()),
         ("readme", readme::trials()),
     ]);

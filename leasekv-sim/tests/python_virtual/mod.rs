@@ -19,13 +19,13 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let mut all = Vec::from(trials!(
         python,
         [
+            an_endless_loop_fails_the_run_with_its_line,
+            a_hang_costs_only_its_run,
+            a_sweep_marks_the_runs_that_ended_early,
             a_seed_repeats_the_run_of_each_style_of_replica,
             failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them,
             a_failure_that_the_seed_does_not_repeat_is_marked,
             replicas_are_slower_on_an_overloaded_machine,
-            an_endless_loop_fails_the_run_with_its_line,
-            a_hang_costs_only_its_run,
-            a_sweep_marks_the_runs_that_ended_early,
             a_storm_after_a_crash_ends_early,
             a_storm_that_lasts_is_slowed_down_and_not_repeated,
             all_tests_get_a_seed_before_any_gets_the_next,
