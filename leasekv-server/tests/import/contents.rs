@@ -28,6 +28,12 @@ pub(crate) fn repeat(client: &mut Client, count: usize, body: &str) {
     call(client, &[b"EVAL", format!("local r = redis.call for i = 1, {count} do {body} end").as_bytes(), b"0"]);
 }
 
+/// Returns a field of `INFO`.
+pub(crate) fn info_number(client: &mut Client, name: &str) -> usize {
+    let info = client.submit(&["INFO"]).text();
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).expect(name)
+}
+
 /// Stores small and large values of all types, with their corner cases.
 pub(crate) fn fill(client: &mut Client) {
     call(client, &[b"SET", b"", b""]);

@@ -16,7 +16,7 @@ fn source_with_lists() -> Redis {
 }
 
 /// Waits until the target has applied this many batches, or the import has ended.
-fn await_batches(cluster: &Cluster, count: u64) {
+pub(super) fn await_batches(cluster: &Cluster, count: u64) {
     wait_until("the import has begun", || {
         (cluster.submit_with_retries(&["DBSIZE"]) != Value::Integer(0)).then_some(())
     });

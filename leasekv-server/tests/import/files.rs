@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write;
 
-use super::contents::{assert_equal, call, repeat, send};
+use super::contents::{assert_equal, call, info_number, repeat, send};
 use super::programs::{Running, import, run};
 use crate::client::{Value, request};
 use crate::cluster::Cluster;
@@ -31,10 +31,46 @@ pub(crate) fn a_backup_is_restored_only_if_it_is_whole() {
     }
 
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
-    let running = Running::start(import("-", target.address(0)).stdin(reader));
+    let running =
+        Running::start(import("-", target.address(0)).stdin(reader).env("TMPDIR", directory.path().join("none")));
     writer.write_all(&backup).expect("it reads");
     drop(writer);
     running.expect(0, &["restored 5 keys"]);
+    assert_equal(source.client(0), target.client(0));
+}
+
+fn file_with(bytes: &[u8]) -> tempfile::NamedTempFile {
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    file.write_all(bytes).expect("a file");
+    file
+}
+
+pub(crate) fn a_backup_fits_into_the_memory_that_its_keys_had() {
+    let source = Cluster::start(1, &[]);
+    repeat(&mut source.client(0), 5_000, "r('SET', i, i)");
+    let file = file_with(&source.dump(0));
+    let limit = (info_number(&mut source.client(0), "used_memory") * 101 / 100).to_string();
+    let target = Cluster::start(1, &["--max-memory", &limit]);
+    run(&mut import(&file.path().display().to_string(), target.address(0)), 0, &["restored 5,000 keys"]);
+}
+
+pub(crate) fn a_restore_is_continued_only_among_its_own_keys() {
+    let (source, mut target) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-memory", "1500000"]));
+    repeat(&mut source.client(0), 30, "r('SET', i, string.rep('x', 100000))");
+    let file = file_with(&source.dump(0));
+    let path = file.path().display().to_string();
+    run(&mut import(&path, target.address(0)), 1, &["the target is out of memory"]);
+    target.terminate(0);
+    target.set_options(&[]);
+    target.restart(0);
+
+    // The backup has this key, but the restore has not come to it.
+    let key = (1..=30).find(|key| target.submit_with_retries(&["EXISTS", &key.to_string()]) == Value::Integer(0));
+    let key = key.expect("a key is missing");
+    send(&mut target.client(0), &format!("SET {key} ours"));
+    run(&mut import(&path, target.address(0)), 1, &[&format!("by the import: \"{key}\""), "has 1 key that"]);
+    send(&mut target.client(0), &format!("DEL {key}"));
+    run(&mut import(&path, target.address(0)), 0, &["continuing", "restored 30 keys"]);
     assert_equal(source.client(0), target.client(0));
 }
 

@@ -5,6 +5,7 @@
 mod contents;
 mod failures;
 mod files;
+mod memory;
 mod programs;
 mod sources;
 
@@ -13,6 +14,7 @@ use libtest_mimic::Trial;
 use crate::needs::{Need, slow, trials};
 use failures::*;
 use files::*;
+use memory::*;
 use sources::*;
 
 pub(crate) fn trials() -> Vec<Trial> {
@@ -35,6 +37,14 @@ pub(crate) fn trials() -> Vec<Trial> {
             an_import_is_not_continued_among_the_keys_of_others,
             writes_during_the_import_are_noticed,
             keys_that_expire_are_no_difference,
+            a_source_near_its_limit_evicts_nothing,
+            a_source_that_hides_its_sizes_evicts_nothing,
+            a_source_without_room_is_left_alone,
+            a_limit_on_output_buffers_is_no_obstacle,
+            the_copies_of_evicted_keys_are_kept,
+            evictions_between_two_runs_are_noticed,
+            a_scan_that_ends_early_is_noticed,
+            expired_keys_of_a_paused_source_are_not_missed,
         ]
     ));
     all.extend(trials!(
@@ -42,6 +52,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         [
             a_backup_is_restored_only_if_it_is_whole,
             a_backup_of_an_earlier_release_is_restored,
+            a_backup_fits_into_the_memory_that_its_keys_had,
+            a_restore_is_continued_only_among_its_own_keys,
             a_cluster_is_not_imported_into_itself
         ]
     ));

@@ -2,16 +2,16 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
 use rcgen::DnType;
 
-use super::contents::{assert_equal, call, fill, send};
+use super::contents::{assert_equal, call, fill, repeat, send};
 use super::programs::{Redis, Running, import, run};
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
-use crate::client::{Client, Value};
+use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 /// Imports through a follower, and restores a backup into a second server of the source's kind.
@@ -77,7 +77,7 @@ pub(crate) fn passwords_are_needed_and_never_shown() {
         run(&mut import(&format!("redis:/:secret@{from}"), at), 2, &["must begin with redis://"]),
         run(import(&source.url(), at).args(["--source-password-file", &file, "--password-file", &file]), 0, &[]),
         run(
-            import(&source.url(), at).envs([("LEASEKV_SOURCE_PASSWORD", "secret"), ("LEASEKV_PASSWORD", "secret")]),
+            import(&source.url(), at).envs([("LEASEKV_SOURCE_PASSWORD", "secret\r\n"), ("LEASEKV_PASSWORD", "secret")]),
             0,
             &[],
         ),
@@ -131,7 +131,64 @@ pub(crate) fn sources_that_lack_keys_are_refused() {
 
     send(&mut shard.client(), "CLUSTER ADDSLOTSRANGE 8001 16383");
     wait_until("the cluster works", || (shard.client().submit(&["SET", "a", "b"]) == Value::ok()).then_some(()));
-    run(&mut import(&shard.url(), target.address(0)), 0, &["imported 1 key;"]);
+    let manual = include_str!("../../../docs/migrating.md");
+    send(&mut shard.client(), manual.lines().find(|line| line.starts_with("ACL SETUSER mover")).expect("a user"));
+    let url = format!("redis://mover:PASSWORD@{}", shard.address);
+    run(&mut import(&url, target.address(0)), 0, &["imported 1 key;"]);
+
+    send(&mut shard.client(), "ACL SETUSER mover -cluster");
+    run(&mut import(&url, target.address(0)), 1, &["refuses CLUSTER SLOTS", "NOPERM"]);
+}
+
+/// Starts a proxy that passes on requests of plain text, after `change` has seen them. Returns its URL.
+fn start_changing_proxy(source: &Redis, change: fn(&mut [String])) -> String {
+    let (listener, address) = (TcpListener::bind("127.0.0.1:0").expect("a port"), source.address);
+    let url = format!("redis://{}", listener.local_addr().expect("an address"));
+    std::thread::spawn(move || {
+        let (client, server) = (listener.accept().expect("a client").0, TcpStream::connect(address).expect("Redis"));
+        client.set_nodelay(true).and(server.set_nodelay(true)).expect("sockets");
+        std::thread::scope(|scope| {
+            scope.spawn(|| std::io::copy(&mut &server, &mut &client));
+            let mut lines = BufReader::new(&client).lines().map_while(Result::ok);
+            while let Some(count) = lines.next().and_then(|line| line[1..].parse::<usize>().ok()) {
+                let mut words: Vec<String> = lines.by_ref().take(2 * count).skip(1).step_by(2).collect();
+                change(&mut words);
+                let _ = (&server).write_all(&request(&words.iter().map(String::as_str).collect::<Vec<_>>()));
+            }
+            let _ = server.shutdown(Shutdown::Both);
+        });
+    });
+    url
+}
+
+pub(crate) fn a_scan_that_ends_early_is_noticed() {
+    let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));
+    repeat(&mut source.client(), 500, "r('SET', i, i, 'EX', 1000)");
+    // The second page is the last bucket of the table.
+    let url = start_changing_proxy(&source, |words| {
+        if words[0] == "SCAN" && words[1] != "0" {
+            words[1] = u64::MAX.to_string();
+        }
+    });
+    run(&mut import(&url, target.address(0)), 1, &["counts 500 keys in database 0, but its SCAN lists", "left out"]);
+
+    send(&mut target.client(0), "FLUSHALL");
+    send(&mut source.client(), "FLUSHALL; RPUSH list a b c");
+    let url = start_changing_proxy(&source, |words| {
+        if words[0] == "LRANGE" {
+            words[3] = "1".to_owned();
+        }
+    });
+    run(&mut import(&url, target.address(0)), 1, &[r#"differs: "list""#]);
+}
+
+pub(crate) fn expired_keys_of_a_paused_source_are_not_missed() {
+    let (source, target) = (Redis::start(&["--enable-debug-command", "yes"]), Cluster::start(1, &[]));
+    let mut client = source.client();
+    send(&mut client, "DEBUG SET-ACTIVE-EXPIRE 0; SET stays 1");
+    repeat(&mut client, 500, "r('SET', i, i, 'PX', 1)");
+    send(&mut client, "DEBUG SLEEP 0.01; CLIENT PAUSE 600000 WRITE");
+    run(&mut import(&source.url(), target.address(0)), 0, &["500 keys", "seem to have expired", "imported 1 key;"]);
 }
 
 pub(crate) fn a_redis_that_is_starting_with_a_dump_is_awaited() {

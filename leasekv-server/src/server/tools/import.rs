@@ -8,6 +8,7 @@
 //! | `connection` | sends pipelines, and reads replies in bounded memory |
 //! | `link` | connects again after a failure |
 //! | `reading` | the requests that read a value in parts, and their replies; no I/O |
+//! | `eviction` | whether the source may evict keys, or has done so; no I/O |
 //! | `source` | the Redis that is copied |
 //! | `target` | the connection to the cluster's leader |
 //! | `ownership` | tells the keys of an unfinished import from those of other clients |
@@ -19,6 +20,7 @@
 mod comparing;
 mod connection;
 mod copying;
+mod eviction;
 mod link;
 pub mod origin;
 mod ownership;
@@ -34,6 +36,7 @@ use std::time::Duration;
 
 use crate::redis::database::DATABASES;
 use crate::server::config::settings::Settings;
+use eviction::Doubt;
 use origin::Origin;
 use ownership::MARKER;
 use report::{Report, counted};
@@ -60,7 +63,7 @@ pub struct Destination {
 pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, String> {
     let report = Report::new();
     let backup = restoring::Backup::check(file, &report)?;
-    let mut writer = Writer::begin(destination, backup.name(), 0..DATABASES, &report)?;
+    let mut writer = Writer::begin(destination, backup.name(), 0..DATABASES, Some(&backup), &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|keys| {
         report.verdict()?;
         writer.finish()?;
@@ -78,7 +81,7 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
     let report = Report::new();
     let mut source = Source::open(origin, destination.timeout, &report)?;
     let scope = origin.database.map_or(0..DATABASES, |only| only..only + 1);
-    let mut writer = Writer::begin(destination, origin.name(), scope.clone(), &report)?;
+    let mut writer = Writer::begin(destination, origin.name(), scope.clone(), None, &report)?;
     if !writer.is_continuing() && writer.has_marked(&mut source.link).map_err(unfinished)? {
         writer.finish()?;
         return Err(
@@ -87,16 +90,30 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
     }
     let mut run = || {
         if writer.is_continuing() {
-            copying::remove_surplus(&mut source, &mut writer, scope.clone(), &report)?;
+            copying::resume(&mut source, &mut writer, scope.clone(), &report)?;
+        } else {
+            writer.set_note(source.eviction.note());
         }
         copying::copy_all(&mut source, &mut writer, &report)?;
         comparing::compare_all(&mut source, &mut writer, scope.clone(), &report)?;
+        source.check_losses()?;
         report.verdict()?;
+        if let Some(doubt @ (Doubt::Evicted | Doubt::Interrupted)) = source.eviction.doubt {
+            report.say(&format!("warning: {}; neither side has those keys", doubt.reason()));
+        }
         writer.finish()?;
         let keys = writer.settled_target()?.count(scope.clone())?;
         Ok(format!("imported {}; both sides are equal\n", counted(keys, "key")))
     };
-    run().map_err(unfinished)
+    run().map_err(|mut problem: String| {
+        if source.eviction.has_happened {
+            writer.set_note(source.eviction.note());
+            if let Err(other) = writer.drain() {
+                problem += &format!("\nThe last copies were not stored: {other}");
+            }
+        }
+        unfinished(problem)
+    })
 }
 
 fn unfinished(problem: String) -> String {

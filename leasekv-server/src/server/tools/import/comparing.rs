@@ -53,12 +53,16 @@ pub(super) fn compare_all(
             }
             report.advance(count, 0);
         }
+        source.check_scan(database, &scan)?;
     }
     report.end();
     report.begin("looked up", Some(writer.settled_target()?.count(scope.clone())?));
+    let doubt = source.eviction.doubt;
     find_surplus(source, writer, scope, report, |_, database, name, is_expiring| {
-        if !is_expiring {
-            report.differs(database, name, "only the target has it");
+        match doubt {
+            _ if is_expiring => {}
+            Some(doubt) => report.kept(database, name, doubt.reason()),
+            None => report.differs(database, name, "only the target has it"),
         }
         Ok(())
     })?;
@@ -89,6 +93,9 @@ pub(super) fn find_surplus(
             }
             let missing: Vec<_> =
                 names.into_iter().zip(is_missing).filter_map(|(name, it)| it.then_some(name)).collect();
+            if !missing.is_empty() {
+                source.check_eviction(0)?;
+            }
             let mut lifetimes = Vec::new();
             writer.settled_target()?.ask(database, &for_each(b"PTTL", &missing), |_, reply, _| {
                 lifetimes.push(reply.integer().unwrap_or(-1));

@@ -14,17 +14,26 @@ use super::writer::Writer;
 /// The most memory for the names of keys that wait to be removed.
 const MAX_SURPLUS_BYTES: usize = 8 << 20;
 
-/// Removes the keys that the source has lost since an earlier run has copied them.
-pub(super) fn remove_surplus(
+/// Prepares to continue an import. Removes the copies of keys that the source no longer has, unless it may have evicted
+/// them.
+pub(super) fn resume(
     source: &mut Source,
     writer: &mut Writer,
     scope: Range<usize>,
     report: &Report,
 ) -> Result<(), String> {
     let keys = writer.settled_target()?.count(scope.clone())?;
+    let (has_copies, note) = (keys > u64::from(scope.contains(&0)), writer.note()?);
+    if has_copies || note.is_some() {
+        source.eviction.continue_from(note.as_deref());
+    }
+    writer.set_note(source.eviction.note().filter(|new| Some(new) != note.as_ref()));
     // A Redis without persistence is empty after a restart. The target may then have the only copy.
-    if keys > u64::from(scope.contains(&0)) && total_keys(&source.databases()?) == Some(0) {
+    if has_copies && total_keys(&source.databases()?) == Some(0) {
         return Err("the source has no keys any more. If that is right, delete the imported keys".to_owned());
+    }
+    if source.eviction.doubt.is_some() {
+        return Ok(());
     }
     report.begin("looked up", Some(keys));
     let (mut surplus, mut bytes) = (Vec::new(), 0);
@@ -45,7 +54,7 @@ pub(super) fn remove_surplus(
 /// Removes those of the keys that the import has written. Another client may have added the others since it began.
 fn remove_own(keys: &[(usize, Vec<u8>)], writer: &mut Writer, report: &Report) -> Result<(), String> {
     let all = keys.iter().map(|(database, key)| Fingerprint::of(*database, key));
-    let foreign = ownership::foreign(writer.settled_target()?, all.collect())?;
+    let foreign = ownership::foreign(writer.settled_target()?, all.collect(), None)?;
     for (database, key) in keys.iter().filter(|(database, key)| !foreign.contains(&Fingerprint::of(*database, key))) {
         report.removed(*database, key);
         writer.write(*database, key, &[b"DEL", key])?;
@@ -66,7 +75,7 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
                 names = comparing::differences(source, writer, database, names)?.into_keys().collect();
             }
             let mut strings = Vec::new();
-            source.read(database, names, false, |event| match event {
+            let read = source.read(database, names, false, |event| match event {
                 // A scan may return a key twice, so the target may have it already.
                 Event::Begin(key) => {
                     let may_exist = written.note(database.number, &key.name) || writer.is_continuing();
@@ -82,8 +91,11 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
                     Ok(())
                 }
                 event => copy(event, database.number, writer),
-            })?;
-            writer.set_all(database.number, &strings)?;
+            });
+            if read.is_ok() || source.eviction.has_happened {
+                writer.set_all(database.number, &strings)?;
+            }
+            read?;
             report.advance(count, 0);
         }
     }

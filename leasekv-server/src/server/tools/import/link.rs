@@ -9,8 +9,13 @@ use super::report::Report;
 const PAUSE: Duration = Duration::from_millis(50);
 /// The minimum interval between two reports of trouble.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-/// The number of keys that a `SCAN` asks for.
-const KEYS_PER_SCAN: usize = 1_000;
+/// The number of keys that the first `SCAN` asks for, when the lengths of their names are not known yet.
+const FIRST_KEYS_PER_SCAN: usize = 16;
+const MAX_KEYS_PER_SCAN: usize = 1_000;
+/// The size that a reply to `SCAN` should have at most.
+const SCAN_BYTES: usize = 256 << 10;
+/// How many more keys than were asked for Redis may visit in a `SCAN`, to finish a bucket of its table.
+const SCAN_EXCESS: usize = 8;
 
 /// Opens the connections to one side.
 pub(super) trait Dialer {
@@ -100,29 +105,46 @@ impl<'a, D: Dialer> Link<'a, D> {
         requests: &Requests,
         mut take: impl FnMut(usize, Value, Arrival) -> Result<(), String>,
     ) -> Result<(), String> {
-        let (mut next, name) = (0, self.dialer.name());
+        let mut next = 0;
         while next < requests.len() {
-            let first = next;
-            self.attempt(|connection| {
-                if let Some(error) = connection.select(database)? {
-                    return Err(Trouble::Lasting(format!("{name} refuses SELECT {database}: {error}")));
-                }
-                connection.send(requests.from(next))?;
-                let (mut first_ms, clock_offset_ms) = (None, connection.clock_offset_ms.unwrap_or(0));
-                while next < requests.len() {
-                    let reply = connection.reply()?;
-                    let at_ms = *first_ms.get_or_insert_with(now_ms);
-                    let arrival = Arrival { at_ms, clock_offset_ms, bytes: connection.reply_bytes };
-                    take(next, reply, arrival).map_err(Trouble::Lasting)?;
-                    next += 1;
-                }
-                Ok(())
-            })?;
-            if next > first {
-                self.note_progress();
-            }
+            self.ask_once(database, requests, &mut next, &mut take)?;
         }
         Ok(())
+    }
+
+    /// Like [`ask`](Self::ask), but makes one attempt. It begins with the request `next`, and advances that.
+    ///
+    /// Returns whether the connection was cut while replies were due. A server does that if they take too much memory.
+    pub(super) fn ask_once(
+        &mut self,
+        database: usize,
+        requests: &Requests,
+        next: &mut usize,
+        mut take: impl FnMut(usize, Value, Arrival) -> Result<(), String>,
+    ) -> Result<bool, String> {
+        let (first, name, mut is_cut) = (*next, self.dialer.name(), false);
+        self.attempt(|connection| {
+            if let Some(error) = connection.select(database)? {
+                return Err(Trouble::Lasting(format!("{name} refuses SELECT {database}: {error}")));
+            }
+            let mut note_cut = |trouble: &Trouble| {
+                is_cut = matches!(trouble, Trouble::Passing(reason) if Trouble::of(reason).is_none());
+            };
+            connection.send(requests.from(first)).inspect_err(&mut note_cut)?;
+            let (mut first_ms, clock_offset_ms) = (None, connection.clock_offset_ms.unwrap_or(0));
+            while *next < requests.len() {
+                let reply = connection.reply().inspect_err(&mut note_cut)?;
+                let at_ms = *first_ms.get_or_insert_with(now_ms);
+                let arrival = Arrival { at_ms, clock_offset_ms, bytes: connection.reply_bytes };
+                take(*next, reply, arrival).map_err(Trouble::Lasting)?;
+                *next += 1;
+            }
+            Ok(())
+        })?;
+        if *next > first {
+            self.note_progress();
+        }
+        Ok(is_cut)
     }
 
     /// Like [`ask`](Self::ask), for one request.
@@ -139,17 +161,27 @@ impl<'a, D: Dialer> Link<'a, D> {
     /// Returns the next keys of a scan, each once; `None` at its end. A later page may repeat a key.
     pub(super) fn next_keys(&mut self, scan: &mut Scan) -> Result<Option<Vec<Vec<u8>>>, String> {
         let Some(cursor) = scan.cursor.take() else { return Ok(None) };
-        let mut count = KEYS_PER_SCAN;
-        let reply = loop {
-            match self.ask_one(scan.database, &[b"SCAN", &cursor, b"COUNT", count.to_string().as_bytes()])? {
-                Value::LongReply if count > 1 => count /= 10,
-                reply => break reply,
+        let (reply, bytes) = loop {
+            let (mut requests, mut found) = (Requests::default(), None);
+            requests.push(&[b"SCAN", &cursor, b"COUNT", scan.count.to_string().as_bytes()]);
+            let is_cut = self.ask_once(scan.database, &requests, &mut 0, |_, reply, arrival| {
+                found = Some((reply, arrival.bytes));
+                Ok(())
+            })?;
+            match found {
+                Some((Value::LongReply, _)) if scan.count > 1 => scan.count = scan.count.div_ceil(10),
+                Some(found) => break found,
+                None if is_cut => scan.count = scan.count.div_ceil(10),
+                None => {}
             }
         };
         let problem = format!("{} does not list its keys with SCAN: {}", self.dialer.name(), reply.problem());
         let Value::List(reply) = reply else { return Err(problem) };
         let Ok([Value::Text(next), Value::List(found)]) = <[Value; 2]>::try_from(reply) else { return Err(problem) };
         scan.cursor = (next != b"0").then_some(next);
+        scan.listed += found.len() as u64;
+        scan.max_hidden += (scan.count + SCAN_EXCESS).saturating_sub(found.len()) as u64;
+        scan.count = (scan.count * SCAN_BYTES / bytes.max(1)).clamp(1, MAX_KEYS_PER_SCAN.min(4 * scan.count));
         let mut keys = Vec::with_capacity(found.len());
         for key in found {
             match key {
@@ -169,10 +201,16 @@ pub(super) struct Scan {
     database: usize,
     /// `None` at the end.
     cursor: Option<Vec<u8>>,
+    /// The number of keys to ask for next.
+    count: usize,
+    /// The number of keys in the replies so far.
+    pub listed: u64,
+    /// The most keys that the server can have visited and left out, because they have expired.
+    pub max_hidden: u64,
 }
 
 impl Scan {
     pub(super) fn new(database: usize) -> Scan {
-        Scan { database, cursor: Some(b"0".to_vec()) }
+        Scan { database, cursor: Some(b"0".to_vec()), count: FIRST_KEYS_PER_SCAN, listed: 0, max_hidden: 0 }
     }
 }

@@ -48,7 +48,10 @@ impl Origin {
                 let line = bytes.and_then(|bytes| Ok(text::decode(&bytes)?.trim_end_matches(['\r', '\n']).into()));
                 Some(line.map_err(|error| format!("--source-password-file {}: {error}", file.display()))?)
             }
-            None => std::env::var_os(PASSWORD_VARIABLE).map(OsStringExt::into_vec),
+            None => std::env::var_os(PASSWORD_VARIABLE).map(OsStringExt::into_vec).map(|mut bytes| {
+                while bytes.pop_if(|last| matches!(last, b'\r' | b'\n')).is_some() {}
+                bytes
+            }),
         };
         let url = Url::parse(source, password.filter(|it: &Vec<u8>| !it.is_empty()))?;
         let tls = match (url.has_tls, path("source-ca"), path("source-cert"), path("source-key")) {

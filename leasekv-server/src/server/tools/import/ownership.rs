@@ -2,6 +2,9 @@
 //!
 //! The target's key [`MARKER`] is a list. Each batch appends the fingerprints of the keys that it writes, and then its
 //! mark. So the list names every key of the import, whenever the import ends.
+//!
+//! A backup lists its keys itself. So a restore appends only its *position*, the number of the backup's requests that it
+//! has begun, and needs hardly more memory than the keys.
 
 use std::collections::HashSet;
 use std::hash::Hasher;
@@ -18,6 +21,8 @@ use super::target::Target;
 pub(super) const MARKER: &str = "leasekv:import";
 /// The first byte of an element with fingerprints. No mark begins with it.
 const TAG: u8 = b'#';
+/// The same for an element with a position.
+const POSITION_TAG: &str = "@";
 /// The most fingerprints in one element.
 const MAX_PER_ELEMENT: usize = 4_096;
 const ELEMENTS_PER_READ: usize = 128;
@@ -38,6 +43,17 @@ impl Fingerprint {
     }
 }
 
+/// A source whose requests are the same in every run.
+pub(super) trait Listing {
+    /// Visits the key of each request up to `position`.
+    fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), String>;
+}
+
+/// The element of the marker that has a position.
+pub(super) fn position_element(position: u64) -> Vec<u8> {
+    format!("{POSITION_TAG}{position}").into()
+}
+
 /// Packs fingerprints into elements of the marker, each of about `max_bytes` at most.
 pub(super) fn elements(mut all: Vec<Fingerprint>, max_bytes: usize) -> Vec<Vec<u8>> {
     all.sort_unstable();
@@ -47,8 +63,12 @@ pub(super) fn elements(mut all: Vec<Fingerprint>, max_bytes: usize) -> Vec<Vec<u
 }
 
 /// Returns those of `keys` that the import has not written.
-pub(super) fn foreign(target: &mut Target, mut keys: HashSet<Fingerprint>) -> Result<HashSet<Fingerprint>, String> {
-    let mut from = 0;
+pub(super) fn foreign(
+    target: &mut Target,
+    mut keys: HashSet<Fingerprint>,
+    listing: Option<&dyn Listing>,
+) -> Result<HashSet<Fingerprint>, String> {
+    let (mut from, mut position) = (0, 0);
     while !keys.is_empty() {
         let [first, last] = [from, from + ELEMENTS_PER_READ - 1].map(|it| it.to_string());
         let reply = target.ask_one(0, &[b"LRANGE", MARKER.as_bytes(), first.as_bytes(), last.as_bytes()])?;
@@ -63,26 +83,38 @@ pub(super) fn foreign(target: &mut Target, mut keys: HashSet<Fingerprint>) -> Re
                 keys.remove(&Fingerprint(*bytes));
             }
         }
+        let texts = elements.iter().filter_map(|it| str::from_utf8(it.bytes()).ok());
+        position = texts.filter_map(|it| it.strip_prefix(POSITION_TAG)?.parse().ok()).fold(position, u64::max);
         from += elements.len();
+    }
+    if let Some(listing) = listing.filter(|_| position > 0 && !keys.is_empty()) {
+        listing.list(position, &mut |key| {
+            keys.remove(&key);
+        })?;
     }
     Ok(keys)
 }
 
 /// Fails if the databases in `scope` have keys that the import has not written, and names the first of them.
-pub(super) fn check(target: &mut Target, scope: Range<usize>, report: &Report) -> Result<(), String> {
+pub(super) fn check(
+    target: &mut Target,
+    scope: Range<usize>,
+    listing: Option<&dyn Listing>,
+    report: &Report,
+) -> Result<(), String> {
     report.begin("recognized", Some(target.count(scope.clone())?));
     let (mut unchecked, mut found) = (HashSet::new(), HashSet::new());
     for_each_key(target, scope.clone(), |target, database, key| {
         report.advance(1, 0);
         unchecked.insert(Fingerprint::of(database, key));
         if unchecked.len() >= MAX_CHECKED {
-            found = foreign(target, std::mem::take(&mut unchecked))?;
+            found = foreign(target, std::mem::take(&mut unchecked), listing)?;
         }
         Ok(found.is_empty())
     })?;
     let is_complete = found.is_empty();
     if is_complete {
-        found = foreign(target, unchecked)?;
+        found = foreign(target, unchecked, listing)?;
     }
     if found.is_empty() {
         report.end();

@@ -4,10 +4,14 @@ use super::connection::{Requests, Value};
 use super::link::Arrival;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 
-/// The size of a part of a string, and the size that a part of a collection should have.
-const PART_BYTES: usize = 256 << 10;
-/// The number of elements in the first part of a collection, whose sizes are not known yet.
+/// The greatest size of a part of a string, and the size that a part of a collection should have at most.
+pub(super) const PART_BYTES: usize = 256 << 10;
+/// The number of elements in the first part of a collection that is no larger than [`PART_BYTES`].
 const FIRST_COUNT: usize = 128;
+/// The same for a collection whose size is not known.
+const FIRST_BLIND_COUNT: usize = 8;
+/// Room for a number, or for what a reply has besides its contents.
+const SPARE_BYTES: usize = 32;
 const MAX_COUNT: usize = 10_000;
 
 type Bytes = Vec<u8>;
@@ -62,6 +66,20 @@ pub(super) struct Key {
     pub kind: Kind,
     /// When it expires, on the import's clock.
     pub end_ms: Option<i64>,
+    /// The length of a string, or the memory that a collection takes at the source, if that is known.
+    pub bytes: Option<usize>,
+}
+
+impl Key {
+    /// Adds the request for [`bytes`](Self::bytes).
+    pub(super) fn ask_size(&self, to: &mut Requests) {
+        // Each sample takes the source's time. Sets and hashes are in random order, so fewer samples describe them.
+        let samples: &[u8] = if matches!(self.kind, Kind::Set | Kind::Hash) { b"1000" } else { b"10000" };
+        match self.kind {
+            Kind::String => to.push(&[b"STRLEN", &self.name]),
+            _ => to.push(&[b"MEMORY", b"USAGE", &self.name, b"SAMPLES", samples]),
+        }
+    }
 }
 
 /// The part of a value that one request reads. Each variant says where the part begins.
@@ -80,7 +98,7 @@ pub(super) enum Step {
     FieldLifetimes(Vec<Bytes>),
     /// The length of a long string, which may be too long.
     StringLength,
-    /// The number of elements in a set or a hash.
+    /// The number of elements in a collection.
     Length,
     Groups,
     Consumers {
@@ -180,6 +198,8 @@ impl Failure {
 pub(super) struct Query {
     pub step: Step,
     count: usize,
+    /// The size that the part should have.
+    part_bytes: usize,
 }
 
 impl Query {
@@ -193,7 +213,7 @@ impl Query {
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(count).as_bytes();
         match &self.step {
-            Step::String(from) => range(b"GETRANGE", *from, PART_BYTES, &[]),
+            Step::String(from) => range(b"GETRANGE", *from, self.part_bytes, &[]),
             Step::List(from) => range(b"LRANGE", *from, count, &[]),
             Step::SortedSet(from) => range(b"ZRANGE", *from, count, &[b"WITHSCORES"]),
             Step::Set { cursor } => to.push(&[b"SSCAN", name, cursor, b"COUNT", digits]),
@@ -204,7 +224,17 @@ impl Query {
                 to.push(&words);
             }
             Step::StringLength => to.push(&[b"STRLEN", name]),
-            Step::Length => to.push(&[if key.kind == Kind::Set { b"SCARD" } else { b"HLEN" }, name]),
+            Step::Length => {
+                let command: &[u8] = match key.kind {
+                    Kind::String => b"STRLEN",
+                    Kind::List => b"LLEN",
+                    Kind::Set => b"SCARD",
+                    Kind::Hash => b"HLEN",
+                    Kind::SortedSet => b"ZCARD",
+                    Kind::Stream => b"XLEN",
+                };
+                to.push(&[command, name]);
+            }
             Step::Groups => to.push(&[b"XINFO", b"GROUPS", name]),
             Step::Consumers { group } => to.push(&[b"XINFO", b"CONSUMERS", name, group]),
             Step::Pending { group, from } => to.push(&[b"XPENDING", name, group, &from.text(), b"+", digits]),
@@ -219,7 +249,7 @@ impl Query {
         Ok(match &self.step {
             Step::String(from) => {
                 let text = text(reply)?;
-                let next = (text.len() == PART_BYTES).then_some(Step::String(from + PART_BYTES));
+                let next = (text.len() == self.part_bytes).then_some(Step::String(from + self.part_bytes));
                 (Part::String(text), next)
             }
             Step::List(from) => (Part::Words(texts(reply)?), is_full.then_some(Step::List(from + self.count))),
@@ -337,12 +367,21 @@ pub(super) struct Extras {
 pub(super) struct Reading {
     /// The steps that are left, the next one last.
     steps: Vec<Step>,
+    kind: Kind,
+    /// See [`Key::bytes`].
+    bytes: Option<usize>,
+    /// The average size of all elements, once the collection's size and length are known; otherwise 0.
+    pub mean_bytes: usize,
+    /// The average size of the elements in the last part.
+    recent_bytes: usize,
+    /// The number of elements in the next part, and in the first part of each step.
     count: usize,
+    first_count: usize,
     extras: Extras,
 }
 
 impl Reading {
-    pub(super) fn new(kind: Kind, extras: Extras) -> Reading {
+    pub(super) fn new(&Key { kind, bytes, .. }: &Key, extras: Extras) -> Reading {
         let mut steps = match kind {
             Kind::String => vec![Step::String(0)],
             Kind::List => vec![Step::List(0)],
@@ -352,15 +391,36 @@ impl Reading {
             // The groups come first, because their pending entries can only be written to a stream without entries.
             Kind::Stream => vec![Step::Counters, Step::Entries(Id::default()), Step::Groups],
         };
-        if extras.lengths && matches!(kind, Kind::Set | Kind::Hash) {
+        let is_large = bytes > Some(PART_BYTES);
+        if kind != Kind::String && (extras.lengths || is_large) {
             steps.push(Step::Length);
         }
-        Reading { steps, count: FIRST_COUNT, extras }
+        let count = if is_large { 1 } else { bytes.map_or(FIRST_BLIND_COUNT, |_| FIRST_COUNT) };
+        Reading { steps, kind, bytes, mean_bytes: 0, recent_bytes: 0, count, first_count: count, extras }
     }
 
-    /// Takes the next request; `None` at the end of the value.
-    pub(super) fn next_query(&mut self) -> Option<Query> {
-        self.steps.pop().map(|step| Query { step, count: self.count })
+    /// Takes the next request, for a part of about `part_bytes` at most; `None` at the end of the value.
+    pub(super) fn next_query(&mut self, part_bytes: usize) -> Option<Query> {
+        self.steps.pop().map(|step| Query { step, count: self.count, part_bytes })
+    }
+
+    /// The greatest size that the reply to `query` can have, if that is known.
+    pub(super) fn max_reply_bytes(&self, query: &Query) -> Option<usize> {
+        match &query.step {
+            Step::String(from) => {
+                Some(self.bytes.unwrap_or(usize::MAX).saturating_sub(*from).min(query.part_bytes) + SPARE_BYTES)
+            }
+            Step::StringLength | Step::Length => Some(SPARE_BYTES),
+            Step::FieldLifetimes(fields) => Some(fields.len() * SPARE_BYTES),
+            // A few elements may make up most of a collection. The source packs them more tightly than a reply does.
+            _ => Some(self.bytes?.saturating_mul(2).max(query.count.saturating_mul(self.recent_bytes))),
+        }
+    }
+
+    /// Takes back a query that has no reply. That may have been too long, so the next one asks for a single element.
+    pub(super) fn repeat(&mut self, query: Query) {
+        self.count = 1;
+        self.steps.push(query.step);
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -369,7 +429,16 @@ impl Reading {
 
     /// Takes the reply to the last query. Returns its part, unless it has none or a smaller one must be requested.
     pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
-        let fitting = self.count * PART_BYTES / arrival.bytes.max(1);
+        let element_bytes = arrival.bytes.div_ceil(self.count);
+        // Later elements may be larger than these. Pending entries are not the elements of their stream.
+        let mean_bytes = if matches!(query.step, Step::Pending { .. }) { 0 } else { self.mean_bytes };
+        let fitting = query.part_bytes / element_bytes.max(mean_bytes).max(1);
+        // Only sets and hashes cannot be compared without their lengths.
+        if matches!((&query.step, &reply), (Step::Length, Value::Error(_)))
+            && !matches!(self.kind, Kind::Set | Kind::Hash)
+        {
+            return Ok(None);
+        }
         if reply == Value::LongReply && self.count > 1 {
             self.count = fitting.max(1);
             self.steps.push(query.step.clone());
@@ -379,13 +448,17 @@ impl Reading {
         match next {
             Some(next) => {
                 self.count = fitting.clamp(1, MAX_COUNT.min(4 * self.count));
+                self.recent_bytes = element_bytes;
                 self.steps.push(next);
             }
-            None => self.count = self.count.min(FIRST_COUNT),
+            None if matches!(query.step, Step::FieldLifetimes(_)) => return Ok(None),
+            None => self.count = self.count.min(self.first_count),
         }
         match (&query.step, &part) {
-            (Step::FieldLifetimes(_), _) => return Ok(None),
-            (Step::String(0), _) if !self.is_done() => self.steps.push(Step::StringLength),
+            (Step::String(0), Part::String(text)) if !self.is_done() || self.bytes > Some(text.len()) => {
+                self.steps.push(Step::StringLength);
+            }
+            (Step::Length, &Part::Length(length @ 1..)) => self.mean_bytes = self.bytes.unwrap_or(0) / length as usize,
             (Step::Hash { .. }, Part::Words(words)) if self.extras.field_lifetimes && !words.is_empty() => {
                 self.steps.push(Step::FieldLifetimes(words.iter().step_by(2).cloned().collect()));
             }

@@ -34,6 +34,10 @@ struct State {
     lost: HashSet<u64>,
     differing: u64,
     removed: u64,
+    /// The number of keys that only the target has and that the source may have evicted, and the reason for that doubt.
+    kept: (u64, &'static str),
+    /// The number of keys that the source counts, but does not list.
+    unlisted: u64,
 }
 
 struct Phase {
@@ -122,6 +126,20 @@ impl Report {
         self.say_first(count, || format!("differs: {}: {how}", named(database, key)));
     }
 
+    /// Names a key that only the target has, and that the source may have evicted.
+    pub(super) fn kept(&self, database: usize, key: &[u8], reason: &'static str) {
+        let count = self.state.borrow().kept.0 + 1;
+        self.state.borrow_mut().kept = (count, reason);
+        self.say_first(count, || format!("differs: {}: only the target has it", named(database, key)));
+    }
+
+    pub(super) fn unlisted(&self, database: usize, listed: u64, keys: u64) {
+        let unlisted = self.state.borrow().unlisted.saturating_add(keys - listed);
+        self.state.borrow_mut().unlisted = unlisted;
+        let (keys, listed) = (counted(keys, "key"), grouped(listed));
+        self.say(&format!("the source counts {keys} in database {database}, but its SCAN lists {listed}"));
+    }
+
     pub(super) fn removed(&self, database: usize, key: &[u8]) {
         self.state.borrow_mut().removed += 1;
         let count = self.state.borrow().removed;
@@ -151,6 +169,20 @@ impl Report {
             let keys = counted(state.differing, "key");
             problems.push(format!("the two sides differ in {keys}: stop all clients that still write to either"));
         }
+        if let (count @ 1.., reason) = state.kept {
+            problems.push(format!(
+                "the target keeps {} that the source no longer has, because {reason}. To do without such keys, delete \
+                 them from the target, or empty it",
+                counted(count, "key")
+            ));
+        }
+        if state.unlisted > 0 {
+            problems.push(format!(
+                "the source's SCAN has left out {}: stop all clients that still write to it, and import from the \
+                 server itself, not through a proxy",
+                counted(state.unlisted, "key")
+            ));
+        }
         if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
     }
 }
@@ -169,7 +201,7 @@ fn print(text: &str) {
 }
 
 /// Quotes a key, with escapes for all that is not printable text.
-fn named(database: usize, key: &[u8]) -> String {
+pub(super) fn named(database: usize, key: &[u8]) -> String {
     let mut text = String::new();
     for chunk in key[..key.len().min(MAX_SHOWN_BYTES)].utf8_chunks() {
         for character in chunk.valid().chars() {

@@ -2,11 +2,16 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};
+use std::path::PathBuf;
 
+use super::ownership::{Fingerprint, Listing};
 use super::report::Report;
 use super::writer::Writer;
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
+
+/// Where a pipe is copied to if the usual directory for temporary files is not writable, as in many containers.
+const OTHER_DIRECTORIES: [&str; 2] = ["/var/tmp", "/dev/shm"];
 
 /// A file that can be read twice.
 #[derive(Debug)]
@@ -49,6 +54,19 @@ struct Request<'a> {
     words: &'a [&'a [u8]],
 }
 
+impl Request<'_> {
+    fn write(self, writer: &mut Writer) -> Result<(), String> {
+        let Request { database, key, words } = self;
+        // The target may accept only shorter requests than the server that has made the backup.
+        match *words {
+            [command @ (b"SET" | b"APPEND"), _, text] => writer.add_text(database, [command, key], text),
+            [command @ (b"RPUSH" | b"SADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 1),
+            [command @ (b"HSET" | b"ZADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 2),
+            _ => writer.write(database, key, words),
+        }
+    }
+}
+
 impl Backup {
     pub(super) fn check(BackupFile { file, shown }: BackupFile, report: &Report) -> Result<Backup, String> {
         report.begin("checked", None);
@@ -69,12 +87,9 @@ impl Backup {
     /// Writes all keys, and returns their number. The first request for each key replaces it, so this can be repeated.
     pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<u64, String> {
         report.begin("copied", Some(self.contents.keys));
-        // The target may accept only shorter requests than the server that has made the backup.
-        let contents = read(&self.file, &self.shown, report, |Request { database, key, words }| match *words {
-            [command @ (b"SET" | b"APPEND"), _, text] => writer.add_text(database, [command, key], text),
-            [command @ (b"RPUSH" | b"SADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 1),
-            [command @ (b"HSET" | b"ZADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 2),
-            _ => writer.write(database, key, words),
+        let contents = read(&self.file, &self.shown, report, |request| {
+            writer.advance();
+            request.write(writer)
         })?;
         if contents != self.contents {
             return Err(format!("{}: it has changed during the import", self.shown));
@@ -82,6 +97,20 @@ impl Backup {
         writer.drain()?;
         report.end();
         Ok(contents.keys)
+    }
+}
+
+impl Listing for Backup {
+    fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), String> {
+        let mut count = 0;
+        let listed = read(&self.file, &self.shown, &Report::new(), |request| {
+            count += 1;
+            if count <= position {
+                visit(Fingerprint::of(request.database, request.key));
+            }
+            Ok(())
+        });
+        listed.map(drop)
     }
 }
 
@@ -95,8 +124,20 @@ fn open(path: &str) -> io::Result<File> {
         kind if kind.is_dir() => return Err(io::ErrorKind::IsADirectory.into()),
         _ => {}
     }
-    let copy = tempfile::tempfile().and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
-    copy.map_err(|error| io::Error::other(format!("cannot copy it to {}: {error}", std::env::temp_dir().display())))
+    let failure = |directory: PathBuf, error: io::Error| {
+        let shown = directory.display();
+        io::Error::other(format!("cannot copy it to {shown}: {error}. Name a directory with enough room in TMPDIR"))
+    };
+    let usual = std::env::temp_dir();
+    let (mut copy, directory) = match tempfile::tempfile_in(&usual) {
+        Ok(copy) => (copy, usual),
+        Err(error) => {
+            let other = OTHER_DIRECTORIES.iter().find_map(|it| Some((tempfile::tempfile_in(it).ok()?, it.into())));
+            other.ok_or_else(|| failure(usual, error))?
+        }
+    };
+    io::copy(&mut file, &mut copy).map_err(|error| failure(directory, error))?;
+    Ok(copy)
 }
 
 /// Reads a backup from its beginning, and passes its requests to `take`.

@@ -1,6 +1,11 @@
 //! The running Redis that an import copies. It gets only commands that read.
 //!
-//! Hosted services and ACLs forbid many commands. So `INFO`, `HELLO`, `TIME`, `DBSIZE` and `SELECT` are all optional.
+//! Hosted services and ACLs forbid many commands. So `INFO`, `HELLO`, `TIME`, `DBSIZE`, `SELECT` and `MEMORY USAGE`
+//! are all optional.
+//!
+//! The replies to a pipeline wait in the source's memory. So the sizes of values are looked up first, and a pipeline ends
+//! with the first request whose reply may exceed its budget. Redis evicts only before a command, so even a long last
+//! reply evicts nothing from a source that has no other clients.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -8,10 +13,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::connection::{Connection, Requests, Trouble, Value, now_ms};
-use super::link::{Dialer, Link};
+use super::eviction::Eviction;
+use super::link::{Arrival, Dialer, Link, Scan};
 use super::origin::{Origin, PASSWORD_VARIABLE};
-use super::reading::{Extras, Failure, Key, Kind, Part, Query, Reading};
-use super::report::Report;
+use super::reading::{Extras, Failure, Key, Kind, PART_BYTES, Part, Query, Reading};
+use super::report::{Report, counted, named};
 use super::url::Url;
 use crate::redis::slot::SLOTS;
 use crate::server::process::tls;
@@ -21,8 +27,13 @@ use crate::server::tools::remote::{self, ErrorReply, Wire};
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a source may refuse the first connection. `redis-server --daemonize yes` returns before it listens.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
-/// The size that the replies to one pipeline should have. They wait in the source's memory.
-const PIPELINE_BYTES: usize = 4 << 20;
+/// The greatest budget for the replies to one pipeline.
+const MAX_BUDGET_BYTES: usize = 4 << 20;
+/// The same at a source that may evict, and does not tell how much room it has.
+const BLIND_BUDGET_BYTES: usize = 512 << 10;
+const MIN_BUDGET_BYTES: usize = 16 << 10;
+/// How often in a row the source may cut the connection instead of a reply. The budget is at its minimum before that.
+const MAX_CUTS: usize = 12;
 const MAX_PIPELINED: usize = 2_000;
 /// The most databases that are tried at a source that does not list them.
 const MAX_DATABASES: usize = 1_024;
@@ -92,10 +103,19 @@ impl SourceDialer<'_> {
         if mode == b"sentinel" {
             return Err(self.lasting("is a Sentinel: give the URL of the master"));
         }
-        if mode == b"cluster" && !has_one_shard(&connection.call(&[b"CLUSTER", b"SLOTS"])?) {
-            return Err(self.lasting(
-                "is in cluster mode, and does not have all slots. Move them to one master first: see migrating.md in the manual",
-            ));
+        if mode == b"cluster" {
+            let slots = connection.call(&[b"CLUSTER", b"SLOTS"])?;
+            if let Value::Error(error) = slots {
+                return Err(self.lasting(&format!(
+                    "is in cluster mode, and refuses CLUSTER SLOTS, which shows whether it has all keys: {error}. Allow \
+                     that command, in an ACL with +cluster|slots"
+                )));
+            }
+            if !has_one_shard(&slots) {
+                return Err(self.lasting(
+                    "is in cluster mode, and does not have all slots. Move them to one master first: see migrating.md in the manual",
+                ));
+            }
         }
         if info.info("loading") == Some("1") || info.info("master_sync_in_progress") == Some("1") {
             return Err(Trouble::Passing("it is loading its keys".to_owned()));
@@ -162,6 +182,8 @@ impl Dialer for SourceDialer<'_> {
 pub(super) struct Database {
     pub number: usize,
     pub keys: Option<u64>,
+    /// The number of keys that are known to have a lifetime.
+    expiring_keys: u64,
     /// Whether its hashes must be searched for fields that expire.
     has_field_lifetimes: bool,
 }
@@ -185,13 +207,60 @@ pub(super) enum Event<'a> {
     },
 }
 
+/// A value that is not read to its end yet.
+struct Unread {
+    key: Rc<Key>,
+    reading: Reading,
+    /// Whether it has had its [`Event::Begin`].
+    has_begun: bool,
+}
+
+impl Unread {
+    /// Takes the reply to `query`, and returns whether there is more to read.
+    fn accept(
+        &mut self,
+        query: &Query,
+        (reply, arrival): (Value, Arrival),
+        visit: &mut impl FnMut(Event) -> Result<(), String>,
+    ) -> Result<bool, String> {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            visit(Event::Begin(&self.key))?;
+        }
+        match self.reading.accept(query, reply, arrival) {
+            Ok(Some(part)) => visit(Event::Part(&self.key, query, part))?,
+            Ok(None) => {}
+            Err(failure) => return visit(self.failed(failure)).map(|()| false),
+        }
+        if self.reading.is_done() {
+            visit(Event::End(&self.key))?;
+        }
+        Ok(!self.reading.is_done())
+    }
+
+    fn failed(&self, failure: Failure) -> Event<'_> {
+        Event::Failed { name: &self.key.name, end_ms: self.key.end_ms, failure }
+    }
+}
+
 pub(super) struct Source<'a> {
     pub link: Link<'a, SourceDialer<'a>>,
+    pub eviction: Eviction,
     /// Whether it tells the time at which a key expires, and its own time. That is more exact than a time to live.
     has_expiry_times: bool,
-    /// The number of values that one pipeline reads. It follows their size.
-    window: usize,
+    /// Whether it answers `MEMORY USAGE`, as far as is known.
+    has_sizes: bool,
+    /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
+    budget_bytes: usize,
+    keys_at_start: Option<u64>,
     report: &'a Report,
+}
+
+fn max_budget_bytes(eviction: &Eviction) -> usize {
+    match eviction.room_bytes {
+        Some(room) => MAX_BUDGET_BYTES.min(room / 4),
+        None if eviction.is_possible => BLIND_BUDGET_BYTES,
+        None => MAX_BUDGET_BYTES,
+    }
 }
 
 impl<'a> Source<'a> {
@@ -205,13 +274,15 @@ impl<'a> Source<'a> {
             run_id: None,
         };
         let mut link = Link::new(dialer, patience, report);
+        let info = link.ask_one(0, &[b"INFO"])?;
+        let eviction = Eviction::new(&info, &link.ask_one(0, &[b"INFO", b"stats"])?);
+        eviction.check_room(0)?;
         let has_expiry_times = link.retry(|connection| {
             Ok(connection.call(&[b"PEXPIRETIME", PROBE])?.integer().and(connection.clock_offset_ms).is_some())
         })?;
         if let Value::Error(error) = link.ask_one(0, &[b"SCAN", b"0"])? {
             return Err(format!("{} does not list its keys with SCAN: {error}", link.dialer.name()));
         }
-        let info = link.ask_one(0, &[b"INFO"])?;
         if info.info("role") == Some("slave") {
             report.say("the source is a replica: it may lack its master's last writes");
         }
@@ -226,8 +297,11 @@ impl<'a> Source<'a> {
                 ));
             }
         }
-        let mut source = Source { link, has_expiry_times, window: 1, report };
+        let budget_bytes = max_budget_bytes(&eviction);
+        let mut source =
+            Source { link, eviction, has_expiry_times, has_sizes: true, budget_bytes, keys_at_start: None, report };
         let databases = source.databases()?;
+        source.keys_at_start = total_keys(&databases);
         if let (Some(named), None) = (origin.url.database, origin.database)
             && databases.iter().any(|it| it.number != named && it.keys != Some(0))
         {
@@ -261,20 +335,64 @@ impl<'a> Source<'a> {
                 Some(error) => return Err(format!("{name} refuses SELECT {number}: {error}")),
                 None => {}
             }
-            let keys = self.link.ask_one(number, &[b"DBSIZE"])?.integer().and_then(|keys| keys.try_into().ok());
+            let size = self.link.ask_one(number, &[b"DBSIZE"])?.integer().and_then(|keys| keys.try_into().ok());
             let counts = listed.get(&number).into_iter().flat_map(|line| line.split(','));
+            let count = |name: &str| counts.clone().find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+            let (keys, expiring_keys) = (size.or(count("keys=")), count("expires=").unwrap_or(0));
             let mut expiring =
                 counts.filter_map(|it| it.strip_prefix("subexpiry=").or(it.strip_prefix("keys_with_volatile_items=")));
             let has_field_lifetimes = match expiring.next() {
                 Some(count) => count != "0",
                 None => !is_unknown && (!is_listed || !matches!(probe, Value::Error(_))),
             };
-            databases.push(Database { number, keys, has_field_lifetimes });
+            databases.push(Database { number, keys, expiring_keys, has_field_lifetimes });
         }
         Ok(databases)
     }
 
-    /// Reads keys in parts. With `lengths`, it also reads the lengths of sets and hashes.
+    /// Fails if the source has evicted a key during this run. `database` is one that it lets be selected.
+    pub(super) fn check_eviction(&mut self, database: usize) -> Result<(), String> {
+        match self.eviction.count {
+            Some(_) => self.eviction.check(&self.link.ask_one(database, &[b"INFO", b"stats"])?),
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`check_eviction`](Self::check_eviction). If the source does not count evictions, warns if it has shrunk.
+    pub(super) fn check_losses(&mut self) -> Result<(), String> {
+        if self.eviction.count.is_none()
+            && let (Some(before), Some(now)) = (self.keys_at_start, total_keys(&self.databases()?))
+            && now < before
+        {
+            self.report.say(&format!(
+                "warning: the source has lost {} during the import, and does not tell whether by expiry or by eviction",
+                counted(before - now, "key")
+            ));
+        }
+        self.check_eviction(0)
+    }
+
+    /// Reports a finished scan that has listed fewer keys than the database has counted, both before and after it.
+    pub(super) fn check_scan(&mut self, before: Database, scan: &Scan) -> Result<(), String> {
+        if before.keys <= Some(scan.listed) {
+            return Ok(());
+        }
+        let Some(after) = self.databases()?.into_iter().find(|it| it.number == before.number) else { return Ok(()) };
+        let keys = before.keys.min(after.keys).unwrap_or(0);
+        match keys.saturating_sub(scan.listed) {
+            0 => {}
+            // A replica, or a server whose writes are paused, counts the keys that have expired.
+            missing if missing <= after.expiring_keys.min(scan.max_hidden) => self.report.say(&format!(
+                "warning: the source counts {} in database {} that its SCAN does not list, and that seem to have expired",
+                counted(missing, "key"),
+                before.number
+            )),
+            _ => self.report.unlisted(before.number, scan.listed, keys),
+        }
+        Ok(())
+    }
+
+    /// Reads keys in parts. With `lengths`, it also reads the lengths of collections.
     pub(super) fn read(
         &mut self,
         database: Database,
@@ -283,41 +401,95 @@ impl<'a> Source<'a> {
         mut visit: impl FnMut(Event) -> Result<(), String>,
     ) -> Result<(), String> {
         let extras = Extras { field_lifetimes: database.has_field_lifetimes, lengths };
-        let mut waiting = self.look_up(database.number, names, &mut visit)?.into_iter();
-        let mut open: VecDeque<(Rc<Key>, Reading)> = VecDeque::new();
-        loop {
-            for key in waiting.by_ref().take(self.window.saturating_sub(open.len())).map(Rc::new) {
-                visit(Event::Begin(&key))?;
-                open.push_back((Rc::clone(&key), Reading::new(key.kind, extras)));
-            }
-            let (mut requests, mut asked, mut bytes) = (Requests::default(), Vec::new(), 0);
-            for (key, mut reading) in open.drain(..self.window.min(open.len())) {
-                let query = reading.next_query().expect("only unfinished readings are open");
-                query.encode(&key, &mut requests);
-                asked.push((key, reading, query));
-            }
-            if asked.is_empty() {
-                return Ok(());
-            }
-            let mut asked = asked.into_iter();
-            self.link.ask(database.number, &requests, |_, reply, arrival| {
-                let (key, mut reading, query) = asked.next().expect("each request has one reply");
-                bytes += arrival.bytes;
-                match reading.accept(&query, reply, arrival) {
-                    Ok(Some(part)) => visit(Event::Part(&key, &query, part))?,
-                    Ok(None) => {}
-                    Err(failure) => return visit(Event::Failed { name: &key.name, end_ms: key.end_ms, failure }),
-                }
-                if reading.is_done() {
-                    return visit(Event::End(&key));
-                }
-                open.push_back((key, reading));
+        let keys = self.look_up(database.number, names, &mut visit)?;
+        let keys = self.measure(database.number, keys)?.into_iter();
+        let mut unread: VecDeque<_> = keys
+            .map(|key| Unread { reading: Reading::new(&key, extras), key: Rc::new(key), has_begun: false })
+            .collect();
+        let mut cuts = 0;
+        while !unread.is_empty() {
+            let (requests, queries) = self.next_pipeline(&mut unread)?;
+            let mut replies = Vec::with_capacity(queries.len());
+            let is_cut = self.link.ask_once(database.number, &requests, &mut 0, |_, reply, arrival| {
+                replies.push((reply, arrival));
                 Ok(())
             })?;
-            let fitting = requests.len() * PIPELINE_BYTES / bytes.max(1);
-            self.window = fitting.clamp(1, MAX_PIPELINED.min(2 * self.window));
+            let budget_bytes = if is_cut { self.budget_bytes / 2 } else { self.budget_bytes + self.budget_bytes / 64 };
+            self.budget_bytes = budget_bytes.min(max_budget_bytes(&self.eviction)).max(MIN_BUDGET_BYTES);
+            cuts = if replies.is_empty() { cuts + usize::from(is_cut) } else { 0 };
+            if cuts >= MAX_CUTS {
+                return Err(format!(
+                    "{} breaks the connection whenever {} is read. An element may exceed its client-output-buffer-limit \
+                     or its maxmemory-clients",
+                    self.link.dialer.name(),
+                    named(database.number, &unread[queries.len() - 1].key.name)
+                ));
+            }
+            // An evicted value looks like a shorter one. So the replies count only after this check, and if it fails,
+            // half a value must not pass for a copy.
+            if !replies.is_empty()
+                && let Err(problem) = self.check_eviction(database.number)
+            {
+                unread.iter().filter(|it| it.has_begun).try_for_each(|it| visit(it.failed(Failure::Gone)))?;
+                return Err(problem);
+            }
+            let (mut replies, mut unfinished) = (replies.into_iter(), Vec::new());
+            for (mut value, query) in unread.drain(..queries.len()).zip(queries) {
+                match replies.next() {
+                    None => value.reading.repeat(query),
+                    Some(reply) => {
+                        if !value.accept(&query, reply, &mut visit)? {
+                            continue;
+                        }
+                    }
+                }
+                unfinished.push(value);
+            }
+            unfinished.into_iter().rev().for_each(|value| unread.push_front(value));
             self.report.advance(0, 0);
         }
+        Ok(())
+    }
+
+    /// Takes the next query of as many of the first values as the budget allows.
+    fn next_pipeline(&self, unread: &mut VecDeque<Unread>) -> Result<(Requests, Vec<Query>), String> {
+        let unknown_bytes = if self.eviction.is_possible { usize::MAX } else { PART_BYTES };
+        let (mut requests, mut queries, mut bytes) = (Requests::default(), Vec::new(), 0_usize);
+        for Unread { key, reading, .. } in unread.iter_mut().take(MAX_PIPELINED) {
+            self.eviction.check_room(reading.mean_bytes)?;
+            let query =
+                reading.next_query(PART_BYTES.min(self.budget_bytes)).expect("the value is not read to its end");
+            query.encode(key, &mut requests);
+            bytes = bytes.saturating_add(reading.max_reply_bytes(&query).unwrap_or(unknown_bytes));
+            queries.push(query);
+            if bytes >= self.budget_bytes {
+                break;
+            }
+        }
+        Ok((requests, queries))
+    }
+
+    /// Adds the sizes of the values, as far as the source tells them.
+    fn measure(&mut self, database: usize, keys: Vec<Key>) -> Result<Vec<Key>, String> {
+        let (mut asked, others): (Vec<_>, _) =
+            keys.into_iter().partition(|it| self.has_sizes || it.kind == Kind::String);
+        let (mut requests, mut refusal) = (Requests::default(), None);
+        asked.iter().for_each(|key| key.ask_size(&mut requests));
+        self.link.ask(database, &requests, |index, reply, _| {
+            asked[index].bytes = reply.integer().and_then(|bytes| bytes.try_into().ok());
+            if let Value::Error(error) = reply
+                && asked[index].kind != Kind::String
+            {
+                refusal = Some(error);
+            }
+            Ok(())
+        })?;
+        if let Some(error) = refusal {
+            self.has_sizes = false;
+            self.report.say(&format!("collections are read slowly, because the source refuses MEMORY USAGE: {error}"));
+        }
+        asked.extend(others);
+        Ok(asked)
     }
 
     /// Returns the types and lifetimes of the keys that exist.
@@ -348,7 +520,7 @@ impl<'a> Source<'a> {
                 (Value::Text(kind), ..) if kind == b"none" => continue,
                 (.., Some(-2)) => continue,
                 (_, Some(kind), Some(_)) => {
-                    keys.push(Key { name, kind, end_ms });
+                    keys.push(Key { name, kind, end_ms, bytes: None });
                     continue;
                 }
                 (_, Some(_), None) => Failure::of(&lifetime),

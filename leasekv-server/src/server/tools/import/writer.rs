@@ -12,7 +12,7 @@ use std::ops::Range;
 use super::Destination;
 use super::connection::{Connection, Requests, Trouble, Value};
 use super::link::{Dialer, Link};
-use super::ownership::{self, Fingerprint, MARKER};
+use super::ownership::{self, Fingerprint, Listing, MARKER};
 use super::report::{Report, counted};
 use super::target::Target;
 use crate::redis::database::DATABASES;
@@ -20,6 +20,8 @@ use crate::redis::keyspace::MAX_VALUE_BYTES;
 
 /// The request for the mark of the last batch.
 const LAST_MARK: [&[u8]; 3] = [b"LINDEX", MARKER.as_bytes(), b"-1"];
+/// The first byte of a note, which is the marker's first element. No mark begins with it.
+const NOTE_TAG: &str = "!";
 /// A batch is sent when it has this size or this many requests.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_REQUESTS: usize = 20_000;
@@ -175,6 +177,8 @@ pub(super) struct Writer<'a> {
     /// The batch whose replies are the next on the connection.
     sent: Option<Batch>,
     is_continuing: bool,
+    /// The position in a source that is a [`Listing`].
+    position: Option<u64>,
     report: &'a Report,
 }
 
@@ -184,6 +188,7 @@ impl<'a> Writer<'a> {
         destination: &'a Destination,
         source: String,
         scope: Range<usize>,
+        listing: Option<&dyn Listing>,
         report: &'a Report,
     ) -> Result<Writer<'a>, String> {
         let mut target = Target::to(destination, report);
@@ -203,11 +208,13 @@ impl<'a> Writer<'a> {
             }
         };
         if is_continuing {
-            ownership::check(&mut target, scope, report)?;
+            ownership::check(&mut target, scope, listing, report)?;
         }
         report.say(&format!("{} from {source}", if is_continuing { "continuing the import" } else { "importing" }));
         let marks = Marks { run: rand::random(), source, number: 0 };
-        let mut writer = Writer { target, marks, filling: Batch::default(), sent: None, is_continuing, report };
+        let position = listing.map(|_| 0);
+        let mut writer =
+            Writer { target, marks, filling: Batch::default(), sent: None, is_continuing, position, report };
         writer.send()?;
         writer.drain()?;
         Ok(writer)
@@ -215,6 +222,25 @@ impl<'a> Writer<'a> {
 
     pub(super) fn is_continuing(&self) -> bool {
         self.is_continuing
+    }
+
+    /// Notes that the following writes belong to the next request of the [`Listing`].
+    pub(super) fn advance(&mut self) {
+        self.position = self.position.map(|position| position + 1);
+    }
+
+    /// Returns the last note that an earlier run has left.
+    pub(super) fn note(&mut self) -> Result<Option<String>, String> {
+        let first = self.settled_target()?.ask_one(0, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
+        Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
+    }
+
+    /// Leaves a note for later runs, with the next batch.
+    pub(super) fn set_note(&mut self, note: Option<String>) {
+        if let Some(note) = note {
+            let key = MARKER.as_bytes();
+            self.filling.push(0, key, &[b"LPUSH", key, format!("{NOTE_TAG}{note}").as_bytes()], None);
+        }
     }
 
     /// Whether another server shows the last batch, and so belongs to the target.
@@ -377,7 +403,11 @@ impl<'a> Writer<'a> {
         if batch.is_last {
             batch.push(0, key, &[b"DEL", key], None);
         } else {
-            for element in ownership::elements(std::mem::take(&mut batch.created), self.room(key)) {
+            let elements = match self.position {
+                Some(position) => vec![ownership::position_element(position)],
+                None => ownership::elements(std::mem::take(&mut batch.created), self.room(key)),
+            };
+            for element in elements {
                 batch.push(0, key, &[b"RPUSH", key, &element], None);
             }
             batch.push(0, key, &[b"RPUSH", key, text.as_bytes()], None);

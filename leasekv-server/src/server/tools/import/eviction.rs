@@ -1,0 +1,174 @@
+//! What the source's `INFO` tells about the eviction of keys. No I/O.
+//!
+//! Replies count towards the source's `maxmemory` until they are sent, so reading can make it evict. The target may then
+//! have the only copy of a key. An import that is continued must know this, so the marker keeps a *note*.
+
+use super::connection::Value;
+use super::report::counted;
+
+/// The least room below `maxmemory` with which an import begins.
+const MIN_ROOM_BYTES: usize = 1 << 20;
+const ADVICE: &str = "Raise its maxmemory, or set its maxmemory-policy to noeviction";
+
+/// Why a key that only the target has may have been evicted, and must be kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    Evicted,
+    /// The source's count of evictions does not cover the time since the first run.
+    Interrupted,
+    /// The source has no such count, or its master evicts for it.
+    Uncounted,
+}
+
+impl Doubt {
+    pub(super) fn reason(self) -> &'static str {
+        match self {
+            Doubt::Evicted => "the source has evicted keys since the import began",
+            Doubt::Interrupted => "the source may have evicted keys, or lost them in a restart, since the import began",
+            Doubt::Uncounted => "the source's INFO does not tell whether keys were evicted",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Eviction {
+    /// `false` if the source is known not to evict.
+    pub is_possible: bool,
+    /// The memory that the source can use before it evicts, if that is known.
+    pub room_bytes: Option<usize>,
+    /// The last value of `evicted_keys`.
+    pub count: Option<u64>,
+    pub doubt: Option<Doubt>,
+    /// Whether the source has evicted during this run.
+    pub has_happened: bool,
+    run_id: String,
+}
+
+fn count_in(stats: &Value) -> Option<u64> {
+    stats.info("evicted_keys")?.parse().ok()
+}
+
+impl Eviction {
+    /// Takes the replies to `INFO` and `INFO stats`.
+    pub(super) fn new(info: &Value, stats: &Value) -> Eviction {
+        let number = |name| info.info(name).and_then(|it| it.parse::<usize>().ok());
+        let policy = info.info("maxmemory_policy").unwrap_or_default();
+        let mut databases = info.info_lines().filter(|(_, line)| line.starts_with("keys=")).peekable();
+        let lacks_lifetimes = databases.peek().is_some() && databases.all(|(_, line)| line.contains(",expires=0,"));
+        let is_limited = number("maxmemory") != Some(0) && policy != "noeviction";
+        let is_possible = is_limited && !(policy.starts_with("volatile-") && lacks_lifetimes);
+        // A replica ignores its limit. Its master probably has the same one.
+        let is_replica = info.info("role") == Some("slave");
+        let used = number("used_memory").map(|it| it.saturating_sub(number("mem_not_counted_for_evict").unwrap_or(0)));
+        let room_bytes = number("maxmemory").zip(used).map(|(max, used)| max.saturating_sub(used));
+        let count = count_in(stats);
+        Eviction {
+            is_possible,
+            room_bytes: room_bytes.filter(|_| is_possible && !is_replica),
+            count,
+            doubt: (count.is_none() || is_replica && is_limited).then_some(Doubt::Uncounted),
+            has_happened: false,
+            run_id: info.info("run_id").unwrap_or_default().to_owned(),
+        }
+    }
+
+    /// Fails if the source would evict to send an element of this size, or anything at all.
+    pub(super) fn check_room(&self, element_bytes: usize) -> Result<(), String> {
+        let needed = element_bytes.max(MIN_ROOM_BYTES);
+        match self.room_bytes.filter(|room| *room < needed) {
+            Some(room) => Err(format!(
+                "the source would evict keys: it is {} KiB below its maxmemory, and its replies need {} KiB. {ADVICE}",
+                room >> 10,
+                needed >> 10
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes a later reply to `INFO stats`. Fails if the source has evicted since the last one.
+    pub(super) fn check(&mut self, stats: &Value) -> Result<(), String> {
+        let Some(now) = count_in(stats) else {
+            return Err(format!("the source no longer answers INFO: {}", stats.problem()));
+        };
+        // `CONFIG RESETSTAT` lets the count begin again.
+        let evicted = now.checked_sub(self.count.replace(now).unwrap_or(0)).unwrap_or(now);
+        if evicted == 0 {
+            return Ok(());
+        }
+        (self.has_happened, self.doubt) = (true, Some(Doubt::Evicted));
+        Err(format!(
+            "the source has evicted {} during the import, which has stopped. The target keeps what was copied, and may \
+             have the only copy of some keys. The source needs more room. {ADVICE}",
+            counted(evicted, "key")
+        ))
+    }
+
+    /// Takes the note of the earlier runs. Without one, any eviction since the source's start may have been in them.
+    pub(super) fn continue_from(&mut self, note: Option<&str>) {
+        let note = note.map_or_else(|| format!("0 {}", self.run_id), str::to_owned);
+        let earlier = note.split_once(' ').filter(|(_, id)| *id == self.run_id).and_then(|it| it.0.parse::<u64>().ok());
+        if note == "evicted" {
+            self.doubt = Some(Doubt::Evicted);
+        } else if earlier != self.count {
+            self.doubt.get_or_insert(Doubt::Interrupted);
+        }
+    }
+
+    /// The note for later runs, if there is anything to tell them.
+    pub(super) fn note(&self) -> Option<String> {
+        match self.doubt {
+            None => Some(format!("{} {}", self.count?, self.run_id)),
+            Some(Doubt::Evicted) => Some("evicted".to_owned()),
+            Some(Doubt::Interrupted) => Some("unknown".to_owned()),
+            Some(Doubt::Uncounted) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: &str = "run_id:a maxmemory:5000000 used_memory:4900000 evicted_keys:7";
+
+    fn of(lines: &str) -> Eviction {
+        let info = Value::Text(lines.replace(' ', "\r\n").into());
+        Eviction::new(&info, &info)
+    }
+
+    #[test]
+    fn only_a_full_source_that_can_evict_is_refused() {
+        for (rest, is_refused) in [
+            ("maxmemory_policy:allkeys-lru db0:keys=2,expires=0,avg_ttl=0", true),
+            ("maxmemory_policy:volatile-lru db0:keys=2,expires=0,avg_ttl=0 db1:keys=1,expires=1,avg_ttl=9", true),
+            ("maxmemory_policy:volatile-lru db0:keys=2,expires=0,avg_ttl=0", false),
+            ("maxmemory_policy:noeviction", false),
+            ("maxmemory_policy:allkeys-lru role:slave", false),
+            ("maxmemory_policy:allkeys-lru mem_not_counted_for_evict:2000000", false),
+        ] {
+            assert_eq!(of(&format!("{FULL} {rest}")).check_room(0).is_err(), is_refused, "{rest}");
+        }
+    }
+
+    #[test]
+    fn a_later_run_is_in_doubt_unless_the_count_shows_that_nothing_was_evicted() {
+        let note = of(FULL).note();
+        for (note, info, expected) in [
+            (note.as_deref(), FULL, None),
+            (note.as_deref(), "run_id:a evicted_keys:8", Some(Doubt::Interrupted)),
+            (note.as_deref(), "run_id:a evicted_keys:0", Some(Doubt::Interrupted)),
+            (note.as_deref(), "run_id:b evicted_keys:7", Some(Doubt::Interrupted)),
+            (note.as_deref(), "run_id:a evicted_keys:7 role:slave maxmemory:9", Some(Doubt::Uncounted)),
+            (note.as_deref(), "", Some(Doubt::Uncounted)),
+            (Some("evicted"), "run_id:b evicted_keys:0", Some(Doubt::Evicted)),
+            (Some("unknown"), "run_id:a evicted_keys:0", Some(Doubt::Interrupted)),
+            // Release 0.2.0 leaves no note.
+            (None, "run_id:a evicted_keys:0", None),
+            (None, FULL, Some(Doubt::Interrupted)),
+        ] {
+            let mut later = of(info);
+            later.continue_from(note);
+            assert_eq!(later.doubt, expected, "{note:?}, {info}");
+        }
+    }
+}
