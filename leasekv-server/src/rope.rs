@@ -4,11 +4,15 @@
 //! the caller keeps the elements sorted, they can also be searched. A copy shares all nodes with the original, and a
 //! change copies only the nodes on its path.
 //!
-//! A dropped rope is freed incrementally, to avoid long pauses: see [`free_some`].
+//! A large rope that a write drops is freed in small steps, to avoid long pauses: see the module `garbage`.
+
+pub(crate) mod garbage;
 
 use std::cmp::Ordering;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use garbage::Waste;
 
 /// The maximum number of elements in a leaf, and of children in a branch.
 const MAX_WIDTH: usize = 32;
@@ -42,33 +46,25 @@ enum Node<T: Element> {
     Branch(Vec<Tree<T>>),
 }
 
-/// Locks the global list of subtrees that are waiting to be freed. Some of them are freed whenever a rope grows by a
-/// node, so that freeing keeps pace with growth.
-fn free_queue() -> MutexGuard<'static, Vec<Box<dyn Send>>> {
-    static DROPPED: Mutex<Vec<Box<dyn Send>>> = Mutex::new(Vec::new());
-    DROPPED.lock().unwrap_or_else(PoisonError::into_inner)
+/// Frees some of the memory that ropes have left behind during the present write to a keyspace: the children of up to
+/// `branches` branch nodes. At any other time there is none, because the keyspace has taken it over.
+pub fn free_some(branches: usize) {
+    garbage::free_collected(branches);
 }
 
-/// Frees some of the memory that dropped ropes have left behind: the children of up to `branches` branch nodes.
-///
-/// Each branch frees at most 1,024 elements (32 leaves of 32). A child that is itself a branch only queues its own
-/// children, to be freed later.
-pub fn free_some(branches: usize) {
-    for _ in 0..branches {
-        // Dropping `children` may call `free_queue` again, so do not hold its lock beyond this statement.
-        let children = free_queue().pop();
-        if children.is_none() {
-            return;
-        }
+/// The children of a dropped branch. Freeing them frees at most 1,024 elements (32 leaves of 32), because a child that
+/// is itself a branch only discards its own children.
+impl<T: Element> Waste for Vec<Tree<T>> {
+    fn bytes(&self) -> usize {
+        self.iter().map(|tree| tree.bytes + tree.len * ELEMENT_BYTES).sum()
     }
 }
 
 impl<T: Element> Drop for Node<T> {
     fn drop(&mut self) {
-        if let Node::Branch(children) = self
-            && children.iter().any(|child| Arc::strong_count(&child.node) == 1)
-        {
-            free_queue().push(Box::new(std::mem::take(children)));
+        if let Node::Branch(children) = self {
+            children.retain(|child| Arc::strong_count(&child.node) == 1);
+            garbage::discard(std::mem::take(children));
         }
     }
 }
@@ -253,7 +249,6 @@ impl<T: Element> Node<T> {
 
 impl<T: Element> Tree<T> {
     fn of(node: Node<T>) -> Tree<T> {
-        free_some(1);
         let (len, bytes, first) = node.summary();
         Tree { node: Arc::new(node), len, bytes, first }
     }
@@ -438,7 +433,10 @@ mod tests {
     fn dropping_a_large_rope_frees_only_its_root_immediately() {
         let mut rope = Rope::default();
         (0..100_000_usize).for_each(|number| rope.push(number));
-        let counted = allocation_counter::measure(|| drop(rope));
+        let mut garbage = garbage::Garbage::default();
+        let counted = allocation_counter::measure(|| garbage = garbage::Garbage::collect(|| drop(rope)).1);
         assert!(counted.count_current > -10, "{counted:?}");
+        let counted = allocation_counter::measure(|| garbage.free_down_to(0));
+        assert!(counted.bytes_current < -800_000 && garbage.is_empty(), "{counted:?}");
     }
 }

@@ -240,7 +240,12 @@ impl<T: Item> Trie<T> {
     /// Frees up to `leaves` leaves, and returns whether anything is left. Call it repeatedly to drop a huge trie
     /// without a long pause. After the first call, the trie must not be used for anything else.
     pub fn free_some(&mut self, leaves: usize) -> bool {
-        (0..leaves).all(|_| self.root.free_some())
+        (0..leaves).all(|_| self.free_leaf(|_| {}))
+    }
+
+    /// Like [`free_some`](Self::free_some) for one leaf, whose items are first passed to `note`.
+    pub(crate) fn free_leaf(&mut self, note: impl FnMut(&T)) -> bool {
+        self.root.free_leaf(note)
     }
 }
 
@@ -318,14 +323,17 @@ impl<T: Item> Node<T> {
 
     /// Frees the rightmost leaf of this subtree, and returns whether anything is left to free. A branch that another
     /// trie shares is dropped as a whole, because that only decrements a reference count.
-    fn free_some(&mut self) -> bool {
+    fn free_leaf(&mut self, note: impl FnMut(&T)) -> bool {
         match self {
-            Node::Leaf(leaf) => leaf.touch_items(),
+            Node::Leaf(leaf) => {
+                leaf.touch_items();
+                leaf.entries().iter().map(|entry| &entry.item).for_each(note);
+            }
             Node::Branch(branch) => {
                 if let Some(nodes) = Arc::get_mut(&mut branch.nodes)
                     && let Some(last) = nodes.iter_mut().rfind(|node| node.len() > 0)
                 {
-                    last.free_some();
+                    last.free_leaf(note);
                     return true;
                 }
             }

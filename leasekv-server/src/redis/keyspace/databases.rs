@@ -66,6 +66,10 @@ impl Databases {
         self.all().map(|(_, items)| items.shrinks).sum()
     }
 
+    pub(super) fn has_journal(&self) -> bool {
+        self.journals > 0
+    }
+
     /// Begins to record changes, so that they can be undone. Journals can be nested.
     pub(super) fn begin_journal(&mut self) {
         self.journals += 1;

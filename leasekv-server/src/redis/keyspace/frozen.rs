@@ -31,7 +31,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::Keyspace;
 use super::clock::{Clock, FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION, TYPES_VERSION, unknown_version};
 use super::databases::Databases;
 use super::events::Setting;
@@ -41,9 +40,11 @@ use super::known_scripts::{KnownScripts, Origin};
 use super::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
 use super::outcome::Part;
 use super::tokens::StoredReply;
+use super::{FREED_AT_ONCE, Keyspace};
 use crate::redis::database::{DATABASES, split_prefix, with_prefix};
 use crate::redis::packed::{pack, unpack};
 use crate::redis::types::Collection;
+use crate::rope::garbage::Garbage;
 use crate::trie::Trie;
 
 /// The number of trie leaves to free at a time when a snapshot is discarded.
@@ -65,6 +66,8 @@ pub struct Frozen {
     scripts: KnownScripts,
     parts: Vec<Part>,
     event_setting: Option<Setting>,
+    /// The rest of the collections that [`free_some`](Self::free_some) has dropped.
+    garbage: Garbage,
 }
 
 impl Frozen {
@@ -85,6 +88,7 @@ impl Frozen {
             event_setting: Some(keyspace.event_setting()).filter(|setting| !setting.is_empty()),
             databases: keys.rev().collect(),
             watched: watched.collect(),
+            garbage: Garbage::default(),
         }
     }
 
@@ -179,13 +183,10 @@ impl Frozen {
     /// Frees a batch of this snapshot's keys, and returns whether any are left. Call it repeatedly to discard a large
     /// snapshot without a long pause. After the first call, no other method may be used.
     pub fn free_some(&mut self) -> bool {
-        let Some((_, keys)) = self.databases.last_mut() else {
-            return false;
-        };
-        if !keys.free_some(LEAVES_FREED_PER_STEP) {
-            self.databases.pop();
-        }
-        !self.databases.is_empty()
+        let free = || drop(self.databases.pop_if(|(_, keys)| !keys.free_some(LEAVES_FREED_PER_STEP)));
+        self.garbage.append(Garbage::collect(free).1);
+        self.garbage.free_some(FREED_AT_ONCE);
+        !(self.databases.is_empty() && self.garbage.is_empty())
     }
 }
 

@@ -17,15 +17,16 @@ use crate::redis::errors::Error;
 use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::statistics::Counter;
 use crate::redis::types::CollectionType;
+use crate::rope::garbage::{self, Waste};
 use crate::trie::{Position, Trie};
 
 /// The number of bits in a key's hash. It must not exceed 53, because hashes serve as SCAN cursors, and some clients
 /// parse a cursor as an `f64`.
 const HASH_BITS: u32 = 48;
-/// How many trie leaves to free per write after FLUSHDB or FLUSHALL. Freeing them all at once could stall the server.
-const LEAVES_FREED_PER_STEP: usize = 8;
-/// How many entries of the old `ExpiryIndex` to free per write after FLUSHDB or FLUSHALL.
-const EXPIRIES_FREED_PER_STEP: usize = 256;
+/// How many entries of the old `ExpiryIndex` to free with each leaf of the trie, after FLUSHDB or FLUSHALL.
+const EXPIRIES_FREED_PER_STEP: usize = 128;
+/// If a log entry changes more collections than this, all keys count as changed.
+const MAX_CHANGED: usize = 1 << 14;
 
 /// The average expiry time is estimated from this many of the earliest times, and as many of the latest.
 const AVERAGE_SAMPLES: usize = 50_000;
@@ -46,8 +47,6 @@ pub(crate) struct Items {
     expiries: ExpiryIndex,
     /// The keys that have not changed since a client began to `WATCH` them.
     pub(super) watched: Watched,
-    /// Data that FLUSHDB or FLUSHALL has deleted, but whose memory is not freed yet.
-    cleared: Vec<Contents>,
     /// The hashes of the keys whose collections were changed by the current log entry; `None` stands for all keys. Used
     /// to wake clients that are blocked in a command such as BLPOP.
     pub(super) changed: Vec<Option<u64>>,
@@ -78,6 +77,18 @@ pub(super) struct Contents {
     bytes: usize,
 }
 
+impl Waste for Contents {
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn free_some(&mut self) -> bool {
+        let has_items = self.trie.free_leaf(|item| self.bytes -= item.bytes());
+        let has_expiries = (0..EXPIRIES_FREED_PER_STEP).all(|_| self.expiries.pop_first().is_some());
+        has_items || has_expiries
+    }
+}
+
 type ExpiryIndex = BTreeSet<(u64, u64)>;
 
 impl Items {
@@ -89,7 +100,6 @@ impl Items {
             bytes: 0,
             expiries: BTreeSet::new(),
             watched: Watched::default(),
-            cleared: Vec::new(),
             changed: Vec::new(),
             random_counter: AtomicU64::new(0),
             visit_steps: AtomicUsize::new(0),
@@ -263,6 +273,7 @@ impl Items {
             self.record(position.hash());
             self.watched.note_change(position.hash());
             let item = self.trie.remove(&position);
+            self.drop_needless_record(position.hash());
             self.shrinks += 1;
             self.bytes -= item.bytes();
             self.note_collection(item.collection().is_some(), &position);
@@ -303,8 +314,7 @@ impl Items {
         self.trie.find_by(hash, |item| item.expiry_ms() == Some(expiry_ms))
     }
 
-    /// Removes up to `max_removed` expired keys, the earliest first, and frees some of the memory left over from
-    /// FLUSHDB or FLUSHALL. Returns the number of removed keys.
+    /// Removes up to `max_removed` expired keys, the earliest first. Returns the number of removed keys.
     pub(super) fn clean_up(&mut self, max_removed: usize) -> usize {
         let before = self.len();
         for _ in 0..max_removed {
@@ -318,13 +328,6 @@ impl Items {
             let position = self.locate_by_expiry(expiry_ms, hash).expect("every expiry time belongs to a key");
             self.remove_as(position, Class::Expired, "expired");
         }
-        if let Some(Contents { trie, expiries, .. }) = self.cleared.last_mut() {
-            let has_items = trie.free_some(LEAVES_FREED_PER_STEP);
-            let has_ends = (0..EXPIRIES_FREED_PER_STEP).all(|_| expiries.pop_first().is_some());
-            if !has_items && !has_ends {
-                self.cleared.pop();
-            }
-        }
         before - self.len()
     }
 
@@ -334,14 +337,22 @@ impl Items {
             Contents { trie: take(&mut self.trie), expiries: take(&mut self.expiries), bytes: take(&mut self.bytes) };
         match self.journals.last_mut() {
             Some(journal) if journal.flushed.is_none() => journal.flushed = Some(contents),
-            _ => self.cleared.push(contents),
+            _ => garbage::discard(contents),
         }
+        self.note_all_changed();
+    }
+
+    fn note_all_changed(&mut self) {
+        self.changed.clear();
         self.changed.push(None);
     }
 
     fn note_collection(&mut self, is_collection: bool, position: &Position) {
         if is_collection && self.changed.last() != Some(&Some(position.hash())) {
-            self.changed.push(Some(position.hash()));
+            match self.changed.len() < MAX_CHANGED {
+                true => self.changed.push(Some(position.hash())),
+                false => self.note_all_changed(),
+            }
         }
     }
 }
@@ -357,6 +368,16 @@ impl Items {
     fn record(&mut self, hash: u64) {
         if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none()) {
             (journal.items.entry(hash)).or_insert_with(|| self.trie.with_hash(hash).cloned().collect());
+        }
+    }
+
+    /// Forgets a key that was added and removed again. No limit would count its record.
+    fn drop_needless_record(&mut self, hash: u64) {
+        if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none())
+            && journal.items.get(&hash).is_some_and(|old| old.is_empty())
+            && self.trie.with_hash(hash).next().is_none()
+        {
+            journal.items.remove(&hash);
         }
     }
 

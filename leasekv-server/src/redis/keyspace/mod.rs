@@ -94,6 +94,7 @@ use super::request_limits::{Guard, RequestLimits};
 use super::script::cache::ScriptCache;
 use super::statistics::Statistics;
 use super::table::{Command, Handler, Kind, Spec, look_up};
+use crate::rope::garbage::Garbage;
 
 /// Each time a log entry sets the clock, at most this many expired keys are removed from each database.
 const MAX_EXPIRED_PER_ENTRY: usize = 1000;
@@ -101,6 +102,8 @@ const MAX_EXPIRED_PER_ENTRY: usize = 1000;
 const MAX_EXPIRED_IN_ALL: usize = 4000;
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
 const MAX_EXPIRED_PER_WRITE: usize = 2;
+/// The steps in which [`Keyspace::free_some`] and [`Frozen::free_some`] free garbage.
+const FREED_AT_ONCE: usize = 64;
 
 /// The words of a request, or some of them.
 type Words<'a> = &'a [&'a [u8]];
@@ -139,6 +142,8 @@ pub struct Keyspace {
     statistics: Arc<Statistics>,
     /// The number of keys that have expired in the keyspaces which this one has replaced.
     expired_before: u64,
+    /// Deleted keys and elements whose memory is not freed yet.
+    garbage: Garbage,
 }
 
 impl Keyspace {
@@ -158,6 +163,7 @@ impl Keyspace {
             channels: Mutex::default(),
             statistics: Arc::default(),
             expired_before: 0,
+            garbage: Garbage::default(),
         }
     }
 
@@ -190,15 +196,43 @@ impl Keyspace {
     pub fn set_clock(&mut self, clock: Clock) {
         self.writes_in_entry = 0;
         let mut left = MAX_EXPIRED_IN_ALL;
-        for items in self.databases.all_mut() {
-            items.clock = clock;
-            items.changed.clear();
-            match clock.version() < OUTCOME_VERSION {
-                true => _ = items.clean_up(MAX_EXPIRED_PER_ENTRY),
-                false => left -= items.clean_up(left),
+        self.change(|keyspace| {
+            for items in keyspace.databases.all_mut() {
+                items.clock = clock;
+                items.changed.clear();
+                match clock.version() < OUTCOME_VERSION {
+                    true => _ = items.clean_up(MAX_EXPIRED_PER_ENTRY),
+                    false => left -= items.clean_up(left),
+                }
             }
-        }
+        });
         self.publish_events();
+    }
+
+    /// Calls `change`, and keeps what it deletes as garbage. Then frees as much garbage as it has added to the keys. So
+    /// keys and garbage together never take more memory than the keys once did alone.
+    ///
+    /// A trial leaves no garbage: its journal holds the old data, and freeing the new data is less work than creating it.
+    fn change(&mut self, change: impl FnOnce(&mut Keyspace)) {
+        if self.databases.has_journal() {
+            return change(self);
+        }
+        let held = self.key_bytes() + self.garbage.bytes();
+        let ((), deleted) = Garbage::collect(|| change(self));
+        if !(deleted.is_empty() && self.garbage.is_empty()) {
+            self.garbage.append(deleted);
+            self.garbage.free_down_to(held.saturating_sub(self.key_bytes()));
+        }
+    }
+
+    /// Whether deleted data waits for [`free_some`](Self::free_some).
+    pub(crate) fn has_garbage(&self) -> bool {
+        !self.garbage.is_empty()
+    }
+
+    /// Frees a little of the memory of deleted data.
+    pub(crate) fn free_some(&mut self) {
+        self.garbage.free_some(FREED_AT_ONCE);
     }
 
     /// Advances the keyspace's time to `at_ms`, unless it is already later. Also removes a limited number of expired
@@ -237,16 +271,16 @@ impl Keyspace {
                 reply.error(&spec.too_new_error())
             }
             Kind::Write if spec.name.starts_with('!') => self.write_internal(spec, split_prefix(args).1, reply),
-            Kind::Write => {
+            Kind::Write => self.change(|keyspace| {
                 let (database, args) = split_prefix(args);
-                self.begin_write(database);
+                keyspace.begin_write(database);
                 let outcome = |reply: &mut Reply| match spec.command {
-                    Command::Once => self.once(database, args, reply),
-                    _ => self.run_write(database, spec, args, reply),
+                    Command::Once => keyspace.once(database, args, reply),
+                    _ => keyspace.run_write(database, spec, args, reply),
                 };
                 run_or_reply_error(outcome, reply);
-                self.publish_events();
-            }
+                keyspace.publish_events();
+            }),
             Kind::Read => self.run_read(spec, args, self.time_ms(), reply),
             Kind::Connection => reply.error(&not_a_data_command(spec)),
         }
@@ -536,6 +570,7 @@ impl Keyspace {
         std::mem::swap(&mut self.limits, &mut before.limits);
         std::mem::swap(&mut self.statistics, &mut before.statistics);
         self.expired_before = before.expired_keys();
+        self.garbage.append(std::mem::take(&mut before.garbage));
         std::mem::swap(&mut self.channels, &mut before.channels);
         std::mem::swap(&mut self.script_cache, &mut before.script_cache);
     }

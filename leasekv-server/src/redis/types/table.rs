@@ -153,8 +153,9 @@ impl Element for f64 {
 }
 
 impl Element for ScoredMember {
+    /// The name is shared with the table of scores, which counts it.
     fn bytes(&self) -> usize {
-        self.name.len()
+        0
     }
 }
 
