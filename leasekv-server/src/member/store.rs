@@ -21,9 +21,6 @@ use leasekv::stored::opening::Recoverable;
 /// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. The larger
 /// a snapshot is, the further a follower may thus fall behind before it needs one.
 const SHARE_OF_KEYS: usize = 16;
-/// The number of inner tree nodes that each call of `compact` frees. Large collections are stored as trees, and a
-/// deleted one is freed gradually, to avoid a long pause.
-const FREED_AT_ONCE: usize = 16;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
 
@@ -82,7 +79,7 @@ impl Store {
         let parts = self.keyspace.parts_mut().len() as u64;
         let through = Index(self.applied.0.saturating_sub(parts));
         self.compactor.compact_through(consensus, through, limit);
-        crate::rope::free_some(FREED_AT_ONCE);
+        self.keyspace.free_some();
     }
 
     /// Takes a snapshot of the present keyspace, unless no entry was applied since the last one.

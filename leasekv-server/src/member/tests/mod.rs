@@ -15,6 +15,7 @@ mod faults;
 mod judge;
 mod links;
 mod locks;
+mod memory;
 mod network;
 mod node;
 mod once_keys;
