@@ -126,6 +126,30 @@ impl<T: Element> Rope<T> {
         self.last_before(is_before).map_or(0, |(at, _)| at + 1)
     }
 
+    /// Like [`partition_point`](Self::partition_point) for the elements at these positions. The predicate sees no others.
+    pub(crate) fn partition_point_in(&self, range: &Range<usize>, is_before: impl Fn(&T) -> bool) -> usize {
+        let is_before = |at: usize, element: &T| at < range.start || at < range.end && is_before(element);
+        let (Some(mut tree), mut skipped) = (self.0.as_ref(), 0) else {
+            return 0;
+        };
+        loop {
+            match &*tree.node {
+                Node::Leaf(all) => {
+                    return skipped + (skipped..).zip(all).take_while(|(at, it)| is_before(*at, it)).count();
+                }
+                Node::Branch(children) => {
+                    tree = &children[0];
+                    for next in &children[1..] {
+                        if !is_before(skipped + tree.len, &next.first) {
+                            break;
+                        }
+                        (skipped, tree) = (skipped + tree.len, next);
+                    }
+                }
+            }
+        }
+    }
+
     fn last_before(&self, is_before: impl Fn(&T) -> bool) -> Option<(usize, &T)> {
         let (mut tree, mut skipped) = (self.0.as_ref()?, 0);
         loop {
@@ -403,6 +427,9 @@ mod tests {
             let number = rng.random_range(0..20_000_usize);
             let found = rope.search(|it: &usize| (it / 2).cmp(&(number / 2))).map(|(at, _)| at);
             assert_eq!(found, vector.binary_search_by_key(&(number / 2), |it| it / 2));
+            let third = vector.len() / 3..vector.len() / 3 * 2;
+            let before = third.start + vector[third.clone()].partition_point(|it| *it < number);
+            assert_eq!(rope.partition_point_in(&third, |it| *it < number), before);
             let is_growing = step / 20_000 % 2 == 0;
             match found {
                 Ok(at) if is_growing => {

@@ -14,6 +14,9 @@ use super::errors::Error;
 const MIN_WORKING_BYTES: usize = 96 << 20;
 /// The most memory that a running request may use, also without `--max-memory`.
 const MAX_WORKING_BYTES: usize = 2_047 << 20;
+/// The maximum length of a reply, in bytes. Without a limit, one MGET could request the same large value a million
+/// times.
+pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
 
 /// A monotonic clock for measuring how long work takes. The caller provides it, because this module reads no clock.
 #[derive(Clone)]
@@ -119,6 +122,8 @@ pub(super) enum Limit {
     /// The memory of the request while it runs: see [`RequestLimits::working_bytes`].
     WorkingMemory,
     ReplyMemory,
+    /// The length of any reply, [`MAX_REPLY_BYTES`].
+    ReplyLength,
     /// The memory of all keys after the request.
     KeyMemory,
     Disk,
@@ -155,6 +160,9 @@ impl RequestLimits {
                 "OOM the request has reached the memory limit for one reply, {} bytes (derived from --max-memory)",
                 self.reply_bytes()
             ),
+            Limit::ReplyLength => {
+                format!("ERR the request has reached the limit for one reply, {MAX_REPLY_BYTES} bytes")
+            }
             Limit::KeyMemory => format!(
                 "{} The request would exceed the memory limit of {} bytes (--max-memory)",
                 Error::MEMORY_FULL,
@@ -164,7 +172,7 @@ impl RequestLimits {
                 format!("{}. The request would use the reserve of the disks (--disk-reserve)", Error::DISK_FULL)
             }
             Limit::Outcome => format!(
-                "ERR the request has reached the size limit for its outcome, {} bytes of writes (--max-outcome)",
+                "ERR the request has reached the size limit for its outcome, {} bytes for the log (--max-outcome)",
                 self.outcome_bytes
             ),
         };

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use super::database::split_prefix;
 use super::errors::Error;
 use super::keyspace::clock::{OUTCOME_VERSION, TYPES_VERSION};
+use super::keyspace::expiry::FarExpiry;
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler, bitmaps, sorting};
 use super::number::integer;
@@ -416,6 +417,10 @@ impl Spec {
             Command::Setbit | Command::Bitfield => bitmaps::padded_len(spec, args) > MAX_UNTRIED_PADDING,
             Command::Pfadd => args.len() > MAX_UNTRIED_WORDS,
             Command::Pfcount => args.len() > 2,
+            // Only a trial can shorten such a time.
+            Command::Set | Command::Getex | Command::Expireat | Command::Pexpireat => {
+                FarExpiry::of(spec, args).is_some()
+            }
             Command::Plain => matches!(
                 spec.name,
                 "bitcount"
@@ -456,6 +461,11 @@ impl Spec {
             _ => spec,
         };
         spec.flags.starts_with("write denyoom")
+    }
+
+    /// Whether this command can create a key of any length, although Redis allows it when memory is full.
+    pub(super) fn may_name_key(&self, args: &[&[u8]]) -> bool {
+        matches!(self.inner(split_prefix(args).1).0.name, "rename" | "renamenx" | "smove")
     }
 
     /// Whether the command may grow the keyspace, for log versions without trials. For a script this is a guess: `true`

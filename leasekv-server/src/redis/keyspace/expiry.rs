@@ -1,6 +1,7 @@
 //! The commands for expiry times.
 
-use super::clock::Clock;
+use super::arguments::is;
+use super::clock::{Clock, OUTCOME_VERSION};
 use super::events::Class;
 use super::items::Items;
 use super::limits::Outcome;
@@ -50,6 +51,43 @@ impl Expiry<'_> {
             Some(1..) => Ok(ms.max(0) as u64),
             _ => Err(Error::invalid_expire_time(name)),
         }
+    }
+}
+
+/// A Unix time in a request that is within some centuries of the latest possible one.
+///
+/// While the wall clock is behind the log's clock, such a time may overflow on the latter. The leader then logs the
+/// latest time that does not.
+pub(crate) struct FarExpiry {
+    /// The number of words behind it.
+    behind: usize,
+    number: i64,
+    unit_ms: i64,
+}
+
+impl FarExpiry {
+    const MARGIN_MS: i64 = 1 << 43;
+
+    /// `args` is a request without a prefix.
+    pub(crate) fn of(spec: &Spec, args: &[&[u8]]) -> Option<FarExpiry> {
+        let unit_ms = |word: &[u8]| if is(word, "pxat") { Some(1) } else { is(word, "exat").then_some(1000) };
+        let last_option_from = |first| (first..args.len()).rev().find_map(|at| Some((at + 1, unit_ms(args[at])?)));
+        let (at, unit_ms) = match spec.command {
+            Command::Pexpireat => (2, 1),
+            Command::Expireat => (2, 1000),
+            Command::Set => last_option_from(3)?,
+            Command::Getex => last_option_from(2)?,
+            _ => return None,
+        };
+        let number = integer(args.get(at)?)?;
+        let is_far = number.checked_mul(unit_ms)? > i64::MAX - FarExpiry::MARGIN_MS;
+        is_far.then_some(FarExpiry { behind: args.len() - at - 1, number, unit_ms })
+    }
+
+    /// If the time overflows on `clock`, returns its position in `args` and the word to replace it.
+    pub(super) fn shortened(&self, args: &[&[u8]], clock: Clock) -> Option<(usize, String)> {
+        let latest = i64::try_from(clock.to_unix_ms(i64::MAX.cast_unsigned())).ok()? / self.unit_ms;
+        (latest < self.number).then(|| (args.len() - self.behind - 1, latest.to_string()))
     }
 }
 
@@ -153,7 +191,9 @@ pub(super) fn ttl(items: &Items, spec: &Spec, args: &[&[u8]], now_ms: u64, reply
         Some(Some(expiry_ms)) => {
             let ms = match spec.command {
                 Command::Ttl | Command::Pttl => expiry_ms.saturating_sub(now_ms) as i64,
-                _ => items.clock.to_unix_ms(expiry_ms) as i64,
+                // Scripts in earlier entries may have stored the overflowed number.
+                _ if items.clock.version() < OUTCOME_VERSION => items.clock.to_unix_ms(expiry_ms) as i64,
+                _ => i64::try_from(items.clock.to_unix_ms(expiry_ms)).unwrap_or(i64::MAX),
             };
             match spec.command {
                 Command::Ttl | Command::Expiretime => ms.saturating_add(500) / 1000,

@@ -6,6 +6,7 @@
 //! Items are copy-on-write, because snapshots share them with the keyspace.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::redis::types::Collection;
 use crate::trie;
@@ -42,6 +43,8 @@ pub(super) struct Large {
     key: Box<[u8]>,
     expiry_ms: Option<u64>,
     value: OwnedValue,
+    /// See [`Item::serial`].
+    serial: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -93,7 +96,17 @@ impl Item {
     }
 
     fn large(key: &[u8], value: OwnedValue, expiry_ms: Option<u64>) -> Item {
-        Item::Large(Arc::new(Large { key: key.into(), expiry_ms, value }))
+        static CREATED: AtomicU64 = AtomicU64::new(0);
+        let serial = CREATED.fetch_add(1, Ordering::Relaxed);
+        Item::Large(Arc::new(Large { key: key.into(), expiry_ms, value, serial }))
+    }
+
+    /// A number that is higher for a collection that has got its key later. It differs from member to member.
+    pub(super) fn serial(&self) -> Option<u64> {
+        match self {
+            Item::Packed(_) => None,
+            Item::Large(large) => Some(large.serial),
+        }
     }
 
     /// The expiry time, the key and the value in a packed item.

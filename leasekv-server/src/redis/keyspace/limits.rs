@@ -2,14 +2,12 @@
 
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
+use crate::redis::request_limits::{Limit, MAX_REPLY_BYTES};
 
 /// The maximum size in bytes of a key, a string value, a collection element or a stream entry.
 pub const MAX_VALUE_BYTES: usize = 16 * 1024 * 1024;
 /// The maximum length in bytes of an idempotency token, which the command `ONCE` uses to run a write at most once.
 pub const MAX_TOKEN_BYTES: usize = 128;
-/// The maximum length of a reply, in bytes. Without a limit, one MGET could request the same large value a million
-/// times.
-pub(super) const MAX_REPLY_BYTES: usize = 256 * 1024 * 1024;
 
 pub(super) const TOO_LONG: Error = Error::constant("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
@@ -25,6 +23,8 @@ pub(super) fn check_reply(start: usize, reply: &Reply) -> Outcome {
 pub(super) fn check_length(bytes: usize, reply: &Reply) -> Outcome {
     if let Some(guard) = &reply.guard {
         guard.check_reply(bytes)?;
+        // The request must be undone, because its reply may have elements that it has taken.
+        guard.check(Limit::ReplyLength, bytes > MAX_REPLY_BYTES)?;
     }
     match bytes > MAX_REPLY_BYTES {
         true => Err(Error::new(format!("ERR the reply would have more than {MAX_REPLY_BYTES} bytes"))),

@@ -64,6 +64,8 @@ mod tests;
 mod tokens;
 mod transactions;
 pub mod trial;
+#[cfg(test)]
+mod trial_tests;
 pub mod waiting;
 mod watched;
 
@@ -94,6 +96,7 @@ use super::request_limits::{Guard, RequestLimits};
 use super::script::cache::ScriptCache;
 use super::statistics::Statistics;
 use super::table::{Command, Handler, Kind, Spec, look_up};
+use super::transaction::commands;
 use crate::rope::garbage::Garbage;
 
 /// Each time a log entry sets the clock, at most this many expired keys are removed from each database.
@@ -487,11 +490,19 @@ impl Keyspace {
     /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
     /// behind `now_ms`. The lag would give a wrong result in two cases:
     /// - A requested key has expired since the last entry. If the command has no keys at fixed positions, as with
-    ///   `SCAN`, `XREAD` or the patterns of `SORT`, any expired key in the database counts.
+    ///   `SCAN`, `XREAD` or the patterns of `SORT`, any expired key in the database counts. A script can select any
+    ///   database.
     /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
     pub fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
         let (database, args) = split_prefix(args);
         let items = self.databases.get(database);
+        let has_expired_key = || self.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
+        match spec.command {
+            Command::EvalRo | Command::EvalshaRo => return has_expired_key(),
+            Command::Exec => return commands(args).any(|(spec, args)| self.read_needs_entry(spec, &args, now_ms)),
+            _ => {}
+        }
+        let spec = if spec.command == Command::Container { look_up(args).unwrap_or(spec) } else { spec };
         if matches!(spec.name, "xpending" | "xinfo|consumers") && now_ms > self.time_ms() {
             return true;
         }

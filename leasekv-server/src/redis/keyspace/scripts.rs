@@ -168,7 +168,18 @@ impl Keyspace {
     ) -> Outcome {
         let (sha1, text) = self.script_named(spec, args[1])?;
         let mut reader = Reader { keyspace: self, now_ms };
-        run_script(&mut reader, (&sha1, &text), database, args, true, reply)
+        let outcome = run_script(&mut reader, (&sha1, &text), database, args, true, reply);
+        outcome.inspect_err(|_| _ = self.forget_if_invalid(&sha1, &text, reply))
+    }
+
+    /// Removes a script that has failed from this member's cache if it does not compile. Returns whether it has.
+    pub(super) fn forget_if_invalid(&self, sha1: &str, text: &[u8], reply: &Reply) -> bool {
+        let is_stopped = reply.guard.as_ref().is_some_and(|guard| guard.reached().is_some());
+        let is_invalid = !is_stopped && self.scripts.get(sha1).is_none() && script::check(text).is_err();
+        if is_invalid {
+            self.script_cache().remove(sha1);
+        }
+        is_invalid
     }
 
     /// Runs a subcommand of `SCRIPT`. It changes only this member's own cache.

@@ -1,9 +1,9 @@
 //! Per-database statistics, such as the average TTL. Also estimates the sizes of values and replies.
 
-use super::limits::MAX_REPLY_BYTES;
 use super::{Keyspace, MAX_VALUE_BYTES, bitmaps, strings};
 use crate::redis::database::split_prefix;
 use crate::redis::number::integer;
+use crate::redis::request_limits::MAX_REPLY_BYTES;
 use crate::redis::sketch;
 use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec};
 use crate::redis::transaction::commands;

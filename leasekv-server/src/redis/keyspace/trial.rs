@@ -9,6 +9,7 @@
 
 use super::clock::Clock;
 use super::events::Setting;
+use super::expiry::FarExpiry;
 use super::known_scripts::{KnownScripts, Origin};
 use super::limits::{MAX_VALUE_BYTES, Outcome};
 use super::outcome::{OutcomeWriter, PART_BYTES};
@@ -179,7 +180,8 @@ impl Trial<'_> {
             let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
             !room.is_ample_for(bytes + super::padding_bytes(spec, args))
         };
-        if !(is_costly || (is_full || self.lacks_disk) && spec.may_add(args) || may_fill_disk()) {
+        let may_lack_space = (is_full || self.lacks_disk) && spec.may_add(args) || is_full && spec.may_name_key(args);
+        if !(is_costly || may_lack_space || may_fill_disk()) {
             return self.run(spec, args, reply);
         }
         self.usage = Usage {
@@ -222,6 +224,9 @@ impl Trial<'_> {
         let (usage, key_bytes) = (self.usage, self.keyspace.key_bytes());
         let added = key_bytes.saturating_sub(usage.key_bytes_before);
         let logged = self.outcome.len() - usage.outcome_before + reply_bytes;
+        if logged > self.keyspace.limits.outcome_bytes {
+            return Some(Limit::Outcome);
+        }
         if self.lacks_disk && usage.has_added && (added > 0 || logged > PART_BYTES) {
             return Some(Limit::Disk);
         }
@@ -264,9 +269,14 @@ impl Trial<'_> {
         self.check_memory(length, reply)?;
         let (freed, before) = (self.keyspace.databases.shrinks(), self.keyspace.key_bytes());
         // A plain write gives the same result whether or not it shares a trial with others.
-        match reply.guard.as_ref().and_then(|_| ExactTrim::of(&self.keyspace.databases, spec, args)) {
-            Some(exact) => self.log(spec, &exact.args(), reply),
-            None => self.log(spec, args, reply),
+        if let Some(exact) = reply.guard.as_ref().and_then(|_| ExactTrim::of(&self.keyspace.databases, spec, args)) {
+            self.log(spec, &exact.args(), reply);
+        } else if let Some(far) = FarExpiry::of(spec, split_prefix(args).1)
+            && let Some((at, time)) = far.shortened(args, self.keyspace.clock())
+        {
+            self.log(spec, &[&args[..at], &[time.as_bytes()], &args[at + 1..]].concat(), reply);
+        } else {
+            self.log(spec, args, reply);
         }
         let payload = length + super::padding_bytes(spec, args);
         self.usage.structure_bytes += self.keyspace.key_bytes().saturating_sub(before + payload);
@@ -291,7 +301,9 @@ impl Trial<'_> {
         self.outcome.push(args);
         match (spec.command, split_prefix(args).1) {
             // Subscribers get the message when the entry is applied.
-            (Command::Publish | Command::Spublish, [_, channel, _]) => {
+            (Command::Publish | Command::Spublish, [_, channel, text])
+                if channel.len().max(text.len()) <= MAX_VALUE_BYTES =>
+            {
                 self.usage.published_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
                 self.keyspace.begin_write(split_prefix(args).0);
                 let (channels, kind) = (self.keyspace.channels(), ChannelKind::of(spec.command));
@@ -349,8 +361,11 @@ impl Trial<'_> {
     fn eval(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         spec.check_arity(args)?;
         let (sha1, text) = self.keyspace.script_named(spec, args[1])?;
-        self.keep_script(&sha1, &text, Origin::Eval);
-        run_script(self, (&sha1, &text), database, args, false, reply)
+        let outcome = run_script(self, (&sha1, &text), database, args, false, reply);
+        if outcome.is_ok() || !self.keyspace.forget_if_invalid(&sha1, &text, reply) {
+            self.keep_script(&sha1, &text, Origin::Eval);
+        }
+        outcome
     }
 
     /// Runs `SCRIPT LOAD`, `FLUSH` or `EXISTS`, and lets the other members know of the change.

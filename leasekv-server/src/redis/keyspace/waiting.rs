@@ -71,7 +71,8 @@ impl Keyspace {
     }
 
     /// Encodes a blocking request without those of its keys that hold another type, so that they do not keep it from the
-    /// data in the others. Returns `None` if that would remove no key, or all of them.
+    /// data in the others. As in Redis, the list or sorted set that was filled first comes first. Returns `None` if
+    /// that would change nothing, or remove all keys.
     pub fn without_other_types(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<Vec<u8>> {
         let (database, args) = split_prefix(prefixed);
         let items = self.databases.get(database);
@@ -82,9 +83,14 @@ impl Keyspace {
             "stream" => spec.kind == Kind::Write || items.collection::<Stream>(key).is_ok(),
             _ => items.collection::<SortedSet>(key).is_ok(),
         };
-        let kept: Vec<usize> = (0..keys.len()).filter(|at| fits(keys[*at])).collect();
-        if kept.is_empty() || kept.len() == keys.len() {
+        let mut kept: Vec<usize> = (0..keys.len()).filter(|at| fits(keys[*at])).collect();
+        let serial = |at: &usize| items.at(&items.locate(keys[*at]))?.serial();
+        let is_in_order = kept.len() < 2 || spec.group == "stream" || kept.iter().filter_map(serial).is_sorted();
+        if kept.is_empty() || kept.len() == keys.len() && is_in_order {
             return None;
+        }
+        if !is_in_order {
+            kept.sort_by_cached_key(|at| serial(at).unwrap_or(u64::MAX));
         }
         let kept_from = |first: usize| kept.iter().map(move |at| args[first + at]);
         let count = kept.len().to_string();

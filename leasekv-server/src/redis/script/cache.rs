@@ -48,6 +48,11 @@ impl ScriptCache {
         self.new.contains_key(sha1) || self.old.contains_key(sha1)
     }
 
+    pub(crate) fn remove(&mut self, sha1: &str) {
+        self.new_bytes -= self.new.remove(sha1).map_or(0, |text| text.len());
+        self.old.remove(sha1);
+    }
+
     pub fn clear(&mut self) {
         *self = ScriptCache::default();
     }

@@ -140,6 +140,15 @@ fn put<T: Element>(rope: &mut Rope<T>, positions: Range<usize>, element: T) {
     }
 }
 
+/// Removes the entry with this ID from those at `positions`, which are sorted by ID, and shortens that range.
+fn take_pending(rope: &mut Rope<Pending>, positions: &mut Range<usize>, id: EntryId) -> Option<Pending> {
+    let at = rope.partition_point_in(positions, |it| it.id < id);
+    let found = rope.get(at).filter(|it| at < positions.end && it.id == id)?.clone();
+    rope.remove(at);
+    positions.end -= 1;
+    Some(found)
+}
+
 /// Binary-searches a sorted rope. Returns the index range in which `$low <= $key <= $high`.
 macro_rules! places {
     ($rope:expr, |$it:ident| $key:expr, $low:expr, $high:expr) => {
@@ -262,7 +271,7 @@ impl Stream {
     pub(crate) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
         self.consumers.remove_range(self.consumer_position(group, name));
         let ids: Vec<EntryId> = self.consumer_pending(group, name, EntryId::ALL).map(|it| it.id).collect();
-        ids.into_iter().filter(|id| self.acknowledge(group, *id)).count()
+        self.acknowledge_all(group, &ids)
     }
 
     fn pending_positions(&self, group: &[u8], ids: RangeInclusive<EntryId>) -> Range<usize> {
@@ -309,6 +318,43 @@ impl Stream {
         self.pending_by_consumer.remove_range(self.consumer_pending_positions(group, &old.consumer, id..=id));
         self.pending.remove_range(position);
         true
+    }
+
+    /// Like [`acknowledge`](Self::acknowledge) for many IDs. It does not compare names for each, because they can have
+    /// megabytes. Returns the number of removed entries.
+    pub(crate) fn acknowledge_all(&mut self, group: &[u8], ids: &[EntryId]) -> usize {
+        let mut of_group = self.pending_positions(group, EntryId::ALL);
+        let mut rest = of_group.clone();
+        let mut removed: Vec<_> = ids.iter().filter_map(|id| take_pending(&mut self.pending, &mut rest, *id)).collect();
+        removed.sort_unstable_by(|a, b| a.consumer.identity().cmp(&b.consumer.identity()));
+        for owned in removed.chunk_by(|a, b| a.consumer.identity() == b.consumer.identity()) {
+            let mut rest = self.positions_of_consumer(&of_group, &owned[0].consumer);
+            owned.iter().for_each(|it| drop(take_pending(&mut self.pending_by_consumer, &mut rest, it.id)));
+            of_group.end -= owned.len();
+        }
+        removed.len()
+    }
+
+    /// The positions of a consumer's entries in `pending_by_consumer`. A group has the same positions in both ropes.
+    fn positions_of_consumer(&self, of_group: &Range<usize>, name: &[u8]) -> Range<usize> {
+        let all = &self.pending_by_consumer;
+        all.partition_point_in(of_group, |it| *it.consumer < *name)
+            ..all.partition_point_in(of_group, |it| *it.consumer <= *name)
+    }
+
+    /// A group's consumers, each with its pending entries.
+    pub(crate) fn pending_of_consumers(
+        &self,
+        group: &[u8],
+    ) -> impl ExactSizeIterator<Item = (&Consumer, Iter<'_, Pending>)> {
+        let of_group = self.pending_positions(group, EntryId::ALL);
+        self.consumers(group)
+            .map(move |it| (it, self.pending_by_consumer.range(self.positions_of_consumer(&of_group, &it.name))))
+    }
+
+    /// The average length of the two names in a pending entry.
+    pub(crate) fn average_name_bytes(&self) -> usize {
+        self.pending.bytes() / self.pending.len().max(1)
     }
 
     /// Whether XDEL may have left a gap in the stream at or after `id`.

@@ -26,6 +26,14 @@ impl Text {
         short[..bytes.len()].copy_from_slice(bytes);
         Text::Short(bytes.len() as u8, short)
     }
+
+    /// A key by which a text equals its clones, and which is quick to compare for any length.
+    pub(super) fn identity(&self) -> Result<&[u8], *const u8> {
+        match self {
+            Text::Short(..) => Ok(self),
+            Text::Long(bytes) => Err(bytes.as_ptr()),
+        }
+    }
 }
 
 impl Deref for Text {

@@ -96,7 +96,7 @@ pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Rep
 pub(crate) fn xack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     edit_groups(items, args[1], |stream| {
         let ids = stream.group(args[2]).map_or(Ok(Vec::new()), |_| ids(&args[3..]))?;
-        reply.count(ids.into_iter().filter(|id| stream.acknowledge(args[2], *id)).count());
+        reply.count(stream.acknowledge_all(args[2], &ids));
         Ok(())
     })
 }
@@ -193,7 +193,7 @@ pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     edit_consumer(items, [args[1], args[2], args[3]], |stream| {
         stream.set_group(claim.group.clone());
         for id in ids {
-            check_long_names(args[2], args[3], reply)?;
+            check_long_names(stream, args[2], args[3], reply)?;
             claim.try_entry(stream, id);
         }
         claim.write(reply)
@@ -222,7 +222,7 @@ pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
             && examined < count * EXAMINED_PER_CLAIM
             && claim.claimed.len() + claim.deleted.len() < count
         {
-            check_long_names(args[2], args[3], reply)?;
+            check_long_names(stream, args[2], args[3], reply)?;
             examined += 1;
             claim.try_entry(stream, id);
             next = id.plus(1).and_then(|id| first_from(stream, id));

@@ -67,8 +67,8 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         reply.null_array();
         return Ok(());
     }
-    let consumers = stream.consumers(&group.name).inspect(|it| items.note_visit(&it.name));
-    let counts = consumers.map(|it| (&it.name, stream.consumer_pending(&group.name, &it.name, EntryId::ALL).len()));
+    let consumers = stream.pending_of_consumers(&group.name).inspect(|(it, _)| items.note_visit(&it.name));
+    let counts = consumers.map(|(it, pending)| (&it.name, pending.len()));
     let counts: Vec<_> = counts.filter(|(_, count)| *count > 0).collect();
     write_all(counts.into_iter(), reply, |(name, count), reply| {
         reply.array(2);
@@ -79,10 +79,10 @@ fn summary(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
 
 pub(crate) fn consumers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let stream = items.collection::<Stream>(args[2])?.ok_or(NO_KEY)?;
-    write_all(stream.consumers(&named_group(stream, args)?.name), reply, |it, reply| {
+    write_all(stream.pending_of_consumers(&named_group(stream, args)?.name), reply, |(it, pending), reply| {
         reply.map(3);
         field("name", reply).bulk(&it.name);
-        field("pending", reply).count(stream.consumer_pending(&it.group, &it.name, EntryId::ALL).len());
+        field("pending", reply).count(pending.len());
         field("idle", reply).integer(idle_ms(items, it.seen_ms));
     })
 }
@@ -163,10 +163,10 @@ fn write_group(items: &Items, stream: &Stream, group: &Group, count: usize, repl
     write_progress(stream, group, items.clock.has_exact_lags(), reply);
     write_some(stream.pending(&group.name, EntryId::ALL), true, reply)?;
     field("consumers", reply).array(stream.consumers(&group.name).len());
-    stream.consumers(&group.name).try_for_each(|it| {
+    stream.pending_of_consumers(&group.name).try_for_each(|(it, pending)| {
         reply.map(4);
         field("name", reply).bulk(&it.name);
         field("seen-time", reply).integer(to_unix_ms(it.seen_ms));
-        write_some(stream.consumer_pending(&it.group, &it.name, EntryId::ALL), false, reply)
+        write_some(pending, false, reply)
     })
 }

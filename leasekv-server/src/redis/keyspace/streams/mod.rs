@@ -121,8 +121,8 @@ fn write_all<T>(all: impl ExactSizeIterator<Item = T>, reply: &mut Reply, write:
 }
 
 /// Checks the time limit before a pending entry is changed, if the names are long enough to make that slow.
-fn check_long_names(group: &[u8], consumer: &[u8], reply: &Reply) -> Outcome {
-    match group.len() + consumer.len() > 256 {
+fn check_long_names(stream: &Stream, group: &[u8], consumer: &[u8], reply: &Reply) -> Outcome {
+    match stream.average_name_bytes().max(group.len() + consumer.len()) > 256 {
         true => reply.check_time(),
         false => Ok(()),
     }

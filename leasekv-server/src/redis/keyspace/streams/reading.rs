@@ -4,6 +4,7 @@
 use crate::redis::errors::Error;
 use crate::redis::keyspace::items::Items;
 use crate::redis::reply::Reply;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{check_long_names, edit_consumer, find_group, id, write_all, write_entry, write_id};
@@ -60,11 +61,14 @@ impl<'a> XreadArgs<'a> {
 
     /// For each stream, the entry ID after which reading starts. This resolves the special IDs `$` and `>`.
     pub(crate) fn start_ids(&self, items: &Items) -> Result<Vec<EntryId>, Error> {
-        let start = |(key, arg): (&&[u8], &&[u8])| {
+        // A request may repeat a key very often, and the group's name may be long.
+        let mut groups = BTreeMap::new();
+        let start = |(key, arg): (&'a &'a [u8], &&[u8])| {
             let last_id = items.collection_or_empty::<Stream>(key)?.metadata.last_id;
-            let group = self
-                .group_and_consumer
-                .map(|(name, _)| find_group(items, key, name, " in XREADGROUP with GROUP option"));
+            let group = self.group_and_consumer.map(|(name, _)| {
+                let find = || find_group(items, key, name, " in XREADGROUP with GROUP option");
+                groups.entry(key).or_insert_with(find).clone()
+            });
             match (*arg, group.transpose()?) {
                 (b"$", None) => Ok(last_id),
                 (b">", Some((_, group))) => Ok(group.last_id),
@@ -154,6 +158,7 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     write_streams(reading.keys, reply, |number, reply| {
         let (key, wants_new) = (reading.keys[number], reading.ids[number] == b">");
         let (stream, group) = find_group(items, key, group, "")?;
+        check_long_names(stream, &group.name, consumer, reply)?;
         let (is_served, group) = (!wants_new || stream.after(group.last_id).len() > 0, group.clone());
         if !is_served {
             return Ok(false);
@@ -188,7 +193,7 @@ fn deliver_new(
     let entries = stream.after(group.last_id).take(reading.count);
     write_all(entries.clone(), reply, write_entry)?;
     for id in entries.map(|entry| entry.id).collect::<Vec<_>>() {
-        check_long_names(&delivery.group, &delivery.consumer, reply)?;
+        check_long_names(stream, &delivery.group, &delivery.consumer, reply)?;
         let counted = group.read.filter(|_| match is_exact {
             true => stream.is_whole_from(group.last_id),
             false => !stream.has_gaps_from(id),
@@ -208,6 +213,8 @@ fn deliver_again(stream: &mut Stream, delivery: &Pending, count: usize, reply: &
     let owned = stream.consumer_pending(&delivery.group, &delivery.consumer, delivery.id..=EntryId::MAX);
     let owned: Vec<Pending> = owned.filter(|it| it.id > delivery.id).take(count).cloned().collect();
     write_all(owned.into_iter(), reply, |old, reply| match stream.entry(old.id) {
+        // `write_all` then fails, too.
+        _ if check_long_names(stream, &old.group, &old.consumer, reply).is_err() => {}
         Some(entry) => {
             write_entry(entry, reply);
             stream.set_pending(Pending {
