@@ -6,6 +6,7 @@ use log::warn;
 
 use super::Server;
 use super::input::must_read_ahead;
+use crate::server::session::commands::wait;
 use crate::server::session::connections::{Connection, Connections, Remote, mark_dirty};
 use crate::server::session::serving;
 use leasekv::consensus::Time;
@@ -52,6 +53,20 @@ impl Server {
         }
         for index in std::mem::take(&mut self.dirty) {
             self.send(index);
+        }
+    }
+
+    /// Ends the sessions of the clients that have gone while they are blocked in `WAIT`. Nothing behind it runs.
+    pub(super) fn drop_abandoned_waits(&mut self) {
+        for id in &self.waiters.ids {
+            if let Some(connection) = self.shared.connections.by_id(*id).filter(|it| it.is_half_closed)
+                && let Remote::Client(client) = &mut connection.remote
+                && wait::is_blocked(client, &self.shared.node)
+            {
+                client.drop_pending();
+                connection.is_closing = true;
+                mark_dirty(connection, &mut self.dirty);
+            }
         }
     }
 

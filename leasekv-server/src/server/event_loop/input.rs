@@ -12,7 +12,7 @@ use crate::server::session::{greeting, http, serving};
 
 /// Cancels a blocking command such as BLPOP if the client has disconnected, so that no element is popped and then lost.
 pub(super) fn unblock_if_closed(connection: &Connection, node: &mut Node) {
-    if (connection.is_half_closed || connection.is_closing) && connection.is_blocking() {
+    if connection.has_abandoned_request() {
         node.member.unblock(member::ConnectionId(connection.id));
     }
 }
@@ -81,7 +81,7 @@ impl Server {
             Ok(0) if connection.is_done() => return Err("the other side closed it".to_owned()),
             // EOF. The other side may only have half-closed the connection, so still send the pending replies.
             Ok(0) => {
-                connection.is_closing = true;
+                (connection.is_half_closed, connection.is_closing) = (true, true);
                 return Ok(());
             }
             Ok(count) => {

@@ -253,6 +253,7 @@ impl Server {
             self.keep_alive.while_storing(|| self.shared.node.store());
             let is_replaced = self.shared.node.take_replaced();
             self.answer(is_replaced);
+            self.drop_abandoned_waits();
             self.answer_waiters();
             if is_replaced {
                 self.disconnect_leader_clients();

@@ -8,6 +8,7 @@ use log::{debug, info};
 
 use super::Server;
 use crate::member::{ConnectionId, Outgoing};
+use crate::redis::reply::Shape;
 use crate::server::session::Shared;
 use crate::server::session::commands::{export, latency, transactions};
 use crate::server::session::connections::{Connection, Remote, mark_dirty};
@@ -31,12 +32,17 @@ impl Server {
             let Some(connection) = connections.by_id(to.0) else {
                 return;
             };
+            let is_abandoned = connection.has_abandoned_request();
             let Remote::Client(client) = &mut connection.remote else {
                 return;
             };
             let unread = connection.output.len();
             let fits = |reply: &[u8]| unread == 0 || unread + reply.len() <= settings.max_unread_bytes();
             let reply = match outgoing {
+                // The request would have blocked. As in Redis, it gets no reply, and nothing behind it runs.
+                Outgoing::Reply(bytes) if is_abandoned && client.waiting() == 1 && Shape::of(&bytes) == Shape::Null => {
+                    None
+                }
                 Outgoing::Reply(bytes) => Some(bytes),
                 Outgoing::Redirect(_) if client.is_standalone => None,
                 Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => Some(bytes.into()),

@@ -98,6 +98,12 @@ impl Connection {
         self.client().and_then(Client::blocking_bytes).is_some()
     }
 
+    /// Whether the client has a request that may wait for data, but has gone or is being disconnected.
+    pub(crate) fn has_abandoned_request(&self) -> bool {
+        (self.is_half_closed || self.is_closing)
+            && self.client().is_some_and(|client| client.waits_for_data && client.waiting() > 0)
+    }
+
     /// Whether all requests have a reply and all replies are sent.
     pub fn is_done(&self) -> bool {
         // With TLS, a stalled stream can still hold unsent bytes when `output` is empty.

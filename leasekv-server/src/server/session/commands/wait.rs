@@ -103,6 +103,11 @@ fn check_role(client: &Client, spec: &Spec, shared: &Shared) -> Result<(), Error
     )))
 }
 
+/// Whether the client's earlier requests are answered, and its wait lacks copies.
+pub(crate) fn is_blocked(client: &Client, node: &Node) -> bool {
+    client.waiting() == 0 && client.wait.is_some_and(|wait| !wait.is_met(Copies::of(client.written, node)))
+}
+
 /// Replies to the client's wait if all its earlier requests are answered, and there are enough copies or it `is_over`.
 pub(crate) fn end(client: &mut Client, output: &mut Output, node: &Node, is_over: bool) {
     if let Some(wait) = client.wait.filter(|_| client.waiting() == 0) {

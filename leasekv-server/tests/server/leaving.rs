@@ -1,0 +1,64 @@
+//! Tests of the end of a connection: what runs after the client has gone, and what arrives after the server has closed.
+
+use std::io::Read;
+
+use crate::client::{Client, Value};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
+
+/// Closes the sending side, and returns all that arrives until the server closes the connection.
+fn half_close(client: Client) -> String {
+    let (mut client, socket) = client.split();
+    socket.shutdown_write();
+    let mut text = String::new();
+    client.stream().read_to_string(&mut text).expect("replies, then the end");
+    text
+}
+
+fn sent(mut client: Client, requests: &str) -> Client {
+    client.send(requests.as_bytes()).expect("it is open");
+    client
+}
+
+#[test]
+fn nothing_runs_behind_a_blocked_command_once_its_client_has_gone() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let mut observer = cluster.client(leader);
+    observer.submit(&["RPUSH", "jobs", "a"]);
+    observer.submit(&["XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"]);
+    let commands = [
+        "BLPOP l 0",
+        "BLMOVE l m LEFT LEFT 1000",
+        "XREAD BLOCK 0 STREAMS s $",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
+        "WAIT 5 0",
+        "WAITAOF 1 5 0",
+    ];
+    for (position, is_standalone) in [(leader, false), (leader, true), (follower, true)] {
+        let connect = || if is_standalone { cluster.standalone_client(position) } else { cluster.client(position) };
+        let mut member = cluster.client(position);
+        for command in commands {
+            let pipeline = format!("SET a 1\r\n{command}\r\nINCR n\r\nBLPOP jobs 0\r\n");
+            assert_eq!(half_close(sent(connect(), &pipeline)), "+OK\r\n", "{command}");
+            assert_eq!(half_close(sent(connect(), &format!("{command}\r\n"))), "", "{command}");
+
+            let blocked = sent(connect(), &pipeline);
+            wait_until("it is blocked", || {
+                member.submit(&["INFO", "clients"]).text().contains("blocked_clients:1\r").then_some(())
+            });
+            assert_eq!(half_close(blocked), "+OK\r\n", "{command}");
+        }
+    }
+    assert_eq!(observer.submit(&["GET", "n"]), Value::Null);
+    assert_eq!(observer.submit(&["LLEN", "jobs"]), Value::Integer(1));
+}
+
+#[test]
+fn commands_that_need_not_block_are_answered_after_a_half_close() {
+    let cluster = Cluster::with_data(1, &[STANDALONE]);
+    for client in [cluster.client(0), cluster.standalone_client(0)] {
+        let pipeline = "RPUSH l a\r\nBLMOVE l m LEFT LEFT 0\r\nXREAD STREAMS s 0\r\nWAIT 0 0\r\nGET none\r\nDEL m\r\n";
+        assert_eq!(half_close(sent(client, pipeline)), ":1\r\n$1\r\na\r\n*-1\r\n:0\r\n$-1\r\n:1\r\n");
+    }
+}
