@@ -6,6 +6,7 @@
 //! | [`problem`] | the reasons why a member is not ready |
 //! | [`clock`] | the member's clock, which counts suspended time |
 //! | [`machine`] | services of the operating system |
+//! | [`logging`] | writes the log without blocking |
 //! | [`signals`] | receives signals as events |
 //! | [`stream`] | a socket with or without TLS, and the buffer for its output |
 //! | [`tls`] | certificates and keys |
@@ -24,6 +25,7 @@ pub mod frames;
 pub mod keep_alive;
 pub mod links;
 pub mod liveness;
+pub mod logging;
 pub mod machine;
 #[cfg(feature = "mistakes")]
 mod mistakes;

@@ -14,8 +14,8 @@ use super::connections::Connections;
 use super::delays::{Delays, Event};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::links::Links;
-use crate::server::process::machine;
 use crate::server::process::node::Node;
+use crate::server::process::{logging, machine};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 
@@ -221,6 +221,7 @@ impl Metrics {
         let counters = [
             ("connections_accepted", "Connections since the start", connections.total),
             ("commands_served", "Clients' requests since the start", self.commands),
+            ("log_lines_dropped", "Lines of the log that stderr has not taken", logging::dropped_lines()),
         ];
         let lines = counters.map(|(name, help, value)| {
             let name = format!("leasekv_{name}_total");

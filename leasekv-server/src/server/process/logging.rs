@@ -1,0 +1,202 @@
+//! The server's log. A thread writes it to stderr, so that a reader which has stopped cannot stop the server.
+//!
+//! Lines wait in a bounded queue. Those that find no room are dropped and counted.
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::collections::VecDeque;
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{env, panic, thread};
+
+use env_logger::{Builder, Target, WriteStyle};
+use log::{LevelFilter, warn};
+
+/// The most bytes that wait for stderr.
+const MAX_QUEUED_BYTES: usize = 256 << 10;
+/// How long a caller waits for its line to be written. So a healthy stderr has the line even if the process dies next.
+const LINE_TIMEOUT: Duration = Duration::from_millis(10);
+/// After a line has taken longer, no caller waits for this long.
+const IMPATIENT_FOR: Duration = Duration::from_secs(1);
+/// How long the process waits for the queue before it ends.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+static QUEUE: Mutex<Queue> =
+    Mutex::new(Queue { has_writer: false, lines: VecDeque::new(), bytes: 0, dropped: 0, unreported: 0, late_at: None });
+static FILLED: Condvar = Condvar::new();
+static EMPTIED: Condvar = Condvar::new();
+
+struct Queue {
+    has_writer: bool,
+    lines: VecDeque<Vec<u8>>,
+    /// The length of `lines`, and of the line that is being written.
+    bytes: usize,
+    dropped: u64,
+    /// The dropped lines that the log does not mention yet.
+    unreported: u64,
+    /// When a caller has last waited in vain.
+    late_at: Option<Instant>,
+}
+
+impl Queue {
+    fn push(&mut self, line: Vec<u8>) {
+        self.bytes += line.len();
+        self.lines.push_back(line);
+        FILLED.notify_one();
+    }
+
+    fn report_dropped(&mut self) {
+        if let count @ 1.. = std::mem::take(&mut self.unreported) {
+            self.push(format!("leasekv-server: stderr was not read; lines dropped from the log: {count}\n").into());
+        }
+    }
+}
+
+fn queue() -> MutexGuard<'static, Queue> {
+    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The running log. Dropping it waits briefly for the lines that are left.
+#[derive(Debug)]
+#[must_use]
+#[non_exhaustive]
+pub struct Log;
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        flush();
+    }
+}
+
+/// Starts the log, with the level in `RUST_LOG`. The messages of panics go the same way.
+///
+/// # Panics
+///
+/// If the process has a logger already.
+pub fn start() -> Log {
+    let spawned = thread::Builder::new().name("log".to_owned()).spawn(write_queued);
+    queue().has_writer = spawned.is_ok();
+    let wanted = env::var_os("RUST_LOG").map_or("info".to_owned(), |it| it.to_string_lossy().into_owned());
+    let is_usable = selects_own_lines(&wanted);
+    Builder::new()
+        .parse_filters(if is_usable { &wanted } else { "info" })
+        .format_target(false)
+        .write_style(style())
+        .target(Target::Pipe(Box::new(Stderr)))
+        .init();
+    panic::set_hook(Box::new(|panic| {
+        let trace = Some(Backtrace::capture()).filter(|it| it.status() == BacktraceStatus::Captured);
+        let trace = trace.map(|it| it.to_string()).unwrap_or_default();
+        write(format!("thread '{}' {panic}\n{trace}", thread::current().name().unwrap_or_default()).as_bytes());
+        flush();
+    }));
+    if let Err(error) = spawned {
+        warn!("cannot start a thread for the log, so a full stderr would stop this server: {error}");
+    }
+    if !is_usable {
+        warn!("RUST_LOG={wanted:?}: expected off, error, warn, info, debug or trace; using info");
+    }
+    Log
+}
+
+/// Whether a value of `RUST_LOG` has a level for this program. `env_logger` takes any unknown word for a module's name.
+fn selects_own_lines(filter: &str) -> bool {
+    let is_level = |word: &str| word.trim().parse::<LevelFilter>().is_ok();
+    let is_own = |module: &str| matches!(module.split("::").next(), Some("leasekv" | "leasekv_server"));
+    let mut directives = filter.split('/').next().unwrap_or_default().split(',').map(str::trim);
+    directives.any(|directive| match directive.split_once('=') {
+        Some((module, level)) => is_own(module) && (level.is_empty() || is_level(level)),
+        None => is_level(directive) || is_own(directive),
+    })
+}
+
+/// Whether to use colours. `env_logger` decides that only if it writes to stderr itself.
+fn style() -> WriteStyle {
+    let is = |name: &str, value: &str| env::var_os(name).is_some_and(|it| it == value);
+    let is_plain = env::var_os("NO_COLOR").is_some() || is("TERM", "dumb") || is("RUST_LOG_STYLE", "never");
+    match is("RUST_LOG_STYLE", "always") || io::stderr().is_terminal() && !is_plain {
+        true => WriteStyle::Always,
+        false => WriteStyle::Never,
+    }
+}
+
+/// Writes whole lines to stderr. Once the log has [started](start), they take its way, and this never blocks for long.
+pub fn write(text: &[u8]) {
+    let mut queue = queue();
+    if !queue.has_writer {
+        drop(queue);
+        // The reader may have closed the pipe.
+        let _ = io::stderr().write_all(text);
+        return;
+    }
+    let is_idle = queue.bytes == 0;
+    if !is_idle && queue.bytes + text.len() > MAX_QUEUED_BYTES {
+        queue.dropped += 1;
+        queue.unreported += 1;
+        return;
+    }
+    queue.report_dropped();
+    queue.push(text.to_vec());
+    if is_idle && queue.late_at.is_none_or(|at| at.elapsed() >= IMPATIENT_FOR) {
+        let mut queue = await_empty(queue, LINE_TIMEOUT);
+        queue.late_at = (queue.bytes > 0).then(Instant::now);
+    }
+}
+
+/// The number of lines that have not reached stderr, because it was full or broken.
+pub(crate) fn dropped_lines() -> u64 {
+    queue().dropped
+}
+
+fn flush() {
+    drop(await_empty(queue(), FLUSH_TIMEOUT));
+}
+
+fn await_empty(queue: MutexGuard<'static, Queue>, timeout: Duration) -> MutexGuard<'static, Queue> {
+    EMPTIED.wait_timeout_while(queue, timeout, |it| it.bytes > 0).unwrap_or_else(PoisonError::into_inner).0
+}
+
+/// The thread's loop. It writes each line by itself, so that those of processes which share a pipe do not mix.
+fn write_queued() {
+    loop {
+        let filled = FILLED.wait_while(queue(), |it| it.lines.is_empty());
+        let line = filled.unwrap_or_else(PoisonError::into_inner).lines.pop_front().unwrap_or_default();
+        let written = io::stderr().write_all(&line);
+        let mut queue = queue();
+        queue.bytes -= line.len();
+        queue.dropped += u64::from(written.is_err());
+        if queue.bytes == 0 {
+            queue.report_dropped();
+            EMPTIED.notify_all();
+        }
+    }
+}
+
+/// The target for `env_logger`, which writes each line with one call.
+struct Stderr;
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        write(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_needs_a_level_for_this_program() {
+        for usable in ["off", "WARN", "hyper=warn, debug", "leasekv_server::member=debug", "leasekv", "info/leader"] {
+            assert!(selects_own_lines(usable), "{usable}");
+        }
+        for useless in ["", " ", "warning", "notice", "hyper=debug", "leasekv=verbose", "/info"] {
+            assert!(!selects_own_lines(useless), "{useless}");
+        }
+    }
+}
