@@ -2,8 +2,10 @@
 
 use std::io::Read;
 
+use rustix::process::Signal;
+
 use crate::client::{Client, Value};
-use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
 
 /// Closes the sending side, and returns all that arrives until the server closes the connection.
 fn half_close(client: Client) -> String {
@@ -62,3 +64,40 @@ fn commands_that_need_not_block_are_answered_after_a_half_close() {
         assert_eq!(half_close(sent(client, pipeline)), ":1\r\n$1\r\na\r\n*-1\r\n:0\r\n$-1\r\n:1\r\n");
     }
 }
+
+/// More than a client's socket takes, and less than both sockets together.
+const LONG: usize = 400_000;
+
+fn replies_arrive_although_the_client_sends_more_after_a_stop(transport: Transport) {
+    let mut cluster = Cluster::start_over(transport, 1, &[STANDALONE]);
+    cluster.submit_with_retries(&["SET", "long", &"x".repeat(LONG)]);
+    let clients = [cluster.client(0), cluster.standalone_client(0)].map(|it| sent(it, "GET long\r\nINCR n\r\n"));
+    cluster.await_value(0, "n", "2");
+    cluster.signal(0, Signal::TERM);
+    cluster.await_log(0, "] ending");
+    wait_until("the port is closed", || Client::connect(cluster.address(0)).err());
+    for client in clients {
+        let mut client = sent(client, "PING\r\n");
+        assert_eq!(client.read().expect("a reply").text().len(), LONG);
+        assert!(matches!(client.read(), Ok(Value::Integer(1 | 2))));
+    }
+    assert!(cluster.await_exit(0).success());
+}
+
+fn replies_arrive_although_the_client_sends_much_behind_its_last_request(transport: Transport) {
+    let cluster = Cluster::start_over(transport, 1, &[]);
+    cluster.submit_with_retries(&["SET", "long", &"x".repeat(LONG)]);
+    let surplus = "PING\r\n".repeat(2_000_000);
+    for (gets, last, reply) in [(1, "QUIT", "OK"), (30, "QUIT", "OK"), (1, "*x", "ERR Protocol error")] {
+        let mut client = sent(cluster.client(0), &format!("{}{last}\r\n{surplus}", "GET long\r\n".repeat(gets)));
+        for _ in 0..gets {
+            assert_eq!(client.read().expect("a reply").text().len(), LONG);
+        }
+        assert!(client.read().expect("a reply").text().starts_with(reply));
+    }
+}
+
+with_and_without_tls!(
+    replies_arrive_although_the_client_sends_more_after_a_stop,
+    replies_arrive_although_the_client_sends_much_behind_its_last_request,
+);

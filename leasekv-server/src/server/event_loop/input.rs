@@ -65,6 +65,7 @@ impl Server {
     /// The reason to close the connection.
     fn read_from(&mut self, connection: &mut Connection) -> Result<(), String> {
         if connection.is_closing {
+            self.discard_input(connection);
             return Ok(());
         }
         if std::mem::take(&mut connection.is_paused) {
@@ -105,6 +106,15 @@ impl Server {
             self.ready.push(Connections::index_of(connection.id));
         }
         self.feed(connection, count)
+    }
+
+    /// Reads once from a connection whose requests no longer run. Its client may take no replies until it has sent all.
+    fn discard_input(&mut self, connection: &mut Connection) {
+        (connection.is_paused, connection.input) = (false, Vec::new());
+        if connection.stream.read(&mut self.buffer).is_ok_and(|count| count > 0) {
+            connection.is_ready = true;
+            self.ready.push(Connections::index_of(connection.id));
+        }
     }
 
     /// Processes the `count` bytes that were just read into `self.buffer`. Leftover input from earlier reads goes

@@ -18,12 +18,14 @@
 //! | `input` | reads from connections |
 //! | `members` | serves the connections of other members |
 //! | `output` | sends replies, and closes connections |
+//! | `lingering` | keeps closed connections until their last replies have arrived |
 //! | `copies` | answers `WAIT` and `WAITAOF` |
 //! | `clients` | resumes paused clients, and disconnects clients |
 
 mod clients;
 mod copies;
 mod input;
+mod lingering;
 mod listening;
 mod members;
 mod output;
@@ -32,7 +34,7 @@ mod waiting;
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use log::{error, info, warn};
 use mio::event::Event;
@@ -56,6 +58,7 @@ use crate::server::tools::members::{asking, enrolling};
 use input::unblock_if_closed;
 use leasekv::consensus::Time;
 use leasekv::disk::Failure;
+use lingering::Lingering;
 use listening::{bind, listen};
 
 const LISTENER: Token = Token(0);
@@ -101,7 +104,9 @@ pub fn serve(settings: Settings) -> Result<(), Problem> {
     let mut server = Server::open(settings).map_err(Problem::Unusable)?;
     server.shared.is_shutdown_requested = stop.is_requested();
     let served = server.run();
-    server.shared.node.close();
+    let mut buffer = std::mem::take(&mut server.buffer);
+    let (lingering, deadline) = server.end(&mut buffer);
+    lingering.finish(deadline, &mut buffer);
     served.map_err(|failure| Problem::Failed(failure.to_string()))
 }
 
@@ -125,6 +130,7 @@ struct Server {
     /// The indices of connections from which reading is suspended.
     paused: Vec<usize>,
     waiters: copies::Waiters,
+    lingering: Lingering,
     next_tick: Time,
     /// The shutdown deadline. `None` until a shutdown is requested.
     shutdown_deadline: Option<Time>,
@@ -211,6 +217,7 @@ impl Server {
             dirty: Vec::new(),
             paused: Vec::new(),
             waiters: copies::Waiters::default(),
+            lingering: Lingering::default(),
             shutdown_deadline: None,
         })
     }
@@ -274,6 +281,7 @@ impl Server {
                 self.note_long_turn(length);
             }
             self.resume();
+            self.lingering.advance(&mut self.buffer);
             if self.shared.node.now() >= self.next_tick {
                 self.disconnect_silent_members(polled_at);
             }
@@ -288,6 +296,21 @@ impl Server {
                 return Ok(());
             }
         }
+    }
+
+    /// Closes the ports, the connections and the directory. Returns the connections whose replies are still on their
+    /// way, and until when to wait for them.
+    fn end(mut self, buffer: &mut [u8]) -> (Lingering, Instant) {
+        let left = self.shutdown_deadline.map_or(SHUTDOWN_TIMEOUT, |at| at.since(self.shared.node.now()));
+        let deadline = Instant::now() + left;
+        drop((self.listener, self.http, self.standalone));
+        let connections = &mut self.shared.connections;
+        let clients: Vec<u64> = connections.iter().filter(|it| it.client().is_some()).map(|it| it.id).collect();
+        for connection in clients.into_iter().filter_map(|id| connections.take(Connections::index_of(id))) {
+            self.lingering.add(connection.stream, buffer);
+        }
+        self.shared.node.close();
+        (self.lingering, deadline)
     }
 
     /// Makes allowance for a long turn, in which nobody was served.
@@ -314,7 +337,7 @@ impl Server {
                     self.waiters.deadline,
                 ];
                 let next = deadlines.into_iter().flatten().fold(self.next_tick, Time::min);
-                next.since(now)
+                next.since(now).min(self.lingering.pause().unwrap_or(Duration::MAX))
             }
         };
         if let Err(error) = self.poll.poll(events, Some(wait))

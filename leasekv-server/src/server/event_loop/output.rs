@@ -9,10 +9,14 @@ use log::{debug, info};
 use super::Server;
 use crate::member::{ConnectionId, Outgoing};
 use crate::redis::reply::Shape;
+use crate::server::process::stream::Stream;
 use crate::server::session::Shared;
 use crate::server::session::commands::{export, latency, transactions};
 use crate::server::session::connections::{Connection, Remote, mark_dirty};
 use crate::server::session::delays::Event;
+
+/// The number of closed connections that may linger while all places for clients are taken.
+const SPARE_LINGERING: usize = 16;
 
 impl Server {
     /// Copies finished replies to the clients' output buffers.
@@ -127,9 +131,25 @@ impl Server {
         }
         if connection.is_closing && connection.is_done() {
             self.close(&connection, "the session has ended");
-            return export::send(*connection, self.poll.registry());
+            return match connection.client().is_some_and(|client| client.export.is_some()) {
+                true => export::send(*connection, self.poll.registry()),
+                false => self.linger(connection.stream),
+            };
         }
         self.shared.connections.put_back(connection);
+    }
+
+    fn linger(&mut self, mut stream: Stream) {
+        // If this fails, the connection's events only cause needless reads.
+        let _ = self.poll.registry().deregister(stream.socket());
+        self.lingering.add(stream, &mut self.buffer);
+        self.limit_lingering();
+    }
+
+    /// Lets lingering connections use little more than the file descriptors that clients leave unused.
+    pub(super) fn limit_lingering(&mut self) {
+        let unused = self.shared.settings.max_clients.saturating_sub(self.shared.connections.count());
+        self.lingering.limit(unused + SPARE_LINGERING);
     }
 
     /// Releases the state of a closed connection. If the connection came from a peer, reports the loss to Raft. The

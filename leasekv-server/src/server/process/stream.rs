@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
+use std::net::Shutdown;
 use std::time::Duration;
 
 use mio::net::TcpStream;
@@ -54,12 +55,17 @@ impl Stream {
     pub fn may_have_more(&self, filled: usize, buffer: usize) -> bool {
         filled == buffer || !matches!(self, Stream::Plain(_))
     }
-}
 
-impl Drop for Stream {
+    /// Closes the sending direction.
+    pub(crate) fn end_output(&mut self) {
+        self.notify_close();
+        // The connection may be broken.
+        let _ = self.socket().shutdown(Shutdown::Write);
+    }
+
     /// Sends the TLS alert `close_notify`, so that the other side can distinguish a regular end from a broken
     /// connection.
-    fn drop(&mut self) {
+    fn notify_close(&mut self) {
         // Errors are ignored: the connection may be broken, or may not accept any bytes now.
         let _ = match self {
             Stream::Plain(_) => Ok(0),
@@ -72,6 +78,12 @@ impl Drop for Stream {
                 stream.conn.write_tls(&mut stream.sock)
             }
         };
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.notify_close();
     }
 }
 
