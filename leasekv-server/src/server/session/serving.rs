@@ -257,7 +257,7 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
         (_, Command::Exec) => exec(&mut caller, shared, now),
         (_, Command::Watch) => watch(&mut caller, spec, args, shared, now),
         _ if scripts::is_for_member(spec, &caller, shared) => submit(&mut caller, &SCRIPT_READ, args, shared, now),
-        (_, command) if waiting > 0 && follows_earlier_requests(command) => return Next::Repeat,
+        (_, command) if waiting > 0 && follows_earlier_requests(command, caller.client) => return Next::Repeat,
         _ => match config::new_event_setting(spec, args) {
             Some(letters) => set_events(&mut caller, args, letters, shared, now),
             None => {
@@ -276,10 +276,15 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
     next
 }
 
-/// Whether this command about the server must see the effects of its connection's earlier reads and writes.
-fn follows_earlier_requests(command: Command) -> bool {
-    use Command::{ClientKill, ConfigResetstat, ConfigSet, Info, Latency, Slowlog};
-    matches!(command, ClientKill | ConfigResetstat | ConfigSet | Info | Latency | Slowlog)
+/// Whether this command about the server or the connection must wait for the connection's earlier reads and writes.
+/// Either it must see their effects, or they and the messages that they publish must not see its own.
+fn follows_earlier_requests(command: Command, client: &Client) -> bool {
+    use Command::{ClientKill, ConfigResetstat, ConfigSet, Hello, Info, Latency, Ping, Reset, Shutdown, Slowlog};
+    match command {
+        ClientKill | ConfigResetstat | ConfigSet | Info | Latency | Shutdown | Slowlog => true,
+        Hello | Ping | Reset => client.subscriptions.count() > 0,
+        _ => channels::changes_subscriptions(command),
+    }
 }
 
 /// Replies to a request that is not run.

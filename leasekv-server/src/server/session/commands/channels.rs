@@ -72,7 +72,7 @@ pub(super) fn subscribes(command: Command) -> bool {
 }
 
 /// Whether this command begins or ends subscriptions.
-pub(super) fn changes_subscriptions(command: Command) -> bool {
+pub(crate) fn changes_subscriptions(command: Command) -> bool {
     subscribes(command) || matches!(command, Command::Unsubscribe | Command::Punsubscribe | Command::Sunsubscribe)
 }
 

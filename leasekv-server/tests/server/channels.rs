@@ -1,0 +1,41 @@
+//! Tests of which messages a subscriber gets.
+
+use crate::client::{Client, Value};
+use crate::cluster::{Cluster, STANDALONE};
+
+/// The words of a reply or a message, with spaces between them.
+fn words(value: &Value) -> String {
+    match value {
+        Value::List(all) => all.iter().map(words).collect::<Vec<_>>().join(" "),
+        other => other.text(),
+    }
+}
+
+/// Sends requests at once, which are separated by commas. Returns all that arrives for them, in the same form.
+fn pipeline(client: &mut Client, requests: &str) -> String {
+    client.send(format!("{}\r\nPING end\r\n", requests.replace(", ", "\r\n")).as_bytes()).expect("it is open");
+    let replies = std::iter::repeat_with(|| words(&client.read().expect("a reply")));
+    replies.take_while(|reply| !reply.ends_with("end")).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn subscriptions_change_in_the_order_of_a_pipeline() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let clients =
+        [cluster.client(leader), cluster.standalone_client(leader), cluster.standalone_client((leader + 1) % 3)];
+    for (number, mut client) in clients.into_iter().enumerate() {
+        for (requests, expected) in [
+            ("SUBSCRIBE a#, PUBLISH a# hi, UNSUBSCRIBE a#", "subscribe a# 1, 1, message a# hi, unsubscribe a# 0"),
+            ("SSUBSCRIBE b#, SPUBLISH b# hi, SUNSUBSCRIBE", "ssubscribe b# 1, 1, smessage b# hi, sunsubscribe b# 0"),
+            ("SUBSCRIBE c#, PUBLISH c# hi, PING, RESET", "subscribe c# 1, 1, message c# hi, PONG, RESET"),
+            ("SUBSCRIBE d#, PUBLISH d# hi, RESET", "subscribe d# 1, 1, message d# hi, RESET"),
+            ("PUBSUB NUMSUB e#, PUBLISH e# old, SUBSCRIBE e#", "e# 0, 0, subscribe e# 1"),
+            ("PUBLISH f# old, PSUBSCRIBE f#*", "0, psubscribe f#* 2"),
+        ] {
+            client.submit(&["HELLO", "3"]);
+            let [requests, expected] = [requests, expected].map(|it| it.replace('#', &number.to_string()));
+            assert_eq!(pipeline(&mut client, &requests), expected);
+        }
+    }
+}
