@@ -82,7 +82,7 @@ impl Server {
             let Some(connection) = self.shared.connections.get(index) else {
                 continue;
             };
-            let must_wait = serving::must_wait(connection, &self.shared, now);
+            let must_wait = !connection.is_closing && serving::must_wait(connection, &self.shared, now);
             match must_wait && !must_read_ahead(connection, &self.shared.node) {
                 true => self.paused.push(index),
                 false => self.ready.push(index),

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use log::warn;
 use mio::net::{TcpListener, TcpStream};
@@ -9,17 +10,17 @@ use mio::{Interest, Poll, Token};
 use rustix::net::{AddressFamily, SocketType};
 
 use super::standalone::Port;
-use super::{FIRST_CONNECTION, HTTP, STANDALONE, Server};
+use super::{FIRST_CONNECTION, HTTP, LISTENER, STANDALONE, Server};
 use crate::server::process::machine;
 use crate::server::process::stream::Stream;
-use crate::server::session::connections::{Connections, Remote};
+use crate::server::session::connections::{Connection, Connections, Remote};
+use crate::server::session::places::{self, Place};
 use crate::server::session::{Shared, greeting};
 
 /// The backlog passed to `listen`. The operating system may lower it.
 const LISTEN_BACKLOG: i32 = 4_096;
-/// The number of extra connections allowed above the client limit, so that other members can still connect. Members and
-/// clients look alike until they send their first bytes.
-const SPARE_CONNECTIONS: usize = 32;
+/// The pause before accepting again, while no connection has to leave its place yet.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Binds a socket to `address` without listening yet. Connections are refused until [`listen`] is called.
 pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
@@ -41,9 +42,33 @@ pub(super) fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io
 }
 
 impl Server {
-    /// Accepts all connections that wait at a listener.
+    /// Accepts the connections that wait at any listener.
+    pub(super) fn accept_all(&mut self) {
+        self.accept_at = None;
+        self.accept(LISTENER);
+        self.accept(STANDALONE);
+        if self.http.is_some() {
+            self.accept(HTTP);
+        }
+    }
+
+    /// Accepts the connections that wait at a listener, as far as there are places for them.
     pub(super) fn accept(&mut self, listener: Token) {
         loop {
+            let place = match listener {
+                HTTP => Place::Http,
+                _ if Place::Client.is_free(&self.shared) => Place::Client,
+                STANDALONE => Place::Surplus,
+                _ => Place::Operator,
+            };
+            let mut yielding = None;
+            if place != Place::Surplus && !place.is_free(&self.shared) {
+                yielding = self.find_yielding(place);
+                if yielding.is_none() {
+                    self.accept_at.get_or_insert(self.shared.node.now() + RETRY_INTERVAL);
+                    return;
+                }
+            }
             let accepted = match (listener, &self.http) {
                 (HTTP, Some(http)) => http.accept(),
                 (STANDALONE, _) => self.standalone.as_ref().map_or(Err(ErrorKind::WouldBlock.into()), Port::accept),
@@ -51,7 +76,10 @@ impl Server {
             };
             match accepted {
                 Ok((socket, from)) => {
-                    if let Err(problem) = self.add_connection(socket, from, listener) {
+                    if let Some(index) = yielding {
+                        self.cut_off(index);
+                    }
+                    if let Err(problem) = self.add_connection(socket, from, listener, place) {
                         warn!("refusing a connection from {from}: {problem}");
                     }
                 }
@@ -65,11 +93,31 @@ impl Server {
         }
     }
 
-    fn add_connection(&mut self, mut socket: TcpStream, from: SocketAddr, listener: Token) -> Result<(), String> {
-        let Shared { settings, node, connections, metrics, .. } = &mut self.shared;
-        let allowed = settings.max_clients + node.peers.ids().count() + 1;
-        let count = connections.count();
-        if count >= (allowed + SPARE_CONNECTIONS).min(Connections::MAX) {
+    /// The index of the connection that has to leave its place of this kind to a new one, if any.
+    fn find_yielding(&mut self, place: Place) -> Option<usize> {
+        let (connections, now) = (&mut self.shared.connections, self.shared.node.now());
+        let indices = connections.places.of(place).iter().map(|id| Connections::index_of(*id));
+        let mut due: Vec<_> = indices.filter_map(|it| Some((places::yields_at(connections.get(it)?), it))).collect();
+        due.retain(|(at, _)| *at <= now);
+        due.sort_unstable();
+        // A new connection is not to blame for bytes that the server has not read yet.
+        let is_unread = |it: &mut Connection| {
+            it.client().is_none() && !it.is_closing && it.stream.socket().peek(&mut [0]).is_ok_and(|count| count > 0)
+        };
+        due.into_iter().map(|(_, index)| index).find(|index| !connections.get_mut(*index).is_some_and(is_unread))
+    }
+
+    fn add_connection(
+        &mut self,
+        mut socket: TcpStream,
+        from: SocketAddr,
+        listener: Token,
+        place: Place,
+    ) -> Result<(), String> {
+        self.limit_lingering();
+        let is_free = place.is_free(&self.shared);
+        let Shared { node, connections, metrics, .. } = &mut self.shared;
+        if !is_free || connections.count() >= Connections::MAX {
             // Write errors are ignored: the client may have disconnected.
             let _ = socket.write(greeting::TOO_MANY);
             metrics.rejected_connections += 1;
@@ -86,13 +134,15 @@ impl Server {
         let both = Interest::READABLE | Interest::WRITABLE;
         let registered = self.poll.registry().register(stream.socket(), token, both);
         registered.map_err(|error| error.to_string())?;
-        let is_over_limit = count >= allowed;
         let remote = match listener {
             HTTP => Remote::Http,
-            _ => Remote::Unknown { is_over_limit },
+            _ => Remote::Unknown { is_over_limit: place != Place::Client },
         };
         connections.add(from, stream, remote, node.now());
-        connections.get_mut(index).expect("it was just added").is_standalone = listener == STANDALONE;
+        let connection = connections.get_mut(index).expect("it was just added");
+        connection.is_standalone = listener == STANDALONE;
+        let id = connection.id;
+        connections.places.assign(id, place);
         Ok(())
     }
 }

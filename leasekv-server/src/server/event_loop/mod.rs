@@ -49,10 +49,10 @@ use crate::server::process::machine;
 use crate::server::process::node::Node;
 use crate::server::process::signals::Signals;
 use crate::server::process::tls::{Tls, Usage};
-use crate::server::session::Shared;
 use crate::server::session::commands::channels;
-use crate::server::session::connections::{Connections, Remote, mark_dirty};
+use crate::server::session::connections::{Connections, mark_dirty};
 use crate::server::session::metrics::Metrics;
+use crate::server::session::{Shared, places};
 use crate::server::storage::identity;
 use crate::server::tools::members::{asking, enrolling};
 use input::unblock_if_closed;
@@ -73,9 +73,6 @@ const FIRST_CONNECTION: usize = 1_024;
 const READ_BYTES: usize = 256 << 10;
 /// A connection with unsent output is closed if no bytes move in either direction for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// When the client limit is reached, a new connection has this long to identify itself as a cluster member. Otherwise
-/// it is closed.
-const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two checks for connections that must be closed.
 const TICK: Duration = Duration::from_secs(1);
 /// The longest wait for pending replies at shutdown.
@@ -132,6 +129,8 @@ struct Server {
     waiters: copies::Waiters,
     lingering: Lingering,
     next_tick: Time,
+    /// When to accept the connections that have found no place.
+    accept_at: Option<Time>,
     /// The shutdown deadline. `None` until a shutdown is requested.
     shutdown_deadline: Option<Time>,
 }
@@ -195,8 +194,11 @@ impl Server {
         // another member instead of waiting.
         let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
         info!("listening on {}", settings.listen);
+        let mut metrics = Metrics::default();
+        metrics.max_clients = settings.max_clients;
         Ok(Server {
             next_tick: node.now(),
+            accept_at: None,
             poll,
             listener,
             http,
@@ -208,7 +210,7 @@ impl Server {
             shared: Shared {
                 settings,
                 node,
-                metrics: Metrics::default(),
+                metrics,
                 connections: Connections::default(),
                 is_shutdown_requested: false,
             },
@@ -286,6 +288,9 @@ impl Server {
                 self.disconnect_silent_members(polled_at);
             }
             self.do_housekeeping();
+            if self.accept_at.is_some_and(|at| at <= self.shared.node.now()) {
+                self.accept_all();
+            }
             if self.shared.node.peers.is_removed() {
                 let id = self.shared.node.identity.id;
                 error!("member {id} was removed from its cluster, so this process exits. To join again, {REJOIN}");
@@ -335,6 +340,7 @@ impl Server {
                     self.shared.node.peers.deadline(now),
                     lock(&self.links).deadline(),
                     self.waiters.deadline,
+                    self.accept_at,
                 ];
                 let next = deadlines.into_iter().flatten().fold(self.next_tick, Time::min);
                 next.since(now).min(self.lingering.pause().unwrap_or(Duration::MAX))
@@ -415,19 +421,13 @@ impl Server {
         }
         let late = self.shared.connections.iter().filter(|connection| {
             let is_stuck = |since: Time| now.since(since) > STALL_TIMEOUT;
-            let is_spare = matches!(connection.remote, Remote::Unknown { is_over_limit: true });
-            connection.stuck_since.is_some_and(is_stuck)
-                || is_spare && now.since(connection.since) > SPARE_CONNECTION_TIMEOUT
+            connection.stuck_since.is_some_and(is_stuck) || places::is_overdue(connection, now)
         });
         let late: Vec<u64> = late.map(|connection| connection.id).collect();
         for number in late {
             self.cut_off(Connections::index_of(number));
         }
-        self.accept(LISTENER);
-        self.accept(STANDALONE);
-        if self.http.is_some() {
-            self.accept(HTTP);
-        }
+        self.accept_all();
     }
 
     /// Drives a graceful shutdown, if one was requested, and returns whether the server can exit now. The server gets

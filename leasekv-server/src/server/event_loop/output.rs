@@ -159,7 +159,7 @@ impl Server {
         match &connection.remote {
             Remote::Client(client) => {
                 debug!("client {}: {reason}", connection.from);
-                connections.clients -= 1;
+                connections.clients -= usize::from(client.is_counted);
                 client.subscriptions.unsubscribe_all(connection.id, &node.member);
                 node.member.note_client_disconnected(ConnectionId(connection.id));
                 let now = node.now();

@@ -112,12 +112,14 @@ pub fn memory_limit() -> Option<usize> {
 /// can accept: `clients`, or fewer if the system does not allow that many files.
 pub fn raise_file_limit(clients: usize) -> usize {
     let needed = clients as u64 + RESERVED_FILES;
+    // The largest cluster needs more while all places for operators are taken.
+    let wanted = needed + RESERVED_FILES;
     let mut limit = getrlimit(Resource::Nofile);
-    if limit.current.is_none_or(|current| current >= needed) {
+    if limit.current.is_none_or(|current| current >= wanted) {
         return clients;
     }
     let before = limit.current;
-    limit.current = Some(limit.maximum.map_or(needed, |most| most.min(needed)));
+    limit.current = Some(limit.maximum.map_or(wanted, |most| most.min(wanted)));
     if setrlimit(Resource::Nofile, limit).is_err() {
         limit.current = before;
     }

@@ -50,6 +50,11 @@ impl Stream {
         }
     }
 
+    /// Whether the other side has sent the first message of a TLS handshake.
+    pub(crate) fn has_begun_tls(&self) -> bool {
+        matches!(self, Stream::Accepted(stream) if stream.conn.protocol_version().is_some())
+    }
+
     /// Whether the socket may have more data after a read. The read asked for `buffer` bytes and got `filled`. On plain
     /// TCP, a short read means that the socket is drained. With TLS, a short read proves nothing.
     pub fn may_have_more(&self, filled: usize, buffer: usize) -> bool {

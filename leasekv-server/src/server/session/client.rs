@@ -29,6 +29,8 @@ pub struct Client {
     pub is_authenticated: bool,
     /// Whether the client has connected to the standalone port.
     pub is_standalone: bool,
+    /// Whether it counts towards `--max-clients`. If not, it has an operator's place.
+    pub(crate) is_counted: bool,
     /// Whether its later requests must wait until all earlier ones are answered.
     pub must_drain: bool,
     /// Whether its last request is a read that the server has added, and whose reply is dropped.
@@ -152,6 +154,7 @@ impl Client {
             protocol: Protocol::Resp2,
             is_authenticated,
             is_standalone: false,
+            is_counted: true,
             must_drain: false,
             is_catching_up: false,
             is_readonly: false,

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use super::client::Client;
+use super::places::Places;
 use crate::server::process::liveness::Incoming;
 use crate::server::process::stream::{Output, Stream};
 use leasekv::consensus::Time;
@@ -75,7 +76,7 @@ pub enum Remote {
     /// The kind of connection is not known yet: no bytes have arrived, or only part of a member's handshake.
     Unknown {
         /// Whether the server was already at its client limit when it accepted the connection. If so, the connection is
-        /// kept only if it comes from another member.
+        /// kept only for a member or an operator, or if a place has become free.
         is_over_limit: bool,
     },
     Client(Box<Client>),
@@ -141,8 +142,9 @@ pub struct Connections {
     free: Vec<usize>,
     /// The number of connections accepted since the server started, including closed ones.
     pub total: u64,
-    /// The number of open connections from clients.
+    /// The number of open connections from clients, without those in operators' places.
     pub clients: usize,
+    pub(crate) places: Places,
     /// The memory that the buffers of all clients use, as last measured.
     pub buffer_usage: BufferUsage,
 }
@@ -234,6 +236,7 @@ impl Connections {
     pub fn remove(&mut self, connection: &Connection) {
         self.buffer_usage.requests -= connection.measured_usage.requests;
         self.buffer_usage.replies -= connection.measured_usage.replies;
+        self.places.release(connection.id);
         self.free.push(Self::index_of(connection.id));
     }
 

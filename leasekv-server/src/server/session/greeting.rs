@@ -3,9 +3,9 @@
 
 use log::{info, warn};
 
-use super::Shared;
 use super::client::Client;
 use super::connections::{Connection, Remote};
+use super::{Shared, places};
 use crate::member::ConnectionId;
 use crate::member::peers::{self, handshake::Refusal};
 use crate::server::process::frames::{self, Hello};
@@ -29,20 +29,20 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         return Ok(0);
     };
     if *first != frames::MAGIC[0] {
-        if let Remote::Unknown { is_over_limit: true } = connection.remote {
+        let is_counted = places::count_as_client(connection.id, shared);
+        if !is_counted && connection.is_standalone {
             connection.output.buffer_mut().extend_from_slice(TOO_MANY);
             connection.is_closing = true;
             shared.metrics.rejected_connections += 1;
             return Ok(bytes.len());
         }
         let mut client = Client::new(shared.settings.client_passwords(connection.is_standalone).is_empty(), now);
-        client.is_standalone = connection.is_standalone;
+        (client.is_standalone, client.is_counted) = (connection.is_standalone, is_counted);
         client.local_address = connection.stream.socket().local_addr().ok();
         if client.is_standalone {
             shared.node.member.open_standalone(ConnectionId(connection.id));
         }
         connection.remote = Remote::Client(Box::new(client));
-        shared.connections.clients += 1;
         return Ok(0);
     }
     let Some(version) = frames::version(bytes)? else {
@@ -93,6 +93,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                 None => {
                     info!("member {from} has connected from {}", connection.from);
                     connection.remote = Remote::Member(from);
+                    shared.connections.places.release(connection.id);
                     return Ok(at);
                 }
                 Some(refusal) => peers::refusal_message(from, refusal),

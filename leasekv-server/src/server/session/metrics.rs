@@ -81,6 +81,8 @@ pub struct Metrics {
     pub commands: u64,
     /// The connections that were refused because there were too many.
     pub rejected_connections: u64,
+    /// The value of `--max-clients`, as far as the system allows it.
+    pub(crate) max_clients: usize,
     /// The bytes of the clients' requests, and of the replies and messages to them.
     pub input_bytes: u64,
     pub output_bytes: u64,
@@ -110,6 +112,7 @@ impl Default for Metrics {
         Metrics {
             commands: 0,
             rejected_connections: 0,
+            max_clients: 0,
             input_bytes: 0,
             output_bytes: 0,
             run_id: rand::random(),
@@ -220,6 +223,11 @@ impl Metrics {
     fn counters(&self, connections: &Connections) -> String {
         let counters = [
             ("connections_accepted", "Connections since the start", connections.total),
+            (
+                "connections_rejected",
+                "Connections that were refused because of --max-clients",
+                self.rejected_connections,
+            ),
             ("commands_served", "Clients' requests since the start", self.commands),
             ("log_lines_dropped", "Lines of the log that stderr has not taken", logging::dropped_lines()),
         ];
@@ -261,6 +269,7 @@ impl Metrics {
             ("links", "Open connections to other members", open as f64),
             ("link_bytes", "Bytes that wait to be sent to members", waiting_for_members as f64),
             ("clients", "Clients that are connected", connections.clients as f64),
+            ("max_clients", "The value of --max-clients", self.max_clients as f64),
             ("client_buffer_bytes", "Memory for the buffers of clients", buffers as f64),
             ("connections_accepted", "The same as connections_accepted_total", connections.total as f64),
             ("commands_served", "The same as commands_served_total", self.commands as f64),

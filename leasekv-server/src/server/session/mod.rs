@@ -3,6 +3,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`connections`] | the connections that clients and other members have opened |
+//! | `places` | limits their number, and keeps places for operators |
 //! | [`greeting`] | distinguishes clients from other members |
 //! | [`client`] | the state of a client's connection |
 //! | [`serving`] | admits a client's requests, and passes them on |
@@ -18,6 +19,7 @@ pub mod delays;
 pub mod greeting;
 pub mod http;
 pub mod metrics;
+pub(crate) mod places;
 pub mod serving;
 
 use crate::redis::statistics::Statistics;

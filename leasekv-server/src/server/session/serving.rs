@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::Shared;
 use super::client::{Client, NO_ROOM, PendingRequest};
 use super::commands::{self, channels, config, databases, scripts, standalone, transactions};
 use super::connections::{Connection, Remote};
+use super::{Shared, greeting, places};
 use crate::member::forwarding::Availability;
 use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
@@ -140,6 +140,11 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 transactions::note_refusal(client, args[0]);
                 shared.statistics().note_rejected(&args, NO_ROOM.text());
                 client.refuse();
+            }
+            Ok(Some(args)) if !client.is_counted && !places::admits(connection.id, client, &args, shared) => {
+                client.reply(output, |reply| reply.encoded(greeting::TOO_MANY));
+                shared.metrics.rejected_connections += 1;
+                is_closing = true;
             }
             Ok(Some(args)) => {
                 if is_full

@@ -1,0 +1,124 @@
+//! Limits the number of connections. Each has a place of one kind, until it has shown that it comes from a member.
+//!
+//! The places for operators come on top of `--max-clients`. A new connection cannot show in advance who has opened it,
+//! so it gets one if the clients' places are taken. It loses that place by sending an application's command, or to a
+//! newer connection if it takes too long.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Shared;
+use super::client::Client;
+use super::connections::{Connection, Remote};
+use crate::redis::{self, Command};
+use leasekv::consensus::Time;
+
+/// How long a connection keeps a place that another one needs: if it has sent nothing, if it has sent something, and
+/// after a request of this project's tools.
+const SILENT_GRACE: Duration = Duration::from_millis(20);
+const GREETING_GRACE: Duration = Duration::from_millis(200);
+const TOOL_GRACE: Duration = Duration::from_secs(1);
+/// An idle connection without a client's place is closed after this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// One of `--max-clients`, at either port.
+    Client,
+    /// At `--listen`, for members and operators.
+    Operator,
+    /// At the standalone port, until the connection can be told that there are too many.
+    Surplus,
+    Http,
+}
+
+impl Place {
+    /// The number of places of this kind.
+    fn limit(self, max_clients: usize) -> usize {
+        match self {
+            Place::Client => max_clients,
+            Place::Operator => 48,
+            Place::Surplus | Place::Http => 16,
+        }
+    }
+
+    pub(crate) fn is_free(self, shared: &Shared) -> bool {
+        shared.connections.places.of(self).len() < self.limit(shared.settings.max_clients)
+    }
+}
+
+/// The IDs of the connections in each kind of place.
+#[derive(Debug, Default)]
+pub(crate) struct Places([BTreeSet<u64>; 4]);
+
+impl Places {
+    pub(crate) fn of(&self, place: Place) -> &BTreeSet<u64> {
+        &self.0[place as usize]
+    }
+
+    pub(crate) fn assign(&mut self, id: u64, place: Place) {
+        self.release(id);
+        self.0[place as usize].insert(id);
+    }
+
+    pub(crate) fn release(&mut self, id: u64) {
+        self.0.iter_mut().for_each(|ids| _ = ids.remove(&id));
+    }
+}
+
+/// Counts a connection as a client, if it has a client's place or one is free. Returns whether it does.
+pub(super) fn count_as_client(id: u64, shared: &mut Shared) -> bool {
+    let has_place = shared.connections.places.of(Place::Client).contains(&id) || Place::Client.is_free(shared);
+    if has_place {
+        shared.connections.places.assign(id, Place::Client);
+        shared.connections.clients += 1;
+    }
+    has_place
+}
+
+/// Whether a client in an operator's place may send this request. If it is not an operator's, it needs a client's place.
+pub(super) fn admits(id: u64, client: &mut Client, args: &[&[u8]], shared: &mut Shared) -> bool {
+    use Command::{Auth, ClientKill, ClientList, Info, Latency, Ping, Quit, SentinelFailover, Shutdown, Slowlog};
+    // The tools begin with `AUTH` or `PING`.
+    let is_for_operators = redis::look_up(args).is_ok_and(|spec| {
+        is_of_tool(spec.name)
+            || matches!(
+                spec.command,
+                Auth | ClientKill | ClientList | Info | Latency | Ping | Quit | SentinelFailover | Shutdown | Slowlog
+            )
+    });
+    client.is_counted = !is_for_operators && count_as_client(id, shared);
+    is_for_operators || client.is_counted
+}
+
+/// Whether `member`, `--join` or `--dump` sends this command after its greeting.
+fn is_of_tool(command: &str) -> bool {
+    command.starts_with("leasekv.") || command == "dbsize"
+}
+
+/// Whether a client waits for the server.
+fn is_served(client: &Client) -> bool {
+    client.waiting() > 0 || client.export.is_some()
+}
+
+/// From when on a connection must leave its place to a new one, if that is not a client's place.
+pub(crate) fn yields_at(connection: &Connection) -> Time {
+    match &connection.remote {
+        Remote::Client(client) if is_served(client) => Time::NEVER,
+        Remote::Client(client) if is_of_tool(client.last_command.0) => client.last_command.1 + TOOL_GRACE,
+        Remote::Unknown { .. } | Remote::Http if connection.input.is_empty() && !connection.stream.has_begun_tls() => {
+            connection.since + SILENT_GRACE
+        }
+        _ => connection.since + GREETING_GRACE,
+    }
+}
+
+/// Whether a connection has been idle for too long to stay without a client's place.
+pub(crate) fn is_overdue(connection: &Connection, now: Time) -> bool {
+    let idle_since = match &connection.remote {
+        Remote::Unknown { is_over_limit: true } => connection.since,
+        Remote::Client(client) if !client.is_counted && !is_served(client) => client.last_command.1,
+        _ => return false,
+    };
+    now.since(idle_since) > IDLE_TIMEOUT
+}
