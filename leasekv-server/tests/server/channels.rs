@@ -39,3 +39,25 @@ fn subscriptions_change_in_the_order_of_a_pipeline() {
         }
     }
 }
+
+#[test]
+fn applications_reach_neither_sentinel_clients_nor_operators() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, "secret").expect("a file");
+    let cluster =
+        Cluster::with_data(1, &[STANDALONE, "--standalone-password-file", &file.path().display().to_string()]);
+    let [mut application, mut other] = [(); 2].map(|()| cluster.standalone_client(0));
+    let mut sentinel_client = cluster.client(0);
+    pipeline(&mut sentinel_client, "PSUBSCRIBE *");
+    pipeline(&mut other, "AUTH secret, SUBSCRIBE +switch-master");
+    let publishing = "PUBLISH +switch-master a, EVAL \"return redis.call('publish','-sdown','b')\" 0, PUBLISH +49 c";
+    pipeline(&mut application, &format!("AUTH secret, {publishing}"));
+    assert_eq!(pipeline(&mut sentinel_client, ""), "pmessage * +49 c");
+    assert_eq!(pipeline(&mut other, ""), "message +switch-master a");
+
+    assert_eq!(application.submit(&["CLIENT", "LIST"]).text().lines().count(), 2);
+    assert_eq!(pipeline(&mut application, "CLIENT KILL USER default"), "1");
+    assert!(other.is_closed());
+    assert_eq!(pipeline(&mut sentinel_client, "PUNSUBSCRIBE, CLIENT KILL USER default"), "punsubscribe * 0, 1");
+    assert!(application.is_closed());
+}

@@ -205,6 +205,8 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     }
     let published = all.messages.len().saturating_sub(std::mem::take(&mut all.announcements));
     for (position, (kind, channel, text)) in all.take_messages().enumerate() {
+        let (is_announcement, is_event) =
+            (position >= published, kind == ChannelKind::Ordinary && sentinel::is_event(&channel));
         for (number, pattern) in all.receivers_of(kind, &channel) {
             let Some(connection) = connections.by_id(number) else {
                 continue;
@@ -212,7 +214,8 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             let Remote::Client(client) = &mut connection.remote else {
                 continue;
             };
-            if client.is_standalone && position >= published {
+            // At `--listen`, a Sentinel's channels have only this server's announcements. The standalone port has none.
+            if is_event && client.is_standalone == is_announcement {
                 continue;
             }
             let bytes = pattern.map_or(0, <[u8]>::len) + channel.len() + text.len();

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use super::Caller;
 use super::own::{self, USER};
+use super::{Caller, standalone};
 use crate::redis::Error;
 use crate::redis::number::integer;
 use crate::server::session::Shared;
@@ -69,7 +69,9 @@ pub(super) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now:
     let own = filter.includes_caller.then_some((caller.connection_id, caller.from, caller.since, &*caller.client));
     let others = shared.connections.iter().filter_map(|it| Some((it.id, it.from, it.since, it.client()?)));
     let found = others.chain(own).filter(|&(id, from, since, client)| {
-        filter.matches(id, from, now.since(since).as_secs(), client) && !caller.client.killed.contains(&id)
+        filter.matches(id, from, now.since(since).as_secs(), client)
+            && standalone::may_see(caller.client, client, shared)
+            && !caller.client.killed.contains(&id)
     });
     let found: Vec<u64> = found.map(|(id, ..)| id).collect();
     caller.reply(|reply| match (args.len(), found.len()) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::channels::Subscriptions;
-use super::{Caller, REDIS_VERSION, databases, text};
+use super::{Caller, REDIS_VERSION, databases, standalone, text};
 use crate::redis::{Command, Error, Protocol};
 use crate::server::session::Shared;
 use crate::server::session::client::Client;
@@ -171,6 +171,7 @@ pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now
     for it in shared.connections.iter() {
         if let Some(client) = it.client()
             && is_wanted(it.id, client)
+            && standalone::may_see(caller.client, client, shared)
         {
             let line = line(it.id, it.from, it.since, it.measured_usage, client, now);
             lines.push((it.id, line));

@@ -128,6 +128,14 @@ pub(super) fn sentinels(shared: &Shared, reply: &mut Reply<'_>) {
     }
 }
 
+/// Whether clients take a message on this channel for a Sentinel's news of a master, a replica or another Sentinel.
+pub(super) fn is_event(channel: &[u8]) -> bool {
+    const EVENTS: &str = "switch-master reset-master elected-leader failover-end failover-end-for-timeout slave replica \
+                          sentinel sdown odown reboot role-change convert-to-slave fix-slave-config slave-reconf-done \
+                          replica-reconf-done";
+    matches!(channel, [b'+' | b'-', name @ ..] if EVENTS.split(' ').any(|event| event.as_bytes() == name))
+}
+
 /// Returns the two Pub/Sub messages that announce a failover, as (channel, payload). `before` is the old master. Both
 /// messages are needed, because some clients subscribe to only one of the channels.
 pub(super) fn messages(before: Id, shared: &Shared) -> [(&'static str, String); 2] {

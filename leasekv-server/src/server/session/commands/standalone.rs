@@ -33,6 +33,11 @@ pub(crate) fn check(client: &Client, spec: &'static Spec, args: &[&[u8]]) -> Res
     }
 }
 
+/// Whether `caller` may list and close the connection of `other`. A password for applications does not reach `--listen`.
+pub(super) fn may_see(caller: &Client, other: &Client, shared: &Shared) -> bool {
+    other.is_standalone || !caller.is_standalone || shared.settings.standalone_passwords.is_empty()
+}
+
 /// Whether a request must wait until this member is up to date. There are three reasons:
 ///
 /// - It separates earlier messages from later ones. A follower could otherwise deliver a message from before a
