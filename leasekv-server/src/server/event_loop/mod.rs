@@ -12,7 +12,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | this one | the start, the turns, and the shutdown |
-//! | `waiting` | the time before a server with `--members` has an identity |
+//! | `waiting` | the time before a server with `--members` or `--join` has an identity |
 //! | `listening` | accepts connections |
 //! | `standalone` | opens and closes the port for applications |
 //! | `input` | reads from connections |
@@ -47,7 +47,7 @@ use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use crate::server::process::links::Links;
 use crate::server::process::machine;
 use crate::server::process::node::Node;
-use crate::server::process::signals::Signals;
+use crate::server::process::signals::{Requested, Signals};
 use crate::server::process::tls::{Tls, Usage};
 use crate::server::session::commands::channels;
 use crate::server::session::connections::{Connections, mark_dirty};
@@ -60,6 +60,7 @@ use leasekv::consensus::Time;
 use leasekv::disk::Failure;
 use lingering::Lingering;
 use listening::{bind, listen};
+use waiting::EarlySignals;
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
@@ -93,13 +94,16 @@ pub enum Problem {
 ///
 /// If the server cannot start, or its disk fails.
 pub fn serve(settings: Settings) -> Result<(), Problem> {
-    let stop = waiting::wait_for_identity(&settings).map_err(Problem::Unusable)?;
-    if stop.is_requested() {
+    let signals = EarlySignals::catch().map_err(|error| Problem::Unusable(error.to_string()))?;
+    let Some(mut server) = Server::open(settings, &signals).map_err(Problem::Unusable)? else {
         info!("ending");
         return Ok(());
-    }
-    let mut server = Server::open(settings).map_err(Problem::Unusable)?;
-    server.shared.is_shutdown_requested = stop.is_requested();
+    };
+    let requested = server.signals.take();
+    server.obey(Requested {
+        shutdown: requested.shutdown || signals.wants_stop(),
+        reload: requested.reload || signals.wants_reload(),
+    });
     let served = server.run();
     let mut buffer = std::mem::take(&mut server.buffer);
     let (lingering, deadline) = server.end(&mut buffer);
@@ -136,10 +140,15 @@ struct Server {
 }
 
 impl Server {
-    fn open(mut settings: Settings) -> Result<Server, String> {
+    /// Starts the server. `None` if a stop is requested before it has an identity.
+    fn open(mut settings: Settings, early: &EarlySignals) -> Result<Option<Server>, String> {
         let system = |error: io::Error| error.to_string();
         if settings.ends_with_parent {
             machine::end_with_parent()?;
+        }
+        waiting::wait_for_identity(&settings, early)?;
+        if early.wants_stop() {
+            return Ok(None);
         }
         settings.max_clients = machine::raise_file_limit(settings.max_clients);
         if let Some(bytes) = machine::memory_limit() {
@@ -168,7 +177,10 @@ impl Server {
                 let address = settings.advertise.clone();
                 tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string()))?;
             }
-            asking::join(&settings)?;
+            waiting::wait_to_join(&settings, http.as_ref(), early)?;
+            if early.wants_stop() {
+                return Ok(None);
+            }
         }
         let signals = Signals::listen(poll.registry(), SIGNALS).map_err(system)?;
         let disk_waker = Arc::clone(&waker);
@@ -196,7 +208,7 @@ impl Server {
         info!("listening on {}", settings.listen);
         let mut metrics = Metrics::default();
         metrics.max_clients = settings.max_clients;
-        Ok(Server {
+        Ok(Some(Server {
             next_tick: node.now(),
             accept_at: None,
             poll,
@@ -221,7 +233,7 @@ impl Server {
             waiters: copies::Waiters::default(),
             lingering: Lingering::default(),
             shutdown_deadline: None,
-        })
+        }))
     }
 
     fn run(&mut self) -> Result<(), Failure> {
@@ -357,7 +369,10 @@ impl Server {
         match event.token() {
             LISTENER | HTTP | STANDALONE => self.accept(event.token()),
             WAKER => {}
-            SIGNALS => self.handle_signals(),
+            SIGNALS => {
+                let requested = self.signals.take();
+                self.obey(requested);
+            }
             Token(token) if token < FIRST_CONNECTION => {
                 let now = self.shared.node.now();
                 let peers = &mut self.shared.node.peers;
@@ -385,8 +400,7 @@ impl Server {
     }
 
     /// Handles the signals that have arrived: stops the server or reloads files.
-    fn handle_signals(&mut self) {
-        let requested = self.signals.take();
+    fn obey(&mut self, requested: Requested) {
         self.shared.is_shutdown_requested |= requested.shutdown;
         if requested.reload {
             self.reload();

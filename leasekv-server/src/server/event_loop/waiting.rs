@@ -1,10 +1,12 @@
-//! What a server with `--members` does while its directory is empty. It has no identity yet, and so cannot run a member.
+//! What a server with `--members` or `--join` does while its directory is empty. It has no identity yet, and so cannot
+//! run a member.
 //!
 //! A thread [asks the other servers](enrolling). Meanwhile this loop tells them that this one is empty, and answers HTTP
-//! probes. Clients get an error with the reason for the wait.
+//! probes. Clients get an error with the reason for the wait. With `--join`, the loop only answers probes.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
+use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -19,9 +21,9 @@ use super::listening::{bind, listen};
 use super::{FIRST_CONNECTION, HTTP, LISTENER};
 use crate::redis::{Limits, Parser};
 use crate::server::config::settings::Settings;
+use crate::server::process::frames;
 use crate::server::process::stream::{Output, Stream};
 use crate::server::process::tls::Tls;
-use crate::server::process::{frames, machine};
 use crate::server::session::commands::members::{COMMAND, State, TRY_AGAIN};
 use crate::server::session::http;
 use crate::server::storage::identity;
@@ -35,13 +37,28 @@ const MAX_CONNECTIONS: usize = 256;
 /// A connection is closed once it has sent more than this.
 const MAX_INPUT_BYTES: usize = 16 << 10;
 
-/// Whether a signal has asked the server to stop. This covers the time until the event loop handles signals.
+/// The signals that have arrived. This covers the time until the event loop handles them.
 #[derive(Debug, Default)]
-pub(super) struct Stop(Arc<AtomicBool>);
+pub(super) struct EarlySignals {
+    stop: Arc<AtomicBool>,
+    reload: Arc<AtomicBool>,
+}
 
-impl Stop {
-    pub(super) fn is_requested(&self) -> bool {
-        self.0.load(Ordering::SeqCst)
+impl EarlySignals {
+    pub(super) fn catch() -> io::Result<EarlySignals> {
+        let signals = EarlySignals::default();
+        for (signal, flag) in [(SIGINT, &signals.stop), (SIGTERM, &signals.stop), (SIGHUP, &signals.reload)] {
+            flag::register(signal, Arc::clone(flag))?;
+        }
+        Ok(signals)
+    }
+
+    pub(super) fn wants_stop(&self) -> bool {
+        self.stop.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn wants_reload(&self) -> bool {
+        self.reload.load(Ordering::SeqCst)
     }
 }
 
@@ -51,47 +68,51 @@ impl Stop {
 /// # Errors
 ///
 /// An error message: an address, a file or the directory cannot be used.
-pub(super) fn wait_for_identity(settings: &Settings) -> Result<Stop, String> {
-    let (stop, reload) = (Stop::default(), Arc::<AtomicBool>::default());
+pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> Result<(), String> {
     if settings.members.is_empty() {
-        return Ok(stop);
+        return Ok(());
     }
-    let system = |error: io::Error| error.to_string();
     // Lock first: no other process may create the directory while this one says that it is empty.
     let files = RealFiles::lock(&settings.data).map_err(|error| error.to_string())?;
     if identity::exists(settings) {
-        return Ok(stop);
+        return Ok(());
     }
     identity::check_empty(settings)?;
-    for (signal, flag) in [(SIGINT, &stop.0), (SIGTERM, &stop.0), (SIGHUP, &reload)] {
-        flag::register(signal, Arc::clone(flag)).map_err(system)?;
+    let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
+    if let (Some(tls), Some(address)) = (&tls, &settings.advertise) {
+        tls.check_joiner(address)?;
     }
-    if settings.ends_with_parent {
-        machine::end_with_parent()?;
+    let reason = "this directory is empty, and this server asks the others in --members for their state";
+    let mut room = WaitingRoom::new(settings, tls, reason.to_owned())?;
+    for (option, token, address) in [("listen", LISTENER, Some(settings.listen)), ("http", HTTP, settings.http)] {
+        if let Some(address) = address {
+            let listener = bind(address).and_then(|it| listen(it, &room.poll, token));
+            room.listeners.push((token, listener.map_err(|error| format!("--{option} {address}: {error}"))?));
+        }
     }
-    let mut room = WaitingRoom::open(settings)?;
-    let ((sender, reasons), own) = (mpsc::sync_channel(1), settings.clone());
     // Sending fails only if the process is about to end.
-    let ask = move || enrolling::find_identity(&own, |reason| drop(sender.send(reason)));
-    let asker = std::thread::Builder::new().name("members".to_owned()).spawn(ask).map_err(system)?;
-    while !asker.is_finished() {
-        if stop.is_requested() {
-            return Ok(stop);
-        }
-        if reload.swap(false, Ordering::SeqCst)
-            && let (Some(tls), Some(files)) = (&room.tls, &settings.tls)
-            && let Err(problem) = tls.reload(files)
-        {
-            warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}");
-        }
-        if let Some(reason) = reasons.try_recv().ok().filter(|it| *it != room.reason) {
-            warn!("not ready: {reason}");
-            room.reason = reason;
-        }
-        room.turn();
+    let owner =
+        room.wait(signals, |own, reasons| enrolling::find_identity(own, |reason| drop(reasons.send(reason))))?;
+    owner.map_or(Ok(()), |owner| asking::create_directory(files, owner))
+}
+
+/// Joins the cluster of `--join`, and answers the probes at `http` meanwhile. Returns earlier if a stop is requested.
+///
+/// # Errors
+///
+/// As for [`asking::join`].
+pub(super) fn wait_to_join(
+    settings: &Settings,
+    http: Option<&TcpListener>,
+    signals: &EarlySignals,
+) -> Result<(), String> {
+    let reason = format!("this server is new, and waits to join the cluster at {}", settings.join.join(", "));
+    let mut room = WaitingRoom::new(settings, None, reason)?;
+    if let Some(http) = http {
+        let socket = http.as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
+        room.listeners.push((HTTP, TcpListener::from_std(socket.into())));
     }
-    asking::create_directory(files, asker.join().expect("asking does not panic"))?;
-    Ok(stop)
+    room.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(()))
 }
 
 struct WaitingRoom<'s> {
@@ -120,30 +141,45 @@ struct Visitor {
 }
 
 impl WaitingRoom<'_> {
-    fn open(settings: &Settings) -> Result<WaitingRoom<'_>, String> {
-        let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
-        if let (Some(tls), Some(address)) = (&tls, &settings.advertise) {
-            tls.check_joiner(address)?;
-        }
+    fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitingRoom<'_>, String> {
         let poll = Poll::new().map_err(|error| error.to_string())?;
-        let mut listeners = Vec::new();
-        for (option, token, address) in [("listen", LISTENER, Some(settings.listen)), ("http", HTTP, settings.http)] {
-            if let Some(address) = address {
-                let listener = bind(address).and_then(|it| listen(it, &poll, token));
-                listeners.push((token, listener.map_err(|error| format!("--{option} {address}: {error}"))?));
+        let (listeners, visitors) = (Vec::new(), BTreeMap::new());
+        Ok(WaitingRoom { settings, poll, listeners, tls, visitors, next_token: FIRST_CONNECTION, reason })
+    }
+
+    /// Serves visitors while a thread runs `ask`, which may send new reasons for the wait. Returns its result, or `None`
+    /// if a stop is requested first.
+    fn wait<T: Send + 'static>(
+        mut self,
+        signals: &EarlySignals,
+        ask: fn(&Settings, &mpsc::SyncSender<String>) -> T,
+    ) -> Result<Option<T>, String> {
+        info!("{}", self.reason);
+        let ((sender, reasons), own) = (mpsc::sync_channel(1), self.settings.clone());
+        let asker = std::thread::Builder::new().name("members".to_owned()).spawn(move || ask(&own, &sender));
+        let asker = asker.map_err(|error| error.to_string())?;
+        let mut has_reloaded = false;
+        while !asker.is_finished() {
+            if signals.wants_stop() {
+                return Ok(None);
             }
+            if signals.reload.swap(false, Ordering::SeqCst) {
+                has_reloaded = true;
+                if let (Some(tls), Some(files)) = (&self.tls, &self.settings.tls)
+                    && let Err(problem) = tls.reload(files)
+                {
+                    warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}");
+                }
+            }
+            if let Some(reason) = reasons.try_recv().ok().filter(|it| *it != self.reason) {
+                warn!("not ready: {reason}");
+                self.reason = reason;
+            }
+            self.turn();
         }
-        let reason = "this directory is empty, and this server asks the others in --members for their state".to_owned();
-        info!("{reason}");
-        Ok(WaitingRoom {
-            settings,
-            poll,
-            listeners,
-            tls,
-            visitors: BTreeMap::new(),
-            next_token: FIRST_CONNECTION,
-            reason,
-        })
+        // The event loop reads the other files again.
+        signals.reload.fetch_or(has_reloaded, Ordering::SeqCst);
+        Ok(Some(asker.join().expect("asking does not panic")))
     }
 
     /// Waits up to a [`TICK`] for events, and handles them.
