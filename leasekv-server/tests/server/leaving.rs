@@ -65,6 +65,22 @@ fn commands_that_need_not_block_are_answered_after_a_half_close() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn an_idle_connection_is_probed_within_a_minute() {
+    let cluster = Cluster::start(1, &[]);
+    let mut client = cluster.client(0);
+    client.submit(&["PING"]);
+    let port = format!(":{:04X}", cluster.address(0).port());
+    let hundredths = wait_until("the keepalive timer runs", || {
+        let table = std::fs::read_to_string("/proc/net/tcp").expect("the system's table");
+        let lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        let mut established = lines.filter(|words| words[1].ends_with(&port) && words[3] == "01");
+        established.find_map(|words| u64::from_str_radix(words[5].strip_prefix("02:")?, 16).ok())
+    });
+    assert!(hundredths <= 6_000, "{hundredths}");
+}
+
 /// More than a client's socket takes, and less than both sockets together.
 const LONG: usize = 400_000;
 

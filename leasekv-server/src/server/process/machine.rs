@@ -16,9 +16,9 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 /// listeners and the like.
 const RESERVED_FILES: u64 = 128;
 
-/// The idle time after which the system probes a connection, as in Redis. The connection fails if three probes in a row
-/// are not answered.
-const KEEPALIVE: Duration = Duration::from_secs(300);
+/// The idle time after which the system probes a connection, and the time between probes. Some balancers drop a connection
+/// that is idle for four minutes. The connection fails if three probes in a row are not answered.
+const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Turns on TCP keepalive, so that a connection fails if the other side has disappeared without closing it.
 ///
@@ -28,7 +28,7 @@ const KEEPALIVE: Duration = Duration::from_secs(300);
 pub fn keep_alive(socket: impl AsFd) -> io::Result<()> {
     sockopt::set_socket_keepalive(&socket, true)?;
     sockopt::set_tcp_keepidle(&socket, KEEPALIVE)?;
-    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE / 3)?;
+    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE)?;
     sockopt::set_tcp_keepcnt(&socket, 3)?;
     Ok(())
 }
