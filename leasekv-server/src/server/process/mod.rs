@@ -10,6 +10,7 @@
 //! | [`signals`] | receives signals as events |
 //! | [`stream`] | a socket with or without TLS, and the buffer for its output |
 //! | [`tls`] | certificates and keys |
+//! | `expiry` | reads when certificates expire |
 //! | [`frames`] | the protocol between members |
 //! | [`links`] | the connections that this member opens to the others |
 //! | [`liveness`] | decides when a connection between members is dead |
@@ -21,6 +22,7 @@
 pub mod checkpoints;
 pub mod clock;
 pub(super) mod digest;
+mod expiry;
 pub mod frames;
 pub mod keep_alive;
 pub mod links;

@@ -15,6 +15,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, SignatureScheme, StreamOwned, version};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
 
+use super::expiry;
 use super::node::Node;
 use super::stream::Stream;
 use crate::server::config::settings::TlsFiles;
@@ -32,6 +33,8 @@ struct Configs {
     opening: Option<Arc<ClientConfig>>,
     /// `None` if no CA file is configured.
     own: Option<OwnCertificate>,
+    /// See [`Tls::expires_at`].
+    expires_at: Option<i64>,
 }
 
 /// What a server needs its certificate for.
@@ -198,6 +201,11 @@ impl Tls {
         self.configs().check(address, is_fatal)
     }
 
+    /// When the certificate in use or one of its issuers expires, in seconds since 1970.
+    pub(crate) fn expires_at(&self) -> Option<i64> {
+        self.configs().expires_at
+    }
+
     fn configs(&self) -> MutexGuard<'_, Configs> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -241,6 +249,8 @@ impl Configs {
         let own = certificates(&files.certificates)?;
         let key = PrivateKeyDer::from_pem_slice(&read(&files.key)?);
         let key = key.map_err(|error| problem(&files.key, error))?;
+        let issuers = files.authorities.as_deref().map(certificates).transpose()?;
+        let expires_at = expiry::of_chain(&own, &issuers.unwrap_or_default());
         let unusable = |error| problem(&files.certificates, error);
         let versions = [&version::TLS13, &version::TLS12];
         let accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -249,7 +259,7 @@ impl Configs {
         let Some(path) = &files.authorities else {
             let accepting = accepting.with_no_client_auth();
             let accepting = accepting.with_single_cert(own, key).map_err(unusable)?;
-            return Ok(Configs { accepting: Arc::new(accepting), opening: None, own: None });
+            return Ok(Configs { accepting: Arc::new(accepting), opening: None, own: None, expires_at });
         };
         let authorities = Arc::new(authorities(path)?);
         // Redis clients need no certificate, so the TLS handshake must succeed without one. Other members do need one,
@@ -269,6 +279,7 @@ impl Configs {
         Ok(Configs {
             accepting: Arc::new(accepting),
             opening: Some(Arc::new(opening)),
+            expires_at,
             own: Some(OwnCertificate {
                 path: files.certificates.clone(),
                 chain: own,

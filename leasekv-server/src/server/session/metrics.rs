@@ -254,6 +254,7 @@ impl Metrics {
         let buffers: usize = connections.iter().map(|it| it.measured_usage.bytes()).sum();
         let ((voters, learners), space) = (voters_and_learners(node), &node.directory.space);
         let resident = machine::resident_bytes().map_or(f64::NAN, |bytes| bytes as f64);
+        let expires_at = links.certificate_expires_at().map_or(f64::INFINITY, |seconds| seconds as f64);
         vec![
             ("leader", "1 if this member leads", f64::from(u8::from(node.leads()))),
             ("leader_known", "1 if a leader is known", f64::from(u8::from(node.claimed_leader().is_some()))),
@@ -280,6 +281,7 @@ impl Metrics {
             ("disk_free_bytes", "Disk space that is free for the log and the next snapshot", space.free_bytes() as f64),
             ("disk_needed_bytes", "The free disk space below which the disk counts as low on space", space.needed_bytes() as f64),
             ("disk_short", "1 if the disk is low on space", f64::from(u8::from(node.directory.is_low_on_space))),
+            ("certificate_expiry_seconds", "The time until the certificate in use or one of its issuers expires; infinite without TLS", expires_at - machine::unix_time().as_secs() as f64),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),
             ("voter", "1 if this member has a vote", f64::from(u8::from(consensus.members().is_voter(member.id())))),
             ("voters", "Members that have a vote", voters as f64),
