@@ -37,6 +37,8 @@ Config file:
 
 Environment:
   LEASEKV_PASSWORD  the password, unless --password-file is given
+  LEASEKV_SECOND_PASSWORD
+                    the same for --second-password-file
   LEASEKV_STANDALONE_PASSWORD
                     the same for --standalone-password-file
   RUST_LOG          the log level: off, warn, info (default) or debug
@@ -87,7 +89,18 @@ Exit status:
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Server", &["data", "config", "listen-standalone", "listen", "http", "end-with-parent"]),
     ("Cluster", &["id", "peers", "join", "members", "learner", "advertise", "cluster", "hold-version"]),
-    ("Security", &["password-file", "standalone-password-file", "insecure", "tls-cert", "tls-key", "tls-ca"]),
+    (
+        "Security",
+        &[
+            "password-file",
+            "second-password-file",
+            "standalone-password-file",
+            "insecure",
+            "tls-cert",
+            "tls-key",
+            "tls-ca",
+        ],
+    ),
     ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome"]),
     ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve"]),
     ("Backups", &["dump", "check-backup", "skip-entry"]),

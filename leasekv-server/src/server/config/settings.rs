@@ -2,12 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-use subtle::ConstantTimeEq;
 
 use super::options::GivenOptions;
 use crate::redis::RequestLimits;
@@ -16,6 +13,8 @@ use leasekv::consensus::configuration::MAX_ADDRESS_BYTES;
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::id::Id;
 use leasekv::text;
+
+pub use super::password::Password;
 
 /// The environment variable that may contain the password.
 pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
@@ -107,28 +106,6 @@ pub struct TlsFiles {
     pub authorities: Option<PathBuf>,
 }
 
-/// A password. Its debug output does not contain the text.
-#[derive(Clone)]
-pub struct Password(String);
-
-impl Password {
-    /// Compares the password with a guess in constant time, to prevent timing attacks.
-    pub fn matches(&self, guess: &[u8]) -> bool {
-        self.0.as_bytes().ct_eq(guess).into()
-    }
-
-    /// Returns the text of the password, so that it can be sent to another server.
-    pub fn text(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Password(…)")
-    }
-}
-
 /// The largest allowed value of `--max-request`. It is low enough that a log entry, which may hold several requests,
 /// fits into one message between members.
 const MAX_REQUEST_BYTES_LIMIT: usize = 32 << 20;
@@ -182,7 +159,11 @@ impl Settings {
         let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
         let data = data.ok_or("--data DIR is needed: it names the directory for all data; see --help")?;
         let password = given.take("password-file", file, path)?;
-        let password = read_password(password.as_deref(), variable(PASSWORD_VARIABLE));
+        let mut password = Password::read(password.as_deref(), variable(PASSWORD_VARIABLE));
+        let second = given.take("second-password-file", file, path)?;
+        if purpose == Purpose::Serve {
+            password = Password::with_second(password?, second.as_deref(), &variable);
+        }
         let (password, password_error) = match (password, purpose) {
             (Err(problem), Purpose::Dump | Purpose::Client) => (None, Some(problem)),
             (password, _) => (password?, None),
@@ -453,7 +434,7 @@ fn tls_files(
 }
 
 /// Reads the text of a file, or else of an environment variable. Returns it behind its origin, for error messages.
-fn read_secret(
+pub(super) fn read_secret(
     (option, file): (&str, Option<&Path>),
     (name, variable): (&str, Option<OsString>),
 ) -> Result<Option<(String, String)>, String> {
@@ -471,18 +452,6 @@ fn read_secret(
     }))
 }
 
-fn check_password(origin: &str, text: &str) -> Result<Password, String> {
-    match text.is_empty() || text.len() > 512 {
-        true => Err(format!("{origin}: expected a password of 1 to 512 bytes")),
-        false => Ok(Password(text.to_owned())),
-    }
-}
-
-fn read_password(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, String> {
-    let secret = read_secret(("--password-file", file), (PASSWORD_VARIABLE, variable))?;
-    secret.map(|(origin, text)| check_password(&origin, text.trim_end_matches(['\r', '\n']))).transpose()
-}
-
 /// Reads the passwords for the standalone port: one per line. Blank lines are ignored.
 ///
 /// # Errors
@@ -495,7 +464,7 @@ pub fn read_standalone_passwords(file: Option<&Path>, variable: Option<OsString>
     };
     let lines: Vec<&str> = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).collect();
     match lines.len() {
-        1 | 2 => lines.into_iter().map(|line| check_password(&origin, line)).collect(),
+        1 | 2 => lines.into_iter().map(|line| Password::new(&origin, line)).collect(),
         count => Err(format!("{origin}: expected one or two passwords, one per line, but found {count}")),
     }
 }

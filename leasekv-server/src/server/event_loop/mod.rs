@@ -404,7 +404,8 @@ impl Server {
         self.shared.is_shutdown_requested |= requested.shutdown;
         if requested.reload {
             self.reload();
-            self.reload_passwords();
+            self.reload_password();
+            self.reload_standalone_passwords();
         }
     }
 
@@ -418,6 +419,22 @@ impl Server {
             Err(problem) => {
                 warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}")
             }
+        }
+    }
+
+    /// Reads the files with the passwords of `--listen` again, if there are any.
+    fn reload_password(&mut self) {
+        let Some(password) = &mut self.shared.settings.password else {
+            return;
+        };
+        match password.read_again() {
+            Ok(None) => {}
+            Ok(Some(new)) => {
+                info!("SIGHUP: passwords for --listen: {}", new.count());
+                lock(&self.links).set_password(new.text(), self.shared.node.now());
+                *password = new;
+            }
+            Err(problem) => warn!("SIGHUP: keeping the previous passwords: {problem}"),
         }
     }
 

@@ -103,7 +103,7 @@ impl Server {
     }
 
     /// Reads the file with the port's passwords again, if there is one.
-    pub(super) fn reload_passwords(&mut self) {
+    pub(super) fn reload_standalone_passwords(&mut self) {
         let settings = &mut self.shared.settings;
         let Some(file) = &settings.standalone_password_file else {
             return;

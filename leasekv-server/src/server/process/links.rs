@@ -197,6 +197,16 @@ impl Links {
         }
     }
 
+    /// Sets the password for new connections. Links that have been refused try it at once.
+    pub(crate) fn set_password(&mut self, password: &str, now: Time) {
+        password.clone_into(&mut self.password);
+        for link in &mut self.links {
+            if let State::Broken(until) = &mut link.state {
+                *until = now.min(*until);
+            }
+        }
+    }
+
     /// Adds and removes links, and updates their addresses, as the members change. Returns the members whose links
     /// were removed.
     pub fn update_members(&mut self, node: &Node) -> Vec<Id> {
