@@ -17,6 +17,7 @@ use leasekv_server::server::config::settings::{
     ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices,
 };
 use leasekv_server::server::event_loop;
+use leasekv_server::server::process::logging;
 use leasekv_server::server::storage::replay::marker;
 use leasekv_server::server::tools::import::origin::Origin;
 use leasekv_server::server::tools::import::{self, BackupFile, Destination};
@@ -56,7 +57,7 @@ fn server(arguments: Arguments) -> ExitCode {
             Err(problem) => complain(&problem, 2),
         };
     }
-    env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("info")).format_target(false).init();
+    let _log = logging::start();
     if let Some(warning) = marker::warning(&settings) {
         log::warn!("{warning}");
     }
@@ -239,6 +240,6 @@ fn print(text: &str) -> ExitCode {
 /// Prints an error message to stderr, and returns the exit status. Write errors are ignored.
 fn complain(problem: &str, status: u8) -> ExitCode {
     let lines: Vec<String> = problem.lines().map(printable).collect();
-    let _ = writeln!(std::io::stderr(), "leasekv-server: {}", lines.join("\n"));
+    logging::write(format!("leasekv-server: {}\n", lines.join("\n")).as_bytes());
     ExitCode::from(status)
 }

@@ -34,20 +34,12 @@ fn one_client_too_many_is_told_so() {
     let cluster = Cluster::start(1, &["--max-clients", "2"]);
     let mut clients: Vec<Client> = (0..2).map(|_| cluster.client(0)).collect();
     for client in &mut clients {
-        assert_eq!(client.submit(&["PING"]), Value::Simple("PONG".to_owned()));
+        assert_eq!(client.submit(&["GET", "a"]), Value::Null);
     }
-    let refused = wait_until("one is refused", || {
-        clients.push(cluster.client(0));
-        let reply = clients.last_mut()?.submit(&["PING"]);
-        matches!(reply, Value::Error(_)).then_some(reply)
-    });
+    let refused = cluster.client(0).submit(&["GET", "a"]);
     assert_eq!(refused, Value::Error("ERR max number of clients reached".to_owned()));
-    assert!(clients.len() < 5);
     clients.clear();
-    wait_until("there is room again", || {
-        let reply = cluster.client(0).submit(&["PING"]);
-        matches!(reply, Value::Simple(_)).then_some(())
-    });
+    wait_until("there is room again", || (cluster.client(0).submit(&["GET", "a"]) == Value::Null).then_some(()));
 }
 
 /// If a client does not read its replies, the server stops reading its requests. It continues when the client reads.
