@@ -15,12 +15,14 @@
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
 //! | `copying` | turns the parts of values into writes |
 //! | `comparing` | compares both sides |
+//! | `extras` | restores a backup's scripts and its setting for notifications |
 //! | `restoring` | checks and restores a backup |
 
 mod comparing;
 mod connection;
 mod copying;
 mod eviction;
+mod extras;
 mod link;
 pub mod origin;
 mod ownership;

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::path::PathBuf;
 
+use super::extras;
 use super::ownership::{Fingerprint, Listing};
 use super::report::Report;
 use super::writer::Writer;
@@ -62,6 +63,7 @@ impl Request<'_> {
             [command @ (b"SET" | b"APPEND"), _, text] => writer.add_text(database, [command, key], text),
             [command @ (b"RPUSH" | b"SADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 1),
             [command @ (b"HSET" | b"ZADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 2),
+            _ if extras::is_extra(words) => extras::restore(writer, words),
             _ => writer.write(database, key, words),
         }
     }
@@ -105,7 +107,7 @@ impl Listing for Backup {
         let mut count = 0;
         let listed = read(&self.file, &self.shown, &Report::new(), |request| {
             count += 1;
-            if count <= position {
+            if count <= position && !extras::is_extra(request.words) {
                 visit(Fingerprint::of(request.database, request.key));
             }
             Ok(())
@@ -173,6 +175,7 @@ fn read(
             | [b"HSET" | b"ZADD" | b"XTRIM", key, _, _, ..]
             | [b"XADD" | b"XCLAIM", key, _, _, _, ..]
             | [b"XGROUP", b"CREATE" | b"SETID" | b"CREATECONSUMER", key, _, _, ..] => key,
+            _ if extras::is_extra(&words) => b"",
             // Read on, because the checksum may show that the file was changed.
             _ => {
                 is_foreign = true;

@@ -1,0 +1,35 @@
+//! Restores what a backup has besides keys: loaded scripts, and the setting for notifications.
+
+use super::connection::Value;
+use super::writer::Writer;
+use crate::redis::keyspace::events::SETTING_NAME;
+
+/// Whether a request of a backup restores one of these.
+pub(super) fn is_extra(words: &[&[u8]]) -> bool {
+    match *words {
+        [b"SCRIPT", b"LOAD", _] => true,
+        [b"CONFIG", b"SET", name, _] => name == SETTING_NAME.as_bytes(),
+        _ => false,
+    }
+}
+
+/// Sends such a request, after all earlier writes. Repeating it does no harm.
+pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), String> {
+    writer.drain()?;
+    let what = match *words {
+        [b"SCRIPT", _, text] => format!("a script of {} bytes", text.len()),
+        _ => format!("the setting {SETTING_NAME}"),
+    };
+    if !writer.fits(words) {
+        return Err(format!("{what} exceeds the target's --max-request"));
+    }
+    let reply = writer.settled_target()?.retry(|connection| {
+        let reply = connection.call(words)?;
+        // A member that no longer leads keeps a script for itself, but redirects this request.
+        connection.call(&[b"DBSIZE"]).map(|_| reply)
+    })?;
+    match reply {
+        Value::Error(error) => Err(format!("the target refuses {what}: {error}")),
+        _ => Ok(()),
+    }
+}
