@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasekv::text::printable;
 use leasekv_server::launcher;
-use leasekv_server::server::backup::reading::{self, Flaw};
+use leasekv_server::server::backup::reading::{self, Flaw, Summary};
 use leasekv_server::server::config::command_line::{self, Arguments, Invocation};
 use leasekv_server::server::config::manuals;
 use leasekv_server::server::config::options::{GivenOptions, SKIP_ENTRY};
@@ -44,19 +44,12 @@ fn main() -> ExitCode {
 
 /// Runs a server, `--dump` or `--check-backup`.
 fn server(arguments: Arguments) -> ExitCode {
-    let (settings, is_dump) = match read(arguments) {
+    let settings = match read(arguments) {
         Ok(Task::CheckBackup(file)) => return check_backup(&file),
-        Ok(Task::Dump(settings)) => (settings, true),
-        Ok(Task::Serve(settings)) => (settings, false),
+        Ok(Task::Dump { settings, at, timeout }) => return dump(&settings, at, timeout),
+        Ok(Task::Serve(settings)) => settings,
         Err(problem) => return complain(&problem, 2),
     };
-    if is_dump {
-        warn_of_failed_replay(&settings);
-        return match dump::dump(&settings, std::io::stdout().lock()) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(problem) => complain(&problem, 2),
-        };
-    }
     let _log = logging::start();
     if let Some(warning) = marker::warning(&settings) {
         log::warn!("{warning}");
@@ -71,7 +64,7 @@ fn server(arguments: Arguments) -> ExitCode {
 /// What the command line asks for.
 enum Task {
     Serve(Settings),
-    Dump(Settings),
+    Dump { settings: Settings, at: Option<Vec<String>>, timeout: Duration },
     CheckBackup(String),
 }
 
@@ -84,24 +77,50 @@ fn read(mut arguments: Arguments) -> Result<Task, String> {
             Err("--dump and --check-backup are separate commands: make the backup, then check it".to_owned())
         }
         (Some(file), false) => Ok(Task::CheckBackup(file.clone())),
-        (None, true) => read_settings(given, &found, Purpose::Dump).map(Task::Dump),
-        (None, false) => read_settings(given, &found, Purpose::Serve).map(Task::Serve),
+        (None, true) => {
+            let is_remote = found.contains_key("at");
+            if is_remote && found.contains_key(SKIP_ENTRY.name) {
+                return Err("--skip-entry cannot be used with --at: it reads the directory --data".to_owned());
+            }
+            let settings = read_settings(given, &found, if is_remote { Purpose::Client } else { Purpose::Dump })?;
+            let at = is_remote.then(|| read_at(&found, &settings)).transpose()?;
+            Ok(Task::Dump { settings, at, timeout: read_timeout(&found, &dump::TIMEOUT.as_secs().to_string())? })
+        }
+        (None, false) => match ["at", "timeout"].into_iter().find(|name| found.contains_key(name)) {
+            Some(name) => Err(format!("--{name} works only with --dump, or after `member` or `import`")),
+            None => read_settings(given, &found, Purpose::Serve).map(Task::Serve),
+        },
     }
+}
+
+/// Runs `--dump`.
+fn dump(settings: &Settings, at: Option<Vec<String>>, timeout: Duration) -> ExitCode {
+    let to = std::io::stdout().lock();
+    let done = match at {
+        Some(at) => dump::from_cluster(at, settings, timeout, to),
+        None => {
+            warn_of_failed_replay(settings);
+            dump::from_member(settings, timeout, to)
+        }
+    };
+    done.map_or_else(|problem| complain(&problem, 2), |()| ExitCode::SUCCESS)
 }
 
 /// Runs `--check-backup`.
 fn check_backup(file: &str) -> ExitCode {
     let (name, checked) = match file {
-        "-" => ("the standard input", reading::check(std::io::stdin().lock())),
+        "-" => ("the standard input", reading::summarize(std::io::stdin().lock())),
         _ => {
             let opened = File::open(file).map(BufReader::new).map_err(Flaw::from);
-            (file, opened.and_then(reading::check))
+            (file, opened.and_then(reading::summarize))
         }
     };
     let name = printable(name);
     match checked {
-        Ok(1) => print(&format!("{name}: the backup is whole, with 1 key\n")),
-        Ok(keys) => print(&format!("{name}: the backup is whole, with {keys} keys\n")),
+        Ok(Summary { keys, label, .. }) => {
+            let first = format!("{name}: the backup is whole, with {keys} {}", if keys == 1 { "key" } else { "keys" });
+            print(&([vec![first], label].concat().join("\n") + "\n"))
+        }
         Err(flaw) => {
             let status = match flaw {
                 Flaw::Unreadable(_) => 2,

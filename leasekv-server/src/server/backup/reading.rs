@@ -3,7 +3,8 @@
 use std::fmt;
 use std::io::{self, BufRead, Read};
 
-use super::seal::{BEGINNING, COMMAND, Tally, number};
+use super::label;
+use super::seal::{BEGINNING, COMMAND, LABELLED_BEGINNING, Tally, number};
 
 /// The most memory for one request. No backup has a longer one, because keys and elements are limited.
 const MAX_REQUEST_BYTES: usize = 256 << 20;
@@ -83,9 +84,27 @@ impl From<io::Error> for Flaw {
 ///
 /// The reason why it is not known to be whole.
 pub fn check(from: impl BufRead) -> Result<u64, Flaw> {
+    summarize(from).map(|summary| summary.keys)
+}
+
+/// What a whole backup says about itself.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Summary {
+    pub keys: u64,
+    /// Printable lines with its time, cluster, log index and origin. Format 1 has none.
+    pub label: Vec<String>,
+}
+
+/// Like [`check`], and returns the backup's label as well.
+///
+/// # Errors
+///
+/// As for [`check`].
+pub fn summarize(from: impl BufRead) -> Result<Summary, Flaw> {
     let mut reader = Reader::new(from);
     while reader.next_request()?.is_some() {}
-    Ok(reader.tally.keys)
+    Ok(Summary { keys: reader.tally.keys, label: reader.label })
 }
 
 /// A reader of a backup. It holds only one request in memory.
@@ -97,6 +116,7 @@ pub struct Reader<R> {
     /// The position at which the present request begins.
     start: u64,
     is_sealed: bool,
+    label: Vec<String>,
     line: Vec<u8>,
 }
 
@@ -108,7 +128,15 @@ impl<R> fmt::Debug for Reader<R> {
 
 impl<R: BufRead> Reader<R> {
     pub fn new(from: R) -> Reader<R> {
-        Reader { from, tally: Tally::new(), position: 0, start: 0, is_sealed: false, line: Vec::new() }
+        Reader {
+            from,
+            tally: Tally::new(),
+            position: 0,
+            start: 0,
+            is_sealed: false,
+            label: Vec::new(),
+            line: Vec::new(),
+        }
     }
 
     /// Returns the words of the next request that restores data, or `None` at the end of a whole backup. The requests
@@ -129,7 +157,8 @@ impl<R: BufRead> Reader<R> {
         let before = self.tally.clone();
         let words = self.read_words()?;
         match (&*words[0], &words[1..], self.start) {
-            (COMMAND, [text], 0) if text == BEGINNING => {
+            (COMMAND, [text], 0) if text == BEGINNING || text.starts_with(LABELLED_BEGINNING) => {
+                self.label = text.strip_prefix(LABELLED_BEGINNING).map(label::fields).unwrap_or_default();
                 self.is_sealed = true;
                 self.next_request()
             }
@@ -242,13 +271,15 @@ mod tests {
 
     /// The requests for three keys. Some words look like parts of requests.
     fn requests() -> Vec<u8> {
-        let all: [&[&[u8]]; 6] = [
+        let all: [&[&[u8]]; 8] = [
             &[b"SELECT", b"1"],
             &[b"SET", b"SET", b"*3\r\n$3\r\nDEL\r\n"],
             &[b"DEL", b"*list"],
             &[b"RPUSH", b"*list", b"", b"DEL", b"a\nb"],
             &[b"SELECT", b"0"],
             &[b"SET", b"", b"\xff\0"],
+            &[b"SCRIPT", b"LOAD", b"return 1"],
+            &[b"CONFIG", b"SET", b"notify-keyspace-events", b"xE"],
         ];
         let mut bytes = Vec::new();
         for words in all {
@@ -258,8 +289,12 @@ mod tests {
     }
 
     fn sealed(requests: &[u8], chunk_bytes: usize) -> Vec<u8> {
+        sealed_with(Some("time: now; cluster: 1; log index: 2; origin: a; b\x1b"), requests, chunk_bytes)
+    }
+
+    fn sealed_with(label: Option<&str>, requests: &[u8], chunk_bytes: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let mut sealer = Sealer::new(&mut bytes);
+        let mut sealer = Sealer::new(label, &mut bytes);
         for chunk in requests.chunks(chunk_bytes) {
             sealer.write_all(chunk).expect("memory takes anything");
         }
@@ -279,6 +314,14 @@ mod tests {
             assert_eq!(check(reader).expect("it is whole"), 3);
         }
         assert_eq!(check(&*sealed(b"", 1)).expect("it is whole"), 0);
+    }
+
+    #[test]
+    fn only_format_2_has_a_label() {
+        let summary = summarize(&*sealed(&requests(), 100)).expect("it is whole");
+        assert_eq!(summary.label, ["time: now", "cluster: 1", "log index: 2", "origin: a; b\u{fffd}"]);
+        let summary = summarize(&*sealed_with(None, &requests(), 100)).expect("it is whole");
+        assert_eq!((summary.keys, summary.label.len()), (3, 0));
     }
 
     #[test]
@@ -308,7 +351,7 @@ mod tests {
     fn each_flaw_is_named() {
         let backup = sealed(&requests(), 100);
         let text = String::from_utf8_lossy(&backup).into_owned();
-        let cases: [(Vec<u8>, &str); 11] = [
+        let cases: [(Vec<u8>, &str); 12] = [
             (Vec::new(), "it is empty"),
             (requests(), "earlier release, it has no checksum. It has valid requests for 3 keys"),
             ([&*backup, b"\n"].concat(), "it was extended"),
@@ -318,6 +361,7 @@ mod tests {
             (text.replace("\r\n", "\r").into(), "line ends were converted"),
             (text.replace('\n', "\r\n").into(), "line ends were converted"),
             (b"\x1f\x8b\x08".into(), "it is compressed"),
+            (text.replace("format 2", "format 3").into(), "a later release has written it"),
             (b"REDIS0011".into(), "an RDB file"),
             (b"*1\r\n$18446744073709551615\r\n".into(), "at byte 0 is invalid"),
         ];

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::redis::database::split_prefix;
+use crate::redis::keyspace::events::SETTING_NAME;
 use crate::redis::types::rows::{Words, restore_command, restore_stream_requests};
 use crate::redis::{Frozen, Keyspace, unpack};
 
@@ -30,6 +31,8 @@ static EXPORTS: AtomicUsize = AtomicUsize::new(0);
 pub struct Export {
     keys: Frozen,
     max_request_bytes: usize,
+    /// `None` for format 1.
+    label: Option<String>,
 }
 
 impl Export {
@@ -37,8 +40,18 @@ impl Export {
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
         // Create the `Export` even if the limit is reached, because dropping it undoes the increment above.
-        let export = Export { keys: keyspace.freeze(), max_request_bytes };
+        let export = Export { keys: keyspace.freeze(), max_request_bytes, label: None };
         is_allowed.then_some(export)
+    }
+
+    /// Makes this an export for format 2, which also has the loaded scripts and the setting for notifications.
+    pub(crate) fn with_label(mut self, label: String) -> Export {
+        self.label = Some(label);
+        self
+    }
+
+    pub(crate) fn label(&self) -> Option<&str> {
+        self.label.as_deref()
     }
 
     /// Writes the dump to `to`. Large values are split to respect the request size limit: a string, for example,
@@ -48,7 +61,7 @@ impl Export {
     ///
     /// If `to` cannot be written.
     pub fn write(&self, to: &mut impl Write) -> io::Result<()> {
-        write(&self.keys, self.max_request_bytes, to)
+        write(&self.keys, self.max_request_bytes, self.label.is_some(), to)
     }
 }
 
@@ -58,7 +71,7 @@ impl Drop for Export {
     }
 }
 
-fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::Result<()> {
+fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut impl Write) -> io::Result<()> {
     let (mut next, mut selected) = (0, 0);
     // The key being written, and its expiry time. A large value is written over several iterations of the loop.
     let mut open: Option<(Vec<u8>, Option<u64>)> = None;
@@ -73,6 +86,11 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
             let (item, after) = unpack(rest).map_err(io::Error::other)?;
             rest = after;
             let (database, item) = split_prefix(&item);
+            if has_extras && let Some(words) = extra_request(item) {
+                write_expiry(open.take(), to)?;
+                request(&words, to)?;
+                continue;
+            }
             // An item is one record of the snapshot: a letter for its type, the expiry time, the key, and all or part
             // of the value.
             // Some items hold the server's own state instead of a key, and are skipped: the clock (`t`), the tokens by
@@ -114,6 +132,18 @@ fn write(frozen: &Frozen, max_request_bytes: usize, to: &mut impl Write) -> io::
     match selected {
         0 => Ok(()),
         _ => select(0, to),
+    }
+}
+
+/// The request that restores a loaded script or the setting for notifications; `None` for any other item. These items
+/// follow the keys, so restoring the keys causes no notifications.
+///
+/// Scripts from `EVAL` are left out: their clients have the text, and loading them would displace loaded ones.
+fn extra_request<'a>(item: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    match *item {
+        [b"c", b"load", text] => Some(vec![b"SCRIPT", b"LOAD", text]),
+        [b"n", letters] => Some(vec![b"CONFIG", b"SET", SETTING_NAME.as_bytes(), letters]),
+        _ => None,
     }
 }
 

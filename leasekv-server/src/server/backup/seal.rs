@@ -11,8 +11,10 @@ use super::requests::request;
 
 /// The command of the first and the last request. No other request has it.
 pub(super) const COMMAND: &[u8] = b"ECHO";
-/// The text of the first request.
+/// The text of the first request in format 1.
 pub(super) const BEGINNING: &[u8] = b"leasekv backup, format 1";
+/// The same in format 2, where the [label](super::label) follows it.
+pub(super) const LABELLED_BEGINNING: &[u8] = b"leasekv backup, format 2; ";
 
 /// The number of keys and the checksum of a backup so far.
 #[derive(Clone)]
@@ -50,7 +52,8 @@ impl Tally {
 pub(crate) struct Sealer<W> {
     to: W,
     tally: Tally,
-    has_begun: bool,
+    /// The text of the first request, until that is written.
+    beginning: Option<Vec<u8>>,
     /// The unfinished line. A command's name counts as a line; other words are skipped.
     line: Vec<u8>,
     /// The number of lines since the beginning of the present request.
@@ -60,8 +63,10 @@ pub(crate) struct Sealer<W> {
 }
 
 impl<W: Write> Sealer<W> {
-    pub(crate) fn new(to: W) -> Sealer<W> {
-        Sealer { to, tally: Tally::new(), has_begun: false, line: Vec::new(), lines: 0, skipped: 0 }
+    /// A backup with a label has format 2.
+    pub(crate) fn new(label: Option<&str>, to: W) -> Sealer<W> {
+        let beginning = label.map_or(BEGINNING.to_vec(), |label| [LABELLED_BEGINNING, label.as_bytes()].concat());
+        Sealer { to, tally: Tally::new(), beginning: Some(beginning), line: Vec::new(), lines: 0, skipped: 0 }
     }
 
     /// Writes the last request. Call this only if all keys were written.
@@ -72,10 +77,7 @@ impl<W: Write> Sealer<W> {
     }
 
     fn begin(&mut self) -> io::Result<()> {
-        match std::mem::replace(&mut self.has_begun, true) {
-            true => Ok(()),
-            false => request(&[COMMAND, BEGINNING], self),
-        }
+        self.beginning.take().map_or(Ok(()), |text| request(&[COMMAND, &text], self))
     }
 
     fn count_requests(&mut self, mut bytes: &[u8]) {

@@ -18,6 +18,7 @@ const USAGE: &str = "\
 leasekv-server --data DIR [OPTIONS]
        leasekv-server --config FILE [OPTIONS]
        leasekv-server --config FILE --dump [--skip-entry INDEX]...
+       leasekv-server --dump --at HOST:PORT,... [OPTIONS]
        leasekv-server --check-backup FILE
        leasekv-server member COMMAND [OPTIONS]
        leasekv-server import URL|FILE [OPTIONS]
@@ -103,15 +104,17 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome"]),
     ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve"]),
-    ("Backups", &["dump", "check-backup", "skip-entry"]),
+    ("Backups", &["dump", "at", "timeout", "check-backup", "skip-entry"]),
 ];
 
 /// The options that are allowed on the server's command line, but not in a config file.
 #[rustfmt::skip]
 const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
     option("config", "FILE", "Read options from this file; the command line takes precedence"),
-    option("dump", "", "Print all keys in --data as requests for redis-cli --pipe, and exit"),
-    option("check-backup", "FILE", "Verify that a backup from --dump is whole, and exit; - is the standard input"),
+    option("dump", "", "Print a backup of all keys, as requests for import or redis-cli --pipe, and exit"),
+    option("at", "HOST:PORT,...", "With --dump: any members of the cluster; no directory is needed [default: the member in --data]"),
+    option("timeout", "SECONDS", "With --dump: give up if no leader is found in this time [default: 30]"),
+    option("check-backup", "FILE", "Verify that a backup from --dump is whole, say when and where it was made, and exit; - is the standard input"),
     SKIP_ENTRY,
 ];
 
@@ -212,6 +215,7 @@ pub(super) enum Scope {
 ///
 /// A message of one line, if an option is unknown, is given twice, or lacks its value.
 pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
+    let arguments = &with_command_first(arguments);
     let is_member = arguments.first().is_some_and(|first| first == "member");
     if arguments.first().is_some_and(|first| first == "import") {
         return parse_import(&arguments[1..]);
@@ -230,6 +234,20 @@ pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
         return Ok(Invocation::WriteManuals(directory.into()));
     }
     Arguments::default().with(&matches, COMMAND_LINE_OPTIONS).map(Invocation::Server)
+}
+
+/// Moves `member` or `import` in front of a leading `--config FILE`, which the Docker image puts before all arguments.
+fn with_command_first(arguments: &[String]) -> Vec<String> {
+    let mut arguments = arguments.to_vec();
+    let position = match arguments.first().map(String::as_str) {
+        Some("--config") => 2,
+        Some(first) if first.starts_with("--config=") => 1,
+        _ => 0,
+    };
+    if arguments.get(position).is_some_and(|word| word == "member" || word == "import") {
+        arguments[..=position].rotate_right(1);
+    }
+    arguments
 }
 
 /// Parses the arguments after `cluster`.

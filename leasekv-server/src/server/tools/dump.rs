@@ -1,40 +1,80 @@
 //! `--dump`: prints all keys as Redis requests, which restore the keys in any Redis-compatible server.
 //!
-//! The keys are copied from the running server. If no server uses the directory, they are read from its files.
+//! The keys are copied from the leader. If no server uses the directory, they are read from its files.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `asking` | copies the keys from a running server |
+//! | `asking` | copies the keys from the leader |
 //! | `files` | reads the keys from a directory without changing it |
 
 mod asking;
 mod files;
 
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
 
+use crate::server::backup::label::{self, Origin};
 use crate::server::backup::requests::Export;
 use crate::server::backup::seal::Sealer;
 use crate::server::config::settings::Settings;
+use crate::server::process::machine;
+use files::Stored;
+
+/// The default for how long a dump looks for a leader. It exceeds the default of `--max-request-time`.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Dumps a consistent snapshot of all keys into `to`. A dump from a running server includes every write that was
-/// acknowledged before this call.
+/// acknowledged before this call. Warnings go to stderr.
 ///
 /// # Errors
 ///
 /// An error message: the directory cannot be used, the server cannot be reached, or `to` cannot be written. The output
 /// is then incomplete, and lacks its checksum.
 pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
-    let mut to = BufWriter::with_capacity(1 << 16, Sealer::new(to));
-    let written = match files::open(settings)? {
-        Some(keys) => {
-            let export = Export::begin(&keys, settings.max_request_bytes);
-            export.expect("no other export is running").write(&mut to)
-        }
-        None => {
-            asking::copy(settings, &mut to)?;
-            Ok(())
-        }
+    from_member(settings, TIMEOUT, to)
+}
+
+/// Like [`dump`], and looks for the leader for up to `timeout`.
+///
+/// # Errors
+///
+/// As for [`dump`].
+pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
+    let Some(Stored { keys, identity, index }) = files::open(settings)? else {
+        return asking::through_own_server(settings, timeout)?.copy(to);
     };
-    let written = written.and_then(|()| to.into_inner()?.end());
-    written.map_err(|error| format!("cannot write the keys: {error}"))
+    let path = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
+    warn(&format!(
+        "this backup is read from {}. If its cluster has gone on since, these keys are old: --dump --at HOST:PORT,... \
+         copies the present ones",
+        label::directory(&path, &identity, keys.clock())
+    ));
+    let label = label::text(machine::unix_time(), &identity, index, keys.clock(), Origin::Directory(&path));
+    let export = Export::begin(&keys, settings.max_request_bytes).expect("no other export is running");
+    let export = export.with_label(label);
+    seal(export.label(), to, |to| export.write(to)).map_err(|error| format!("cannot write the keys: {error}"))
+}
+
+/// Dumps the keys of the leader, which is found through the members `at`. No directory is read.
+///
+/// # Errors
+///
+/// An error message: no leader is found within `timeout`, it refuses, or the copy breaks off.
+pub fn from_cluster(at: Vec<String>, settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
+    asking::through_members(at, settings, timeout)?.copy(to)
+}
+
+/// Writes a backup, whose requests come from `write`. It gets its checksum only if that succeeds.
+fn seal<W: Write>(
+    label: Option<&str>,
+    to: W,
+    write: impl FnOnce(&mut BufWriter<Sealer<W>>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut to = BufWriter::with_capacity(1 << 16, Sealer::new(label, to));
+    write(&mut to)?;
+    to.into_inner()?.end()
+}
+
+fn warn(text: &str) {
+    let _ = writeln!(io::stderr(), "leasekv-server: warning: {text}");
 }

@@ -109,6 +109,8 @@ impl<T: Read + Write> Wire for T {}
 pub(super) struct Server {
     pub address: SocketAddr,
     wire: BufReader<Box<dyn Wire>>,
+    /// Another handle of the socket in `wire`.
+    socket: TcpStream,
 }
 
 impl Server {
@@ -147,11 +149,12 @@ impl Server {
         timeout: Duration,
     ) -> Result<Server, RequestError> {
         let socket = open_socket(address, timeout)?;
+        let handle = socket.try_clone()?;
         let wire: Box<dyn Wire> = match &settings.tls {
             Some(files) => Box::new(tls::connect_blocking(files, socket, name).map_err(RequestError::Connection)?),
             None => Box::new(socket),
         };
-        let mut server = Server { address, wire: BufReader::new(wire) };
+        let mut server = Server { address, wire: BufReader::new(wire), socket: handle };
         let reply = match &settings.password {
             Some(password) => server.request(&["AUTH", password.text()]),
             None => server.request(&["PING"]),
@@ -170,6 +173,11 @@ impl Server {
             }
             reply => reply.map(|_| server),
         }
+    }
+
+    /// Changes the timeout for each read.
+    pub(super) fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
+        self.socket.set_read_timeout(Some(timeout))
     }
 
     /// Gives up the connection. All replies must have been read.

@@ -8,27 +8,37 @@
 
 use std::fs;
 use std::io::{self, BufWriter, Write};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use log::{info, warn};
 use mio::Registry;
-use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::net::Shutdown;
 
 use super::Caller;
+use super::members::TRY_AGAIN;
 use crate::redis::Error;
+use crate::server::backup::label::{self, Origin};
 use crate::server::backup::requests::Export;
 use crate::server::process::machine;
-use crate::server::process::stream::Stream;
+use crate::server::process::node::Node;
+use crate::server::process::stream::{Output, Stream};
 use crate::server::session::Shared;
+use crate::server::session::client::Client;
 use crate::server::session::connections::{Connection, Remote};
+use leasekv::consensus::Time;
 
 /// The internal Redis command with which `leasekv-server --dump` fetches a server's keys.
 pub const COMMAND: &str = "LEASEKV.DUMP";
 
-/// The send timeout: an export fails if the receiver reads nothing for this long.
-const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// An export fails if the receiver reads nothing for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of an export's chunks, in bytes. A chunk is larger only if a single key or value exceeds this size.
 const PART_BYTES: usize = 1 << 18;
 
@@ -42,12 +52,13 @@ pub fn directory_id(directory: &Path) -> io::Result<String> {
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
 
-/// Handles the two forms of [`COMMAND`]:
+/// Handles the three forms of [`COMMAND`]:
 ///
 /// - `LEASEKV.DUMP DIRECTORY id` lets the client check that it has reached the right server. The command fails unless
 ///   `id` is the [`directory_id`] of this server's data directory.
 /// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
-///   series of bulk strings that ends with an empty one.
+///   series of bulk strings that ends with an empty one. Released programs seal it as format 1, so it must not change.
+/// - `LEASEKV.DUMP BACKUP n` is the same for format 2, whose label is the first bulk string. Only a leader answers it.
 ///
 /// Once the client [has an export](crate::server::session::client::Client::export), the caller must take the
 /// connection out of the event loop.
@@ -62,6 +73,7 @@ pub fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(
             caller.reply(|reply| reply.ok());
         }
         [b"KEYS", max_request_bytes] => caller.client.export = Some(begin(max_request_bytes, shared)?),
+        [b"BACKUP", max_request_bytes] => caller.client.export = Some(begin_backup(max_request_bytes, shared)?),
         _ => return Err(Error::SYNTAX),
     }
     Ok(())
@@ -86,62 +98,150 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     export.ok_or(Error::constant("ERR too many dumps are under way"))
 }
 
+/// Starts an export for format 2.
+fn begin_backup(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
+    let Node { member, identity, peers, .. } = &shared.node;
+    if !member.consensus().is_leader() {
+        return Err(Error::new(format!("{TRY_AGAIN}this member does not lead")));
+    }
+    let (index, origin) = (member.stats().applied, Origin::Leader(peers.own_address()));
+    let label = label::text(machine::unix_time(), identity, index, member.keyspace().clock(), origin);
+    Ok(begin(max_request_bytes, shared)?.with_label(label))
+}
+
+/// A client whose connection has left the event loop, because it is being sent a dump.
+#[derive(Debug)]
+pub(super) struct Receiver {
+    pub id: u64,
+    pub from: SocketAddr,
+    pub since: Time,
+    pub client: Box<Client>,
+    /// Another handle of its socket.
+    socket: OwnedFd,
+}
+
+/// The clients that are being sent a dump. The limit on exports bounds their number.
+pub(super) fn receivers() -> MutexGuard<'static, Vec<Receiver>> {
+    static RECEIVERS: Mutex<Vec<Receiver>> = Mutex::new(Vec::new());
+    RECEIVERS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Receiver {
+    /// Ends the dump: its thread fails at the next write.
+    pub(super) fn disconnect(&self) {
+        // The connection may be broken already.
+        let _ = rustix::net::shutdown(&self.socket, Shutdown::Both);
+    }
+}
+
 /// If the client has requested an export, starts a thread that sends the keys. The caller must have removed the
 /// connection from [`Connections`](crate::server::session::connections::Connections).
 pub fn send(connection: Connection, registry: &Registry) {
-    let Connection { remote: Remote::Client(client), mut stream, from, .. } = connection else {
+    let Connection { remote: Remote::Client(mut client), mut stream, id, from, since, .. } = connection else {
         return;
     };
-    let Some(export) = client.export else {
+    let Some(export) = client.export.take() else {
         return;
     };
-    let copy = move |stream| match copy(&export, stream) {
-        Ok(()) => info!("{from} was sent a dump of all keys"),
-        Err(error) => warn!("a dump for {from} was interrupted: {error}"),
+    let forget = move || receivers().retain(|it| it.id != id);
+    let copy = move |stream| {
+        machine::lower_thread_priority();
+        let copied = copy(&export, stream, STALL_TIMEOUT);
+        drop(export);
+        forget();
+        match copied {
+            Ok(()) => info!("{from} was sent a dump of all keys"),
+            Err(error) => warn!("a dump for {from} was interrupted: {error}"),
+        }
     };
     let begun = registry.deregister(stream.socket()).and_then(|()| {
+        let socket = stream.socket().as_fd().try_clone_to_owned()?;
+        receivers().push(Receiver { id, from, since, client, socket });
         let thread = std::thread::Builder::new().name("export".to_owned());
         thread.spawn(move || copy(stream))
     });
     if let Err(error) = begun {
+        forget();
         warn!("cannot send a dump to {from}: {error}");
     }
 }
 
-fn copy(export: &Export, mut stream: Stream) -> io::Result<()> {
-    machine::lower_thread_priority();
-    let socket = stream.socket();
-    rustix::io::ioctl_fionbio(&*socket, false)?;
-    set_socket_timeout(&*socket, Timeout::Send, Some(SEND_TIMEOUT))?;
-    // After a write has timed out, rustls tries to read. That must not wait for ever.
-    set_socket_timeout(&*socket, Timeout::Recv, Some(Duration::from_millis(1)))?;
-    let mut to = BufWriter::with_capacity(PART_BYTES, Bulks(stream));
-    export.write(&mut to)?;
-    to.flush()?;
-    to.get_mut().end()
+fn copy(export: &Export, stream: Stream, stall_timeout: Duration) -> io::Result<()> {
+    let mut bulks = Bulks { stream, output: Output::with_idle_capacity(2 * PART_BYTES), stall_timeout };
+    if let Some(label) = export.label() {
+        bulks.send(label.as_bytes())?;
+    }
+    let mut to = BufWriter::with_capacity(PART_BYTES, &mut bulks);
+    let written = export.write(&mut to).and_then(|()| to.flush());
+    // Dropping the buffer would write to a failed connection again.
+    drop(to.into_parts());
+    written.and_then(|()| bulks.send(b""))
 }
 
 /// A [`Write`] adapter: each `write` call sends one RESP bulk string.
-struct Bulks(Stream);
+struct Bulks {
+    stream: Stream,
+    output: Output,
+    stall_timeout: Duration,
+}
 
 impl Bulks {
-    fn end(&mut self) -> io::Result<()> {
-        self.0.write_all(b"$0\r\n\r\n")?;
-        self.0.flush()
+    /// Sends a bulk string. A socket's own timeout would not do: each write that has sent a part restarts it.
+    fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let buffer = self.output.buffer_mut();
+        write!(buffer, "${}\r\n", bytes.len())?;
+        buffer.extend_from_slice(bytes);
+        buffer.extend_from_slice(b"\r\n");
+        let (mut left, mut moved_at) = (self.output.len(), Instant::now());
+        while !self.output.send(&mut self.stream)? {
+            if self.output.len() < left {
+                (left, moved_at) = (self.output.len(), Instant::now());
+            } else if moved_at.elapsed() >= self.stall_timeout {
+                self.stream.abort();
+                return Err(io::Error::other(format!("it has read nothing for {} s", self.stall_timeout.as_secs())));
+            }
+            // A socket takes bytes long before it counts as writable, so try again after a while in any case.
+            let wait = Timespec::try_from(self.stall_timeout / 60).map_err(io::Error::other)?;
+            match poll(&mut [PollFd::new(&*self.stream.socket(), PollFlags::OUT)], Some(&wait)) {
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
     }
 }
 
 impl Write for Bulks {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !bytes.is_empty() {
-            write!(self.0, "${}\r\n", bytes.len())?;
-            self.0.write_all(bytes)?;
-            self.0.write_all(b"\r\n")?;
+            self.send(bytes)?;
         }
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::redis::{Keyspace, Protocol, Reply, look_up};
+
+    #[test]
+    fn a_dump_that_nobody_reads_ends() {
+        let (mut keyspace, value) = (Keyspace::new(7), vec![0; 4 << 20]);
+        let args: [&[u8]; 3] = [b"SET", b"key", &value];
+        keyspace.write(look_up(&args).expect("a command"), &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let socket = TcpStream::connect(listener.local_addr().expect("an address")).expect("it listens");
+        socket.set_nonblocking(true).expect("a socket");
+        rustix::net::sockopt::set_socket_send_buffer_size(&socket, 4_096).expect("a socket");
+        let export = Export::begin(&keyspace, 1 << 20).expect("few others are running");
+        let copied = copy(&export, Stream::Plain(mio::net::TcpStream::from_std(socket)), Duration::from_millis(200));
+        assert!(copied.expect_err("it cannot finish").to_string().contains("it has read nothing"));
     }
 }

@@ -1,28 +1,38 @@
-//! Copies all keys from a running server, or from the leader of its cluster.
+//! Finds the leader of a running cluster, and copies its keys.
 
+use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::{seal, warn};
 use crate::server::config::settings::Settings;
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
-use crate::server::tools::remote::{ErrorReply, Server, own_address};
+use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
+use crate::server::tools::remote::{ErrorReply, RequestError, Server, own_address};
 
-/// The longest wait for a connection, and for each read or write.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of redirects to follow while looking for the leader.
-const MAX_REDIRECTS: usize = 8;
+/// The longest wait for each part of the keys, and for the server that uses the directory.
+const COPY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest wait for a connection or a reply, after which another member is tried.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(50);
 
-/// Downloads all keys from the server that is running on `settings.data`, and writes them to `to`. If that server is a
-/// follower, the keys come from its leader.
+/// A connection on which a leader has begun to send its keys.
+pub(super) struct Download {
+    server: Server,
+    /// `None` if the leader runs a release that sends only keys.
+    label: Option<String>,
+}
+
+/// Starts a download through the server that is running on `settings.data`.
 ///
 /// # Errors
 ///
-/// An error message: the server cannot be reached or refuses the request, or `to` cannot be written.
-pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), String> {
+/// An error message: that server cannot be reached or refuses, or no leader is found within `timeout`.
+pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Result<Download, String> {
     let (directory, listen) = (settings.data.display(), settings.listen);
     let own = &settings.own_address(Identity::read(settings)?.id, None);
-    let mut server = Server::connect(own_address(listen), own, settings, TIMEOUT).map_err(|error| {
+    let mut server = Server::connect(own_address(listen), own, settings, COPY_TIMEOUT).map_err(|error| {
         format!(
             "a server uses {directory}, but cannot be reached at --listen {listen}: {error}. Use the same --listen and TLS files \
              as it was started with, or stop it: then its files are read"
@@ -37,29 +47,112 @@ pub(super) fn copy(settings: &Settings, to: &mut impl Write) -> Result<(), Strin
             ),
             _ => format!("a server uses {directory}, but not the one at --listen {listen}: {problem}"),
         })?;
-    for _ in 0..MAX_REDIRECTS {
-        // Check that this server has the latest data: `DBSIZE` succeeds only on a leader that has applied all
-        // acknowledged writes.
-        let Err(problem) = server.request(&["DBSIZE"]) else {
-            return copy_keys(&mut server, settings.max_request_bytes, to)
-                .map_err(|error| format!("not all keys of the server at {} were copied: {error}", server.address));
-        };
-        let problem = problem.to_string();
-        let ErrorReply::Moved(leader) = ErrorReply::parse(&problem) else {
-            return Err(format!("the server at {}: {problem}", server.address));
-        };
-        let found = Server::resolve_and_connect(leader, settings, TIMEOUT);
-        server = found.map_err(|error| format!("the leader at {leader}: {error}"))?;
-    }
-    Err("the members report different leaders: try again".to_owned())
+    drop(server);
+    search(vec![own.clone()], settings, timeout, |name, wait| match name == own {
+        true => Server::connect(own_address(listen), own, settings, wait),
+        false => Server::resolve_and_connect(name, settings, wait),
+    })
 }
 
-fn copy_keys(server: &mut Server, max_request_bytes: usize, to: &mut impl Write) -> io::Result<()> {
-    server.send(&[COMMAND, "KEYS", &max_request_bytes.to_string()])?;
+/// Starts a download through any of the members `at`.
+///
+/// # Errors
+///
+/// An error message: none of them can be reached, one refuses, or no leader is found within `timeout`.
+pub(super) fn through_members(at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Download, String> {
+    search(at, settings, timeout, |name, wait| Server::resolve_and_connect(name, settings, wait))
+}
+
+/// Tries the members in turn, and follows their redirects.
+fn search(
+    at: Vec<String>,
+    settings: &Settings,
+    timeout: Duration,
+    connect: impl Fn(&str, Duration) -> Result<Server, RequestError>,
+) -> Result<Download, String> {
+    let (start, wait) = (Instant::now(), ATTEMPT_TIMEOUT.min(timeout));
+    let (mut addresses, mut failures) = (VecDeque::from(at), 0);
+    let (mut has_replied, mut reported_at) = (false, start);
+    let mut reason = "the members name different leaders".to_owned();
     loop {
-        let line = server.read_line()?;
-        if server.copy_bulk(&line, u64::MAX, to)? == 0 {
-            return Ok(());
+        let address = addresses.front().ok_or("no member is named")?.clone();
+        addresses.rotate_left(1);
+        match connect(&address, wait).and_then(|server| Download::begin(server, settings.max_request_bytes)) {
+            Ok(download) => return Ok(download),
+            Err(RequestError::Connection(problem)) => {
+                reason = format!("the server at {address} cannot be reached: {problem}");
+                failures += 1;
+                // A mistyped address fails at once. A member that is slow to answer may be running a long command.
+                if failures == addresses.len() && !has_replied && start.elapsed() < wait {
+                    return Err(reason);
+                }
+            }
+            Err(RequestError::Reply(error)) => {
+                match (ErrorReply::parse(&error), error.split(' ').next()) {
+                    (ErrorReply::Moved(leader), _) => {
+                        addresses.retain(|other| other != leader);
+                        addresses.push_front(leader.to_owned());
+                        addresses.truncate(MAX_ADDRESSES);
+                    }
+                    (_, Some("CLUSTERDOWN" | "LOADING" | "TRYAGAIN")) => reason = explained(&error, &address),
+                    (ErrorReply::Refused(why), _) => return Err(format!("the server at {address} refuses: {why}")),
+                    _ => return Err(explained(&error, &address)),
+                }
+                has_replied = true;
+            }
         }
+        if start.elapsed() >= timeout {
+            return Err(format!("no leader was found in {} s (--timeout): {reason}", timeout.as_secs()));
+        }
+        if reported_at.elapsed() >= ATTEMPT_TIMEOUT {
+            let _ = writeln!(io::stderr(), "waiting: {reason}");
+            reported_at = Instant::now();
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
+impl Download {
+    fn begin(mut server: Server, max_request_bytes: usize) -> Result<Download, RequestError> {
+        // Check that this server has the latest data: `DBSIZE` succeeds only on a leader that has applied all
+        // acknowledged writes.
+        server.request(&["DBSIZE"])?;
+        server.set_timeout(COPY_TIMEOUT)?;
+        let max_request_bytes = max_request_bytes.to_string();
+        let label = match server.request(&[COMMAND, "BACKUP", &max_request_bytes]) {
+            Err(RequestError::Reply(error)) if ErrorReply::parse(&error) == ErrorReply::Syntax => {
+                server.send(&[COMMAND, "KEYS", &max_request_bytes])?;
+                None
+            }
+            label => Some(label?),
+        };
+        Ok(Download { server, label })
+    }
+
+    /// Writes the backup to `to`.
+    ///
+    /// # Errors
+    ///
+    /// An error message: the connection breaks, or `to` cannot be written.
+    pub(super) fn copy(self, to: impl Write) -> Result<(), String> {
+        let Download { mut server, label } = self;
+        let address = server.address;
+        if label.is_none() {
+            warn(&format!(
+                "the leader at {address} runs an earlier release, so this backup has format 1: it has all keys, but not \
+                 its time and origin, loaded scripts or notify-keyspace-events"
+            ));
+        }
+        let copied = seal(label.as_deref(), to, |to| {
+            loop {
+                let line = server.read_line()?;
+                if server.copy_bulk(&line, u64::MAX, to)? == 0 {
+                    return Ok(());
+                }
+            }
+        });
+        copied.map_err(|error| {
+            format!("not all keys of the server at {address} were copied: {}", RequestError::from(error))
+        })
     }
 }

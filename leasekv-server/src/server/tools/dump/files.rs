@@ -10,8 +10,17 @@ use crate::server::storage::read_only::{LOCK, ReadOnly};
 use crate::server::storage::replay::Replay;
 use crate::server::storage::replay::marker::Marker;
 use crate::server::storage::replay::skipping::Found;
+use leasekv::consensus::Index;
 use leasekv::disk;
 use leasekv::stored::opening;
+
+/// The contents of a directory.
+pub(super) struct Stored {
+    pub keys: Keyspace,
+    pub identity: Identity,
+    /// The last entry of its log.
+    pub index: Index,
+}
 
 /// Reads all keys from the data directory. Returns `None` if a server is using the directory.
 ///
@@ -21,7 +30,7 @@ use leasekv::stored::opening;
 /// # Errors
 ///
 /// An error message: the directory contains no data of a server, cannot be read, or has no such entry to skip.
-pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
+pub(super) fn open(settings: &Settings) -> Result<Option<Stored>, String> {
     let (path, skipped) = (&settings.data, &settings.skipped_entries);
     let problem = |problem: &dyn std::fmt::Display| format!("--data {}: {problem}", path.display());
     fs::read_dir(path).map_err(|error| problem(&error))?;
@@ -49,8 +58,9 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Keyspace>, String> {
     let mut marker = Marker::for_command(settings);
     let options = Replay::options(&identity, skipped, &mut marker);
     let (_, contents) = opening::read_and_apply(ReadOnly(path), disk::Settings::default(), options)?;
-    Ok(Some(match contents.recovered {
-        Some(recovered) => Replay::finish(recovered).store,
-        None => Keyspace::new(identity.seed),
-    }))
+    let (index, keys) = match contents.recovered {
+        Some(recovered) => (recovered.consensus.base().index, Replay::finish(recovered).store),
+        None => (Index::ZERO, Keyspace::new(identity.seed)),
+    };
+    Ok(Some(Stored { keys, identity, index }))
 }

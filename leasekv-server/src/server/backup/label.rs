@@ -1,0 +1,59 @@
+//! The text with which a backup says when and from where it was made.
+//!
+//! It has four fields of the form `name: value`, with [`SEPARATOR`] between them. Only the last one may contain that.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::redis::keyspace::Clock;
+use crate::server::storage::identity::Identity;
+use leasekv::consensus::Index;
+use leasekv::text::printable;
+
+const SEPARATOR: &str = "; ";
+const FIELDS: usize = 4;
+
+/// Where the keys of a backup come from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin<'a> {
+    /// The leader at this address.
+    Leader(&'a str),
+    /// A directory that no server uses.
+    Directory(&'a Path),
+}
+
+/// Describes a backup that is made at the Unix time `now`. `clock` is that of its keys, after the entry `index`.
+pub(crate) fn text(now: Duration, member: &Identity, index: Index, clock: Clock, origin: Origin<'_>) -> String {
+    let random = clock.cluster_id().map_or(String::new(), |id| format!(", random ID {id:016x}"));
+    let origin = match origin {
+        Origin::Leader(address) => format!("the leader, member {} at {address}", member.id),
+        Origin::Directory(path) => directory(path, member, clock),
+    };
+    let fields: [String; FIELDS] = [
+        format!("time: {}", date(now.as_secs())),
+        format!("cluster: {:032x}{random}", member.cluster),
+        format!("log index: {}", index.0),
+        format!("origin: {origin}"),
+    ];
+    fields.join(SEPARATOR)
+}
+
+/// Names a stopped member's directory, and the time at which its log ends.
+pub(crate) fn directory(path: &Path, member: &Identity, clock: Clock) -> String {
+    let end = match clock.unix_ms() {
+        0 => String::new(),
+        ms => format!(", whose log ends at {}", date(ms / 1_000)),
+    };
+    format!("the directory {} of the stopped member {}{end}", printable(&path.to_string_lossy()), member.id)
+}
+
+/// Splits a label into its fields, which are safe to print.
+pub(super) fn fields(label: &[u8]) -> Vec<String> {
+    String::from_utf8_lossy(label).splitn(FIELDS, SEPARATOR).map(printable).collect()
+}
+
+/// Formats a Unix time like `2030-01-31T02:00:00Z`.
+fn date(seconds: u64) -> String {
+    let time = i64::try_from(seconds).ok().and_then(|it| jiff::Timestamp::from_second(it).ok());
+    time.map_or_else(|| format!("Unix time {seconds}"), |time| time.to_string())
+}
