@@ -68,12 +68,15 @@ pub(super) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now:
     let filter = Filter::parse(&args[2..])?;
     let own = filter.includes_caller.then_some((caller.connection_id, caller.from, caller.since, &*caller.client));
     let others = shared.connections.iter().filter_map(|it| Some((it.id, it.from, it.since, it.client()?)));
+    let dumps = super::export::receivers();
+    let others = others.chain(dumps.iter().map(|it| (it.id, it.from, it.since, &*it.client)));
     let found = others.chain(own).filter(|&(id, from, since, client)| {
         filter.matches(id, from, now.since(since).as_secs(), client)
             && standalone::may_see(caller.client, client, shared)
             && !caller.client.killed.contains(&id)
     });
     let found: Vec<u64> = found.map(|(id, ..)| id).collect();
+    dumps.iter().filter(|it| found.contains(&it.id)).for_each(|it| it.disconnect());
     caller.reply(|reply| match (args.len(), found.len()) {
         (3, 0) => reply.error(&Error::constant("ERR No such client")),
         (3, _) => reply.ok(),

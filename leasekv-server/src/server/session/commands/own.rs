@@ -177,6 +177,11 @@ pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now
             lines.push((it.id, line));
         }
     }
+    for it in super::export::receivers().iter() {
+        if is_wanted(it.id, &it.client) && standalone::may_see(caller.client, &it.client, shared) {
+            lines.push((it.id, line(it.id, it.from, it.since, BufferUsage::default(), &it.client, now)));
+        }
+    }
     lines.sort_unstable();
     let text: String = lines.into_iter().map(|(_, line)| line).collect();
     caller.reply(|reply| reply.verbatim(&text));
