@@ -29,6 +29,16 @@ spec:
     - name: redis
       port: 6379
 ---
+# Replaces the image's config file, so that the manual's commands with --config work in a pod. The server does not read it.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: leasekv-tools
+data:
+  server.conf: |
+    data = /data
+    listen = 0.0.0.0:7001
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -87,6 +97,9 @@ spec:
             - --listen-standalone=0.0.0.0:6379
             - --http=0.0.0.0:7080
             - --data=/data
+            # Change these two together with the memory in `resources`: see docs/production.md.
+            - --max-memory=256mb
+            - --max-buffers=64mb
           env:
             - name: POD_NAME
               valueFrom:
@@ -115,6 +128,11 @@ spec:
               containerPort: 7001
             - name: http
               containerPort: 7080
+          # New connections arrive until all nodes have removed the pod from the service.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, "5"]
           # A member does not answer while it loads its directory.
           startupProbe:
             httpGet:
@@ -140,7 +158,9 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 1Gi
+              memory: 2048Mi
+            limits:
+              memory: 2048Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -150,6 +170,17 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+            - name: tools
+              mountPath: /etc/leasekv
+              readOnly: true
+            - name: temporary
+              mountPath: /tmp
+      volumes:
+        - name: tools
+          configMap:
+            name: leasekv-tools
+        - name: temporary
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data
