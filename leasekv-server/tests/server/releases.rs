@@ -9,6 +9,7 @@ use serde_json::{Map, Value as Json, json};
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value};
 use crate::cluster::Cluster;
+use crate::dumping::{PROGRAM, run_with_input};
 use crate::operator::{member_command, run_with_status};
 
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/releases");
@@ -143,15 +144,28 @@ fn read_stream(client: &mut Client, key: &str) -> Json {
     json!([ask(client, &["XRANGE", key, "-", "+"]), stream["last-generated-id"], groups])
 }
 
-/// Checks every server against the part `name` of e7062f87's expected contents.
+fn unpack(file: &str) -> Vec<u8> {
+    let output = Command::new("xz").args(["-dc", &format!("{RELEASES}/{file}")]).output().expect("xz");
+    assert!(output.status.success(), "{file}");
+    output.stdout
+}
+
 fn assert_keys_of_e7062f87(cluster: &Cluster, name: &str, databases: &[&str]) {
-    let mut xz = Command::new("xz");
-    let expected = run_with_status(xz.args(["-dc", &format!("{RELEASES}/e7062f87/expected.json.xz")]), 0);
+    assert_remembers_token(cluster);
+    assert_keys(cluster, "e7062f87", name, databases);
+}
+
+fn assert_remembers_token(cluster: &Cluster) {
+    let repeated = cluster.submit_with_retries(&["ONCE", "token-tail", "INCR", "once:tail"]);
+    assert_eq!(repeated, Value::Integer(1));
+}
+
+/// Checks every server against the part `name` of a release's expected contents.
+fn assert_keys(cluster: &Cluster, release: &str, name: &str, databases: &[&str]) {
+    let expected = String::from_utf8(unpack(&format!("{release}/expected.json.xz"))).expect("a text");
     let expected = expected.replace(" -Infinity]", r#" "-inf"]"#).replace(" Infinity]", r#" "inf"]"#);
     let expected: Json = expected.parse().expect("JSON");
     let expected = expected[name].as_object().expect("keys");
-    let repeated = cluster.submit_with_retries(&["ONCE", "token-tail", "INCR", "once:tail"]);
-    assert_eq!(repeated, Value::Integer(1));
     for mut client in cluster.readers() {
         let mut count = 0;
         for database in databases {
@@ -165,6 +179,44 @@ fn assert_keys_of_e7062f87(cluster: &Cluster, name: &str, databases: &[&str]) {
         }
         assert_eq!(count, expected.len());
     }
+}
+
+/// Checks the keys, the loaded script and the setting for notifications.
+fn assert_contents_of_3568a1e6(cluster: &Cluster, name: &str) {
+    assert_keys(cluster, "3568a1e6", name, &["0", "3"]);
+    // The SHA-1 of `return 6 * 7`.
+    let script = "e2aca4cb538e825ddd7f3ac0e9fc4807500e570f";
+    assert_eq!(cluster.submit_with_retries(&["EVALSHA", script, "0"]), Value::Integer(42));
+    assert_eq!(ask(&mut cluster.leader_client(), &["CONFIG", "GET", "notify-keyspace-events"])[1], "xE");
+}
+
+fn restored(backup: &[u8]) -> Cluster {
+    let cluster = Cluster::start(1, &[]);
+    run_with_input(PROGRAM, &format!("import - --at {}", cluster.address(0)), backup, 0);
+    cluster
+}
+
+#[test]
+fn a_cluster_of_3568a1e6_keeps_its_contents() {
+    let cluster = Cluster::from_archive("3568a1e6/directories.tar.xz", &["1", "2", "", "4"], &[]);
+    assert_remembers_token(&cluster);
+    assert_contents_of_3568a1e6(&cluster, "cluster");
+}
+
+#[test]
+fn a_single_server_of_3568a1e6_keeps_its_contents_also_through_a_backup() {
+    let cluster = Cluster::from_archive("3568a1e6/directories.tar.xz", &["9"], &[]);
+    assert_remembers_token(&cluster);
+    assert_contents_of_3568a1e6(&cluster, "single");
+    assert_contents_of_3568a1e6(&restored(&cluster.dump(0)), "single");
+}
+
+#[test]
+fn a_backup_of_3568a1e6_is_whole_and_is_restored() {
+    let backup = unpack("3568a1e6/backup.resp.xz");
+    let said = run_with_input(PROGRAM, "--check-backup -", &backup, 0);
+    assert_eq!(said, "the standard input: the backup is whole, with 64 keys\n");
+    assert_keys(&restored(&backup), "3568a1e6", "single", &["0", "3"]);
 }
 
 #[test]

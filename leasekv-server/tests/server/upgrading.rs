@@ -9,10 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::client::{Client, Value, request};
 use crate::cluster::{Addresses, Cluster, wait_until};
+use crate::dumping::{PROGRAM, command, dump, run_with_input};
+use crate::operator::run_with_status;
 
-/// The Git commits of the first release and of the previous one.
+/// The Git commits of the releases.
 const FIRST_RELEASE: &str = "3f83848";
-const PREVIOUS_RELEASE: &str = "e7062f87";
+const SECOND_RELEASE: &str = "e7062f87";
+const THIRD_RELEASE: &str = "3568a1e6";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 5";
@@ -202,7 +205,7 @@ fn update_with_a_rollback(cluster: &mut Cluster) {
     cluster.assert_member_fails("verify", 1, "--hold-version");
     for position in (0..3).rev() {
         assert_eq!(cluster.disk_format(position), 5);
-        restart_on_binary(cluster, position, Some(PREVIOUS_RELEASE));
+        restart_on_binary(cluster, position, Some(SECOND_RELEASE));
     }
     cluster.assert_member_fails("verify", 1, "older release");
     (0..3).for_each(|position| restart_on_binary(cluster, position, None));
@@ -211,18 +214,82 @@ fn update_with_a_rollback(cluster: &mut Cluster) {
     (0..3).for_each(|position| restart_on_binary(cluster, position, None));
 }
 
+/// Updates all members, goes back, and updates them again. In each mix of releases, each member leads once, and all
+/// have the same keys.
+fn update_in_the_same_format(cluster: &mut Cluster) {
+    for release in [None, Some(THIRD_RELEASE), None] {
+        for position in 0..3 {
+            restart_on_binary(cluster, position, release);
+            for id in 1..=3 {
+                cluster.run_member(&format!("transfer {id}"));
+            }
+            cluster.run_member("verify");
+        }
+    }
+}
+
 #[test]
-#[ignore = "builds the last release, which takes minutes: cargo test --test server upgrading -- --ignored"]
-fn an_update_under_scripts_and_transactions_loses_nothing() {
-    let mut cluster = old_cluster(PREVIOUS_RELEASE);
+#[ignore = "builds the second release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_second_release_loses_nothing() {
+    let cluster = old_cluster(SECOND_RELEASE);
     (0..3).for_each(|position| cluster.await_log(position, "contents have version 4"));
+    update_under_scripts_and_transactions(cluster, update_with_a_rollback);
+}
+
+#[test]
+#[ignore = "builds the third release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_third_release_loses_nothing() {
+    let cluster = old_cluster(THIRD_RELEASE);
+    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    update_under_scripts_and_transactions(cluster, update_in_the_same_format);
+}
+
+#[test]
+#[ignore = "builds the third release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn the_tools_of_the_third_release_work_with_these_servers_and_the_reverse() {
+    let (old, mut cluster) = (program_of(THIRD_RELEASE), old_cluster(THIRD_RELEASE));
+    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    let mut client = cluster.leader_client();
+    for words in ["SET a 1", "SCRIPT LOAD return(1)", "CONFIG SET notify-keyspace-events Ex", "SELECT 2", "HSET h a b"]
+    {
+        assert!(!matches!(client.submit(&words.split(' ').collect::<Vec<_>>()), Value::Error(_)), "{words}");
+    }
+    let at = format!("--at {}", cluster.running_addresses());
+    let own = format!("--data {} --listen {}", cluster.data_dir(0).display(), cluster.address(0));
+    let (released, _) = dump(&old, &own);
+    for options in [&own, &at] {
+        let (backup, said) = dump(PROGRAM, options);
+        assert!(backup == released && said.contains("this backup has format 1"), "{said}");
+    }
+    cluster.run_member("verify");
+
+    (0..3).for_each(|position| cluster.kill(position));
+    select_binary(&mut cluster, None);
+    (0..3).for_each(|position| cluster.restart(position));
+    cluster.submit_with_retries(&["GET", "a"]);
+    assert!(dump(&old, &own).0 == released);
+    run_with_status(&mut command(&old, &format!("member verify {at}")), 0);
+    let (backup, _) = dump(PROGRAM, &at);
+    assert!(run_with_input(&old, "--check-backup -", &backup, 1).contains("a later release has written it"));
+
+    cluster.submit_with_retries(&["FLUSHALL"]);
+    assert!(run_with_input(&old, &format!("import - {at}"), &released, 0).contains("restored 2 keys"));
+    let target = old_cluster(THIRD_RELEASE);
+    (0..3).for_each(|position| target.await_log(position, FORMAT_UPGRADED));
+    run_with_input(PROGRAM, &format!("import - --at {}", target.running_addresses()), &backup, 0);
+    let script = cluster.leader_client().submit(&["SCRIPT", "LOAD", "return(1)"]).text();
+    assert_eq!(target.submit_with_retries(&["EVALSHA", &script, "0"]), Value::Integer(1));
+    assert_eq!(target.submit_with_retries(&["GET", "a"]), Value::bulk("1"));
+}
+
+fn update_under_scripts_and_transactions(mut cluster: Cluster, update: fn(&mut Cluster)) {
     let (addresses, is_over) = (&cluster.addresses(), &AtomicBool::new(false));
     let names = ["one", "two", "three"];
     let (counts, acknowledged) = std::thread::scope(|scope| {
         let scripts = names.map(|name| scope.spawn(move || run_scripts(addresses, is_over, name)));
         let transactions = scope.spawn(|| run_transactions(addresses, is_over));
         // Servers end with the thread that has started them, so the update runs on this one.
-        let updated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| update_with_a_rollback(&mut cluster)));
+        let updated = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| update(&mut cluster)));
         is_over.store(true, Ordering::Relaxed);
         updated.expect("the update works");
         let counts = scripts.map(|it| it.join().expect("it works"));
