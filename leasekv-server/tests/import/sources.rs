@@ -22,6 +22,8 @@ fn move_in_and_out(program: &str) {
     run(&mut import(&source.url(), cluster.address(follower)), 0, &["imported 22 keys; both sides are equal"]);
     assert_equal(source.client(), cluster.leader_client());
 
+    let script = cluster.leader_client().submit(&["SCRIPT", "LOAD", "return 42"]).text();
+    cluster.submit_with_retries(&["CONFIG", "SET", "notify-keyspace-events", "Ex"]);
     let back = Redis::start_program(program, &[]);
     let mut pipe = Command::new("redis-cli");
     pipe.args(["-p", &back.address.port().to_string(), "--pipe"]).stdin(Stdio::piped()).stdout(Stdio::null());
@@ -29,6 +31,7 @@ fn move_in_and_out(program: &str) {
     pipe.stdin.take().expect("a pipe").write_all(&cluster.dump(follower)).expect("it reads");
     assert!(pipe.wait().expect("a child").success());
     assert_equal(source.client(), back.client());
+    assert_eq!(back.client().submit(&["EVALSHA", &script, "0"]), Value::Integer(42));
 }
 
 pub(crate) fn redis_7_moves_in_and_out() {

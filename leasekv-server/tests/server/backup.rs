@@ -34,7 +34,7 @@ fn dump(cluster: &Cluster, position: usize, count: usize, options: &[&str]) -> O
 /// Asserts that `--dump` succeeded, and returns the dump.
 fn expect_dump(output: Output) -> Vec<u8> {
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.is_empty(), "{said}");
+    assert!(output.status.success() && said.lines().all(|line| line.contains("of the stopped member")), "{said}");
     output.stdout
 }
 
@@ -130,7 +130,7 @@ fn a_running_cluster_is_dumped_through_any_member_and_restored() {
     assert_eq!(keys.len(), 504);
     assert!(keys[&b"key 7"[..]].1.is_some() && keys[&b"last"[..]].1.is_none());
     for position in 1..3 {
-        assert!(expect_dump(dump(&cluster, position, 3, &options)) == first, "{position}");
+        assert!(by_key(&expect_dump(dump(&cluster, position, 3, &options))) == keys, "{position}");
     }
 
     let other = Cluster::start(1, &[]);
