@@ -9,8 +9,6 @@
 
 mod fingerprint;
 
-use std::hash::Hash;
-
 use super::configuration::Configuration;
 use super::durable::LogWriteTracker;
 use super::entry::{Command, Entry, Payload};
@@ -447,5 +445,3 @@ impl<C> Log<C> {
         self.entries.get(usize::try_from(position).ok()?)
     }
 }
-
-impl<C: Hash> Log<C> {}

@@ -1,7 +1,6 @@
 //! A queue of waiting client requests, ordered both by arrival and by timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::Hash;
 use std::time::Duration;
 
 use super::client::{Operation, Request};
@@ -102,8 +101,6 @@ impl<T> Queue<T> {
         Some(held)
     }
 }
-
-impl<T: Hash> Queue<T> {}
 
 /// The total length of a request's strings, in bytes.
 fn size(request: &Request) -> usize {

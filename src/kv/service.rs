@@ -529,6 +529,11 @@ impl Service {
         self.waiting.len()
     }
 
+    /// The message IDs of the gets that wait at this leader.
+    pub(crate) fn waiting_gets(&self) -> impl Iterator<Item = &str> {
+        self.waiting.reads.by_arrival.values().map(|held| held.request.mid.as_str())
+    }
+
     /// The settings for serving clients, such as timeouts and size limits.
     pub fn options(&self) -> &Options {
         &self.options

@@ -58,6 +58,9 @@ pub struct Promises {
     /// For each replica, the highest index that it has ever applied, across restarts. It shows which puts a replica
     /// skips by installing a snapshot. An answerer answers a put when applying it, so skipped puts may go unanswered.
     answered: Vec<Index>,
+    /// For each replica, the gets that still waited after its last commit as the leader. That commit proved that it
+    /// led after they arrived.
+    confirmed_gets: Vec<Vec<String>>,
 }
 
 impl Promises {
@@ -87,6 +90,7 @@ impl Promises {
             }),
             answers: Answers::default(),
             answered: vec![Index::ZERO; replicas],
+            confirmed_gets: vec![Vec::new(); replicas],
         }
     }
 
@@ -138,6 +142,9 @@ impl Promises {
                 }
             }
         }
+        if view.commit_index() > commit {
+            self.confirmed_gets[usize::from(id.0)] = view.service().waiting_gets().map(str::to_owned).collect();
+        }
         Ok(())
     }
 
@@ -169,9 +176,11 @@ impl Promises {
         }
         let term = before.leader_term.unwrap_or(view.term());
         // Check that no read under a lease follows a newer leader's commit. Without a lease, a leader may answer a get
-        // only in a step that commits an entry, which proves that it still leads. So an answer in a step without a
-        // commit also counts as a read under a lease.
-        let is_leased = view.lease_left().is_some() || view.commit_index() == before.commit;
+        // only after a commit, which proves that it still led when the get arrived. The get may then wait further, for
+        // its client's put to be answered. Any other answer counts as a read under a lease.
+        let is_confirmed =
+            view.commit_index() != before.commit || self.confirmed_gets[usize::from(id.0)].iter().any(|it| it == mid);
+        let is_leased = view.lease_left().is_some() || !is_confirmed;
         match is_leased && term < self.raft.last_commit_term() {
             true => broken(
                 "lease",
