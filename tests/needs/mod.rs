@@ -47,10 +47,13 @@ impl Need {
                 Ok(())
             });
         };
-        let is_required = std::env::var_os("LEASEKV_TOOLS").is_some_and(|value| value == "required");
         Trial::test(format!("{name} (needs {missing})"), move || Err(format!("missing: {missing}").into()))
-            .with_ignored_flag(!is_required)
+            .with_ignored_flag(!is_required())
     }
+}
+
+fn is_required() -> bool {
+    std::env::var_os("LEASEKV_TOOLS").is_some_and(|value| value == "required")
 }
 
 /// Runs named groups of tests, and ends the program. The tests start in this order, so long ones should come first.
@@ -64,6 +67,11 @@ pub(crate) fn run(groups: impl IntoIterator<Item = (&'static str, Vec<Trial>)>) 
 /// Marks a test as slow, so that only `.ci/long` runs it.
 pub(crate) fn slow(trial: Trial) -> Trial {
     trial.with_ignored_flag(true)
+}
+
+/// Marks a long run with a student's replica. It is ignored unless `LEASEKV_TOOLS=required`, as in `.ci/run`.
+pub(crate) fn long(trial: Trial) -> Trial {
+    if is_required() { trial } else { trial.with_ignored_flag(true) }
 }
 
 /// Makes an array of trials from a [`Need`] and the names of functions.

@@ -13,18 +13,22 @@ use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
-    let mut all = Vec::from(trials!(python, [mistakes_in_the_hello, mistakes_in_elections, other_styles_of_messages]));
-    all.extend(trials!(
+    let mut all = Vec::from(trials!(
+        python,
+        [a_deposed_leader_answers_a_get, a_refused_put_takes_effect, an_unclear_reply_is_no_confirmation]
+    ));
+    let long = trials!(
         python,
         [
-            a_deposed_leader_answers_a_get,
+            mistakes_in_the_hello,
+            mistakes_in_elections,
+            other_styles_of_messages,
             an_inherited_put_is_never_answered,
-            a_refused_put_takes_effect,
             an_earlier_leader_lacked_a_put,
-            a_value_is_read_too_early,
-            an_unclear_reply_is_no_confirmation
+            a_value_is_read_too_early
         ]
-    ));
+    );
+    all.extend(long.map(needs::long));
     all.extend(trials!(python, [mistakes_in_answers, mistakes_in_replication]).map(needs::slow));
     all
 }

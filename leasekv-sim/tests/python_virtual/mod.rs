@@ -12,7 +12,7 @@ use rayon::prelude::*;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::needs::{Need, trials};
+use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
@@ -22,12 +22,11 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             an_endless_loop_fails_the_run_with_its_line,
             a_hang_costs_only_its_run,
             a_sweep_marks_the_runs_that_ended_early,
-            a_seed_repeats_the_run_of_each_style_of_replica,
+            a_seed_repeats_the_run_of_a_replica_that_selects,
             failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them,
             a_failure_that_the_seed_does_not_repeat_is_marked,
             replicas_are_slower_on_an_overloaded_machine,
             a_storm_after_a_crash_ends_early,
-            a_storm_that_lasts_is_slowed_down_and_not_repeated,
             all_tests_get_a_seed_before_any_gets_the_next,
             a_datagram_to_the_ipv6_loopback_address_is_lost,
             the_standard_library_behaves_as_in_real_time,
@@ -35,11 +34,19 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             a_shell_script_can_start_python,
             a_run_is_refused_if_virtual_time_cannot_be_set_up,
             a_replica_can_stop_in_the_debugger,
-            ctrl_c_is_no_crash_of_a_replica,
             what_a_replica_prints_and_why_it_fails_is_shown,
             what_cannot_be_played_is_refused_with_the_command_for_real_time,
         ]
     ));
+    let long = trials!(
+        python,
+        [
+            a_seed_repeats_the_run_of_each_style_of_replica,
+            a_storm_that_lasts_is_slowed_down_and_not_repeated,
+            ctrl_c_is_no_crash_of_a_replica
+        ]
+    );
+    all.extend(long.map(needs::long));
     let oldest = Need::probe("Python 3.8 from .ci/install", Command::new(oldest_python().join("python3")).arg("-V"));
     all.extend(trials!(oldest, [the_oldest_python_repeats_runs_and_behaves_as_in_real_time]));
     all
@@ -105,21 +112,27 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+fn a_seed_repeats_the_run_of_a_replica_that_selects() {
+    assert_seed_repeats("selecting.py");
+}
+
 fn a_seed_repeats_the_run_of_each_style_of_replica() {
-    STYLES.into_par_iter().for_each(|name| {
-        let run = |seed: &str| {
-            let arguments = ["--seed", seed, "--trace", "t.jsonl", "--json", "r.jsonl"];
-            let (output, folder) = play(name, &arguments);
-            let result = fs::read_to_string(folder.path().join("r.jsonl")).unwrap();
-            let result: Value = serde_json::from_str(&result).unwrap();
-            assert_eq!(result["passed"], true, "{name}: {}", text(&output.stdout));
-            assert_eq!(result["incomplete"], false);
-            fs::read_to_string(folder.path().join("t.jsonl")).unwrap()
-        };
-        let [first, again, other] = ["7", "7", "8"].map(run);
-        assert!(first == again, "{name}: the same seed gave another trace");
-        assert!(first != other, "{name}: another seed gave the same trace");
-    });
+    STYLES.into_par_iter().for_each(assert_seed_repeats);
+}
+
+fn assert_seed_repeats(name: &str) {
+    let run = |seed: &str| {
+        let arguments = ["--seed", seed, "--trace", "t.jsonl", "--json", "r.jsonl"];
+        let (output, folder) = play(name, &arguments);
+        let result = fs::read_to_string(folder.path().join("r.jsonl")).unwrap();
+        let result: Value = serde_json::from_str(&result).unwrap();
+        assert_eq!(result["passed"], true, "{name}: {}", text(&output.stdout));
+        assert_eq!(result["incomplete"], false);
+        fs::read_to_string(folder.path().join("t.jsonl")).unwrap()
+    };
+    let [first, again, other] = ["7", "7", "8"].map(run);
+    assert!(first == again, "{name}: the same seed gave another trace");
+    assert!(first != other, "{name}: another seed gave the same trace");
 }
 
 fn failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them() {

@@ -149,6 +149,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         // A run in real time takes 12 s.
         match stand_in.time == Clock::Real && stand_in.name != "crash_later" {
             true => needs::slow(trial),
+            false if stand_in.name == "late_hello" => needs::long(trial),
             false => trial,
         }
     };
