@@ -9,24 +9,60 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::forwarding::Claims;
+use super::forwarding::{Claims, GroupId, group_id};
 use super::replies::{ConnectionId, Replies};
 use super::requests::{Packed, Request};
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
 use crate::redis::reply::Shape;
-use crate::redis::{Keyspace, unpack};
+use crate::redis::{Error, Keyspace, unpack};
 use leasekv::consensus::{Index, Time};
 
 /// A request's position in the queue. Earlier requests have lower numbers.
 type Position = u64;
 
+/// What the requests at a key have in common that compete for the same elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Line {
+    /// The type of value that they wait for, as the `group` of their commands.
+    kind: &'static str,
+    group: GroupId,
+    /// `false` for `XREAD`, which leaves the data to the others.
+    pops: bool,
+}
+
+impl Line {
+    const FIRST: Line = Line { kind: "", group: 0, pops: false };
+}
+
+/// The findings of one look at the changed keys.
+#[derive(Default)]
+struct Round {
+    /// The requests to wake, each with the arguments that replace its own, if any.
+    ready: BTreeMap<Position, Option<Vec<u8>>>,
+    failed: BTreeMap<Position, Error>,
+    /// The [supply](Waiter::supply) of the other examined requests, which may come up again under another key.
+    waiting: BTreeMap<Position, (usize, Option<Vec<u8>>)>,
+}
+
 #[derive(Debug)]
 struct Waiter {
     request: Request,
     wait: BlockingRequest,
+    line: Line,
     until: Time,
     /// The applied index when the request arrived. It tells its age to other members.
     since: Index,
+}
+
+impl Waiter {
+    /// Returns how many such requests could be served now, and the request without its keys of other types, if it has any.
+    fn supply(&self, keyspace: &Keyspace) -> Result<(usize, Option<Vec<u8>>), Error> {
+        let (args, _) = unpack(&self.wait.request).expect("this process packed the request");
+        let narrowed = keyspace.without_other_types(self.request.spec, &args);
+        let packed = narrowed.as_ref().unwrap_or(&self.wait.request);
+        let supply = keyspace.servable_clients(self.request.spec, &unpack(packed).expect("it was just packed").0)?;
+        Ok((supply, narrowed))
+    }
 }
 
 /// The blocking requests that wait for a change of their keys.
@@ -39,7 +75,7 @@ pub(super) struct Blocked {
     /// The woken requests that are running again, as they were while they waited.
     woken: BTreeMap<ConnectionId, BlockingRequest>,
     waiters: BTreeMap<Position, Waiter>,
-    by_key: BTreeSet<(KeyId, Position)>,
+    by_key: BTreeSet<(KeyId, Line, Position)>,
     by_timeout: BTreeSet<(Time, Position)>,
     /// The keys that may have changed. Requests that are blocked on them must be checked again.
     changed: BTreeSet<KeyId>,
@@ -73,7 +109,10 @@ impl Blocked {
     pub(super) fn cancel(&mut self, connection: ConnectionId) -> Option<Request> {
         let (position, ..) = self.positions.remove(&connection)?;
         self.claims.release(position);
-        self.woken.remove(&connection);
+        // A woken request may never run now, so its element must go to the next one.
+        if let Some(wait) = self.woken.remove(&connection) {
+            self.note_changes(wait.keys.into_iter().map(Some));
+        }
         Some(self.remove(position)?.request)
     }
 
@@ -100,17 +139,18 @@ impl Blocked {
             return false;
         }
         let until = if wait.timeout.is_zero() { Time::NEVER } else { arrived_at + wait.timeout };
-        self.by_key.extend(wait.keys.iter().map(|key| (*key, position)));
+        let line = Line { kind: request.spec.group, group: group_id(&wait.group), pops: request.is_write() };
+        self.by_key.extend(wait.keys.iter().map(|key| (*key, line, position)));
         self.by_timeout.insert((until, position));
         self.newcomers.extend(request.is_write().then_some(position));
-        self.waiters.insert(position, Waiter { request, wait, until, since });
+        self.waiters.insert(position, Waiter { request, wait, line, until, since });
         true
     }
 
     fn remove(&mut self, position: Position) -> Option<Waiter> {
         let waiter = self.waiters.remove(&position)?;
         for key in &waiter.wait.keys {
-            self.by_key.remove(&(*key, position));
+            self.by_key.remove(&(*key, waiter.line, position));
         }
         self.by_timeout.remove(&(waiter.until, position));
         Some(waiter)
@@ -131,7 +171,7 @@ impl Blocked {
         }
         for key in keys {
             let Some(key) = key else {
-                return self.changed.extend(self.by_key.iter().map(|(key, _)| *key));
+                return self.changed.extend(self.by_key.iter().map(|(key, ..)| *key));
             };
             self.changed.insert(key);
         }
@@ -156,48 +196,67 @@ impl Blocked {
         }
         self.claims.drop_overdue(now);
         self.changed.extend(self.claims.freed.drain(..));
-        let (mut ready, mut failed) = (BTreeMap::new(), BTreeMap::new());
-        let mut examined = BTreeSet::new();
+        let mut round = Round::default();
         for key in std::mem::take(&mut self.changed) {
-            let (mut woken_by_group, mut unserved) = (BTreeMap::new(), None);
-            for (_, position) in self.by_key.range((key, 0)..=(key, Position::MAX)) {
-                let Waiter { request, wait, since, .. } = &self.waiters[position];
-                // Skip this request if:
-                // - it waits on several keys, and was already checked under another key, or
-                // - an identical request has just found no data (common among the idle workers of a job queue).
-                if wait.keys.len() > 1 && !examined.insert(*position) || unserved == Some(&wait.request) {
+            let (mut left_for, mut next) = (None, Some((key, Line::FIRST, 0)));
+            while let Some(&(_, line, _)) = next.and_then(|it| self.by_key.range(it..).next()).filter(|it| it.0 == key)
+            {
+                next = Some((key, line, Position::MAX));
+                let Some((position, has_yielded)) = self.examine(key, line, keyspace, &mut round) else {
                     continue;
-                }
-                let (args, _) = unpack(&wait.request).expect("this process packed the request");
-                let narrowed = keyspace.without_other_types(request.spec, &args);
-                let packed = narrowed.as_ref().unwrap_or(&wait.request);
-                let (args, _) = unpack(packed).expect("this process packed the request");
-                let woken = woken_by_group.entry(&wait.group).or_insert(0);
-                match keyspace.servable_clients(request.spec, &args) {
-                    Ok(supply)
-                        if supply > *woken
-                            && !(request.is_write() && self.claims.must_yield(*since, wait, supply - *woken, now)) =>
-                    {
-                        *woken += usize::from(request.is_write());
-                        ready.insert(*position, narrowed.clone());
-                    }
-                    Ok(_) => {
-                        unserved = Some(&wait.request);
-                        // The first claim may have been lost or dropped.
-                        if request.is_write() && may_claim(request.connection) {
-                            self.claims.claim(*position, *since, wait, now);
-                        }
-                    }
-                    Err(error) => drop(failed.insert(*position, (*request, error))),
+                };
+                let oldest = self.claims.rivals(key, line.group).next().filter(|_| has_yielded);
+                left_for = left_for.into_iter().chain(oldest).min();
+                // Its first claim may have been lost or dropped.
+                let Waiter { request, wait, since, .. } = &self.waiters[&position];
+                if may_claim(request.connection) {
+                    self.claims.claim(position, *since, wait, now);
                 }
             }
+            self.claims.honour(key, left_for, now);
         }
-        for (position, (request, error)) in failed {
-            self.remove(position);
+        for (position, error) in round.failed {
+            let Waiter { request, .. } = self.remove(position).expect("it was just examined");
             self.claims.release(position);
             replies.add(request.connection, request.protocol, |reply| reply.error(&error));
         }
-        ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed)).collect()
+        round.ready.into_iter().filter_map(|(position, narrowed)| self.wake(position, narrowed)).collect()
+    }
+
+    /// Decides which requests in one line at `key` are woken or fail. Requests that pop are examined only up to the first
+    /// one that gets nothing. Returns that one, and whether it leaves an element to another member's client.
+    fn examine(&self, key: KeyId, line: Line, keyspace: &Keyspace, round: &mut Round) -> Option<(Position, bool)> {
+        let mut rivals = self.claims.rivals(key, line.group).peekable();
+        let (mut woken, mut left, mut unserved) = (0, 0, None);
+        for &(.., position) in self.by_key.range((key, line, 0)..=(key, line, Position::MAX)) {
+            let waiter = &self.waiters[&position];
+            // Skip a request that was decided under another of its keys, or equals one that has just found no data.
+            let is_decided = round.ready.contains_key(&position) || round.failed.contains_key(&position);
+            if is_decided || unserved == Some(&waiter.wait.request) {
+                continue;
+            }
+            let (supply, narrowed) = match round.waiting.remove(&position).map_or_else(|| waiter.supply(keyspace), Ok) {
+                Ok(found) => found,
+                Err(error) => {
+                    round.failed.insert(position, error);
+                    continue;
+                }
+            };
+            while line.pops && woken + left < supply && rivals.next_if(|(since, _)| *since < waiter.since).is_some() {
+                left += 1;
+            }
+            if woken + left < supply {
+                woken += usize::from(line.pops);
+                round.ready.insert(position, narrowed);
+                continue;
+            }
+            round.waiting.insert(position, (supply, narrowed));
+            if line.pops {
+                return Some((position, woken < supply));
+            }
+            unserved = Some(&waiter.wait.request);
+        }
+        None
     }
 
     /// Removes and returns all requests but those of the connections that `stays` selects, oldest first.

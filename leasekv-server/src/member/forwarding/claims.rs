@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
 
 use super::Message;
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId};
 use leasekv::consensus::{Index, Time};
 use leasekv::id::Id;
 
-/// How long an element is left for another member's client. After that, its claim is dropped.
+/// How long an element is left for another member's client. After that, the member's claims on the key are dropped.
 const PATIENCE: Duration = Duration::from_millis(200);
 /// The most keys in the other members' claims. Beyond it, all claims are dropped.
 const MAX_KEYS: usize = 100_000;
@@ -32,6 +33,24 @@ pub struct Claim {
 
 /// A member, and a position in its queue of blocked requests.
 type Claimant = (Id, u64);
+/// A claimant, behind the index since which it waits.
+type Rival = (Index, Claimant);
+const OLDEST: Rival = (Index::ZERO, (Id(0), 0));
+
+/// The hash of a consumer group's name, which is empty for lists and sorted sets.
+pub(in crate::member) type GroupId = u64;
+
+pub(in crate::member) fn group_id(name: &[u8]) -> GroupId {
+    SipHasher13::new().hash(name)
+}
+
+/// Another member's [`Claim`], as it is kept.
+#[derive(Debug, PartialEq, Eq)]
+struct Standing {
+    since: Index,
+    keys: Vec<KeyId>,
+    group: GroupId,
+}
 
 #[derive(Debug, Default)]
 pub(in crate::member) struct Claims {
@@ -39,10 +58,10 @@ pub(in crate::member) struct Claims {
     own: BTreeMap<u64, Time>,
     /// The messages for all other members.
     pub news: Vec<Message>,
-    others: BTreeMap<Claimant, Claim>,
-    by_key: BTreeSet<(KeyId, Claimant)>,
-    /// The claims for which an element has been left, each with the time at which it is dropped.
-    honoured: BTreeMap<Claimant, Time>,
+    others: BTreeMap<Claimant, Standing>,
+    by_key: BTreeSet<(KeyId, GroupId, Rival)>,
+    /// The keys of which an element is being left: for whom, and until when.
+    honoured: BTreeMap<KeyId, (Rival, Time)>,
     /// The keys of dropped claims. The requests that are blocked on them must be checked again.
     pub freed: Vec<KeyId>,
 }
@@ -65,18 +84,24 @@ impl Claims {
     }
 
     pub(super) fn add(&mut self, claimant: Claimant, claim: Claim) {
+        let standing = Standing { since: claim.since, keys: claim.keys, group: group_id(&claim.group) };
+        if self.others.get(&claimant) == Some(&standing) {
+            return;
+        }
         self.remove(claimant);
         if self.by_key.len() > MAX_KEYS {
             self.remove_all(|_| true);
         }
-        self.by_key.extend(claim.keys.iter().map(|key| (*key, claimant)));
-        self.others.insert(claimant, claim);
+        self.by_key.extend(standing.keys.iter().map(|key| (*key, standing.group, (standing.since, claimant))));
+        self.others.insert(claimant, standing);
     }
 
     pub(super) fn remove(&mut self, claimant: Claimant) {
-        self.honoured.remove(&claimant);
-        for key in self.others.remove(&claimant).into_iter().flat_map(|claim| claim.keys) {
-            self.by_key.remove(&(key, claimant));
+        let Some(Standing { since, keys, group }) = self.others.remove(&claimant) else {
+            return;
+        };
+        for key in keys {
+            self.by_key.remove(&(key, group, (since, claimant)));
             self.freed.push(key);
         }
     }
@@ -87,34 +112,34 @@ impl Claims {
         meant.into_iter().for_each(|claimant| self.remove(claimant));
     }
 
-    /// Whether a request that has waited `since` that index must leave all of `supply` elements to older ones.
-    pub(in crate::member) fn must_yield(
-        &mut self,
-        since: Index,
-        wait: &BlockingRequest,
-        supply: usize,
-        now: Time,
-    ) -> bool {
-        let on_key = |key: &KeyId| self.by_key.range((*key, (Id(0), 0))..=(*key, (Id(u16::MAX), u64::MAX)));
-        let is_older = |claim: &Claim| claim.since < since && claim.group == wait.group;
-        let claimants = wait.keys.iter().flat_map(on_key).map(|(_, claimant)| *claimant);
-        let older: BTreeSet<Claimant> = claimants.filter(|claimant| is_older(&self.others[claimant])).collect();
-        if older.len() < supply {
-            return false;
-        }
-        for claimant in older {
-            self.honoured.entry(claimant).or_insert(now + PATIENCE);
-        }
-        true
+    /// The other members' clients that wait for `key` in a consumer group, the oldest first.
+    pub(in crate::member) fn rivals(&self, key: KeyId, group: GroupId) -> impl Iterator<Item = Rival> {
+        let later = self.by_key.range((key, group, OLDEST)..);
+        later.take_while(move |it| (it.0, it.1) == (key, group)).map(|(.., rival)| *rival)
     }
 
-    /// Drops the claims whose clients have not come for their elements.
+    /// Records the oldest rival for which an element of `key` is being left, or that there is none.
+    pub(in crate::member) fn honour(&mut self, key: KeyId, rival: Option<Rival>, now: Time) {
+        match rival {
+            None => _ = self.honoured.remove(&key),
+            Some(rival) if self.honoured.get(&key).is_some_and(|(known, _)| *known == rival) => {}
+            Some(rival) => _ = self.honoured.insert(key, (rival, now + PATIENCE)),
+        }
+    }
+
+    /// If a client has not come for its element, drops all claims of its member on that key.
     pub(in crate::member) fn drop_overdue(&mut self, now: Time) {
-        let overdue: Vec<(Claimant, Time)> = self.honoured.extract_if(.., |_, at| *at <= now).collect();
-        overdue.into_iter().for_each(|(claimant, _)| self.remove(claimant));
+        let overdue = Vec::from_iter(self.honoured.extract_if(.., |_, (_, at)| *at <= now));
+        for (key, ((_, late), _)) in overdue {
+            if self.others.contains_key(&late) {
+                let on_key = self.by_key.range((key, 0, OLDEST)..).take_while(|it| it.0 == key);
+                let meant = on_key.map(|(.., (_, claimant))| *claimant).filter(|(member, _)| *member == late.0);
+                Vec::from_iter(meant).into_iter().for_each(|claimant| self.remove(claimant));
+            }
+        }
     }
 
     pub(in crate::member) fn deadline(&self) -> Option<Time> {
-        self.honoured.values().min().copied()
+        self.honoured.values().map(|(_, at)| *at).min()
     }
 }

@@ -45,7 +45,7 @@ use leasekv::id::Id;
 
 pub use availability::Availability;
 pub use claims::Claim;
-pub(super) use claims::Claims;
+pub(super) use claims::{Claims, GroupId, group_id};
 pub(super) use inbox::Inbox;
 pub use message::{Message, Parcel};
 pub(super) use origin::{Origin, Out};
