@@ -24,11 +24,13 @@ impl Freshness {
     pub(super) fn update(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
         let is_alone = consensus.members().is_sole_voter();
         let heard_ago = match consensus.is_leader() {
-            true => (is_alone || consensus.lease_left().is_some()).then_some(Duration::ZERO),
+            true if is_alone || consensus.lease_left().is_some() => Some(Duration::ZERO),
+            // A slow commit brings no lease, but shows that this member still led when it created the entry.
+            true => consensus.log().held_since(consensus.log().commit_index()).map(|at| consensus.now().since(at)),
             false => consensus.leader_heard_ago(),
         };
         if let Some(ago) = heard_ago.filter(|_| !is_behind && consensus.is_up_to_date()) {
-            self.fresh_at = Some(consensus.now() - ago);
+            self.fresh_at = self.fresh_at.max(Some(consensus.now() - ago));
         }
     }
 

@@ -256,6 +256,8 @@ impl Member {
         let stored_version = versions.fold(FIRST_VERSION, u32::max);
         let stored_cluster_id =
             (consensus.log().entries()).filter_map(|(_, entry)| entry.command()?.cluster_id()).next_back();
+        let voters = consensus.members();
+        let may_be_behind = !voters.is_voter(id) || consensus.has_log() && !voters.is_sole_voter();
         Ok(Member {
             store: Store::new(keyspace, consensus.log().base().index),
             log_time: LogTime::new(&consensus, seed),
@@ -263,7 +265,7 @@ impl Member {
             consensus,
             leadership: Leadership::Leaderless,
             requests: Requests::default(),
-            forwarding: Forwarding::new(id, seed, now),
+            forwarding: Forwarding::new(id, seed, may_be_behind, now),
             freshness: Freshness::default(),
             addresses,
             options,
@@ -385,12 +387,18 @@ impl Member {
     }
 
     /// Begins an orderly shutdown. A leader first answers the requests that it has already logged, and then hands over
-    /// the leadership.
+    /// the leadership. The only voter has no successor, so it answers all that were submitted, and has no
+    /// [room](Self::has_room) for more.
     pub fn resign(&mut self, now: Time) {
         self.consensus.set_clock(now);
         self.resigns_at.get_or_insert(now);
         self.steps_down_at = None;
         self.transfer = None;
+    }
+
+    /// Whether this member is shutting down, and is the only voter.
+    fn is_stopping_alone(&self) -> bool {
+        self.resigns_at.is_some() && self.steps_down_at.is_none() && self.consensus.members().is_sole_voter()
     }
 
     /// Records that a client has disconnected. Its requests may still take effect.
@@ -673,6 +681,7 @@ impl Member {
         let leadership = match consensus.leader() {
             None => Leadership::Leaderless,
             Some(leader) if !consensus.is_leader() => Leadership::Following(leader),
+            Some(_) if self.is_stopping_alone() => Leadership::Leading(term),
             Some(_) if consensus.doubts_quorum() || self.resigns_at.is_some() => Leadership::Doubting(term),
             Some(_) => Leadership::Leading(term),
         };
@@ -899,16 +908,18 @@ impl Member {
         waiting < self.options.max_held_requests / 4 * 3
             && self.requests.bytes() + origin.bytes() < self.options.max_gathered_bytes
             && self.reading_time < WORK_PER_TURN
+            && !self.is_stopping_alone()
     }
 
     /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no
-    /// replies left to send. Unless it is the only voter, it must also have stopped leading, and have answered the requests that it forwards.
+    /// requests left to answer. Unless it is the only voter, it must also have stopped leading.
     pub fn has_resigned(&self) -> bool {
         let is_alone = self.consensus.members().is_sole_voter();
         let is_done = self.requests.proposed().len() == 0 && self.requests.replies.is_empty();
         self.resigns_at.is_some()
             && is_done
-            && (is_alone || self.leadership.term().is_none() && self.forwarding.origin.len() == 0)
+            && self.forwarding.origin.len() == 0
+            && if is_alone { !self.has_queued_requests() } else { self.leadership.term().is_none() }
     }
 
     pub fn id(&self) -> Id {

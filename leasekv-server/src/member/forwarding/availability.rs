@@ -53,9 +53,9 @@ pub(in crate::member) struct Patience {
 }
 
 impl Patience {
-    pub(in crate::member) fn new(now: Time) -> Patience {
+    pub(in crate::member) fn new(availability: Availability, now: Time) -> Patience {
         let [unable_for, held_back_for, stuck_for] = [Duration::ZERO; 3];
-        Patience { availability: Availability::Starting, last_turn: now, unable_for, held_back_for, stuck_for }
+        Patience { availability, last_turn: now, unable_for, held_back_for, stuck_for }
     }
 
     /// Takes note of a turn. `commit_timeout` is how long requests may be stuck.
@@ -92,7 +92,7 @@ mod tests {
 
     /// Plays turns at these seconds. Returns the closings with their seconds, and the last availability.
     fn play(turns: impl IntoIterator<Item = (u64, Situation)>) -> (Vec<(u64, Closing)>, Availability) {
-        let mut patience = Patience::new(Time::ZERO);
+        let mut patience = Patience::new(Availability::Starting, Time::ZERO);
         let mut turn = |(second, seen)| {
             let now = Time::ZERO + Duration::from_secs(second);
             Some((second, patience.update(now, seen, Duration::from_secs(10))?))

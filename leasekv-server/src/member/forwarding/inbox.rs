@@ -6,6 +6,7 @@ use std::time::Duration;
 use ::log::warn;
 
 use super::message::{Item, Parcel};
+use super::questions::Questions;
 use super::{Mistake, makes};
 use crate::member::group::Load;
 use crate::redis::database::split_prefix;
@@ -43,8 +44,7 @@ pub(in crate::member) struct Inbox {
     accepted: BTreeMap<u64, u64>,
     parcels: VecDeque<Accepted>,
     bytes: usize,
-    /// Each member's last question, until it is answered.
-    pub(super) questions: BTreeMap<Id, u64>,
+    pub(super) questions: Questions,
     /// When each member has last sent a message.
     listeners: BTreeMap<Id, Time>,
     /// The commit index that the listeners have been told.

@@ -21,7 +21,7 @@ pub enum Message {
     Resend { run: u64, from: u64 },
     /// To the leader: what must the sender apply before it runs the reads that have a lower serial number?
     Question { serial: u64 },
-    /// From the leader, under its lease: its commit index, and the time by which keys expire.
+    /// From the leader, once it is sure that it still led when asked: its commit index, and the time by which keys expire.
     Answer { serial: u64, commit: LogId, at_ms: u64 },
     /// From the leader: this entry is committed.
     Committed(LogId),

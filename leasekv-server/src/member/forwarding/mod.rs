@@ -19,6 +19,7 @@
 //! | `message` | the messages between members |
 //! | `origin` | the requests of this member's clients |
 //! | `inbox` | the requests that the leader has received |
+//! | `questions` | decides when the leader may tell its commit index |
 //! | `claims` | lets blocked clients at different members take turns |
 //! | `subscribers` | tells the other members how many clients are subscribed here |
 //! | `copies` | tells how many members have an entry on their disks |
@@ -30,6 +31,7 @@ mod copies;
 mod inbox;
 mod message;
 mod origin;
+mod questions;
 mod subscribers;
 
 use std::time::Duration;
@@ -67,6 +69,8 @@ pub(super) enum Mistake {
     ResendAfterSnapshot,
     /// A leader accepts a parcel although an earlier one is missing.
     AcceptGaps,
+    /// A leader answers questions only under its lease.
+    WaitForLease,
 }
 
 #[cfg(test)]
@@ -101,7 +105,7 @@ pub(super) struct Forwarding {
     is_linked: bool,
     /// The applied index in the last turn.
     applied: Index,
-    /// Whether a member has been busy with a long command or message since the last turn.
+    /// Whether this or another member has been busy with a long command or message since the last turn.
     has_excuse: bool,
     /// Whether a snapshot has been installed since the driver last asked.
     has_skipped: bool,
@@ -110,11 +114,12 @@ pub(super) struct Forwarding {
 }
 
 impl Forwarding {
-    pub(super) fn new(id: Id, seed: u64, now: Time) -> Forwarding {
+    /// `may_be_behind` says that the cluster may have gone on without this member for any length of time.
+    pub(super) fn new(id: Id, seed: u64, may_be_behind: bool, now: Time) -> Forwarding {
         Forwarding {
             origin: Origin::new(id, seed),
             inbox: Inbox::default(),
-            patience: Patience::new(now),
+            patience: Patience::new(if may_be_behind { Availability::Closed } else { Availability::Starting }, now),
             informed: subscribers::Informed::default(),
             outbox: Vec::new(),
             reported: LogId::default(),
@@ -171,9 +176,11 @@ impl Member {
     pub fn receive_forwarded(&mut self, now: Time, from: Id, message: Message) {
         self.consensus.set_clock(now);
         self.update_inbox();
+        // A learner could keep the only voter from ever finishing. It sends its requests again after the restart.
+        let is_turned_away = self.is_stopping_alone() && from != self.id();
         let Forwarding { origin, inbox, reported, .. } = &mut self.forwarding;
         let is_for_leader = matches!(message, Message::Parcel(_) | Message::Probe { .. } | Message::Question { .. });
-        if is_for_leader && inbox.term.is_none() {
+        if is_for_leader && (inbox.term.is_none() || is_turned_away) {
             return;
         }
         let has_missed_commits = is_for_leader && inbox.note_listener(from, now);
@@ -186,7 +193,7 @@ impl Member {
                 }
             }
             Message::Resend { run, from } => origin.resend(run, from),
-            Message::Question { serial } => _ = inbox.questions.insert(from, serial),
+            Message::Question { serial } => inbox.questions.add(from, serial, self.consensus.log().last_index()),
             Message::Answer { serial, commit, at_ms } => {
                 origin.note_answer(serial, commit.index, at_ms);
                 *reported = commit.max(*reported);
@@ -284,7 +291,7 @@ impl Member {
         self.update_inbox();
         self.send_requests();
         self.answer_questions();
-        let Forwarding { origin, .. } = &mut self.forwarding;
+        let Forwarding { origin, has_excuse, .. } = &mut self.forwarding;
         let keyspace = &self.store.keyspace;
         let out = &mut Out { requests: &mut self.requests, max_bytes: self.options.max_reply_bytes };
         origin.run_reads(self.store.applied, keyspace, out);
@@ -292,6 +299,7 @@ impl Member {
         while origin.has_costly_read() && self.reading_time < WORK_PER_TURN {
             let started = stopwatch.read();
             origin.run_costly_read(keyspace, out);
+            *has_excuse = true;
             self.reading_time += stopwatch.read().saturating_sub(started);
         }
         // A read may have added a barrier.
@@ -333,19 +341,20 @@ impl Member {
         }
     }
 
-    /// Answers the origins' questions if this member has a lease. Otherwise it has an entry proposed, to get one.
+    /// Answers the origins' questions as far as this leader may, and has an entry proposed for the others.
     fn answer_questions(&mut self) {
         if self.forwarding.inbox.questions.is_empty() {
             return;
         }
-        if self.consensus.lease_left().is_none() {
-            let is_idle = self.requests.proposed().len() == 0;
-            self.requests.needs_entry |= is_idle;
-            return;
-        }
-        self.has_readers = true;
         let (commit, at_ms) = (self.last_committed(), self.log_ms());
-        for (member, serial) in std::mem::take(&mut self.forwarding.inbox.questions) {
+        let questions = &mut self.forwarding.inbox.questions;
+        let confirmed = if makes(Mistake::WaitForLease) { Index::ZERO } else { commit.index };
+        let answerable = questions.take_answerable(confirmed, self.consensus.lease_left().is_some());
+        // An entry that is on its way may bring a lease.
+        let is_idle = self.requests.proposed().len() == 0;
+        self.requests.needs_entry |= is_idle && questions.need_entry(self.consensus.log().last_index());
+        self.has_readers |= !answerable.is_empty();
+        for (member, serial) in answerable {
             self.send(member, Message::Answer { serial, commit, at_ms });
         }
     }
@@ -375,7 +384,8 @@ impl Member {
         let has_excuse = std::mem::take(&mut self.forwarding.has_excuse);
         let seen = Situation {
             has_leader: self.forwarding.is_linked,
-            is_fresh: self.is_fresh(now),
+            // A member that is elected after its start has missed nothing.
+            is_fresh: self.is_fresh(now) || self.consensus.is_leader() && self.staleness(now).is_none(),
             is_able: match has_switched {
                 true => self.staleness(now).is_some(),
                 false => self.consensus.is_leader() && !may_switch,
@@ -390,6 +400,9 @@ impl Member {
         match closing {
             _ if !origin.is_in_use() => {}
             Closing::All if seen.is_held_back => info!("closing the standalone connections: another member leads"),
+            Closing::All if seen.has_leader => {
+                warn!("closing the standalone connections: this member is not up to date")
+            }
             Closing::All => warn!("closing the standalone connections: this member has had no leader for too long"),
             Closing::Unanswered => warn!("closing the standalone connections that wait: nothing is committed"),
         }
