@@ -104,6 +104,8 @@ pub(super) struct Client {
     /// except at the very start of a run.
     pub(super) is_readonly: bool,
     waiting: VecDeque<PendingRequest>,
+    /// When the client last sent requests or got a reply.
+    active_at: Duration,
     /// What the client's next transaction needs: the length of `WATCHED_LIST` as last read (in decimal), and the
     /// `WATCH` request that preceded the read.
     watched: Option<(String, Request)>,
@@ -123,6 +125,7 @@ impl Client {
             connection: ConnectionId(0),
             is_readonly,
             waiting: VecDeque::new(),
+            active_at: Duration::ZERO,
             watched: None,
             unique_count: 0,
             served_at: Duration::ZERO,
@@ -137,6 +140,12 @@ impl Client {
     pub(super) fn unique_string(&mut self) -> String {
         self.unique_count += 1;
         format!("{}:{}", self.id, self.unique_count)
+    }
+
+    /// Since when the next reply has been due; `None` if there is no request, or the next one may block.
+    pub(super) fn waiting_since(&self) -> Option<Duration> {
+        let is_blocking = matches!(self.waiting.front()?, PendingRequest::Standalone(standalone::Expected::Dequeue));
+        (!is_blocking).then_some(self.active_at)
     }
 
     /// Records a sent request as waiting for its reply.
@@ -258,6 +267,7 @@ impl Clients {
         if !self.all[client].waiting.is_empty() {
             return;
         }
+        self.all[client].active_at = cluster.now;
         let member = cluster.client_links[client].member;
         // Clients open a new connection now and then.
         let reconnects = self.all[client].connection.0 == 0 || cluster.rng.random_bool(0.05);
@@ -406,6 +416,7 @@ impl Clients {
         };
         let now = cluster.now;
         let it = &mut self.all[client];
+        it.active_at = now;
         let mut pending = it.waiting.pop_front().expect("one answer a request");
         if let (PendingRequest::Script(expected), Some(scripts)) = (&pending, &mut self.scripts) {
             let refusals = ["-MOVED", "-CLUSTERDOWN"];

@@ -66,6 +66,8 @@ pub(super) struct Cluster {
     /// How long the next handshake takes, by sender and receiver.
     pub(super) handshake_delays: BTreeMap<(usize, usize), Duration>,
     pub(super) client_links: [ClientLink; CLIENTS],
+    /// The replies on each [direct](super::direct) connection. The end of the connection is "closed".
+    pub(super) direct: BTreeMap<ConnectionId, Vec<String>>,
     /// The standalone connections that members have closed.
     pub(super) closed: BTreeSet<ConnectionId>,
     /// For each member, its side of the network partition. All are `true` if there is no partition.
@@ -108,6 +110,7 @@ impl Cluster {
                 .map(|index| Node::new(Members::new(id(index), &peers(index, plan.members)), &mut rng))
                 .collect(),
             client_links: [ClientLink::NONE; CLIENTS],
+            direct: BTreeMap::new(),
             closed: BTreeSet::new(),
             initial_members: plan.members,
             trusted_since: None,
@@ -396,7 +399,9 @@ impl Cluster {
 
     /// Sends a reply to a client, or closes its connection if `reply` is `None`.
     pub(super) fn reply(&mut self, connection: ConnectionId, reply: Option<Vec<u8>>) {
-        if let Some(client) = self.client_links.iter().position(|it| it.connection == connection) {
+        if let Some(replies) = self.direct.get_mut(&connection) {
+            replies.push(reply.map_or("closed".to_owned(), |it| String::from_utf8_lossy(&it).into_owned()));
+        } else if let Some(client) = self.client_links.iter().position(|it| it.connection == connection) {
             let arrives = self.reply_delay(client);
             self.schedule(arrives, Event::Reply { client, connection, reply });
         }
@@ -412,6 +417,9 @@ impl Cluster {
         node.stepped_at = self.now;
         member.sync_with_peers(now, &mut node.peers);
         member.advance(now, wall_ms);
+        if self.plan.charges_reads {
+            node.paused_until = self.now + member.reading_time;
+        }
         let read = self.log_reader.read(member, &mut self.coverage);
         // A server takes a snapshot whenever its disk needs one.
         let density = if self.plan.is_short { 4.0 } else { 1.0 };

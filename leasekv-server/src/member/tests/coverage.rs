@@ -35,6 +35,10 @@ pub(super) enum Case {
     // These need standalone clients.
     WriteAcrossFailover,
     ClosedBySnapshot,
+    /// Deadlines were checked while each sync took longer than a lease.
+    DeadlineWithoutLease,
+    /// Deadlines were checked while a member was down or cut off.
+    DeadlineWithoutMember,
 }
 
 #[derive(Debug, Default)]

@@ -9,6 +9,8 @@ mod client;
 mod cluster;
 mod connections;
 mod coverage;
+mod deadlines;
+mod direct;
 mod event;
 mod failover;
 mod faults;
@@ -26,6 +28,8 @@ mod short_runs;
 mod slow_disks;
 mod snapshots;
 mod standalone;
+mod waits;
+mod work;
 mod world;
 
 use std::env;
@@ -49,6 +53,7 @@ fn play_and_count(seed: u64, plan: &Plan) -> Result<Coverage, String> {
     let played = catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(seed, plan);
         match plan.is_short {
+            _ if plan.has_deadlines => deadlines::play(&mut world)?,
             true => short_runs::play(&mut world)?,
             false => play_long(&mut world, plan)?,
         }
@@ -172,6 +177,7 @@ fn thousands_of_seeds() {
 /// - `CHANGES=1` adds membership changes.
 /// - `DENSE=1` plays a short run with dense faults, scripts and faults of connections.
 /// - `STANDALONE=1` makes most clients use the standalone port.
+/// - `DEADLINES=1` plays a run with lasting faults, in which requests must end in time.
 #[test]
 #[ignore = "for a person who looks for the reason of a failure"]
 fn one_seed() {
@@ -188,6 +194,9 @@ fn one_seed() {
         plan = Plan { is_verbose: true, ..short_runs::plan(plan.members, plan.has_changes) };
     }
     plan.has_standalone = env::var("STANDALONE").is_ok();
+    if env::var("DEADLINES").is_ok() {
+        plan = Plan { is_verbose: true, ..deadlines::plan(plan.members) };
+    }
     if let Ok(ms) = env::var("LEASE_MS") {
         plan.lease = Some(Duration::from_millis(ms.parse().expect("LEASE_MS=N")));
     }

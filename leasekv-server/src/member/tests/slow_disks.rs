@@ -13,7 +13,7 @@ use leasekv::linearizability::Kind;
 /// A failover syncs four times in a row: to save the candidate's vote, the other votes, the new leader's first entry,
 /// and a client's write. Each of these may first wait for a sync in progress, which makes eight. Four more allow for
 /// one failed election.
-const MAX_OUTAGE_SYNCS: u32 = 12;
+pub(super) const MAX_OUTAGE_SYNCS: u32 = 12;
 
 /// Creates a cluster without faults. `syncs` has the duration of a sync for each member, in milliseconds.
 fn cluster(seed: u64, syncs: &[u64]) -> World {

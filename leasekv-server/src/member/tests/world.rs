@@ -39,6 +39,10 @@ pub(super) struct Plan {
     pub(super) has_standalone: bool,
     /// Whether this is one of the [`short_runs`](super::short_runs).
     pub(super) is_short: bool,
+    /// Whether this is a run with [`deadlines`](super::deadlines).
+    pub(super) has_deadlines: bool,
+    /// Whether a member stands still for the time that its stopwatch shows for costly reads.
+    pub(super) charges_reads: bool,
     /// Whether events are printed.
     pub(super) is_verbose: bool,
 }
@@ -58,6 +62,8 @@ impl Default for Plan {
             has_connection_faults: false,
             has_standalone: false,
             is_short: false,
+            has_deadlines: false,
+            charges_reads: false,
             is_verbose: false,
         }
     }
@@ -73,7 +79,7 @@ impl World {
     pub(super) fn new(seed: u64, plan: &Plan) -> World {
         forwarding::MISTAKE.set(plan.forwarding_mistake);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let has_large = rng.random_bool(0.04) && !plan.has_scripts;
+        let has_large = rng.random_bool(0.04) && !plan.has_scripts && !plan.has_deadlines;
         let mut cluster = Cluster::new(plan, has_large, rng);
         for index in 0..plan.members {
             cluster.schedule(Duration::ZERO, Event::Start { index, life: 0 });
