@@ -12,13 +12,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::forwarding::{Claims, GroupId, group_id};
 use super::replies::{ConnectionId, Replies};
 use super::requests::{Packed, Request};
+use crate::redis::database::split_prefix;
+use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::keyspace::waiting::{BlockingRequest, KeyId, has_destination};
 use crate::redis::reply::Shape;
-use crate::redis::{Error, Keyspace, unpack};
+use crate::redis::{Error, Keyspace, Spec, unpack};
 use leasekv::consensus::{Index, Time};
 
 /// A request's position in the queue. Earlier requests have lower numbers.
 type Position = u64;
+
+/// Whether a request may have to wait for data. `XREAD` and `XREADGROUP` do so only with the option `BLOCK`. `args` may
+/// have the prefix of a database.
+pub(crate) fn may_wait(spec: &Spec, args: &[&[u8]]) -> bool {
+    let has_option = || XreadArgs::parse(split_prefix(args).1).is_ok_and(|reading| reading.timeout.is_some());
+    spec.may_block() && (spec.group != "stream" || has_option())
+}
 
 /// What the requests at a key have in common that compete for the same elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -86,6 +86,7 @@ use store::{Store, run_batch, run_writes};
 use transferring::{Failover, Transfer};
 
 pub use batch::Batch;
+pub(crate) use blocked::may_wait;
 pub use observer::ApplyObserver;
 pub use options::Options;
 pub use peers::Peers;
@@ -478,7 +479,7 @@ impl Member {
         (self.lacks_disk && spec.command != Command::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
     }
 
-    /// Handles a client's request. If the request [may block](Spec::may_block), the event loop must hold back the
+    /// Handles a client's request. If it is a blocking one, such as `BLPOP`, the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn submit(&mut self, request: Request, args: &[&[u8]]) {
         // Check who leads before serving the request. A write on the leader can skip the check: the write is only
@@ -487,7 +488,7 @@ impl Member {
             self.consensus.set_clock(request.arrived_at);
             self.update_leadership();
         }
-        if request.spec.may_block() {
+        if may_wait(request.spec, args) {
             self.requests.blocked.assign_position(&request, self.store.applied);
         }
         self.serve(request, args);

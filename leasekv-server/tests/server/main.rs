@@ -38,6 +38,7 @@ mod notifications;
 mod operating;
 mod pipelines;
 mod places;
+mod polling;
 mod reference;
 mod releases;
 mod renewing;

@@ -9,6 +9,7 @@ use siphasher::sip::SipHasher13;
 
 use super::NOBODY;
 use super::message::{Item, Message, Parcel};
+use crate::member::blocked::may_wait;
 use crate::member::replies::ConnectionId;
 use crate::member::requests::{Request, Requests};
 use crate::redis::channels::ChannelKind;
@@ -212,7 +213,8 @@ impl Origin {
             let request = pending.request;
             // A client may close its sending side right after the request, so the first attempt counts all the same.
             let is_late = pending.serial < self.old_below && run.sent >= run.exposed;
-            if pending.role == Role::Write && is_late && request.spec.may_block() && !is_waiting(request.connection) {
+            let is_abandoned = || may_wait(request.spec, &pending.args()) && !is_waiting(request.connection);
+            if pending.role == Role::Write && is_late && is_abandoned() {
                 pending.role = Role::Abandoned;
             }
             if pending.role == Role::Write {

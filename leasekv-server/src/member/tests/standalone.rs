@@ -15,7 +15,7 @@ use super::scenarios::{SECOND, calm_world_of};
 use super::world::{Plan, World};
 use super::{assert_no_violations, find_failures, members_from_env, play, seeds_from_env, short_runs};
 use crate::member::forwarding::{Availability, Mistake};
-use crate::member::{ConnectionId, Member};
+use crate::member::{ConnectionId, Member, may_wait};
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::{Command, Keyspace, Kind, Protocol, Reply, find};
 use leasekv::consensus::{Index, Term};
@@ -77,7 +77,7 @@ impl Cluster {
             while let Some(words) = session.unread.pop_front_if(|_| !session.must_drain) {
                 let (request, args) = to_member(*connection, false, &words, now);
                 let needs_leader = request.spec.kind == Kind::Write || request.spec.command == Command::Script;
-                session.must_drain = request.spec.may_block() || !needs_leader && request.spec.is_costly(&args);
+                session.must_drain = may_wait(request.spec, &args) || !needs_leader && request.spec.is_costly(&args);
                 session.unanswered.push_back((needs_leader, member.consensus().term()));
                 session.is_early |= member.version() < OUTCOME_VERSION;
                 member.submit(request, &args);

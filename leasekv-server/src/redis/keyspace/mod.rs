@@ -56,7 +56,7 @@ pub(super) mod sets;
 mod sizes;
 pub(super) mod sorted_sets;
 pub(super) mod sorting;
-pub(super) mod streams;
+pub(crate) mod streams;
 pub(super) mod strings;
 pub(super) mod tables;
 #[cfg(test)]

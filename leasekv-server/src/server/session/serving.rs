@@ -448,10 +448,9 @@ fn submit(
         false => 0,
     };
     let request_bytes = args.iter().map(|arg| arg.len()).sum();
-    let pending =
-        PendingRequest { blocking_bytes: spec.may_block().then_some(request_bytes), at: now, is_write, reply_bytes };
-    client.waits_for_data =
-        spec.may_block() && (spec.group != "stream" || keyspace.blocking_request(spec, args).is_some());
+    let blocking_bytes = member::may_wait(spec, args).then_some(request_bytes);
+    let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
+    client.waits_for_data = blocking_bytes.is_some();
     client.add_pending(pending, value_bytes.max(request_bytes));
     client.must_drain = client.is_standalone && !is_write && spec.command != Command::Script && spec.is_costly(args);
     let request = member::Request {
