@@ -133,6 +133,20 @@ impl<S: Restorable> Compactor<S> {
         core.snapshot.take_if(|it| it.last.index < log.base().index);
     }
 
+    /// Lets go of the current snapshot, so that the data which only it holds can be freed. A transfer that has begun
+    /// keeps its own reference. This is only for callers of [`compact_through`](Self::compact_through).
+    pub fn release_snapshot<C: Command>(&self, consensus: &mut Consensus<C>) {
+        // A snapshot that has replaced the log must first be written.
+        if !consensus.core.log.has_unwritten() {
+            consensus.core.snapshot = None;
+        }
+    }
+
+    /// Whether a copy of the store is no longer in use, and waits to be freed.
+    pub fn has_unused_copy(&self) -> bool {
+        self.copies.iter().any(|copy| Arc::strong_count(copy) == 1)
+    }
+
     /// Decodes the parts of the leader's snapshot that have arrived since the last call. After the final part, replaces
     /// the log and `store` with the snapshot, and returns the old store.
     ///

@@ -838,7 +838,7 @@ impl Member {
         // Requests are left over if long reads have used up the last turn.
         let has_leftovers = self.has_queued_requests() && self.has_applied_all();
         if self.is_behind()
-            || self.store.keyspace.has_garbage()
+            || self.store.has_garbage()
             || self.requests.blocked.has_changes()
             || (self.must_upgrade_format() || has_leftovers) && self.can_propose()
         {

@@ -21,6 +21,8 @@ use leasekv::stored::opening::Recoverable;
 /// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. The larger
 /// a snapshot is, the further a follower may thus fall behind before it needs one.
 const SHARE_OF_KEYS: usize = 16;
+/// While the keyspace has never been larger than this, its snapshots are not worth freeing early.
+const SMALL_KEYSPACE_BYTES: usize = 128 << 10;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
 
@@ -31,12 +33,14 @@ pub(super) struct Store {
     /// The index of the last entry that was applied to the keyspace.
     pub applied: Index,
     compactor: Compactor<Keyspace>,
+    /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
+    has_been_large: bool,
 }
 
 impl Store {
     /// Creates the store at startup. `applied` is the index of the last log entry applied to `keyspace`.
     pub(super) fn new(keyspace: Keyspace, applied: Index) -> Store {
-        Store { keyspace, applied, compactor: Compactor::default() }
+        Store { keyspace, applied, compactor: Compactor::default(), has_been_large: false }
     }
 
     /// Applies the writes of `group`, which are the first ones in `batch`, and adds the clients' replies to `all`.
@@ -79,7 +83,17 @@ impl Store {
         let parts = self.keyspace.parts_mut().len() as u64;
         let through = Index(self.applied.0.saturating_sub(parts));
         self.compactor.compact_through(consensus, through, limit);
+        // An outdated snapshot holds the old value of each key that has changed since.
+        self.has_been_large |= self.keyspace.bytes() > SMALL_KEYSPACE_BYTES;
+        if self.has_been_large && self.applied > consensus.snapshot_last().index {
+            self.compactor.release_snapshot(consensus);
+        }
         self.keyspace.free_some();
+    }
+
+    /// Whether [`compact`](Self::compact) has deleted keys or an old snapshot to free.
+    pub(super) fn has_garbage(&self) -> bool {
+        self.keyspace.has_garbage() || self.has_been_large && self.compactor.has_unused_copy()
     }
 
     /// Takes a snapshot of the present keyspace, unless no entry was applied since the last one.

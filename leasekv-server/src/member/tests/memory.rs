@@ -217,10 +217,14 @@ fn flushed_keys_make_room_for_new_ones() {
 
 #[test]
 fn an_idle_member_frees_the_keys_of_its_last_write() {
-    for removal in ["flushall", "del l", "ltrim l 0 0", "pexpire l 100"] {
+    let removals = ["flushall", "del l", "ltrim l 0 0", "pexpire l 100"];
+    for (removal, has_snapshot) in removals.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let mut cluster = Cluster::start(1);
         let push = format!("rpush l {}", numbered(&format!("#{}", "x".repeat(500)), 4_000).join(" "));
         cluster.pipeline(&[push]);
+        if has_snapshot {
+            cluster.take_snapshots();
+        }
         cluster.pipeline(&[removal.to_owned()]);
         cluster.judge(removal);
     }
