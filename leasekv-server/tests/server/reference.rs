@@ -123,7 +123,7 @@ const LIMITS: &[[&str; 4]] = &[
     ["guarantees", "reply was longer than #", "redis/keyspace/tokens", "MAX_REPLY_BYTES"],
     ["guarantees", "token has up to #", "redis/keyspace/limits", "MAX_TOKEN_BYTES"],
     ["guarantees", "stream has up to #", "redis/keyspace/limits", "MAX_VALUE_BYTES"],
-    ["guarantees", "a reply up to #", "redis/keyspace/limits", "MAX_REPLY_BYTES"],
+    ["guarantees", "a reply up to #", "redis/request_limits", "MAX_REPLY_BYTES"],
     ["commands", "up to # commands", "server/session/commands/transactions", "MAX_COMMANDS"],
     ["guarantees", "up to # together", "server/session/commands/transactions", "MAX_WATCHED_BYTES"],
     ["guarantees", "more than # keys of a database", "redis/keyspace/watched", "MAX_WATCHED"],
