@@ -1,11 +1,13 @@
 //! Tests of a server whose places for clients are all taken.
 
 use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
 
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
 use crate::operating::http;
+use crate::operator::run_with_status;
 
 const TOO_MANY: &str = "ERR max number of clients reached";
 
@@ -67,6 +69,9 @@ fn members_and_operators_get_in_at_a_full_leader() {
     let _silent = connect_silently(cluster.address(leader));
     assert!(cluster.run_member("list").contains("leader"));
     assert!(String::from_utf8_lossy(&cluster.dump(other)).contains("kept"));
+    let mut dump = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+    dump.args(["--dump", "--at", &cluster.running_addresses()]).env_remove("LEASEKV_PASSWORD");
+    assert!(run_with_status(&mut dump, 0).contains("kept"));
     cluster.kill(lost);
     let new = cluster.join();
     cluster.run_member(&format!("replace {} {}", lost + 1, cluster.address(new)));

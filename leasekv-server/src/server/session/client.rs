@@ -71,8 +71,6 @@ pub struct Client {
     pub local_address: Option<SocketAddr>,
     /// A log index that is not below that of the client's last answered write.
     pub written: Index,
-    /// Whether its last read or write waits if it finds no data, as `BLPOP` does, and `XREAD` with `BLOCK`.
-    pub(crate) waits_for_data: bool,
     /// Its unanswered `WAIT` or `WAITAOF`.
     pub wait: Option<Wait>,
     /// The IDs of the connections that its `CLIENT KILL` has named, until they are closed.
@@ -174,7 +172,6 @@ impl Client {
             last_command: ("", now),
             local_address: None,
             written: Index::ZERO,
-            waits_for_data: false,
             wait: None,
             killed: BTreeSet::new(),
             command: u16::MAX,

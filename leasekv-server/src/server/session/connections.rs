@@ -101,8 +101,7 @@ impl Connection {
 
     /// Whether the client has a request that may wait for data, but has gone or is being disconnected.
     pub(crate) fn has_abandoned_request(&self) -> bool {
-        (self.is_half_closed || self.is_closing)
-            && self.client().is_some_and(|client| client.waits_for_data && client.waiting() > 0)
+        (self.is_half_closed || self.is_closing) && self.is_blocking()
     }
 
     /// Whether all requests have a reply and all replies are sent.

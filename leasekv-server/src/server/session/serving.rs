@@ -450,7 +450,6 @@ fn submit(
     let request_bytes = args.iter().map(|arg| arg.len()).sum();
     let blocking_bytes = member::may_wait(spec, args).then_some(request_bytes);
     let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
-    client.waits_for_data = blocking_bytes.is_some();
     client.add_pending(pending, value_bytes.max(request_bytes));
     client.must_drain = client.is_standalone && !is_write && spec.command != Command::Script && spec.is_costly(args);
     let request = member::Request {
