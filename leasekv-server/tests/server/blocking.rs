@@ -42,10 +42,15 @@ fn elements_go_to_the_clients_that_have_waited_longest() {
     let (cluster, mut client) = start(1);
     let [mut first, mut second, mut third] = block(&cluster, ["BLPOP a b 0", "BLMOVE b c LEFT LEFT 0", "BRPOP c b 0"]);
     // Fill both lists at once. `BLPOP a b` must pop only from `a`, and leave `b` to the next client.
-    client.send(b"MULTI\r\nRPUSH b 2\r\nRPUSH a 1\r\nEXEC\r\n").expect("a connection");
+    client.send(b"MULTI\r\nRPUSH a 1\r\nRPUSH b 2\r\nEXEC\r\n").expect("a connection");
     assert_eq!(reply(&mut first), list(&["a", "1"]));
     assert_eq!(reply(&mut second), Value::bulk("2"));
     assert_eq!(reply(&mut third), list(&["c", "2"]));
+
+    // As in Redis, the list that was filled first is served first.
+    let [mut worker] = block(&cluster, ["BLPOP a b 0"]);
+    client.send(b"MULTI\r\nRPUSH b 4\r\nRPUSH a 3\r\nEXEC\r\n").expect("a connection");
+    assert_eq!(reply(&mut worker), list(&["b", "4"]));
 }
 
 #[test]
