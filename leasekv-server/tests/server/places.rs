@@ -1,7 +1,10 @@
 //! Tests of a server whose places for clients are all taken.
 
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
+use std::time::Duration;
+use std::{fs, thread};
 
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value};
@@ -78,4 +81,23 @@ fn members_and_operators_get_in_at_a_full_leader() {
     cluster.run_member("verify");
     cluster.run_member(&format!("transfer {}", other + 1));
     cluster.await_value(new, "first", "kept");
+}
+
+#[test]
+fn connections_without_the_password_hold_no_places() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = format!("{}/password", directory.path().display());
+    fs::write(&file, "secret").expect("a file");
+    let cluster = Cluster::start(1, &["--max-clients", "1", "--password-file", &file]);
+    let mut strangers = connect_silently(cluster.address(0));
+    let mut send_as_tools = || strangers.retain_mut(|it| it.write_all(b"DBSIZE\r\n").is_ok());
+    send_as_tools();
+    thread::scope(|scope| {
+        let operator = scope.spawn(|| cluster.client(0).submit(&["AUTH", "secret"]));
+        while !operator.is_finished() {
+            send_as_tools();
+            thread::sleep(Duration::from_millis(10));
+        }
+        assert_eq!(operator.join().expect("a reply"), Value::ok());
+    });
 }

@@ -1,7 +1,8 @@
 //! Tests of renewing certificates and passwords while a cluster works.
 
-use std::fs;
+use std::process::Command;
 use std::time::SystemTime;
+use std::{fs, thread};
 
 use rcgen::date_time_ymd;
 use rustix::process::Signal;
@@ -88,4 +89,18 @@ fn the_members_password_changes_in_three_rounds_while_links_are_reset() {
             client.try_submit(&["SET", "a", "1"]).is_ok_and(|reply| reply == Value::ok())
         })
     });
+}
+
+#[test]
+fn a_password_from_a_pipe_is_not_read_again() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pipe = format!("{}/password", directory.path().display());
+    assert!(Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
+    let cluster = thread::scope(|scope| {
+        scope.spawn(|| fs::write(&pipe, "secret").expect("a reader"));
+        Cluster::start(1, &["--password-file", &pipe])
+    });
+    cluster.signal(0, Signal::HUP);
+    cluster.await_log(0, "is not a regular file");
+    assert_eq!(cluster.client(0).submit(&["AUTH", "secret"]), Value::ok());
 }

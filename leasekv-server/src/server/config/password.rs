@@ -60,6 +60,10 @@ impl Password {
         if self.file.is_none() && self.second_file.is_none() {
             return Ok(None);
         }
+        // Opening a pipe again would block.
+        if let Some(file) = [&self.file, &self.second_file].into_iter().flatten().find(|it| !it.is_file()) {
+            return Err(format!("{file:?} is not a regular file"));
+        }
         let first = Password::read(self.file.as_deref(), Some(self.text.clone().into()))?;
         Password::with_second(first, self.second_file.as_deref(), |_| self.second.clone().map(OsString::from))
     }

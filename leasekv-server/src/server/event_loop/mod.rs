@@ -247,7 +247,9 @@ impl Server {
             self.wait(&mut events, was_long);
             self.keep_alive.begin_turn();
             let polled_at = self.shared.node.now();
-            for event in &events {
+            // Accept last: a new connection may get the token of one that it displaces, but must not get its events.
+            let is_listener = |event: &&Event| matches!(event.token(), LISTENER | HTTP | STANDALONE);
+            for event in events.iter().filter(|it| !is_listener(it)).chain(events.iter().filter(is_listener)) {
                 self.handle_event(event);
             }
             if was_long {

@@ -105,7 +105,9 @@ fn is_served(client: &Client) -> bool {
 pub(crate) fn yields_at(connection: &Connection) -> Time {
     match &connection.remote {
         Remote::Client(client) if is_served(client) => Time::NEVER,
-        Remote::Client(client) if is_of_tool(client.last_command.0) => client.last_command.1 + TOOL_GRACE,
+        Remote::Client(client) if client.is_authenticated && is_of_tool(client.last_command.0) => {
+            client.last_command.1 + TOOL_GRACE
+        }
         Remote::Unknown { .. } | Remote::Http if connection.input.is_empty() && !connection.stream.has_begun_tls() => {
             connection.since + SILENT_GRACE
         }

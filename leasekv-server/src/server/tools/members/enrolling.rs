@@ -124,11 +124,15 @@ pub(crate) fn claim_vote(settings: &Settings, node: &Node) -> io::Result<()> {
     if settings.members.is_empty() || is_voter && seat.is_none_or(|it| it.ticket.is_none()) {
         return Ok(());
     }
-    let (settings, address) = (settings.clone(), node.peers.own_address().to_owned());
+    let (mut settings, address) = (settings.clone(), node.peers.own_address().to_owned());
     let (id, cluster) = (id.to_string(), format!("{:032x}", node.identity.cluster));
     let claim = move || {
         let (mut reported, mut members) = (String::new(), settings.members.clone());
         loop {
+            // The password may be changed during a long wait.
+            if let Some(Ok(Some(new))) = settings.password.as_ref().map(|it| it.read_again()) {
+                settings.password = Some(new);
+            }
             // A member that hangs takes up a whole round, so each round begins with another one.
             members.rotate_left(1);
             let mut leader = Cluster::patient(members.clone(), &settings, Instant::now() + ROUND);
