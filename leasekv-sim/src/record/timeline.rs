@@ -23,7 +23,7 @@ pub struct Timeline {
     /// The number of leader changes that are missing from `leaders` because the list was full.
     pub leaders_left_out: u64,
     /// When each replica named itself as the leader. Unlike in `leaders`, several can lead at once.
-    pub(crate) claims: Claims,
+    pub claims: Claims,
     /// The faults that happened in the run.
     pub faults: Vec<Fault>,
     /// The simulator's messages to the user, including those about faults.
@@ -46,8 +46,9 @@ pub struct Leader {
 /// A replica leads from a message in which it names itself until a message to a peer in which it does not. If it falls
 /// silent instead, it leads until the next claim of another replica.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Claims {
-    /// At most [`MAX_LEADERS`] series of claims, in the order of their beginnings.
+#[non_exhaustive]
+pub struct Claims {
+    /// At most `MAX_LEADERS` series of claims, in the order of their beginnings.
     series: Vec<Series>,
     /// The indices of the series whose replica has not named another leader since.
     open: Vec<usize>,

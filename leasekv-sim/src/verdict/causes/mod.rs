@@ -80,7 +80,8 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         other => (None, other),
     };
     let to_itself = answers::redirects_to_itself(input, reading);
-    let is_open = deaf_first.is_none() && deaf.as_ref().is_none_or(|it| it.hint) && to_itself.is_none();
+    let is_deaf = deaf_first.is_some() || deaf.as_ref().is_some_and(|it| !it.hint);
+    let is_open = !is_deaf && to_itself.is_none();
     let has_no_role = to_itself.is_some();
     let circle = circle.filter(|_| to_itself.is_none());
     let [explained, unexplained, unanswered] = [explained, unexplained, unanswered].map(|it| it.filter(|_| is_open));
@@ -110,7 +111,7 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         unanswered,
         traffic::traffic_spike(input),
         traffic::two_leaders(input),
-        traffic::silent_leader(input),
+        traffic::silent_leader(input).filter(|_| !is_deaf),
         starting::ignores_sigterm(input),
     ];
     let mut found: Vec<Cause> = found.into_iter().flatten().collect();
