@@ -159,7 +159,7 @@ fn a_full_disk_ends_the_server_and_loses_nothing() {
     let acknowledged = keys.take_while(|key| client.try_submit(&["SET", key, &value]).is_ok()).count();
     assert!(acknowledged > 10, "{acknowledged} writes fit");
     assert_eq!(cluster.await_exit(0).code(), Some(1));
-    assert!(cluster.log(0).contains("writing has stopped"), "{}", cluster.log(0));
+    cluster.await_log(0, "writing has stopped");
 
     cluster.set_shell_prelude("");
     cluster.restart(0);

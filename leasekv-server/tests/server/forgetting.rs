@@ -65,9 +65,8 @@ impl ProbedCluster {
             let response = self.get_ready(position);
             (response.contains(" 503 ") && response.contains(reason)).then_some(())
         });
-        let log = self.cluster.log(position);
-        assert!(log.contains("not ready: "), "{log}");
-        assert!(log.contains(reason), "{log}");
+        self.cluster.await_log(position, "not ready: ");
+        self.cluster.await_log(position, reason);
     }
 
     /// Asserts that a member answers even `READONLY` reads with a `LOADING` error.
@@ -142,8 +141,7 @@ fn a_member_ends_when_its_directory_is_emptied_while_it_runs() {
     three.wipe(leader);
     let status = three.cluster.await_exit(leader);
     assert_eq!(status.code(), Some(1));
-    let log = three.cluster.log(leader);
-    assert!(log.contains("writing has stopped"), "{log}");
+    three.cluster.await_log(leader, "writing has stopped");
     assert_eq!(three.cluster.submit_with_retries(&["SET", "b", "2"]), Value::ok());
 }
 

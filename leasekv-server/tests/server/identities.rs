@@ -84,7 +84,7 @@ fn a_member_that_is_restarted_without_its_peers_does_not_lead_alone() {
         cluster.spawn(1, &[]);
         assert_eq!(cluster.await_exit(1).code(), Some(2));
     }
-    assert!(cluster.log(1).contains("with the members 0001, 0002, 0003"));
+    cluster.await_log(1, "with the members 0001, 0002, 0003");
     cluster.set_peers(&peers);
     cluster.restart(1);
     cluster.assert_works();

@@ -61,7 +61,7 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts(transport: Transpor
         let count = lengths().len() as i64 + 2;
         (client.submit(&["DBSIZE"]) == Value::Integer(count)).then_some(())
     });
-    assert!(cluster.log(late).contains("has replaced the log"));
+    cluster.await_log(late, "has replaced the log");
 
     for round in 0..2 {
         (0..3).for_each(|position| cluster.kill(position));

@@ -50,6 +50,6 @@ fn an_unknown_level_gets_a_warning_and_the_usual_log() {
         cluster.set_shell_prelude(&format!("export RUST_LOG={level}; "));
         cluster.restart(position);
         cluster.await_log(position, "listening on");
-        assert!(cluster.log(position).contains(&format!("RUST_LOG={level:?}: expected")));
+        cluster.await_log(position, &format!("RUST_LOG={level:?}: expected"));
     }
 }

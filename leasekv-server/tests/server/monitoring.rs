@@ -97,8 +97,8 @@ fn files_of_redis_in_the_directory_get_a_warning() {
     fs::write(cluster.data_dir(0).join("dump.rdb"), "REDIS0010").expect("a file");
     fs::create_dir(cluster.data_dir(0).join("appendonlydir")).expect("a directory");
     cluster.restart(0);
-    let log = cluster.log(0);
-    assert!(log.contains("dump.rdb is ignored") && log.contains("appendonlydir is ignored"), "{log}");
+    cluster.await_log(0, "dump.rdb is ignored");
+    cluster.await_log(0, "appendonlydir is ignored");
 }
 
 /// A script that runs for well over a millisecond.

@@ -54,7 +54,7 @@ fn clients_and_members_speak_encrypted_and_strangers_are_refused() {
         (is_refused && cluster.log(2).contains("received fatal alert")).then_some(())
     });
     assert!(!cluster.log(2).lines().skip_while(|line| !line.contains("ending")).any(|line| line.contains("linked to")));
-    assert!(cluster.log(2).contains("not signed by an authority"));
+    cluster.await_log(2, "not signed by an authority");
     assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
 }
 
@@ -85,12 +85,12 @@ fn a_certificate_that_no_member_accepts_is_refused_at_a_reload_and_at_the_start(
         assert_eq!(cluster.log(0).matches("keeping the previous ones").count(), count);
         cluster.spawn(1, &[]);
         assert!(!cluster.await_exit(1).success());
-        assert!(cluster.log(1).contains(reason));
+        cluster.await_log(1, reason);
     }
 
     let single = Cluster::start_with(1, &options, Some(authority.client_config()));
     assert_eq!(single.submit_with_retries(&["SET", "a", "1"]), Value::ok());
-    assert!(single.log(0).contains("lacks clientAuth"));
+    single.await_log(0, "lacks clientAuth");
 }
 
 #[test]
@@ -104,5 +104,5 @@ fn a_joiner_with_a_wrong_name_in_its_certificate_is_told_so() {
     let joiner = cluster.add(free_addresses(1)[0]);
     cluster.spawn(joiner, &["--join", &cluster.address(0).to_string()]);
     assert!(!cluster.await_exit(joiner).success());
-    assert!(cluster.log(joiner).contains("not valid for the name 127.0.0.1"));
+    cluster.await_log(joiner, "not valid for the name 127.0.0.1");
 }
