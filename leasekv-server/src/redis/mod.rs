@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`parse`], `inline` | parses the requests on a connection |
 //! | [`packed`] | the encoding of requests in the log and in snapshots |
+//! | `version` | what each version of the log's contents can do |
 //! | [`database`] | the databases, and the encoding of a request's database |
 //! | [`transaction`] | the encoding of a transaction |
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
@@ -46,6 +47,7 @@ pub mod statistics;
 pub mod table;
 pub mod transaction;
 pub(crate) mod types;
+mod version;
 
 pub use about::answer_command;
 pub use errors::Error;
@@ -56,6 +58,7 @@ pub use reply::{Protocol, Reply};
 pub use request_limits::{DiskRoom, RequestLimits, Stopwatch};
 pub use slot::slot;
 pub use table::{Command, Kind, Spec, find, find_write, look_up};
+pub(crate) use version::LogVersion;
 
 /// The Redis version that the commands follow. It is reported to clients, and some of them check it.
 pub const REDIS_VERSION: &str = "7.0.15";

@@ -4,7 +4,6 @@ use std::sync::LazyLock;
 
 use super::database::split_prefix;
 use super::errors::Error;
-use super::keyspace::clock::{OUTCOME_VERSION, TYPES_VERSION};
 use super::keyspace::expiry::FarExpiry;
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler, bitmaps, sorting};
@@ -13,6 +12,7 @@ use super::specs::{
     EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, SET_EVENTS, SPECS, WATCH_WRITE,
 };
 use super::transaction::commands;
+use super::version::LogVersion;
 
 /// A SETBIT or BITFIELD that writes beyond this many bytes is [costly](Spec::is_costly).
 pub(super) const MAX_UNTRIED_PADDING: usize = 4096;
@@ -495,7 +495,17 @@ impl Spec {
 
     /// Whether the command needs log format version 3 or later, as the commands for hashes, sets and streams do.
     pub fn needs_types_version(&self) -> bool {
-        self.version >= TYPES_VERSION
+        LogVersion::new(self.version).has_types()
+    }
+
+    /// Whether a log of this version can hold the command.
+    pub(crate) fn exists_in(&self, version: LogVersion) -> bool {
+        LogVersion::new(self.version) <= version
+    }
+
+    /// Whether the command is older than trials, so that the scripts in old log entries may call it.
+    pub(super) fn predates_trials(&self) -> bool {
+        !LogVersion::new(self.version).has_trials()
     }
 
     pub(super) fn subcommands(&self) -> impl Iterator<Item = &'static Spec> {
@@ -525,7 +535,7 @@ fn may_need_memory(script: &[u8], args: &[&[u8]]) -> bool {
     let words = script.split(|byte| !byte.is_ascii_alphanumeric());
     // These scripts cannot call newer commands, so `table.sort` does not count as SORT.
     let mut named = words.chain(args.iter().copied()).filter_map(find);
-    named.any(|spec| spec.version < OUTCOME_VERSION && spec.flags.contains("denyoom"))
+    named.any(|spec| spec.predates_trials() && spec.flags.contains("denyoom"))
 }
 
 #[cfg(test)]

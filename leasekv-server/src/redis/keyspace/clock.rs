@@ -3,20 +3,22 @@
 //! Only the timestamps in log entries advance the clock, so all members agree on which keys have expired. The clock's
 //! reading is also called the *log's time*.
 
+use crate::redis::LogVersion;
+
 /// The oldest version of the log format. In this version, key expiry follows the leader's wall clock. In later
 /// versions, it is independent of wall clocks.
-pub const FIRST_VERSION: u32 = 1;
+pub const FIRST_VERSION: u32 = LogVersion::FIRST.number();
 /// The first log format version that stores the cluster's configuration in the log.
-pub const MEMBERSHIP_VERSION: u32 = 3;
+pub const MEMBERSHIP_VERSION: u32 = LogVersion::MEMBERSHIP.number();
 /// The log format version that adds hashes, sets, sorted sets, streams and channels. It also lifts the size limit on
 /// lists.
-pub const TYPES_VERSION: u32 = 3;
+pub const TYPES_VERSION: u32 = LogVersion::TYPES.number();
 /// The log format version from which scripts handle null arrays, doubles and carriage returns as Redis does. Entries of
 /// earlier versions keep the old behaviour, so that replaying them gives the same data.
-pub const SCRIPT_FIXES_VERSION: u32 = 4;
+pub const SCRIPT_FIXES_VERSION: u32 = LogVersion::SCRIPT_FIXES.number();
 /// The log format version from which the leader runs scripts and transactions first, and logs only their writes.
-pub const OUTCOME_VERSION: u32 = 5;
-pub const LATEST_VERSION: u32 = 5;
+pub const OUTCOME_VERSION: u32 = LogVersion::OUTCOMES.number();
+pub const LATEST_VERSION: u32 = LogVersion::LATEST.number();
 
 /// The clock that decides when keys expire, together with the version of the log format and the cluster's logged ID.
 /// Only log entries change it, so it is the same on all members after the same entry.
@@ -47,10 +49,8 @@ impl Clock {
         self.version
     }
 
-    /// Whether consumer groups leave out of their lag the entries that were trimmed before they were read. Scripts in
-    /// earlier entries may have stored the old numbers.
-    pub(super) fn has_exact_lags(&self) -> bool {
-        self.version >= OUTCOME_VERSION
+    pub(crate) fn log_version(&self) -> LogVersion {
+        LogVersion::new(self.version)
     }
 
     /// The random ID that the cluster has logged with its switch to version 5.

@@ -1,7 +1,7 @@
 //! The commands for expiry times.
 
 use super::arguments::is;
-use super::clock::{Clock, OUTCOME_VERSION};
+use super::clock::Clock;
 use super::events::Class;
 use super::items::Items;
 use super::limits::Outcome;
@@ -192,7 +192,7 @@ pub(super) fn ttl(items: &Items, spec: &Spec, args: &[&[u8]], now_ms: u64, reply
             let ms = match spec.command {
                 Command::Ttl | Command::Pttl => expiry_ms.saturating_sub(now_ms) as i64,
                 // Scripts in earlier entries may have stored the overflowed number.
-                _ if items.clock.version() < OUTCOME_VERSION => items.clock.to_unix_ms(expiry_ms) as i64,
+                _ if !items.clock.log_version().has_capped_expiry_times() => items.clock.to_unix_ms(expiry_ms) as i64,
                 _ => i64::try_from(items.clock.to_unix_ms(expiry_ms)).unwrap_or(i64::MAX),
             };
             match spec.command {

@@ -31,7 +31,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::clock::{Clock, FIRST_VERSION, LATEST_VERSION, OUTCOME_VERSION, TYPES_VERSION, unknown_version};
+use super::clock::{Clock, unknown_version};
 use super::databases::Databases;
 use super::events::Setting;
 use super::item::{Item, Value};
@@ -41,6 +41,7 @@ use super::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
 use super::outcome::Part;
 use super::tokens::StoredReply;
 use super::{FREED_AT_ONCE, Keyspace};
+use crate::redis::LogVersion;
 use crate::redis::database::{DATABASES, split_prefix, with_prefix};
 use crate::redis::packed::{pack, unpack};
 use crate::redis::types::Collection;
@@ -105,7 +106,7 @@ impl Frozen {
     /// header, each key and each other record take one place. Old formats never split a collection, so they use 0
     /// bits.
     fn row_bits(&self) -> u32 {
-        if self.clock.version() < TYPES_VERSION { 0 } else { 32 }
+        if self.clock.log_version().has_large_collections() { 32 } else { 0 }
     }
 
     /// Encodes the next chunk of the snapshot: as many records as fit into `max_bytes`, but at least one. `start` is
@@ -131,10 +132,10 @@ impl Frozen {
             let clock = self.clock;
             let numbers = [clock.ms, self.seed, clock.version().into(), clock.unix_ms()];
             let [ms, seed, version, unix_ms] = numbers.map(u64::to_le_bytes);
-            match (clock.version(), clock.cluster_id().map(u64::to_le_bytes)) {
-                (FIRST_VERSION, _) => add(&[b"t", &ms, &seed], None),
-                (_, None) => add(&[b"t", &ms, &seed, &version, &unix_ms], None),
-                (_, Some(id)) => add(&[b"t", &ms, &seed, &version, &unix_ms, &id], None),
+            match (clock.log_version().has_own_clock(), clock.cluster_id().map(u64::to_le_bytes)) {
+                (false, _) => add(&[b"t", &ms, &seed], None),
+                (true, None) => add(&[b"t", &ms, &seed, &version, &unix_ms], None),
+                (true, Some(id)) => add(&[b"t", &ms, &seed, &version, &unix_ms, &id], None),
             };
         }
         let first = start.saturating_sub(1) as usize;
@@ -287,12 +288,12 @@ pub(super) fn load_chunk(packed: &[u8], keyspace: &mut Keyspace) -> Result<(), S
 /// Reads the log format version, the leader's Unix time and the cluster's ID from a snapshot's header into `clock`.
 fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
     let version = number(words[0]).ok_or("a version that is not eight bytes long")?;
-    let known = u32::try_from(version).ok();
-    let known = known.filter(|known| (FIRST_VERSION + 1..=LATEST_VERSION).contains(known));
-    clock.upgrade_to(known.ok_or_else(|| unknown_version(version))?);
+    let known = u32::try_from(version).ok().map(LogVersion::new);
+    let known = known.filter(|it| it.has_own_clock() && it.is_known());
+    clock.upgrade_to(known.ok_or_else(|| unknown_version(version))?.number());
     let unix_ms = match *words {
         [_, unix_ms] => unix_ms,
-        [_, unix_ms, id] if clock.version() >= OUTCOME_VERSION => {
+        [_, unix_ms, id] if clock.log_version().has_cluster_id() => {
             clock.set_cluster_id(number(id).ok_or("a cluster ID that is not eight bytes long")?);
             unix_ms
         }
@@ -305,7 +306,7 @@ fn set_version(clock: &mut Clock, words: &[&[u8]]) -> Result<(), String> {
 /// Adds elements from a snapshot to a key's collection, and creates the collection if the key is new.
 fn add_rows(items: &mut Items, tag: &[u8], expiry: &[u8], key: &[u8], rows: &[&[u8]]) -> Result<(), String> {
     let invalid = || format!("invalid elements of key {}", quoted(key));
-    if !items.locate(key).is_occupied() || items.clock.version() < TYPES_VERSION {
+    if !items.locate(key).is_occupied() || !items.clock.log_version().has_large_collections() {
         let empty = Collection::from_type_tag(tag).ok_or_else(invalid)?;
         add_key(items, key, 0, expiry, |expiry_ms| Item::from_collection(key, empty, expiry_ms))?;
     }

@@ -5,7 +5,6 @@ use super::arguments::{
     MpopArgs, at_least, count, first_or_last, integer, is, is_second_keyword, next_value, positions, require, timeout,
     zero_as_unlimited,
 };
-use super::clock::TYPES_VERSION;
 use super::items::Items;
 use super::limits::{MAX_VALUE_BYTES, Outcome, write_each};
 use crate::redis::errors::Error;
@@ -20,7 +19,7 @@ fn is_right(name: &[u8]) -> bool {
 }
 
 /// Returns a list's size in bytes, counting 4 bytes of overhead per element. Old versions of the log format (before
-/// [`TYPES_VERSION`]) use this size to enforce limits.
+/// version 3) use this size to enforce limits.
 pub(super) fn legacy_bytes(list: &List) -> usize {
     list.bytes() + 4 * list.len()
 }
@@ -35,7 +34,7 @@ fn push_event(is_right: bool) -> &'static str {
 
 /// LPUSH and RPUSH.
 pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let (elements, is_limited) = (&args[2..], items.clock.version() < TYPES_VERSION);
+    let (elements, is_limited) = (&args[2..], !items.clock.log_version().has_large_collections());
     items.edit(args[1], push_event(is_right(args[0])), |list: &mut List| {
         if is_limited && legacy_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>() > MAX_VALUE_BYTES {
             return Err(Error::new(format!("ERR a list cannot have more than {MAX_VALUE_BYTES} bytes")));

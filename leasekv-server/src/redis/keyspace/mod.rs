@@ -79,7 +79,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use siphasher::sip::SipHasher13;
 
-use clock::OUTCOME_VERSION;
 use databases::Databases;
 use items::Items;
 use known_scripts::{KnownScripts, Origin};
@@ -203,9 +202,9 @@ impl Keyspace {
             for items in keyspace.databases.all_mut() {
                 items.clock = clock;
                 items.changed.clear();
-                match clock.version() < OUTCOME_VERSION {
-                    true => _ = items.clean_up(MAX_EXPIRED_PER_ENTRY),
-                    false => left -= items.clean_up(left),
+                match clock.log_version().has_shared_expiry_limit() {
+                    true => left -= items.clean_up(left),
+                    false => _ = items.clean_up(MAX_EXPIRED_PER_ENTRY),
                 }
             }
         });
@@ -260,7 +259,7 @@ impl Keyspace {
             let (inner, _) = spec.inner(split_prefix(args).1);
             matches!(inner.command, Command::Eval | Command::Evalsha | Command::Exec) && spec.is_costly(args)
         };
-        match has_inner && self.clock().version() >= OUTCOME_VERSION && is_script_or_transaction() {
+        match has_inner && self.clock().log_version().has_trials() && is_script_or_transaction() {
             true => self.run_unlogged(spec, args, reply),
             false => self.write_as_logged(spec, args, reply),
         }
@@ -270,7 +269,7 @@ impl Keyspace {
         match spec.kind {
             // A script may call a command that is newer than the cluster's log format. Reject the call, because some
             // members may still run a release without that command.
-            _ if spec.needs_types_version() && spec.version > self.clock().version() => {
+            _ if spec.needs_types_version() && !spec.exists_in(self.clock().log_version()) => {
                 reply.error(&spec.too_new_error())
             }
             Kind::Write if spec.name.starts_with('!') => self.write_internal(spec, split_prefix(args).1, reply),
@@ -385,7 +384,7 @@ impl Keyspace {
         let spec = look_up(args)?;
         // Reject a command that is newer than the cluster's log format. Some members may still run a release without
         // that command, and their data would diverge from ours.
-        if spec.version > self.clock().version() {
+        if !spec.exists_in(self.clock().log_version()) {
             return Err(spec.too_new_error());
         }
         if spec.kind != Kind::Write || spec.command == Command::Once {
@@ -426,7 +425,7 @@ impl Keyspace {
     /// The real count differs from member to member. Call this wherever the reply could end up in replicated data, for
     /// example when a script receives it.
     fn hide_subscriber_count(&self, spec: &Spec, start: usize, reply: &mut Reply) {
-        if spec.command == Command::Publish && spec.version <= self.clock().version() {
+        if spec.command == Command::Publish && spec.exists_in(self.clock().log_version()) {
             reply.truncate(start);
             reply.count(0);
         }
@@ -476,7 +475,7 @@ impl Keyspace {
                     self.run_read(spec, args, now_ms, reply);
                 }),
                 Command::Script => self.answer_script(args, reply),
-                Command::EvalRo | Command::EvalshaRo if self.clock().version() >= OUTCOME_VERSION => {
+                Command::EvalRo | Command::EvalshaRo if self.clock().log_version().has_trials() => {
                     self.read_by_script(database, spec, args, now_ms, reply)
                 }
                 Command::EvalRo => self.eval_ro(database, args, now_ms, reply),

@@ -6,7 +6,6 @@ use crate::redis::reply::Reply;
 use std::collections::BTreeMap;
 
 use super::arguments::{is, require, signed};
-use super::clock::OUTCOME_VERSION;
 use super::limits::{Outcome, write_each};
 use super::scans::{Scan, matching, parse_cursor};
 use crate::redis::types::{CollectionType, Slot, Table};
@@ -83,9 +82,9 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     let scan = Scan::parse(if slots.is_empty() { &[] } else { &args[3..] }, false)?;
     // Scripts in earlier entries may have stored what they found. A collection that becomes compact during a scan does
     // not start over.
-    let is_one_page = match items.clock.version() < OUTCOME_VERSION {
-        true => slots.len() <= MAX_SMALL_LEN,
-        false => cursor == 0 && all.is_compact(),
+    let is_one_page = match items.clock.log_version().has_scans_by_encoding() {
+        true => cursor == 0 && all.is_compact(),
+        false => slots.len() <= MAX_SMALL_LEN,
     };
     let (found, next) = match is_one_page {
         true => (all.members(), 0),

@@ -9,8 +9,8 @@ use super::format;
 use super::host::{Function, Host};
 use super::replies::{error_table, status_table, to_lua};
 use super::sha1;
+use crate::redis::LogVersion;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Command, Kind, Spec, find, look_up};
@@ -168,7 +168,7 @@ fn find_for(host: &Host, name: &[u8]) -> Option<&'static Spec> {
 /// have stored the error for an unknown one.
 fn exists_for(host: &Host, spec: &Spec) -> bool {
     use Command::*;
-    let is_newer = spec.version >= OUTCOME_VERSION
+    let is_newer = !spec.predates_trials()
         || matches!(spec.command, LeasekvDump | LeasekvMember | Help | ClientKill | Wait | Waitaof | Slowlog | Latency)
         || matches!(spec.command, Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub);
     !(is_newer && host.is_frozen())
@@ -240,7 +240,7 @@ pub(super) fn returned(args: &Arguments, host: &Host, mut reply: &[u8], raises: 
             let text = error.strip_suffix(b"\r\n").unwrap_or(error);
             Err(ScriptError::Reply(text.to_vec()).into())
         }
-        _ => to_lua(args.lua, &mut reply, &*host.budget, host.version())?.into_lua_multi(args.lua),
+        _ => to_lua(args.lua, &mut reply, &*host.budget, LogVersion::new(host.version()))?.into_lua_multi(args.lua),
     }
 }
 

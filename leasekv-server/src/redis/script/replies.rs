@@ -6,8 +6,8 @@ use super::arguments::{text, truncated};
 use super::error::ScriptError;
 use super::format;
 use super::host::{Account, Host};
+use crate::redis::LogVersion;
 use crate::redis::errors::Error;
-use crate::redis::keyspace::clock::SCRIPT_FIXES_VERSION;
 use crate::redis::number::integer;
 use crate::redis::reply::{Protocol, Reply};
 
@@ -38,7 +38,7 @@ pub(super) fn status_table(lua: &Lua, text: &[u8]) -> Result<Table> {
 /// # Panics
 /// If the bytes were not encoded by [`Reply`], or if `version` is below 4 and they hold a double that is not an
 /// integer.
-pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &dyn Account, version: u32) -> Result<Value> {
+pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &dyn Account, version: LogVersion) -> Result<Value> {
     budget.spend(VALUE_STEPS)?;
     let kind = bytes[0];
     let end = memchr::memchr(b'\r', bytes).expect("each line has an end");
@@ -55,8 +55,8 @@ pub(super) fn to_lua(lua: &Lua, bytes: &mut &[u8], budget: &dyn Account, version
         }
         b':' => Ok(Value::Number(number() as f64)),
         b'_' => Ok(Value::Nil),
-        b'*' if number() < 0 && version >= SCRIPT_FIXES_VERSION => Ok(Value::Boolean(false)),
-        b',' if version >= SCRIPT_FIXES_VERSION => {
+        b'*' if number() < 0 && version.has_script_fixes() => Ok(Value::Boolean(false)),
+        b',' if version.has_script_fixes() => {
             let double: f64 = String::from_utf8_lossy(line).parse().expect("a double");
             wrapped(lua, "double", double)
         }

@@ -94,7 +94,7 @@ pub(crate) fn groups(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcom
         field("name", reply).bulk(&group.name);
         field("consumers", reply).count(stream.consumers(&group.name).len());
         field("pending", reply).count(stream.pending(&group.name, EntryId::ALL).len());
-        write_progress(stream, group, items.clock.has_exact_lags(), reply);
+        write_progress(stream, group, items.clock.log_version().has_exact_lags(), reply);
     })
 }
 
@@ -160,7 +160,7 @@ fn write_group(items: &Items, stream: &Stream, group: &Group, count: usize, repl
     };
     reply.map(7);
     field("name", reply).bulk(&group.name);
-    write_progress(stream, group, items.clock.has_exact_lags(), reply);
+    write_progress(stream, group, items.clock.log_version().has_exact_lags(), reply);
     write_some(stream.pending(&group.name, EntryId::ALL), true, reply)?;
     field("consumers", reply).array(stream.consumers(&group.name).len());
     stream.pending_of_consumers(&group.name).try_for_each(|(it, pending)| {

@@ -153,7 +153,7 @@ pub(crate) fn xread(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome
 pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let reading = XreadArgs::parse(args)?;
     let (starts, now_ms) = (reading.start_ids(items)?, items.clock.ms());
-    let is_exact = items.clock.has_exact_lags();
+    let is_exact = items.clock.log_version().has_exact_lags();
     let (group, consumer) = reading.group_and_consumer.ok_or(Error::SYNTAX)?;
     write_streams(reading.keys, reply, |number, reply| {
         let (key, wants_new) = (reading.keys[number], reading.ids[number] == b">");

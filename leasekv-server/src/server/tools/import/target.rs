@@ -8,7 +8,7 @@ use super::Destination;
 use super::connection::{Connection, Trouble};
 use super::link::{Dialer, Link};
 use super::report::Report;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::redis::LogVersion;
 use crate::server::config::settings::read_address;
 use crate::server::session::commands::members::COMMAND;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
@@ -62,7 +62,8 @@ impl TargetDialer<'_> {
                 "the target at {address} is not a leasekv-server, or runs an older release. Name a member with --at HOST:PORT"
             )));
         }
-        if info.info("log_version").and_then(|it| it.parse().ok()) < Some(OUTCOME_VERSION) {
+        let version = info.info("log_version").and_then(|it| it.parse().ok()).map(LogVersion::new);
+        if !version.is_some_and(LogVersion::has_trials) {
             let problem = "it has not switched to the present data format: start all members, without --hold-version";
             return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
                 true => Trouble::Passing(problem.to_owned()),

@@ -1,0 +1,126 @@
+//! The versions of the log's contents, and what each of them can do.
+//!
+//! | version | adds |
+//! | --- | --- |
+//! | 1 | strings, the first commands for lists, and `ONCE` |
+//! | 2 | a clock of the log's own; transactions and scripts, which every member runs |
+//! | 3 | changes of members; all collections, and channels |
+//! | 4 | corrections of scripts |
+//! | 5 | trials, forwarding, checkpoints, the cluster's ID, databases in a cluster, and corrections of commands |
+//!
+//! A cluster switches to a later version by a log entry, and never goes back. Each entry keeps the meaning that it had
+//! in its version, mistakes included, because a script may have stored what it saw. The table of commands has the first
+//! version of each command. The frozen interpreter of scripts is not edited, so it compares the numbers itself.
+
+use std::fmt;
+
+/// A version of the log's contents. It may be later than this program knows, for example that of a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LogVersion(u32);
+
+#[allow(dead_code)]
+impl LogVersion {
+    pub(crate) const FIRST: LogVersion = LogVersion(1);
+    const OWN_CLOCK: LogVersion = LogVersion(2);
+    pub(crate) const MEMBERSHIP: LogVersion = LogVersion(3);
+    pub(crate) const TYPES: LogVersion = LogVersion(3);
+    pub(crate) const SCRIPT_FIXES: LogVersion = LogVersion(4);
+    pub(crate) const OUTCOMES: LogVersion = LogVersion(5);
+    pub(crate) const LATEST: LogVersion = LogVersion(5);
+
+    pub(crate) const fn new(number: u32) -> LogVersion {
+        LogVersion(number)
+    }
+
+    /// The number that is stored, sent and shown.
+    pub(crate) const fn number(self) -> u32 {
+        self.0
+    }
+
+    /// Whether this program can read the version.
+    pub(crate) fn is_known(self) -> bool {
+        self <= Self::LATEST
+    }
+
+    /// The format that a data directory needs for a log of this version.
+    pub(crate) fn disk_format(self) -> u32 {
+        self.0 + 1
+    }
+
+    /// Whether keys expire by a clock of the log's own, and not by the leader's wall clock. Entries and snapshots then
+    /// also state their version and the Unix time.
+    pub(crate) fn has_own_clock(self) -> bool {
+        self >= Self::OWN_CLOCK
+    }
+
+    /// Whether the log holds the cluster's configuration, so that members can change.
+    pub(crate) fn has_membership(self) -> bool {
+        self >= Self::MEMBERSHIP
+    }
+
+    /// Whether there are hashes, sets, sorted sets, streams and channels.
+    pub(crate) fn has_types(self) -> bool {
+        self >= Self::TYPES
+    }
+
+    /// Whether a list may be larger than one value, and a snapshot splits a collection into several records.
+    pub(crate) fn has_large_collections(self) -> bool {
+        self >= Self::TYPES
+    }
+
+    /// Whether scripts handle null arrays, doubles and carriage returns as Redis does.
+    pub(crate) fn has_script_fixes(self) -> bool {
+        self >= Self::SCRIPT_FIXES
+    }
+
+    /// Whether the leader runs scripts, transactions and costly commands first, and logs only their writes.
+    pub(crate) fn has_trials(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+
+    /// Whether the log can hold [marks](super::marks), so that any member can pass requests to the leader.
+    pub(crate) fn has_forwarding(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+
+    /// Whether the log can hold checkpoints, at which the members' data is compared.
+    pub(crate) fn has_checkpoints(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+
+    /// Whether the log and snapshots can hold a random ID of the cluster.
+    pub(crate) fn has_cluster_id(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+
+    /// Whether a cluster has several databases. Before, only a store that was created as a single server has.
+    pub(crate) fn has_databases(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+
+    /// Whether an entry removes a limited number of expired keys from all databases together, and not from each.
+    pub(crate) fn has_shared_expiry_limit(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+
+    /// Whether `EXPIRETIME` and `PEXPIRETIME` stop at the largest number instead of overflowing.
+    pub(crate) fn has_capped_expiry_times(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+
+    /// Whether a scan returns a collection at once if Redis would encode it compactly, and not if it has few members.
+    pub(crate) fn has_scans_by_encoding(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+
+    /// Whether consumer groups leave out of their lag the entries that were trimmed before they were read.
+    pub(crate) fn has_exact_lags(self) -> bool {
+        self >= Self::OUTCOMES
+    }
+}
+
+impl fmt::Display for LogVersion {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(to)
+    }
+}
