@@ -4,9 +4,10 @@ use std::sync::LazyLock;
 
 use super::database::split_prefix;
 use super::errors::Error;
-use super::keyspace::expiry::FarExpiry;
+use super::keyspace::commands::expiry::FarExpiry;
+use super::keyspace::commands::{bitmaps, sorting};
 use super::keyspace::streams::reading::XreadArgs;
-use super::keyspace::{ReadHandler, WriteHandler, bitmaps, sorting};
+use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
 use super::specs::{
     EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, SET_EVENTS, SPECS, WATCH_WRITE,

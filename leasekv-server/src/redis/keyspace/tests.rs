@@ -3,8 +3,9 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::redis::database::split_prefix;
 use crate::redis::transaction::{EXEC_READS, EXEC_WRITES};
-use crate::redis::{find, find_write, pack};
+use crate::redis::{Protocol, find, find_write, look_up, pack};
 
 /// Runs a command as if it came from a log entry. Returns the reply, with spaces in place of line ends.
 fn run(keyspace: &mut Keyspace, line: &str) -> String {
@@ -43,7 +44,7 @@ fn keyspace_after(lines: &[&str]) -> Keyspace {
 }
 
 fn check(keyspace: &Keyspace) {
-    keyspace.databases.all().for_each(|(_, items)| items.check());
+    keyspace.replicated.databases.all().for_each(|(_, items)| items.check());
 }
 
 /// The encoded snapshot of a keyspace, in chunks of up to `max_bytes`. Data that is larger and cannot be split, such as
@@ -184,7 +185,7 @@ fn a_key_takes_its_expiry_time_to_another_database_and_wakes_clients_there() {
         assert_eq!(run(&mut keyspace, line), ":1", "{line}");
     }
     let changed: Vec<_> = keyspace.changed_keys().flatten().collect();
-    let hash = |key| keyspace.databases.get(0).hash(key);
+    let hash = |key| keyspace.replicated.databases.get(0).hash(key);
     assert_eq!(changed, [(0, hash(b"a")), (1, hash(b"b")), (1, hash(b"c")), (2, hash(b"a"))]);
     let lines = ["pttl a", "#1 pttl b", "#1 pttl c", "#2 pttl a"];
     assert_eq!(lines.map(|line| run(&mut keyspace, line)), [":-2", ":10", ":-1", ":10"]);

@@ -2,8 +2,8 @@
 
 use super::{read, special, write};
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
-use crate::redis::keyspace::streams::{entries, groups, info, reading};
-use crate::redis::keyspace::{
+use crate::redis::keyspace::commands::streams::{entries, groups, info, reading};
+use crate::redis::keyspace::commands::{
     bitmaps, combining, expiry, hashes, hyperloglogs, lists, names, objects, ranges, scans, sets, sorted_sets, sorting,
     strings, tables,
 };

@@ -1,0 +1,239 @@
+//! Unions, intersections and differences of sets and sorted sets.
+
+use super::arguments::{at_least, integer, is, next_value, zero_as_unlimited};
+use super::ranges::Selection;
+use super::sets;
+use crate::redis::errors::Error;
+use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::number::float;
+use crate::redis::reply::Reply;
+use crate::redis::table::find;
+use crate::redis::types::{Set, SortedSet, Text};
+
+/// The time limit is checked after names of this total length have been looked up.
+const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
+/// The cost of looking up a name, besides its length.
+const VISIT_BYTES: usize = 256;
+
+/// One input of a set operation: a plain set or a sorted set. Members of a plain set have the score 1. For a missing
+/// key, both `set` and `sorted` are `None`.
+struct Source<'a> {
+    set: Option<&'a Set>,
+    sorted: Option<&'a SortedSet>,
+    weight: f64,
+}
+
+impl<'a> Source<'a> {
+    fn len(&self) -> usize {
+        self.set.map_or(0, Set::len) + self.sorted.map_or(0, SortedSet::len)
+    }
+
+    /// The members with their weighted scores.
+    fn members(&self) -> impl Iterator<Item = (&'a Text, f64)> {
+        let plain = self.set.into_iter().flat_map(|set| set.slots().iter()).map(|it| (&it.name, 1.0));
+        let sorted = self.sorted.into_iter().flat_map(|set| set.scores().slots().iter()).map(|it| (&it.name, it.value));
+        plain.chain(sorted).map(|(name, score)| (name, or_zero(score * self.weight)))
+    }
+
+    /// The score of the member `name`, multiplied by this set's weight. The product may be NaN (infinity times 0).
+    fn score(&self, name: &[u8]) -> Option<f64> {
+        let plain = self.set.and_then(|set| set.get(name)).map(|()| 1.0);
+        Some(plain.or_else(|| self.sorted?.score(name))? * self.weight)
+    }
+}
+
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Operation {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// A parsed union, intersection or difference request, with its input sets.
+struct SetOperation<'a> {
+    items: &'a Items,
+    operation: Operation,
+    sources: Vec<Source<'a>>,
+    /// The function that combines two scores of a member.
+    aggregate: fn(f64, f64) -> f64,
+    with_scores: bool,
+    /// The LIMIT option of SINTERCARD and ZINTERCARD: the maximum number of members to count.
+    limit: usize,
+}
+
+impl<'a> SetOperation<'a> {
+    /// Looks up the input sets at `keys`. `command` is the command's name, such as SINTERCARD or ZUNION.
+    fn of(items: &'a Items, command: &[u8], keys: &[&[u8]]) -> Result<Self, Error> {
+        let source = |key: &&[u8]| {
+            let sorted = items.collection(key).unwrap_or(None).filter(|_| is(&command[..1], "z"));
+            let set = if sorted.is_some() { None } else { items.collection(key)? };
+            Ok(Source { set, sorted, weight: 1.0 })
+        };
+        let operation = match command[1].to_ascii_lowercase() {
+            b'u' => Operation::Union,
+            b'i' => Operation::Intersection,
+            _ => Operation::Difference,
+        };
+        let sources = keys.iter().map(source).collect::<Result<_, Error>>()?;
+        Ok(SetOperation {
+            items,
+            operation,
+            sources,
+            aggregate: |a, b| or_zero(a + b),
+            with_scores: false,
+            limit: usize::MAX,
+        })
+    }
+
+    /// Reads the arguments `numkeys key ... [option ...]` of a command for sorted sets.
+    fn parse(items: &'a Items, command: &[u8], args: &[&[u8]]) -> Result<Self, Error> {
+        let name = String::from_utf8_lossy(command).to_lowercase();
+        let Ok(count @ 1..) = usize::try_from(integer(args[0])?) else {
+            return Err(Error::new(format!("ERR at least 1 input key is needed for '{name}' command")));
+        };
+        let (keys, mut rest) = args[1..].split_at_checked(count).ok_or(Error::SYNTAX)?;
+        let mut all = SetOperation::of(items, command, keys)?;
+        let counts = name.ends_with("card");
+        let aggregates = !counts && all.operation != Operation::Difference;
+        while let Some(option) = rest.split_off_first() {
+            match &*option.to_ascii_lowercase() {
+                b"weights" if aggregates && rest.len() >= count => {
+                    for source in &mut all.sources {
+                        source.weight =
+                            float(next_value(&mut rest)?).ok_or(Error::constant("ERR weight value is not a float"))?;
+                    }
+                }
+                b"aggregate" if aggregates => {
+                    all.aggregate = match &*next_value(&mut rest)?.to_ascii_lowercase() {
+                        b"sum" => |a, b| or_zero(a + b),
+                        b"min" => f64::min,
+                        b"max" => f64::max,
+                        _ => return Err(Error::SYNTAX),
+                    }
+                }
+                b"withscores" if !counts && !name.ends_with("store") => all.with_scores = true,
+                b"limit" if counts => all.limit = limit(next_value(&mut rest)?)?,
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Calls `take` for each member of the result. A union is not deduplicated: a member of two input sets is visited
+    /// twice.
+    ///
+    /// # Errors
+    /// If the request reaches its time limit. A short request can name the same large set many times.
+    fn visit(mut self, reply: &Reply, mut take: impl FnMut(&Text, f64)) -> Outcome {
+        if self.operation != Operation::Difference {
+            self.sources.sort_by_key(Source::len);
+        }
+        let visited = if self.operation == Operation::Union { self.sources.len() } else { 1 };
+        let (visited, others) = self.sources.split_at(visited);
+        let (mut taken, mut unchecked_bytes) = (0, 0_usize);
+        for (name, score) in visited.iter().flat_map(Source::members) {
+            if unchecked_bytes >= BYTES_BETWEEN_CHECKS {
+                unchecked_bytes = 0;
+                reply.check_time()?;
+            }
+            let mut note_visit = || {
+                self.items.note_visit(name);
+                unchecked_bytes += VISIT_BYTES + name.len();
+            };
+            note_visit();
+            let mut scores = others.iter().inspect(|_| note_visit()).map(|it| it.score(name));
+            let score = match self.operation {
+                Operation::Difference => scores.all(|it| it.is_none()).then_some(score),
+                _ => scores.try_fold(score, |all, next| Some((self.aggregate)(all, next?))),
+            };
+            if let Some(score) = score {
+                take(name, score);
+                taken += 1;
+                if taken == self.limit {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count(self, reply: &Reply) -> Result<usize, Error> {
+        let mut count = 0;
+        self.visit(reply, |_, _| count += 1)?;
+        Ok(count)
+    }
+
+    fn set(self, reply: &Reply) -> Result<Set, Error> {
+        let mut result = Set::default();
+        self.visit(reply, |name, _| {
+            result.add(name.clone());
+        })?;
+        Ok(result)
+    }
+
+    fn sorted_set(self, reply: &Reply) -> Result<SortedSet, Error> {
+        let (mut result, aggregate) = (SortedSet::default(), self.aggregate);
+        self.visit(reply, |name, score| {
+            result.update(name.clone(), |old| Some(old.map_or(score, |old| aggregate(old, score))));
+        })?;
+        Ok(result)
+    }
+}
+
+fn limit(arg: &[u8]) -> Result<usize, Error> {
+    at_least(0, arg, "ERR LIMIT can't be negative").map(zero_as_unlimited)
+}
+
+/// The name of a request's command, in lower case.
+fn own_name(args: &[&[u8]]) -> &'static str {
+    find(args[0]).map_or("", |spec| spec.name)
+}
+
+/// SUNION, SINTER and SDIFF.
+pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    sets::write(&SetOperation::of(items, args[0], &args[1..])?.set(reply)?, reply)
+}
+
+/// SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
+pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let result = SetOperation::of(items, args[0], &args[2..])?.set(reply)?;
+    reply.count(items.store(args[1], own_name(args), result));
+    Ok(())
+}
+
+pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let count = at_least(1, args[1], "ERR numkeys should be greater than 0")?;
+    let (keys, options) = args[2..]
+        .split_at_checked(count)
+        .ok_or(Error::constant("ERR Number of keys can't be greater than number of args"))?;
+    let limit = options.chunks(2).try_fold(usize::MAX, |_, option| match option {
+        [word, number] if is(word, "limit") => limit(number),
+        _ => Err(Error::SYNTAX),
+    })?;
+    reply.count(SetOperation { limit, ..SetOperation::of(items, args[0], keys)? }.count(reply)?);
+    Ok(())
+}
+
+/// ZUNION, ZINTER and ZDIFF.
+pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let all = SetOperation::parse(items, args[0], &args[1..])?;
+    let (with_scores, result) = (all.with_scores, all.sorted_set(reply)?);
+    Selection { ranks: 0..result.len(), is_reversed: false, with_scores }.write(&result, reply)
+}
+
+/// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
+pub(crate) fn store_sorted_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let result = SetOperation::parse(items, args[0], &args[2..])?.sorted_set(reply)?;
+    reply.count(items.store(args[1], own_name(args), result));
+    Ok(())
+}
+
+pub(crate) fn zintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(SetOperation::parse(items, args[0], &args[1..])?.count(reply)?);
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! COPY and MOVE, which can write to another database than the selected one. The key keeps its expiry time.
+
+use super::arguments::{is, next_value};
+use crate::redis::database::parse_number;
+use crate::redis::errors::Error;
+use crate::redis::keyspace::Keyspace;
+use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::storage::databases::Databases;
+use crate::redis::keyspace::storage::events::Class;
+use crate::redis::reply::Reply;
+
+const SAME_KEY: Error = Error::constant("ERR source and destination objects are the same");
+
+pub(in crate::redis::keyspace) fn copy(
+    databases: &mut Databases,
+    from: usize,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
+    let (source, destination, mut options) = (args[1], args[2], &args[3..]);
+    let (mut to, mut replaces) = (from, false);
+    while let Some(option) = options.split_off_first() {
+        match option {
+            _ if is(option, "replace") => replaces = true,
+            _ if is(option, "db") => to = parse_number(next_value(&mut options)?)?,
+            _ => return Err(Error::SYNTAX),
+        }
+    }
+    if (from, source) == (to, destination) {
+        return Err(SAME_KEY);
+    }
+    let is_free = replaces || databases.get(to).get(destination).is_none();
+    let item = databases.get(from).get(source).filter(|_| is_free).cloned();
+    reply.count(item.is_some().into());
+    if let Some(item) = item {
+        let items = databases.get_mut(to);
+        let position = items.locate_for_write(destination);
+        // Redis also counts a replaced key as new.
+        if position.is_occupied() {
+            items.notify(Class::New, "new", destination);
+        }
+        items.put(&position, item.renamed(destination));
+        items.notify(Class::Generic, "copy_to", destination);
+    }
+    Ok(())
+}
+
+pub(in crate::redis::keyspace) fn move_key(
+    keyspace: &mut Keyspace,
+    from: usize,
+    args: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
+    let (key, to) = (args[1], parse_number(args[2])?);
+    if from == to {
+        return Err(SAME_KEY);
+    }
+    let is_free = keyspace.replicated.databases.get(to).get(key).is_none();
+    let items = keyspace.replicated.databases.get_mut(from);
+    let position = items.locate_for_write(key);
+    let item = if is_free { items.remove(position) } else { None };
+    reply.count(item.is_some().into());
+    if let Some(item) = item {
+        let items = keyspace.replicated.databases.get_mut(to);
+        let position = items.locate_for_write(key);
+        items.put(&position, item);
+        for (database, event) in [(from, "move_from"), (to, "move_to")] {
+            // Events that wait together would be published in the order of their databases.
+            keyspace.publish_events();
+            keyspace.replicated.databases.get_mut(database).notify(Class::Generic, event, key);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! The commands for hashes. Commands shared with other types are in `tables.rs`.
+
+use super::arguments::{integer, integer_or, is};
+use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked};
+use crate::redis::decimal;
+use crate::redis::errors::Error;
+use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::reply::Reply;
+use crate::redis::types::{Field, Hash, Slot, Table};
+
+impl TableBacked for Hash {
+    type Value = Field;
+
+    const WITH_VALUES: Option<&str> = Some("withvalues");
+
+    fn table(&self) -> &Table<Field> {
+        &self.fields
+    }
+
+    fn is_compact(&self) -> bool {
+        let is_short = |field: &Slot<Field>| field.name.len().max(field.value.text.len()) <= MAX_COMPACT_BYTES;
+        self.fields.len() <= MAX_SMALL_LEN && self.fields.slots().iter().all(is_short)
+    }
+
+    fn sort(fields: &mut [&Slot<Field>]) {
+        fields.sort_unstable_by_key(|field| field.value.number);
+    }
+
+    fn write(field: &Field, _: bool, reply: &mut Reply) {
+        reply.bulk(&field.text);
+    }
+}
+
+/// HSET and HMSET.
+pub(crate) fn hset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (pairs, []) = args[2..].as_chunks() else {
+        return Err(Error::wrong_arity_of(args));
+    };
+    items.edit(args[1], "hset", |hash: &mut Hash| {
+        let added = pairs.iter().filter(|[name, value]| hash.set(name, value)).count();
+        match is(args[0], "hmset") {
+            true => reply.ok(),
+            false => reply.count(added),
+        }
+        Ok(pairs.len())
+    })?;
+    Ok(())
+}
+
+pub(crate) fn hsetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.edit(args[1], "hset", |hash: &mut Hash| {
+        Ok((hash.get(args[2]).is_none() && hash.set(args[2], args[3])).into())
+    })?);
+    Ok(())
+}
+
+pub(crate) fn hdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.edit(args[1], "hdel", |hash: &mut Hash| {
+        Ok(args[2..].iter().filter_map(|name| hash.fields.remove(name)).count())
+    })?);
+    Ok(())
+}
+
+pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let by = integer(args[3])?;
+    items.edit(args[1], "hincrby", |hash: &mut Hash| {
+        let old = integer_or(hash.get(args[2]).unwrap_or(b"0"), "ERR hash value is not an integer")?;
+        let sum = old.checked_add(by).ok_or(Error::constant("ERR increment or decrement would overflow"))?;
+        hash.set(args[2], itoa::Buffer::new().format(sum).as_bytes());
+        reply.integer(sum);
+        Ok(1)
+    })?;
+    Ok(())
+}
+
+pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let reworded = |from: Error, to| {
+        move |error| {
+            if error == from { Error::constant(to) } else { error }
+        }
+    };
+    decimal::sum(b"0", args[3]).map_err(reworded(decimal::TOO_LARGE, "ERR value is NaN or Infinity"))?;
+    items.edit(args[1], "hincrbyfloat", |hash: &mut Hash| {
+        let sum = decimal::sum(hash.get(args[2]).unwrap_or(b"0"), args[3]);
+        let sum = sum.map_err(reworded(decimal::INVALID, "ERR hash value is not a float"))?;
+        hash.set(args[2], sum.as_bytes());
+        reply.bulk(sum.as_bytes());
+        Ok(1)
+    })?;
+    Ok(())
+}
+
+pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.collection_or_empty::<Hash>(args[1])?.get(args[2]).map_or(0, <[u8]>::len));
+    Ok(())
+}
+
+pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let hash = items.collection_or_empty::<Hash>(args[1])?;
+    reply.map(hash.fields.len());
+    write_each(hash.members(), reply, |field, reply| {
+        reply.bulk(&field.name);
+        reply.bulk(&field.value.text);
+    })
+}
+
+pub(crate) fn hkeys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let hash = items.collection_or_empty::<Hash>(args[1])?;
+    reply.array(hash.fields.len());
+    write_each(hash.members(), reply, |field, reply| reply.bulk(&field.name))
+}
+
+pub(crate) fn hvals(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let hash = items.collection_or_empty::<Hash>(args[1])?;
+    reply.array(hash.fields.len());
+    write_each(hash.members(), reply, |field, reply| reply.bulk(&field.value.text))
+}

@@ -1,0 +1,71 @@
+//! The commands for strings that hold a HyperLogLog [sketch](crate::redis::sketch).
+
+use super::strings::{put, string};
+use crate::redis::errors::Error;
+use crate::redis::keyspace::limits::{Outcome, Work};
+use crate::redis::keyspace::storage::item::Item;
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::reply::Reply;
+use crate::redis::sketch::{DENSE_BYTES, Registers, Sketch};
+
+fn sketch<'a>(items: &'a Items, key: &[u8]) -> Result<Option<Sketch<'a>>, Error> {
+    string(items.get(key))?.map(Sketch::parse).transpose()
+}
+
+/// Replaces a key's value, and keeps its expiry time.
+fn store(items: &mut Items, key: &[u8], value: &[u8]) {
+    let position = items.locate_for_write(key);
+    let expiry_ms = items.at(&position).and_then(Item::expiry_ms);
+    put(items, &position, "pfadd", [key, value], expiry_ms);
+}
+
+/// Returns the registers of the union of the sketches at `keys`, and whether one of them is dense.
+fn union(items: &Items, keys: &[&[u8]], reply: &Reply) -> Result<(Registers, bool), Error> {
+    let (mut registers, mut has_dense, mut work) = (Registers::default(), false, Work::default());
+    for key in keys {
+        if let Some(sketch) = sketch(items, key)? {
+            work.spend(DENSE_BYTES, reply)?;
+            sketch.merge_into(&mut registers)?;
+            has_dense |= sketch.is_dense();
+        }
+    }
+    Ok((registers, has_dense))
+}
+
+pub(crate) fn pfadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let old = sketch(items, args[1])?;
+    let (mut is_changed, mut work) = (old.is_none(), Work::default());
+    let mut sketch = old.unwrap_or_else(Sketch::empty);
+    for element in &args[2..] {
+        work.spend(sketch.bytes_per_addition(), reply)?;
+        is_changed |= sketch.add(element)?;
+    }
+    if is_changed {
+        let value = sketch.into_changed();
+        store(items, args[1], &value);
+    }
+    reply.count(is_changed.into());
+    Ok(())
+}
+
+/// Runs PFCOUNT. Unlike in Redis, it does not cache its estimate in the value, because that would make it a write.
+pub(crate) fn pfcount(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.integer(match &args[1..] {
+        [key] => sketch(items, key)?.map_or(Ok(0), |sketch| sketch.estimate())?,
+        keys => union(items, keys, reply)?.0.estimate(),
+    });
+    Ok(())
+}
+
+pub(crate) fn pfmerge(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (registers, has_dense) = union(items, &args[1..], reply)?;
+    let mut sketch = sketch(items, args[1])?.unwrap_or_else(Sketch::empty);
+    if has_dense {
+        sketch.make_dense()?;
+    }
+    sketch.merge(&registers)?;
+    let value = sketch.into_changed();
+    store(items, args[1], &value);
+    reply.ok();
+    Ok(())
+}

@@ -1,0 +1,27 @@
+//! What each command does to a database. The table of commands names these functions.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `expiry`, `names`, `scans`, `copying`, `objects` | the commands for keys of any type |
+//! | `strings`, `lists`, `hashes`, `sets`, `sorted_sets`, `ranges`, `streams` | the commands for one type |
+//! | `bitmaps`, `hyperloglogs` | the commands for strings with these contents |
+//! | `tables`, `combining`, `sorting`, `arguments` | commands and arguments that several types share |
+
+pub(super) mod arguments;
+pub(crate) mod bitmaps;
+pub(crate) mod combining;
+pub(super) mod copying;
+pub(crate) mod expiry;
+pub(crate) mod hashes;
+pub(crate) mod hyperloglogs;
+pub(crate) mod lists;
+pub(crate) mod names;
+pub(crate) mod objects;
+pub(crate) mod ranges;
+pub(crate) mod scans;
+pub(crate) mod sets;
+pub(crate) mod sorted_sets;
+pub(crate) mod sorting;
+pub(crate) mod streams;
+pub(crate) mod strings;
+pub(crate) mod tables;

@@ -1,0 +1,148 @@
+//! The commands that work on a whole database, such as KEYS, SCAN, DBSIZE and FLUSHDB.
+
+use crate::redis::errors::Error;
+use crate::redis::glob::try_match;
+use crate::redis::keyspace::limits::{Outcome, Work, write_each};
+use crate::redis::keyspace::storage::item::Item;
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::number::integer;
+use crate::redis::reply::Reply;
+
+/// KEYS is refused if the database has more keys than this, because it would block other requests for too long.
+const MAX_KEYS: usize = 100_000;
+/// The maximum number of keys that one SCAN examines, even if its COUNT is higher.
+const MAX_SCANNED: i64 = 10_000;
+const DEFAULT_SCANNED: i64 = 10;
+
+pub(crate) fn keys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    if items.len() > MAX_KEYS {
+        return Err(Error::new(format!(
+            "ERR KEYS looks at all keys at once, and there are more than {MAX_KEYS}: use SCAN"
+        )));
+    }
+    let all = items.iter_from_cursor(0).map(|(_, item)| item);
+    let keys = all.filter(|item| items.is_alive(item)).map(|item| item.key());
+    write_keys(matching(Some(args[1]), keys, |key| key, reply)?, reply)
+}
+
+/// Returns the values whose names match `pattern`; without one, all of them.
+///
+/// # Errors
+/// If the request reaches its time limit. A single long name can take hours with a long pattern.
+pub(super) fn matching<T>(
+    pattern: Option<&[u8]>,
+    all: impl IntoIterator<Item = T>,
+    name: impl Fn(&T) -> &[u8],
+    reply: &Reply,
+) -> Result<Vec<T>, Error> {
+    let Some(pattern) = pattern else {
+        return Ok(all.into_iter().collect());
+    };
+    let (mut found, mut work) = (Vec::new(), Work::default());
+    let mut spend = |bytes: usize| work.spend(bytes, reply);
+    for value in all {
+        if try_match(pattern, name(&value), &mut spend)? {
+            found.push(value);
+        }
+    }
+    Ok(found)
+}
+
+fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
+    reply.array(keys.len());
+    write_each(keys, reply, |key, reply| reply.bulk(key))
+}
+
+/// Runs SCAN. The cursor is the hash of the next key, and hashes are stable and the same on all members. So a scan
+/// never misses a key that exists throughout, even if other keys come and go or the client switches to another member.
+pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let cursor = parse_cursor(args[1])?;
+    let scan = Scan::parse(&args[2..], true)?;
+    let (found, next) = scan.next_page(items.iter_from_cursor(cursor));
+    let wanted = found.into_iter().filter(|item| {
+        items.is_alive(item)
+            && scan.kind.is_none_or(|kind| item.value().type_name().as_bytes().eq_ignore_ascii_case(kind))
+    });
+    let keys = matching(scan.pattern, wanted.map(Item::key), |key| key, reply)?;
+    reply.array(2);
+    reply.bulk(itoa::Buffer::new().format(next).as_bytes());
+    write_keys(keys, reply)
+}
+
+pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Error> {
+    str::from_utf8(arg).ok().and_then(|cursor| cursor.parse().ok()).ok_or(Error::constant("ERR invalid cursor"))
+}
+
+/// The options of SCAN, HSCAN, SSCAN and ZSCAN.
+pub(super) struct Scan<'a> {
+    count: i64,
+    pub(super) pattern: Option<&'a [u8]>,
+    kind: Option<&'a [u8]>,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn parse(options: &[&'a [u8]], has_types: bool) -> Result<Scan<'a>, Error> {
+        let mut scan = Scan { count: DEFAULT_SCANNED, pattern: None, kind: None };
+        for option in options.chunks(2) {
+            let &[name, value] = option else {
+                return Err(Error::SYNTAX);
+            };
+            match name.to_ascii_lowercase().as_slice() {
+                b"count" => scan.count = integer(value).ok_or(Error::NOT_INTEGER)?,
+                b"match" => scan.pattern = Some(value),
+                b"type" if has_types => scan.kind = Some(value),
+                _ => return Err(Error::SYNTAX),
+            }
+            if scan.count < 1 {
+                return Err(Error::SYNTAX);
+            }
+        }
+        Ok(scan)
+    }
+
+    /// Takes one page of a scan from `rest`, the remaining `(hash, value)` pairs. Returns the page and the next cursor:
+    /// the next value's hash, or 0 at the end.
+    ///
+    /// A cursor cannot point between two values with equal hashes. So they stay on one page, even if it then exceeds
+    /// `count`.
+    pub(super) fn next_page<T>(&self, rest: impl Iterator<Item = (u64, T)>) -> (Vec<T>, u64) {
+        let (mut found, mut last) = (Vec::new(), None);
+        for (cursor, value) in rest {
+            if found.len() as i64 >= self.count.min(MAX_SCANNED) && last != Some(cursor) {
+                return (found, cursor);
+            }
+            found.push(value);
+            last = Some(cursor);
+        }
+        (found, 0)
+    }
+}
+
+pub(crate) fn dbsize(items: &Items, _: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.len());
+    Ok(())
+}
+
+/// Runs RANDOMKEY. `random` selects the key.
+pub(crate) fn random_key(items: &Items, random: u64, reply: &mut Reply) -> Outcome {
+    let start = random % u64::max(items.len() as u64, 1);
+    let mut all = items.iter_from_index(start as usize).chain(items.iter_from_index(0));
+    let found = all.find(|item| items.is_alive(item));
+    reply.bulk_or_null(found.map(Item::key));
+    Ok(())
+}
+
+/// Deletes all keys of one database. This is all that FLUSHDB does, and the first step of FLUSHALL.
+pub(crate) fn flush(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let is_right = match &args[1..] {
+        [] => true,
+        [how] => how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync"),
+        _ => false,
+    };
+    if !is_right {
+        return Err(Error::SYNTAX);
+    }
+    items.clear();
+    reply.ok();
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! The commands for sets. Commands shared with other types are in `tables.rs` and `combining.rs`.
+
+use super::arguments::count;
+use super::tables::{self, TableBacked};
+use crate::redis::errors::Error;
+use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::number::integer;
+use crate::redis::reply::Reply;
+use crate::redis::types::{Set, Slot, Text};
+
+impl TableBacked for Set {
+    type Value = ();
+
+    const WITH_VALUES: Option<&str> = None;
+
+    fn table(&self) -> &Set {
+        self
+    }
+
+    fn is_compact(&self) -> bool {
+        self.len() <= tables::MAX_SMALL_LEN && self.slots().iter().all(|member| integer(&member.name).is_some())
+    }
+
+    fn sort(members: &mut [&Slot<()>]) {
+        members.sort_by_cached_key(|member| integer(&member.name));
+    }
+
+    fn write((): &(), _: bool, _: &mut Reply) {}
+}
+
+pub(crate) fn sadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(
+        items.edit(args[1], "sadd", |set: &mut Set| {
+            Ok(args[2..].iter().filter(|name| set.add(Text::new(name))).count())
+        })?,
+    );
+    Ok(())
+}
+
+fn remove<'a>(
+    items: &mut Items,
+    key: &[u8],
+    event: &'static str,
+    names: impl IntoIterator<Item = &'a [u8]>,
+) -> Result<usize, Error> {
+    items.edit(key, event, |set: &mut Set| Ok(names.into_iter().filter_map(|name| set.remove(name)).count()))
+}
+
+pub(crate) fn srem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(remove(items, args[1], "srem", args[2..].iter().copied())?);
+    Ok(())
+}
+
+pub(crate) fn smove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (from, to, name) = (args[1], args[2], args[3]);
+    let source = items.collection::<Set>(from)?;
+    if source.is_some() {
+        items.collection::<Set>(to)?;
+    }
+    let is_there = source.is_some_and(|set| set.get(name).is_some());
+    if is_there && from != to {
+        remove(items, from, "srem", [name])?;
+        items.edit(to, "sadd", |set: &mut Set| Ok(set.add(Text::new(name)).into()))?;
+    }
+    reply.count(is_there.into());
+    Ok(())
+}
+
+pub(crate) fn spop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    if args.len() > 3 {
+        return Err(Error::SYNTAX);
+    }
+    let count = args.get(2).copied().map(count).transpose()?;
+    let set = items.collection_or_empty::<Set>(args[1])?;
+    let drawn: Vec<Text> = tables::sample(items, &*set, count.unwrap_or(1)).iter().map(|it| it.name.clone()).collect();
+    match count {
+        Some(_) => reply.set(drawn.len()),
+        None if drawn.is_empty() => reply.null(),
+        None => {}
+    }
+    write_each(&drawn, reply, |name, reply| reply.bulk(name))?;
+    remove(items, args[1], "spop", drawn.iter().map(|name| &**name))?;
+    Ok(())
+}
+
+pub(crate) fn smismember(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.array(args.len() - 2);
+    tables::has::<Set>(items, args, reply)
+}
+
+pub(crate) fn smembers(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    write(&*items.collection_or_empty(args[1])?, reply)
+}
+
+pub(super) fn write(set: &Set, reply: &mut Reply) -> Outcome {
+    reply.set(set.len());
+    write_each(set.members(), reply, |member, reply| reply.bulk(&member.name))
+}

@@ -1,0 +1,169 @@
+//! The basic commands for sorted sets, such as ZADD, ZRANK and ZPOPMIN. More sorted-set commands are in `ranges.rs`,
+//! `tables.rs` and `combining.rs`.
+
+use std::cmp::Ordering;
+
+use super::arguments::{MpopArgs, count, first_or_last, is, require, timeout};
+use super::tables::{MAX_COMPACT_BYTES, TableBacked};
+use crate::redis::decimal;
+use crate::redis::errors::Error;
+use crate::redis::keyspace::limits::{Outcome, write_each};
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::number::{float, with_float_text};
+use crate::redis::reply::Reply;
+use crate::redis::types::{ScoredMember, Slot, SortedSet, Table, Text};
+
+impl TableBacked for SortedSet {
+    type Value = f64;
+
+    const WITH_VALUES: Option<&str> = Some("withscores");
+
+    fn table(&self) -> &Table<f64> {
+        self.scores()
+    }
+
+    fn is_compact(&self) -> bool {
+        const MAX_COMPACT_LEN: usize = 128;
+        self.len() <= MAX_COMPACT_LEN && self.ranked().iter().all(|member| member.name.len() <= MAX_COMPACT_BYTES)
+    }
+
+    fn sort(members: &mut [&Slot<f64>]) {
+        members.sort_by(|a, b| (a.value, &*a.name).partial_cmp(&(b.value, &*b.name)).unwrap_or(Ordering::Equal));
+    }
+
+    fn write(score: &f64, as_text: bool, reply: &mut Reply) {
+        with_float_text(*score, |text| match as_text {
+            true => reply.bulk(text),
+            false => reply.double(text),
+        });
+    }
+}
+
+/// Appends one element of a sorted set to the reply: its name, then its score.
+pub(super) fn write(member: &ScoredMember, reply: &mut Reply) {
+    reply.bulk(&member.name);
+    SortedSet::write(&member.score, false, reply);
+}
+
+/// ZADD and ZINCRBY.
+pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
+    let count = args[2..].iter().take_while(|arg| OPTIONS.iter().any(|it| is(arg, it))).count();
+    let (options, rest) = args[2..].split_at(count);
+    let [nx, xx, gt, lt, ch, incr] = OPTIONS.map(|word| options.iter().any(|it| is(it, word)));
+    let incr = incr || is(args[0], "zincrby");
+    let (pairs @ [_, ..], []) = rest.as_chunks() else {
+        return Err(Error::SYNTAX);
+    };
+    require(!(nx && xx), "ERR XX and NX options at the same time are not compatible")?;
+    require(
+        u8::from(nx) + u8::from(gt) + u8::from(lt) <= 1,
+        "ERR GT, LT, and/or NX options at the same time are not compatible",
+    )?;
+    require(!incr || pairs.len() == 1, "ERR INCR option supports a single increment-element pair")?;
+    let scores: Option<Vec<f64>> = pairs.iter().map(|[score, _]| float(score)).collect();
+    let scores = scores.ok_or(decimal::INVALID)?;
+    let allowed = |score: f64, old: Option<f64>| {
+        let Some(old) = old else {
+            return (!xx).then_some(score);
+        };
+        let new = if incr { old + score } else { score };
+        (!(nx || gt && new <= old || lt && new >= old)).then_some(new)
+    };
+    let (mut added, mut last) = (0, None);
+    let changed = items.edit(args[1], if incr { "zincr" } else { "zadd" }, |set: &mut SortedSet| {
+        let mut changed = 0;
+        for (score, [_, name]) in scores.into_iter().zip(pairs) {
+            added += usize::from(set.update(Text::new(name), |old| {
+                last = allowed(score, old);
+                last.filter(|new| !new.is_nan() && last != old).inspect(|_| changed += 1)
+            }));
+        }
+        Ok(changed)
+    })?;
+    require(!last.is_some_and(f64::is_nan), "ERR resulting score is not a number (NaN)")?;
+    match (incr, last) {
+        (true, Some(score)) => SortedSet::write(&score, false, reply),
+        (true, None) => reply.null(),
+        (false, _) => reply.count(if ch { changed } else { added }),
+    }
+    Ok(())
+}
+
+pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(
+        items.edit(args[1], "zrem", |set: &mut SortedSet| {
+            Ok(args[2..].iter().filter(|name| set.remove(name)).count())
+        })?,
+    );
+    Ok(())
+}
+
+/// ZRANK and ZREVRANK.
+pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let set = items.collection_or_empty::<SortedSet>(args[1])?;
+    match set.rank(args[2]) {
+        Some(rank) if is(args[0], "zrank") => reply.count(rank),
+        Some(rank) => reply.count(set.len() - 1 - rank),
+        None => reply.null(),
+    }
+    Ok(())
+}
+
+/// Pops the `count` lowest or highest members, and replies with them. Two callbacks write the RESP headers: `begin`
+/// runs once, with the number of members, and `before` runs before each member.
+fn pop_members(
+    items: &mut Items,
+    key: &[u8],
+    (count, is_max): (usize, bool),
+    reply: &mut Reply,
+    begin: impl Fn(&mut Reply, usize),
+    before: fn(&mut Reply),
+) -> Outcome {
+    items.edit(key, if is_max { "zpopmax" } else { "zpopmin" }, |set: &mut SortedSet| {
+        let ranks = first_or_last(0..set.len(), count, is_max);
+        begin(reply, ranks.len());
+        write_each(set.ranked().range(ranks.clone()).reversed_if(is_max), reply, |member, reply| {
+            before(reply);
+            write(member, reply);
+        })?;
+        set.remove_ranks(ranks.clone());
+        Ok(ranks.len())
+    })?;
+    Ok(())
+}
+
+/// ZPOPMIN and ZPOPMAX.
+pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let is_max = is(args[0], "zpopmax");
+    match *args {
+        [_, key] => pop_members(items, key, (1, is_max), reply, |reply, len| reply.array(2 * len), |_| {}),
+        [_, key, most] => {
+            pop_members(items, key, (count(most)?, is_max), reply, |reply, len| reply.pairs(len), |reply| reply.pair())
+        }
+        _ => Err(Error::SYNTAX),
+    }
+}
+
+/// BZPOPMIN and BZPOPMAX.
+pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    timeout(args[args.len() - 1])?;
+    let Some(key) = items.first_existing::<SortedSet>(&args[1..args.len() - 1])? else {
+        reply.null_array();
+        return Ok(());
+    };
+    reply.array(3);
+    pop_members(items, key, (1, is(args[0], "bzpopmax")), reply, |reply, _| reply.bulk(key), |_| {})
+}
+
+/// ZMPOP and BZMPOP.
+pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let pops = MpopArgs::parse(args, ["min", "max"])?;
+    let Some(key) = items.first_existing::<SortedSet>(pops.keys)? else {
+        reply.null_array();
+        return Ok(());
+    };
+    reply.array(2);
+    reply.bulk(key);
+    pop_members(items, key, (pops.count, pops.is_at_end), reply, |reply, len| reply.array(len), |reply| reply.array(2))
+}

@@ -1,0 +1,253 @@
+//! The commands that add, list and remove the entries of a stream.
+
+use super::blocks::{self, MAX_BLOCK_LEN};
+use super::{NO_KEY, bound, id, id_part, ids, write_all, write_entry, write_id};
+use crate::redis::database::split_prefix;
+use crate::redis::errors::Error;
+use crate::redis::keyspace::commands::arguments::{integer, is, next_value, require, zero_as_unlimited};
+use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
+use crate::redis::keyspace::storage::databases::Databases;
+use crate::redis::keyspace::storage::events::Class;
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::packed::pack;
+use crate::redis::reply::Reply;
+use crate::redis::table::Spec;
+use crate::redis::types::stream::{Entry, EntryId};
+use crate::redis::types::{Stream, Text};
+
+/// The trimming strategy for a stream: `MAXLEN` or `MINID`.
+#[derive(Clone, Copy)]
+enum TrimStrategy {
+    MaxLen(usize),
+    MinId(EntryId),
+}
+
+/// The options of XADD and XTRIM.
+#[derive(Default)]
+struct Options {
+    strategy: Option<TrimStrategy>,
+    is_approximate: bool,
+    limit: Option<usize>,
+    needs_stream: bool,
+}
+
+impl Options {
+    /// Parses the options at the start of `rest`, and advances `rest` past them.
+    fn parse(rest: &mut &[&[u8]], is_xadd: bool) -> Result<Options, Error> {
+        let unsigned = |arg, text| usize::try_from(integer(arg)?).map_err(|_| Error::constant(text));
+        let mut options = Options::default();
+        loop {
+            match *rest {
+                [word, first, ..] if is(word, "maxlen") || is(word, "minid") => {
+                    require(
+                        options.strategy.is_none(),
+                        "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+                    )?;
+                    let has_sign = rest.len() > 2 && matches!(*first, b"~" | b"=");
+                    options.is_approximate = has_sign && *first == b"~";
+                    *rest = &rest[1 + usize::from(has_sign)..];
+                    options.strategy = Some(match is(word, "maxlen") {
+                        true => {
+                            TrimStrategy::MaxLen(unsigned(next_value(rest)?, "ERR The MAXLEN argument must be >= 0.")?)
+                        }
+                        false => TrimStrategy::MinId(id(next_value(rest)?)?),
+                    });
+                }
+                [word, limit, after @ ..] if is(word, "limit") => {
+                    options.limit = Some(unsigned(limit, "ERR The LIMIT argument must be >= 0.")?);
+                    *rest = after;
+                }
+                [word, after @ ..] if is_xadd && is(word, "nomkstream") => {
+                    (options.needs_stream, *rest) = (true, after)
+                }
+                _ => return Ok(options),
+            }
+        }
+    }
+
+    fn check(&self, is_xadd: bool) -> Outcome {
+        require(
+            self.limit.unwrap_or(0) == 0 || self.strategy.is_some(),
+            "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
+        )?;
+        require(is_xadd || self.strategy.is_some(), "ERR syntax error, XTRIM must be called with a trimming strategy")?;
+        require(
+            self.limit.is_none() || self.is_approximate,
+            "ERR syntax error, LIMIT cannot be used without the special ~ option",
+        )
+    }
+
+    /// The most entries to remove from `stream`, once it has `len` entries.
+    fn excess(&self, stream: &Stream, len: usize) -> usize {
+        let count = match self.strategy {
+            None => 0,
+            Some(TrimStrategy::MaxLen(kept)) => len.saturating_sub(kept),
+            Some(TrimStrategy::MinId(id)) => stream.positions(id..=id).start,
+        };
+        match self.is_approximate {
+            true => count.min(self.limit.map_or(100 * MAX_BLOCK_LEN, zero_as_unlimited)),
+            false => count,
+        }
+    }
+
+    /// Trims the oldest entries from the stream. Returns how many were removed.
+    fn trim(&self, stream: &mut Stream) -> usize {
+        let len = stream.entries.len();
+        let mut count = self.excess(stream, len);
+        if self.is_approximate && count < len {
+            count = blocks::round_by_count(stream, count);
+        }
+        stream.entries.remove_range(0..count);
+        count
+    }
+}
+
+/// A request for XADD or XTRIM whose `~` is replaced by the length that is left when blocks also end by their size.
+pub(in crate::redis::keyspace) struct ExactTrim<'a> {
+    before: &'a [&'a [u8]],
+    kept: String,
+    behind: &'a [&'a [u8]],
+}
+
+impl<'a> ExactTrim<'a> {
+    /// Returns `None` for all requests that stay as they are. `prefixed` may have the prefix of a database.
+    pub(crate) fn of(databases: &Databases, spec: &Spec, prefixed: &'a [&'a [u8]]) -> Option<ExactTrim<'a>> {
+        let is_xadd = spec.name == "xadd";
+        let (database, args) = split_prefix(prefixed);
+        let mut behind = args.get(2..).filter(|_| is_xadd || spec.name == "xtrim")?;
+        let before = &prefixed[..prefixed.len() - behind.len()];
+        let options = Options::parse(&mut behind, is_xadd).ok().filter(|it| it.is_approximate)?;
+        let stream = databases.get(database).collection::<Stream>(args[1]).ok()??;
+        let len = stream.entries.len() + usize::from(is_xadd);
+        let count = Some(options.excess(stream, len)).filter(|count| *count < stream.entries.len())?;
+        Some(ExactTrim { before, kept: (len - blocks::round_by_size(stream, count)).to_string(), behind })
+    }
+
+    pub(crate) fn args(&self) -> Vec<&[u8]> {
+        [self.before, &[b"maxlen", b"=", self.kept.as_bytes()], self.behind].concat()
+    }
+}
+
+pub(crate) fn xadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let mut rest = &args[2..];
+    let options = Options::parse(&mut rest, true)?;
+    let (ms, sequence) = match rest.split_off_first().copied() {
+        None | Some(b"*") => (None, None),
+        Some([ms @ .., b'-', b'*']) => (Some(id_part(ms)?), None),
+        Some(arg) => id(arg).map(|id| (Some(id.0), Some(id.1)))?,
+    };
+    options.check(true)?;
+    if rest.is_empty() || rest.len() % 2 == 1 {
+        return Err(Error::wrong_arity("xadd"));
+    }
+    require((ms, sequence) != (Some(0), Some(0)), "ERR The ID specified in XADD must be greater than 0-0")?;
+    if options.needs_stream && items.collection::<Stream>(args[1])?.is_none() {
+        reply.null();
+        return Ok(());
+    }
+    let (unix_ms, mut packed) = (items.clock.unix_ms(), Vec::new());
+    pack(rest, &mut packed);
+    require(packed.len() <= MAX_VALUE_BYTES, "ERR Elements are too large to be stored")?;
+    let changes = items.edit(args[1], "xadd", |stream: &mut Stream| {
+        let lowest =
+            stream.metadata.last_id.plus(1).ok_or(Error::constant(
+                "ERR The stream has exhausted the last possible ID, unable to add more items",
+            ))?;
+        let id = match ms {
+            None => lowest.max(EntryId(unix_ms, 0)),
+            Some(ms) => EntryId(ms, sequence.unwrap_or(if ms == lowest.0 { lowest.1 } else { 0 })),
+        };
+        require(id >= lowest, "ERR The ID specified in XADD is equal or smaller than the target stream top item")?;
+        stream.add(Entry { id, packed: Text::new(&packed) });
+        write_id(id, reply);
+        Ok(1 + options.trim(stream))
+    })?;
+    if changes > 1 {
+        items.notify(Class::Stream, "xtrim", args[1]);
+    }
+    Ok(())
+}
+
+pub(crate) fn xtrim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let mut rest = &args[2..];
+    let options = Options::parse(&mut rest, false)?;
+    if !rest.is_empty() {
+        return Err(Error::SYNTAX);
+    }
+    options.check(false)?;
+    reply.count(items.edit(args[1], "xtrim", |stream| Ok(options.trim(stream)))?);
+    Ok(())
+}
+
+pub(crate) fn xdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let ids = items.collection::<Stream>(args[1])?.map_or(Ok(Vec::new()), |_| ids(&args[2..]))?;
+    reply.count(items.edit(args[1], "xdel", |stream: &mut Stream| {
+        let before = stream.entries.len();
+        for id in ids {
+            if let Some(at) = stream.positions(id..=id).next() {
+                stream.entries.remove(at);
+                stream.metadata.max_deleted = stream.metadata.max_deleted.max(id);
+            }
+        }
+        Ok(before - stream.entries.len())
+    })?);
+    Ok(())
+}
+
+pub(crate) fn xlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    reply.count(items.collection_or_empty::<Stream>(args[1])?.entries.len());
+    Ok(())
+}
+
+/// XRANGE and XREVRANGE.
+pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let is_reversed = is(args[0], "xrevrange");
+    let (start, end) = if is_reversed { (args[3], args[2]) } else { (args[2], args[3]) };
+    let ids = bound(start, false)?..=bound(end, true)?;
+    let count = args[4..].chunks(2).try_fold(usize::MAX, |_, option| match option {
+        [word, count] if is(word, "count") => Ok(integer(count)?.max(0) as usize),
+        _ => Err(Error::SYNTAX),
+    })?;
+    match items.collection::<Stream>(args[1])?.map(|stream| stream.entries.range(stream.positions(ids))) {
+        None => reply.array(0),
+        Some(_) if count == 0 => reply.null_array(),
+        Some(entries) if is_reversed => write_all(entries.rev().take(count), reply, write_entry)?,
+        Some(entries) => write_all(entries.take(count), reply, write_entry)?,
+    }
+    Ok(())
+}
+
+pub(crate) fn xsetid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (last_id, mut added, mut max_deleted) = (id(args[2])?, None, EntryId::MIN);
+    for option in args[3..].chunks(2) {
+        match option {
+            [word, number] if is(word, "entriesadded") => added = Some(integer(number)?),
+            [word, deleted] if is(word, "maxdeletedid") => max_deleted = id(deleted)?,
+            _ => return Err(Error::SYNTAX),
+        }
+        require(added.unwrap_or(0) >= 0, "ERR entries_added must be positive")?;
+        require(
+            last_id >= max_deleted,
+            "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
+        )?;
+    }
+    items.collection::<Stream>(args[1])?.ok_or(NO_KEY)?;
+    items.edit(args[1], "xsetid", |stream: &mut Stream| {
+        require(
+            stream.after(last_id).len() == 0,
+            "ERR The ID specified in XSETID is smaller than the target stream top item",
+        )?;
+        let added = added.unwrap_or(stream.metadata.added);
+        require(
+            added >= stream.entries.len() as i64,
+            "ERR The entries_added specified in XSETID is smaller than the target stream length",
+        )?;
+        (stream.metadata.last_id, stream.metadata.added) = (last_id, added);
+        if max_deleted > EntryId::MIN {
+            stream.metadata.max_deleted = max_deleted;
+        }
+        Ok(1)
+    })?;
+    reply.ok();
+    Ok(())
+}

@@ -1,0 +1,237 @@
+//! The commands that change consumer groups and their pending entries.
+
+use super::{
+    bound, check_long_names, edit_consumer, edit_groups, find_group, id, ids, named_group, write_all, write_entry,
+    write_id,
+};
+use crate::redis::errors::Error;
+use crate::redis::keyspace::commands::arguments::{at_least, integer, integer_or, is, next_value, require};
+use crate::redis::keyspace::limits::Outcome;
+use crate::redis::keyspace::storage::events::Class;
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::reply::Reply;
+use crate::redis::types::stream::{Entry, EntryId, Group, Pending};
+use crate::redis::types::{Stream, Text};
+
+/// XAUTOCLAIM examines at most `COUNT` times this many pending entries.
+const EXAMINED_PER_CLAIM: usize = 10;
+
+/// Looks up the stream that an XGROUP request names. Fails if the key is missing.
+fn existing<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a Stream, Error> {
+    items.collection(args[2])?.ok_or(Error::constant(
+        "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
+         to create an empty stream automatically.",
+    ))
+}
+
+/// XGROUP CREATE and XGROUP SETID.
+pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let creates = is(args[1], "create");
+    let (mut makes_stream, mut read, mut rest) = (false, -1, &args[5..]);
+    while let Some(option) = rest.split_off_first() {
+        match &*option.to_ascii_lowercase() {
+            b"mkstream" if creates => makes_stream = true,
+            b"entriesread" if !rest.is_empty() => read = integer(next_value(&mut rest)?)?,
+            _ => return Err(Error::wrong_subcommand(args)),
+        }
+        require(read >= -1, "ERR value for ENTRIESREAD must be positive or -1")?;
+    }
+    if !makes_stream {
+        existing(items, args)?;
+    }
+    let is_new = items.get(args[2]).is_none();
+    let event = if creates { "xgroup-create" } else { "xgroup-setid" };
+    items.edit(args[2], event, |stream: &mut Stream| {
+        if !creates {
+            named_group(stream, args)?;
+        }
+        let last_id = match args[4] {
+            b"$" => stream.metadata.last_id,
+            b"-" | b"+" if !creates => bound(args[4], false)?,
+            other => id(other)?,
+        };
+        require(!creates || stream.group(args[3]).is_none(), "BUSYGROUP Consumer Group name already exists")?;
+        stream.set_group(Group { name: Text::new(args[3]), last_id, read: (read >= 0).then_some(read) });
+        Ok(is_new.into())
+    })?;
+    if !is_new {
+        items.notify(Class::Stream, event, args[2]);
+    }
+    reply.ok();
+    Ok(())
+}
+
+pub(crate) fn destroy(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let exists = existing(items, args)?.group(args[3]).is_some();
+    reply.count(exists.into());
+    if exists {
+        items.notify(Class::Stream, "xgroup-destroy", args[2]);
+    }
+    edit_groups(items, args[2], |stream| {
+        stream.remove_group(args[3]);
+        Ok(())
+    })
+}
+
+pub(crate) fn create_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let (group, now_ms) = (named_group(existing(items, args)?, args)?.clone(), items.clock.ms());
+    edit_consumer(items, [args[2], args[3], args[4]], |stream| {
+        let is_new = stream.consumer(args[3], args[4]).is_none();
+        if is_new {
+            stream.touch_consumer(&group, args[4], now_ms);
+        }
+        reply.count(is_new.into());
+        Ok(())
+    })
+}
+
+pub(crate) fn delete_consumer(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    named_group(existing(items, args)?, args)?;
+    edit_consumer(items, [args[2], args[3], args[4]], |stream| {
+        reply.count(stream.remove_consumer(args[3], args[4]));
+        Ok(())
+    })
+}
+
+pub(crate) fn xack(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    edit_groups(items, args[1], |stream| {
+        let ids = stream.group(args[2]).map_or(Ok(Vec::new()), |_| ids(&args[3..]))?;
+        reply.count(stream.acknowledge_all(args[2], &ids));
+        Ok(())
+    })
+}
+
+/// A consumer's request to take over pending entries.
+struct Claim<'a> {
+    group: Group,
+    consumer: &'a [u8],
+    min_idle_ms: u64,
+    now_ms: u64,
+    /// The new last-delivery time of the claimed entries.
+    delivered_ms: u64,
+    /// The delivery count given with RETRYCOUNT. If `None`, each entry's count goes up by one, except with JUSTID.
+    deliveries: Option<i64>,
+    /// Whether entries are claimed even if they are not pending.
+    is_forced: bool,
+    wants_only_ids: bool,
+    claimed: Vec<Entry>,
+    /// The IDs of pending entries that are no longer in the stream.
+    deleted: Vec<EntryId>,
+}
+
+impl<'a> Claim<'a> {
+    fn new(items: &Items, args: &[&'a [u8]]) -> Result<Claim<'a>, Error> {
+        let (group, now_ms) = (find_group(items, args[1], args[2], "")?.1.clone(), items.clock.ms());
+        let min_idle_ms = integer_or(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?.max(0) as u64;
+        Ok(Claim {
+            group,
+            consumer: args[3],
+            min_idle_ms,
+            now_ms,
+            delivered_ms: now_ms,
+            deliveries: None,
+            is_forced: false,
+            wants_only_ids: false,
+            claimed: Vec::new(),
+            deleted: Vec::new(),
+        })
+    }
+
+    fn try_entry(&mut self, stream: &mut Stream, id: EntryId) {
+        let group = self.group.name.clone();
+        let Some(entry) = stream.entry(id) else {
+            return self.deleted.extend(stream.acknowledge(&group, id).then_some(id));
+        };
+        let before = match stream.pending(&group, id..=id).next() {
+            Some(old) if self.now_ms.saturating_sub(old.delivered_ms) >= self.min_idle_ms => old.deliveries,
+            None if self.is_forced => 1,
+            _ => return,
+        };
+        self.claimed.push(entry.clone());
+        let consumer = stream.touch_consumer(&self.group, self.consumer, self.now_ms);
+        let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.wants_only_ids).into()));
+        stream.set_pending(Pending { group, consumer, id, delivered_ms: self.delivered_ms, deliveries });
+    }
+
+    fn write(&self, reply: &mut Reply) -> Outcome {
+        write_all(self.claimed.iter(), reply, |entry, reply| match self.wants_only_ids {
+            true => write_id(entry.id, reply),
+            false => write_entry(entry, reply),
+        })
+    }
+}
+
+pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let mut claim = Claim::new(items, args)?;
+    let ids: Vec<EntryId> = args[5..].iter().map_while(|arg| id(arg).ok()).collect();
+    let (unix_ms, mut idle_ms, mut rest) = (items.clock.unix_ms() as i64, 0, &args[5 + ids.len()..]);
+    while let Some(option) = rest.split_off_first() {
+        match (&*option.to_ascii_lowercase(), rest.len()) {
+            (b"force", _) => claim.is_forced = true,
+            (b"justid", _) => claim.wants_only_ids = true,
+            (b"idle", 1..) => {
+                idle_ms = integer_or(next_value(&mut rest)?, "ERR Invalid IDLE option argument for XCLAIM")?
+            }
+            (b"time", 1..) => {
+                idle_ms = unix_ms
+                    .saturating_sub(integer_or(next_value(&mut rest)?, "ERR Invalid TIME option argument for XCLAIM")?)
+            }
+            (b"retrycount", 1..) => {
+                claim.deliveries =
+                    Some(integer_or(next_value(&mut rest)?, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?)
+                        .filter(|it| *it >= 0)
+            }
+            (b"lastid", 1..) => claim.group.last_id = claim.group.last_id.max(id(next_value(&mut rest)?)?),
+            _ => {
+                return Err(Error::from_template("ERR Unrecognized XCLAIM option '%'", &[option]));
+            }
+        }
+    }
+    if (0..=unix_ms).contains(&idle_ms) {
+        claim.delivered_ms = claim.now_ms.saturating_sub(idle_ms as u64);
+    }
+    edit_consumer(items, [args[1], args[2], args[3]], |stream| {
+        stream.set_group(claim.group.clone());
+        for id in ids {
+            check_long_names(stream, args[2], args[3], reply)?;
+            claim.try_entry(stream, id);
+        }
+        claim.write(reply)
+    })
+}
+
+pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    const WRONG_COUNT: &str = "ERR COUNT must be > 0";
+    integer_or(args[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
+    let start = bound(args[5], false)?;
+    let (mut count, mut wants_only_ids, mut rest) = (100, false, &args[6..]);
+    while let Some(option) = rest.split_off_first() {
+        match &*option.to_ascii_lowercase() {
+            b"count" => count = at_least(1, next_value(&mut rest)?, WRONG_COUNT)?,
+            b"justid" => wants_only_ids = true,
+            _ => return Err(Error::SYNTAX),
+        }
+        require(count <= usize::MAX / 32, WRONG_COUNT)?;
+    }
+    let mut claim = Claim { wants_only_ids, ..Claim::new(items, args)? };
+    let mut examined = 0;
+    edit_consumer(items, [args[1], args[2], args[3]], |stream| {
+        let first_from = |stream: &Stream, id| stream.pending(args[2], id..=EntryId::MAX).next().map(|it| it.id);
+        let mut next = first_from(stream, start);
+        while let Some(id) = next
+            && examined < count * EXAMINED_PER_CLAIM
+            && claim.claimed.len() + claim.deleted.len() < count
+        {
+            check_long_names(stream, args[2], args[3], reply)?;
+            examined += 1;
+            claim.try_entry(stream, id);
+            next = id.plus(1).and_then(|id| first_from(stream, id));
+        }
+        reply.array(3);
+        write_id(next.unwrap_or_default(), reply);
+        claim.write(reply)?;
+        write_all(claim.deleted.iter().copied(), reply, write_id)
+    })?;
+    (0..examined).for_each(|_| items.note_visit(args[2]));
+    Ok(())
+}

@@ -1,0 +1,307 @@
+//! Runs one read or write: passes it to its handler, or to the code for transactions, scripts and `ONCE`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use siphasher::sip::SipHasher13;
+
+use super::scripts::NO_SCRIPT;
+use super::transactions;
+use crate::redis::database::split_prefix;
+use crate::redis::errors::Error;
+use crate::redis::keyspace::Keyspace;
+use crate::redis::keyspace::commands::{copying, expiry, scans};
+use crate::redis::keyspace::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES, Outcome, TOO_LONG};
+use crate::redis::keyspace::storage::items::Items;
+use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
+use crate::redis::keyspace::storage::{events, watched};
+use crate::redis::reply::{Protocol, Reply};
+use crate::redis::request_limits::Guard;
+use crate::redis::table::{Command, Handler, Kind, Spec, look_up};
+use crate::redis::transaction::commands;
+
+/// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
+const MAX_EXPIRED_PER_WRITE: usize = 2;
+
+/// The words of a request, or some of them.
+type Words<'a> = &'a [&'a [u8]];
+
+impl Keyspace {
+    /// Runs a command from a log entry. All members get the same result, because it depends only on the keyspace and
+    /// the arguments. An invalid request gets an error reply.
+    ///
+    /// The command may also be a read, such as a GET inside a transaction. Such a read uses the entry's timestamp as
+    /// the current time.
+    ///
+    /// From log version 5 on, entries have no scripts and no transactions with commands. A caller without a log can
+    /// still pass them. They then run under the [limits](Self::set_limits).
+    pub fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        let has_inner = matches!(spec.command, Command::Eval | Command::Evalsha | Command::Exec | Command::Once);
+        let is_script_or_transaction = || {
+            let (inner, _) = spec.inner(split_prefix(args).1);
+            matches!(inner.command, Command::Eval | Command::Evalsha | Command::Exec) && spec.is_costly(args)
+        };
+        match has_inner && self.clock().log_version().has_trials() && is_script_or_transaction() {
+            true => self.run_unlogged(spec, args, reply),
+            false => self.write_as_logged(spec, args, reply),
+        }
+    }
+
+    pub(super) fn write_as_logged(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        match spec.kind {
+            // A script may call a command that is newer than the cluster's log format. Reject the call, because some
+            // members may still run a release without that command.
+            _ if spec.needs_types_version() && !spec.exists_in(self.clock().log_version()) => {
+                reply.error(&spec.too_new_error())
+            }
+            Kind::Write if spec.name.starts_with('!') => self.write_internal(spec, split_prefix(args).1, reply),
+            Kind::Write => self.change(|keyspace| {
+                let (database, args) = split_prefix(args);
+                keyspace.begin_write(database);
+                let outcome = |reply: &mut Reply| match spec.command {
+                    Command::Once => keyspace.once(database, args, reply),
+                    _ => keyspace.run_write(database, spec, args, reply),
+                };
+                run_or_reply_error(outcome, reply);
+                keyspace.publish_events();
+            }),
+            Kind::Read => self.run_read(spec, args, self.time_ms(), reply),
+            Kind::Connection => reply.error(&not_a_data_command(spec)),
+        }
+    }
+
+    /// Prepares a write: seeds its random choices, and removes a few expired keys.
+    pub(super) fn begin_write(&mut self, database: usize) {
+        self.writes_in_entry += 1;
+        *self.randomkey_counter.get_mut() = self.writes_in_entry << 32;
+        let items = self.replicated.databases.get_mut(database);
+        *items.random_counter.get_mut() = self.writes_in_entry << 32;
+        if items.clean_up(MAX_EXPIRED_PER_WRITE) > 0 {
+            self.publish_events();
+        }
+    }
+
+    /// Runs one of the writes that no client can name. Those that a trial adds have no reply.
+    fn write_internal(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        match (spec.command, args) {
+            (Command::SetEvents, [_, letters]) => match events::Setting::parse(letters) {
+                Ok(setting) => {
+                    self.replicated.databases.set_event_setting(setting);
+                    reply.ok();
+                }
+                Err(error) => reply.error(&error),
+            },
+            (Command::KeepToken, [_, token, reply]) if self.replicated.tokens.reply(token).is_none() => {
+                self.replicated.tokens.add(token, reply);
+            }
+            (Command::KeepScript, [_, origin, text]) => {
+                if let Some(origin) = Origin::from_name(origin) {
+                    self.replicated.scripts.add(text, origin);
+                }
+            }
+            (Command::ForgetScripts, _) => {
+                self.replicated.scripts = KnownScripts::default();
+                self.script_cache().clear();
+            }
+            _ => {}
+        }
+    }
+
+    fn run_write(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        spec.check_arity(args)?;
+        if args.iter().any(|arg| arg.len() > MAX_VALUE_BYTES) {
+            return Err(TOO_LONG);
+        }
+        let items = self.replicated.databases.get_mut(database);
+        if let Handler::Write(run) = spec.handler {
+            return run(items, args, reply);
+        }
+        match spec.command {
+            Command::Container => self.run_write(database, look_up(args)?, args, reply),
+            Command::Publish => {
+                reply.count(self.channels().publish(args[1], args[2]));
+                Ok(())
+            }
+            Command::Spublish => {
+                reply.count(self.channels().publish_sharded(args[1], args[2]));
+                Ok(())
+            }
+            Command::Flushall => {
+                scans::flush(items, args, reply)?;
+                let others = self.replicated.databases.all_mut().filter(|items| items.len() > 0);
+                others.for_each(Items::clear);
+                Ok(())
+            }
+            Command::Copy => copying::copy(&mut self.replicated.databases, database, args, reply),
+            Command::Move => copying::move_key(self, database, args, reply),
+            Command::Watch => watched::watch(items, args, reply),
+            Command::Exec => {
+                if !watched::check_and_unwatch(&mut self.replicated.databases, args) {
+                    reply.null_array();
+                    return Ok(());
+                }
+                let statistics = Arc::clone(&self.local.statistics);
+                transactions::run(args, &statistics, reply, |spec, args, reply| self.write_as_logged(spec, args, reply))
+            }
+            Command::Eval => self.eval(database, args, reply),
+            Command::Evalsha => Err(NO_SCRIPT),
+            Command::Expire | Command::Expireat | Command::Pexpire | Command::Pexpireat => {
+                expiry::expire(items, spec, args, reply)
+            }
+            _ => Err(not_a_data_command(spec)),
+        }
+    }
+
+    /// Checks `ONCE token command …`, and returns its token, its command, and the words of that command.
+    pub(super) fn parse_once<'a>(&self, args: Words<'a>) -> Result<(&'a [u8], &'static Spec, Words<'a>), Error> {
+        let [_, token, args @ ..] = args else {
+            return Err(Error::wrong_arity("once"));
+        };
+        if args.is_empty() {
+            return Err(Error::wrong_arity("once"));
+        }
+        if token.len() > MAX_TOKEN_BYTES {
+            return Err(Error::new(format!("ERR the token has more than {MAX_TOKEN_BYTES} bytes")));
+        }
+        let spec = look_up(args)?;
+        // Reject a command that is newer than the cluster's log format. Some members may still run a release without
+        // that command, and their data would diverge from ours.
+        if !spec.exists_in(self.clock().log_version()) {
+            return Err(spec.too_new_error());
+        }
+        if spec.kind != Kind::Write || spec.command == Command::Once {
+            return Err(Error::new(format!("ERR ONCE runs writes, and '{}' is none", spec.name)));
+        }
+        Ok((token, spec, args))
+    }
+
+    /// `ONCE token command …`: runs a write, unless a write with the same token was run before. In that case it
+    /// repeats the earlier reply.
+    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        let (token, spec, args) = self.parse_once(args)?;
+        if let Some(answered) = self.replicated.tokens.reply(token) {
+            reply.replay(answered);
+            return Ok(());
+        }
+        // `ONCE token EVALSHA …` fails with `NOSCRIPT`, and the client retries with `ONCE token EVAL …`. Do not record
+        // the token, or that retry would be taken for a duplicate.
+        if spec.command == Command::Evalsha {
+            return Err(NO_SCRIPT);
+        }
+        let mut bytes = Vec::new();
+        let run = |reply: &mut Reply| self.run_write(database, spec, args, reply);
+        let mut first = match spec.needs_types_version() {
+            true => Reply::for_storage(&mut bytes),
+            false => Reply::new(Protocol::Resp3, &mut bytes),
+        };
+        run_or_reply_error(run, &mut first);
+        self.hide_subscriber_count(spec, 0, &mut first);
+        self.replicated.tokens.add(token, &bytes);
+        reply.replay(&bytes);
+        Ok(())
+    }
+
+    /// If the command is PUBLISH, replaces the subscriber count in its reply with 0. The reply begins at offset
+    /// `start`.
+    ///
+    /// The real count differs from member to member. Call this wherever the reply could end up in replicated data, for
+    /// example when a script receives it.
+    pub(super) fn hide_subscriber_count(&self, spec: &Spec, start: usize, reply: &mut Reply) {
+        if spec.command == Command::Publish && spec.exists_in(self.clock().log_version()) {
+            reply.truncate(start);
+            reply.count(0);
+        }
+    }
+
+    /// Runs a read-only command under the [limits](Self::set_limits).
+    ///
+    /// `now_ms` is the caller's estimate of the current time on the keyspace's clock. TTLs
+    /// are computed from it, because the clock itself stands still between log entries.
+    pub fn read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
+        reply.guard = Some(Guard::new(&self.local.limits));
+        self.run_read(spec, args, now_ms, reply);
+        reply.guard = None;
+    }
+
+    pub(super) fn run_read(&self, spec: &Spec, args: &[&[u8]], now_ms: u64, reply: &mut Reply) {
+        let (database, args) = split_prefix(args);
+        let items = self.replicated.databases.get(database);
+        let outcome = |reply: &mut Reply| {
+            spec.check_arity(args)?;
+            let spec = if spec.command == Command::Container { look_up(args)? } else { spec };
+            let missed = items.activity.missed.get();
+            if let Handler::Read(run) = spec.handler {
+                let outcome = run(items, args, reply);
+                self.count_lookups(items, spec, args, missed);
+                return outcome;
+            }
+            match spec.command {
+                Command::Ttl | Command::Pttl | Command::Expiretime | Command::Pexpiretime => {
+                    expiry::ttl(items, spec, args, now_ms, reply)?;
+                    self.count_lookups(items, spec, args, missed);
+                    Ok(())
+                }
+                Command::Randomkey => {
+                    let number = self.randomkey_counter.fetch_add(1, Ordering::Relaxed);
+                    let numbers = [number, now_ms].map(u64::to_le_bytes);
+                    let random = SipHasher13::new().hash(numbers.as_flattened());
+                    scans::random_key(items, random, reply)
+                }
+                Command::Exec => transactions::run(args, &self.local.statistics, reply, |spec, args, reply| {
+                    self.run_read(spec, args, now_ms, reply);
+                }),
+                Command::Script => self.answer_script(args, reply),
+                Command::EvalRo | Command::EvalshaRo if self.clock().log_version().has_trials() => {
+                    self.read_by_script(database, spec, args, now_ms, reply)
+                }
+                Command::EvalRo => self.eval_ro(database, args, now_ms, reply),
+                Command::EvalshaRo => Err(NO_SCRIPT),
+                _ => Err(not_a_data_command(spec)),
+            }
+        };
+        run_or_reply_error(outcome, reply);
+    }
+
+    /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
+    /// behind `now_ms`. The lag would give a wrong result in two cases:
+    /// - A requested key has expired since the last entry. If the command has no keys at fixed positions, as with
+    ///   `SCAN`, `XREAD` or the patterns of `SORT`, any expired key in the database counts. A script can select any
+    ///   database.
+    /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
+    pub fn read_needs_entry(&self, spec: &Spec, args: &[&[u8]], now_ms: u64) -> bool {
+        let (database, args) = split_prefix(args);
+        let items = self.replicated.databases.get(database);
+        let has_expired_key = || self.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
+        match spec.command {
+            Command::EvalRo | Command::EvalshaRo => return has_expired_key(),
+            Command::Exec => return commands(args).any(|(spec, args)| self.read_needs_entry(spec, &args, now_ms)),
+            _ => {}
+        }
+        let spec = if spec.command == Command::Container { look_up(args).unwrap_or(spec) } else { spec };
+        if matches!(spec.name, "xpending" | "xinfo|consumers") && now_ms > self.time_ms() {
+            return true;
+        }
+        let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
+        let reads_all = spec.keys.0 == 0 || spec.command == Command::Sort;
+        is_any
+            && (reads_all
+                || spec.keys(args).any(|key| {
+                    let item = items.at(&items.locate(key));
+                    let expiry_ms = item.and_then(|item| item.expiry_ms());
+                    expiry_ms.is_some_and(|end_ms| end_ms > self.time_ms() && end_ms <= now_ms)
+                }))
+    }
+}
+
+/// Runs a command. If it returns an error, the error replaces everything that was written as its reply.
+pub(super) fn run_or_reply_error(run: impl FnOnce(&mut Reply) -> Outcome, reply: &mut Reply) {
+    let start = reply.position();
+    if let Err(error) = run(reply) {
+        reply.truncate(start);
+        reply.error(&error);
+    }
+}
+
+fn not_a_data_command(spec: &Spec) -> Error {
+    Error::new(format!("ERR '{}' is no command about data", spec.name))
+}

@@ -1,0 +1,26 @@
+//! Runs requests in a keyspace: single commands, transactions, scripts and trials.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `dispatch` | runs one read or write |
+//! | `transactions`, `scripts` | runs the commands of a transaction or a script |
+//! | `old_scripts` | runs scripts as log versions up to 4 do |
+//! | [`trial`] | runs requests before they are logged, and undoes them |
+//! | [`outcome`] | the writes of a trial, in parts for the log |
+//! | [`waiting`] | the keys and timeouts of blocking requests |
+//! | `sizes` | estimates of the length of values and replies, and statistics |
+//! | `counting` | counts hits, misses and expired keys |
+
+mod counting;
+mod dispatch;
+mod old_scripts;
+pub mod outcome;
+mod scripts;
+mod sizes;
+mod transactions;
+pub mod trial;
+#[cfg(test)]
+mod trial_tests;
+pub mod waiting;
+
+pub use sizes::padding_bytes;

@@ -1,0 +1,241 @@
+//! Runs scripts in a keyspace, and finds their texts. For log versions up to 4, see `old_scripts`.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use crate::redis::database::{self, with_prefix};
+use crate::redis::errors::Error;
+use crate::redis::keyspace::Keyspace;
+use crate::redis::keyspace::limits::Outcome;
+use crate::redis::reply::Reply;
+use crate::redis::request_limits::{Guard, Limit};
+use crate::redis::script::{self, Failure, Runner, Script};
+use crate::redis::table::{Command, Spec, look_up};
+use crate::redis::{REDIS_VERSION, answer_command};
+
+/// The error for an `EVALSHA` with an unknown SHA-1. The client then sends the script's source.
+pub(super) const NO_SCRIPT: Error = Error::constant("NOSCRIPT No matching script. Please use EVAL.");
+
+/// Where a script's commands run: in a trial, or in a keyspace that is only read.
+pub(super) trait Host {
+    fn keyspace(&self) -> &Keyspace;
+
+    /// The time that the script sees, on the keyspace's clock.
+    fn now_ms(&self) -> u64;
+
+    /// Runs a command. `args` has the prefix of its database.
+    fn call(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply);
+
+    /// The memory that the request uses outside of Lua, in bytes.
+    fn held_bytes(&self) -> usize;
+}
+
+struct Reader<'k> {
+    keyspace: &'k Keyspace,
+    now_ms: u64,
+}
+
+impl Host for Reader<'_> {
+    fn keyspace(&self) -> &Keyspace {
+        self.keyspace
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    fn call(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        self.keyspace.run_read(spec, args, self.now_ms, reply);
+    }
+
+    fn held_bytes(&self) -> usize {
+        0
+    }
+}
+
+/// One run of a script.
+struct Run<'h> {
+    host: &'h mut dyn Host,
+    /// The selected database. `SELECT` in a script lasts until its end.
+    database: usize,
+    /// `None` only while a command has it.
+    guard: Option<Guard>,
+    /// The error of the last command. It is not counted yet, because it may become the script's reply.
+    error: Option<Vec<u8>>,
+}
+
+impl Runner for Run<'_> {
+    fn call(&mut self, spec: &'static Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
+        let statistics = &self.host.keyspace().local.statistics;
+        self.error.take().inspect(|text| statistics.note_error(text));
+        let (timer, start) = (statistics.start(spec), reply.position());
+        match spec.command {
+            Command::Help => answer_command(spec, args, reply),
+            Command::Slowlog => statistics.slow_log().answer(spec, args, reply),
+            Command::Select => match database::parse_number(args[1]) {
+                Ok(database) => {
+                    self.database = database;
+                    reply.ok();
+                }
+                Err(error) => reply.error(&error),
+            },
+            Command::Info => reply.verbatim(&self.host.keyspace().info(&args[1..])),
+            _ => {
+                reply.is_for_script = true;
+                reply.guard = self.guard.take();
+                match self.database {
+                    0 => self.host.call(spec, args, reply),
+                    other => self.host.call(spec, &with_prefix(other, args), reply),
+                }
+                self.guard = reply.guard.take();
+            }
+        }
+        let statistics = &self.host.keyspace().local.statistics;
+        statistics.stop(timer, spec, args, None);
+        self.error = reply.since(start).strip_prefix(b"-").map(<[u8]>::to_vec);
+        statistics.note_script_call(spec, self.error.is_some());
+    }
+
+    fn allowance(&mut self, _: usize) -> Option<usize> {
+        let guard = self.guard.as_ref()?;
+        guard.check_time().ok()?;
+        Some((guard.limits().working_bytes()).saturating_sub(self.host.held_bytes()))
+    }
+}
+
+/// Runs the script with this SHA-1 and text. `args` is the request without a prefix.
+pub(super) fn run_script(
+    host: &mut dyn Host,
+    (sha1, text): (&str, &[u8]),
+    database: usize,
+    args: &[&[u8]],
+    is_readonly: bool,
+    reply: &mut Reply,
+) -> Outcome {
+    let unix_ms = host.keyspace().clock().to_unix_ms(host.now_ms());
+    let guard = reply.guard.take();
+    let guard = Some(guard.unwrap_or_else(|| Guard::new(&host.keyspace().local.limits)));
+    let mut run = Run { host, database, guard, error: None };
+    let (script, start) = (Script { sha1, text }, reply.position());
+    let result = script::run(script, args, is_readonly, unix_ms, &mut run, reply);
+    if let Some(text) = run.error.filter(|_| result.is_ok() && !reply.since(start).starts_with(b"-")) {
+        run.host.keyspace().local.statistics.note_error(&text);
+    }
+    let guard = run.guard.expect("every command hands the guard back");
+    let is_out_of_memory = matches!(result, Err(Failure::OutOfMemory));
+    let checked = (guard.check(Limit::WorkingMemory, is_out_of_memory))
+        .and_then(|()| guard.check_reply(reply.position() - start));
+    reply.guard = Some(guard);
+    match result {
+        Err(Failure::Error(error)) => checked.and(Err(error)),
+        _ => checked,
+    }
+}
+
+impl Keyspace {
+    /// Returns the text of a script that all members know, or that is in this member's own cache. `sha1` is in lower
+    /// case.
+    pub fn script_text(&self, sha1: &str) -> Option<Arc<[u8]>> {
+        match self.replicated.scripts.get(sha1) {
+            Some(script) => Some(Arc::clone(&script.text)),
+            None => self.script_cache().get(sha1),
+        }
+    }
+
+    /// Like [`script_text`](Self::script_text), for a script that the other members may not know.
+    pub fn own_script_text(&self, sha1: &str) -> Option<Arc<[u8]>> {
+        self.replicated.scripts.get(sha1).is_none().then(|| self.script_cache().get(sha1))?
+    }
+
+    /// Returns the SHA-1 and the text of the script that EVAL, EVALSHA or a relative names by the argument `arg`.
+    pub(super) fn script_named(&self, spec: &Spec, arg: &[u8]) -> Result<(String, Arc<[u8]>), Error> {
+        let sha1 = match spec.command {
+            Command::Eval | Command::EvalRo => self.script_cache().add(arg),
+            _ => lower_case(arg),
+        };
+        let text = self.script_text(&sha1).ok_or(NO_SCRIPT)?;
+        Ok((sha1, text))
+    }
+
+    /// Runs EVAL_RO or EVALSHA_RO. `now_ms` is the caller's estimate of the time on the keyspace's clock.
+    pub(super) fn read_by_script(
+        &self,
+        database: usize,
+        spec: &Spec,
+        args: &[&[u8]],
+        now_ms: u64,
+        reply: &mut Reply,
+    ) -> Outcome {
+        let (sha1, text) = self.script_named(spec, args[1])?;
+        let mut reader = Reader { keyspace: self, now_ms };
+        let outcome = run_script(&mut reader, (&sha1, &text), database, args, true, reply);
+        outcome.inspect_err(|_| _ = self.forget_if_invalid(&sha1, &text, reply))
+    }
+
+    /// Removes a script that has failed from this member's cache if it does not compile. Returns whether it has.
+    pub(super) fn forget_if_invalid(&self, sha1: &str, text: &[u8], reply: &Reply) -> bool {
+        let is_stopped = reply.guard.as_ref().is_some_and(|guard| guard.reached().is_some());
+        let is_invalid = !is_stopped && self.replicated.scripts.get(sha1).is_none() && script::check(text).is_err();
+        if is_invalid {
+            self.script_cache().remove(sha1);
+        }
+        is_invalid
+    }
+
+    /// Runs a subcommand of `SCRIPT`. It changes only this member's own cache.
+    pub(super) fn answer_script(&self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        match look_up(args)?.command {
+            Command::ScriptExists => {
+                reply.array(args.len() - 2);
+                for sha1 in args[2..].iter().map(|arg| lower_case(arg)) {
+                    let is_known = self.replicated.scripts.get(&sha1).is_some() || self.script_cache().has(&sha1);
+                    reply.integer(is_known.into());
+                }
+            }
+            Command::ScriptFlush => {
+                let is_mode = |how: &[u8]| how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync");
+                if args.len() > 3 || args.get(2).is_some_and(|how| !is_mode(how)) {
+                    return Err(Error::constant("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
+                }
+                self.script_cache().clear();
+                reply.ok();
+            }
+            Command::ScriptLoad => {
+                script::check(args[2])?;
+                reply.bulk(self.script_cache().add(args[2]).as_bytes());
+            }
+            _ => {
+                return Err(Error::constant("NOTBUSY No scripts in execution right now."));
+            }
+        }
+        Ok(())
+    }
+
+    /// The reply to `INFO` in a script: the fields that do not concern the process or its connections.
+    fn info(&self, wanted: &[&[u8]]) -> String {
+        let keys = self.stats(self.clock().unix_ms()).map(|it| format!("{it}\r\n"));
+        let memory = format!(
+            "used_memory:{}\r\nmaxmemory_policy:noeviction\r\nmaxmemory:{}\r\n",
+            self.key_bytes(),
+            self.local.limits.max_memory.unwrap_or(0)
+        );
+        let sections = [
+            ("Server", format!("redis_version:{REDIS_VERSION}\r\n")),
+            ("Memory", memory),
+            ("Persistence", "loading:0\r\naof_enabled:1\r\n".to_owned()),
+            ("Keyspace", keys.collect()),
+        ];
+        let names = |name: &str| wanted.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+        let wants_all = wanted.is_empty() || ["all", "default", "everything"].into_iter().any(names);
+        let mut text = String::new();
+        for (name, lines) in sections.iter().filter(|(name, _)| wants_all || names(name)) {
+            let gap = if text.is_empty() { "" } else { "\r\n" };
+            write!(text, "{gap}# {name}\r\n{lines}").expect("writing to a string cannot fail");
+        }
+        text
+    }
+}
+
+fn lower_case(sha1: &[u8]) -> String {
+    String::from_utf8_lossy(sha1).to_ascii_lowercase()
+}

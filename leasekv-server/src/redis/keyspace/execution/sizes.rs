@@ -1,0 +1,161 @@
+//! Per-database statistics, such as the average TTL. Also estimates the sizes of values and replies.
+
+use crate::redis::database::split_prefix;
+use crate::redis::keyspace::commands::{bitmaps, strings};
+use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
+use crate::redis::number::integer;
+use crate::redis::request_limits::MAX_REPLY_BYTES;
+use crate::redis::sketch;
+use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec};
+use crate::redis::transaction::commands;
+use crate::redis::types::Collection;
+
+/// What each element of a PFADD counts as. Adding it may search a whole sparse sketch, so a log entry must have far fewer
+/// elements than would fit.
+const SKETCH_ELEMENT_BYTES: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DatabaseStats {
+    pub database: usize,
+    pub keys: usize,
+    /// The number of keys with an expiry time.
+    pub expiring_keys: usize,
+    /// The average time to live of the keys with an expiry time, in milliseconds.
+    pub ttl_ms: u64,
+}
+
+impl std::fmt::Display for DatabaseStats {
+    /// Writes the database's line in the reply to `INFO`.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "db{}:keys={},expires={},avg_ttl={}", self.database, self.keys, self.expiring_keys, self.ttl_ms)
+    }
+}
+
+/// Returns an upper bound on the zero padding that a request adds, in bytes. A short request such as
+/// `SETRANGE key 1000000 x` can allocate a megabyte.
+///
+/// It leaves out the long paddings of SETBIT and BITFIELD, which a trial measures instead. They are rarely needed, and
+/// counting them would give each write to a large bitmap a log entry of its own.
+pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
+    match spec.inner(split_prefix(args).1) {
+        (spec, [_, _, offset, _]) if spec.command == Command::Setrange => {
+            let offset = integer(offset).and_then(|offset| usize::try_from(offset).ok());
+            offset.filter(|it| *it <= MAX_VALUE_BYTES).unwrap_or(0)
+        }
+        (spec, args @ [_, _, ..]) if spec.command == Command::Exec => {
+            let gaps = commands(args).map(|(spec, args)| padding_bytes(spec, &args));
+            gaps.sum()
+        }
+        (spec, [_, _, elements @ ..]) if spec.command == Command::Pfadd => {
+            let becomes_dense = elements.iter().any(|it| sketch::needs_dense(it));
+            usize::from(becomes_dense) * sketch::DENSE_BYTES
+                + elements.len().min(MAX_UNTRIED_WORDS) * SKETCH_ELEMENT_BYTES
+        }
+        (spec, args) => Some(bitmaps::padded_len(spec, args)).filter(|it| *it <= MAX_UNTRIED_PADDING).unwrap_or(0),
+    }
+}
+
+impl Keyspace {
+    /// Estimates how many bytes of stored data the reply to a request will contain. The estimate is based on the
+    /// current values, and ignores pending writes.
+    pub fn reply_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
+        let (database, args) = split_prefix(args);
+        let items = self.replicated.databases.get(database);
+        if let (Command::Once, [_, token, ..]) = (spec.command, args)
+            && let Some(answered) = self.replicated.tokens.reply(token)
+        {
+            return answered.len();
+        }
+        let (spec, args) = spec.inner(args);
+        // Estimate the total size of the values that the request accesses. `elements` limits how many elements of each
+        // collection are included.
+        let values = |elements: Option<usize>| {
+            let found = spec.keys(args).filter_map(|key| items.at(&items.locate(key)));
+            let bytes = found.map(|item| match item.collection().map(Collection::row_count) {
+                Some(rows) => MAX_VALUE_BYTES.min(item.bytes() / rows * rows.min(elements.unwrap_or(rows))),
+                None => item.bytes(),
+            });
+            bytes.sum()
+        };
+        match spec.command {
+            Command::Getrange | Command::Substr => strings::range(items, args).map_or(0, <[u8]>::len),
+            // For a script, assume that it returns the values of its keys. Few scripts return more.
+            Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => values(Some(args.len())),
+            Command::Get | Command::Getex | Command::Mget => values(Some(args.len())),
+            Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => values(Some(1)),
+            Command::Lrange => values(None),
+            _ if spec.returns_only_numbers() => 0,
+            // Assume that a command on a collection returns the whole collection. If the command is blocking or in
+            // Redis's `@fast` category (such as HMGET), assume only one element per argument.
+            _ if spec.needs_types_version() && spec.key_flags.contains("access") => {
+                values((spec.categories.contains("fast") || spec.may_block()).then_some(args.len()))
+            }
+            Command::Exec => self.transaction_reply_bytes(args),
+            _ => 0,
+        }
+    }
+
+    /// Estimates the size of the reply to EXEC. A read may return a value that the same transaction has written. So
+    /// each read counts as at least as large as the largest write before it.
+    fn transaction_reply_bytes(&self, args: &[&[u8]]) -> usize {
+        let (mut sum, mut longest_write) = (0_usize, 0);
+        for (spec, args) in commands(args) {
+            let reply_bytes = self.reply_bytes(spec, &args);
+            sum += match spec.kind {
+                Kind::Read => reply_bytes.max(longest_write),
+                Kind::Write | Kind::Connection => reply_bytes,
+            };
+            if spec.kind == Kind::Write {
+                let request_bytes = args.iter().map(|arg| arg.len()).sum();
+                let value_bytes = self.value_bytes(spec, &args).max(request_bytes);
+                longest_write = longest_write.max(value_bytes);
+            }
+        }
+        sum.min(MAX_REPLY_BYTES)
+    }
+
+    /// Estimates the size of the largest value that a request stores, not counting data sent in the request itself. For
+    /// example, RENAME and LMOVE store an existing value, and SETRANGE adds zero padding.
+    pub fn value_bytes(&self, spec: &Spec, args: &[&[u8]]) -> usize {
+        let (database, args) = split_prefix(args);
+        let stored_bytes = |key: &[u8]| {
+            self.replicated.databases.get(database).get(key).map_or(0, |item| item.bytes().min(MAX_VALUE_BYTES))
+        };
+        match spec.inner(args) {
+            (spec, [_, key, ..])
+                if matches!(spec.name, "rename" | "renamenx" | "lmove" | "rpoplpush" | "copy" | "move" | "sort") =>
+            {
+                stored_bytes(key)
+            }
+            (spec, [_, _, _, sources @ ..]) if spec.name == "bitop" => {
+                sources.iter().map(|key| stored_bytes(key)).max().unwrap_or(0)
+            }
+            (spec, args @ [_, key, ..]) if matches!(spec.command, Command::Setbit | Command::Bitfield) => {
+                Some(bitmaps::padded_len(spec, args)).filter(|len| *len > stored_bytes(key)).unwrap_or(0)
+            }
+            (spec, args @ [_, _, ..]) if spec.command == Command::Exec => {
+                let values = commands(args).map(|(spec, args)| self.value_bytes(spec, &args));
+                values.max().unwrap_or(0)
+            }
+            _ => padding_bytes(spec, args),
+        }
+    }
+
+    /// Returns statistics for each non-empty database. `unix_ms` is the current Unix time in milliseconds.
+    pub fn stats(&self, unix_ms: u64) -> impl Iterator<Item = DatabaseStats> {
+        let databases = self.replicated.databases.all().filter(|(_, items)| items.len() > 0);
+        databases.map(move |(database, items)| {
+            let expiry_ms = self.clock().to_unix_ms(items.average_expiry_ms());
+            let expiring_keys = items.expiring_len();
+            DatabaseStats {
+                database,
+                keys: items.len(),
+                expiring_keys,
+                ttl_ms: match expiring_keys {
+                    0 => 0,
+                    _ => expiry_ms.saturating_sub(unix_ms),
+                },
+            }
+        })
+    }
+}

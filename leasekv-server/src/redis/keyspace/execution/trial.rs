@@ -1,0 +1,418 @@
+//! A *trial*: the leader runs requests before it logs them, notes the writes, and then undoes them.
+//!
+//! The log gets those writes, the [outcome](super::outcome), instead of the requests. So it has no scripts and no
+//! transactions, only commands that give the same result on all members and that one member has already survived. A
+//! request that reaches a [limit](crate::redis::request_limits) leaves nothing in the outcome.
+//!
+//! Applying the outcome must give the state that the trial had. So every write passes through `Trial::log`, failed
+//! ones too: random choices depend on the number of earlier writes in the entry.
+
+use super::dispatch::run_or_reply_error;
+use super::outcome::{OutcomeWriter, PART_BYTES};
+use super::scripts::{Host, run_script};
+use super::transactions;
+use crate::redis::channels::ChannelKind;
+use crate::redis::database::{split_prefix, with_prefix};
+use crate::redis::errors::Error;
+use crate::redis::keyspace::Keyspace;
+use crate::redis::keyspace::commands::expiry::FarExpiry;
+use crate::redis::keyspace::commands::streams::entries::ExactTrim;
+use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
+use crate::redis::keyspace::storage::clock::Clock;
+use crate::redis::keyspace::storage::events::Setting;
+use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
+use crate::redis::keyspace::storage::tokens;
+use crate::redis::marks::{Mark, Ticket};
+use crate::redis::reply::{Protocol, Reply, Shape};
+use crate::redis::request_limits::{DiskRoom, Guard, Limit};
+use crate::redis::script;
+use crate::redis::specs::{FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN};
+use crate::redis::table::{Command, Kind, Spec, look_up};
+
+/// The memory that a request which moves data may add although memory is full. A job that leaves its queue needs a new
+/// key, or a few fields.
+const MOVING_BYTES: usize = 1 << 10;
+
+/// What is needed to undo changes, besides the journals of the databases.
+#[derive(Debug)]
+struct Savepoint {
+    clock: Clock,
+    event_setting: Setting,
+    writes_in_entry: u64,
+    tokens: usize,
+    scripts: KnownScripts,
+}
+
+impl Keyspace {
+    fn save(&mut self) -> Savepoint {
+        self.replicated.databases.begin_journal();
+        Savepoint {
+            clock: self.clock(),
+            event_setting: self.event_setting(),
+            writes_in_entry: self.writes_in_entry,
+            tokens: self.replicated.tokens.all().len(),
+            scripts: self.replicated.scripts.clone(),
+        }
+    }
+
+    /// Undoes all changes since `savepoint`, which must be the latest one.
+    fn restore(&mut self, savepoint: Savepoint) {
+        self.replicated.databases.undo_journal();
+        for items in self.replicated.databases.all_mut() {
+            (items.clock, items.event_setting) = (savepoint.clock, savepoint.event_setting);
+            items.activity.changed.clear();
+        }
+        self.writes_in_entry = savepoint.writes_in_entry;
+        self.replicated.tokens.truncate(savepoint.tokens);
+        self.replicated.scripts = savepoint.scripts;
+    }
+
+    /// Lets `run` try requests as a log entry that sets `clock` would run them. Returns the parts of their outcome, of
+    /// `part_bytes` each. Afterwards, the keyspace is as it was before.
+    pub fn trial(&mut self, clock: Clock, part_bytes: usize, run: impl FnOnce(&mut Trial<'_>)) -> Vec<Vec<u8>> {
+        let savepoint = self.save();
+        self.set_clock(clock);
+        let mut trial = Trial::new(self, part_bytes);
+        run(&mut trial);
+        let parts = trial.outcome.into_parts();
+        self.restore(savepoint);
+        parts
+    }
+
+    /// Runs a request under the limits, and keeps its changes. This is for a keyspace that has no log.
+    pub(super) fn run_unlogged(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        Trial::new(self, PART_BYTES).request(spec, args, reply);
+        self.replicated.tokens.evict();
+    }
+}
+
+/// What the present request has done so far.
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    /// The memory of all keys before the request.
+    key_bytes_before: usize,
+    /// The same, with tokens and scripts.
+    bytes_before: usize,
+    /// The length of the outcome before the request.
+    outcome_before: usize,
+    /// Whether it has run a command that Redis refuses when memory is full.
+    has_added: bool,
+    /// Whether any command has made a key smaller, or removed one.
+    has_freed: bool,
+    /// The size of its messages. A member with subscribers copies them all before it delivers the first.
+    published_bytes: usize,
+    /// The growth of the keys beyond the length of the commands. It counts three times, because short keys and elements take
+    /// that much more memory than their sizes say.
+    structure_bytes: usize,
+}
+
+/// A running trial. See the module's documentation.
+#[derive(Debug)]
+pub struct Trial<'k> {
+    keyspace: &'k mut Keyspace,
+    outcome: OutcomeWriter,
+    usage: Usage,
+    /// Whether to refuse requests that need disk space.
+    pub lacks_disk: bool,
+    /// The disk space for all requests of the trial.
+    pub disk_room: DiskRoom,
+    /// The keyspace's size before the first request.
+    bytes_at_start: usize,
+    /// Whether the present request is a forwarded one whose reply will be added to the outcome.
+    logs_reply: bool,
+}
+
+impl Trial<'_> {
+    fn new(keyspace: &mut Keyspace, part_bytes: usize) -> Trial<'_> {
+        Trial {
+            bytes_at_start: keyspace.bytes(),
+            keyspace,
+            outcome: OutcomeWriter::new(part_bytes),
+            usage: Usage::default(),
+            lacks_disk: false,
+            logs_reply: false,
+            disk_room: DiskRoom::UNLIMITED,
+        }
+    }
+
+    /// The keyspace with the changes of all requests so far.
+    pub fn keyspace(&self) -> &Keyspace {
+        self.keyspace
+    }
+
+    /// The length of the outcome so far, in bytes.
+    pub fn outcome_bytes(&self) -> usize {
+        self.outcome.len()
+    }
+
+    /// Adds a mark to the outcome.
+    pub fn mark(&mut self, mark: Mark<'_>) {
+        mark.encode(|words| self.outcome.push(words));
+    }
+
+    /// Runs a [request](Self::request) that its origin answers when it applies the outcome. If the outcome has anything
+    /// but the request itself, the origin cannot compute the reply, so the outcome gets that too.
+    pub fn forwarded(&mut self, ticket: Ticket, spec: &Spec, args: &[&[u8]], protocol: Protocol) {
+        let is_rewritten = spec.is_costly(args) || matches!(spec.command, Command::Exec | Command::Once);
+        let start = self.outcome.len();
+        self.mark(Mark::Place(ticket, u64::from(!is_rewritten)));
+        let (marked, mut reply) = (self.outcome.len(), Vec::new());
+        self.logs_reply = is_rewritten;
+        self.request(spec, args, &mut Reply::new(protocol, &mut reply));
+        self.logs_reply = false;
+        let has_no_effect = self.outcome.len() == marked;
+        if has_no_effect {
+            self.outcome.truncate(start);
+        }
+        if is_rewritten || has_no_effect {
+            self.mark(Mark::Reply(ticket, &reply));
+        }
+    }
+
+    /// Runs a client's request. If it reaches a limit, it changes nothing, and its reply is an error.
+    pub fn request(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        let key_bytes = self.keyspace.key_bytes();
+        let is_full = (self.keyspace.local.limits.max_memory).is_some_and(|max| key_bytes > max);
+        let is_costly = spec.is_costly(args);
+        if !is_costly && spec.kind != Kind::Write {
+            return (self.keyspace).read(spec, args, self.keyspace.time_ms(), reply);
+        }
+        // A plain write may take the keys beyond the limit, as in Redis. Its own size bounds the excess.
+        let may_fill_disk = || {
+            let room = self.disk_room_after(self.outcome.len(), self.keyspace.bytes());
+            let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
+            !room.is_ample_for(bytes + super::padding_bytes(spec, args))
+        };
+        let may_lack_space = (is_full || self.lacks_disk) && spec.may_add(args) || is_full && spec.may_name_key(args);
+        if !(is_costly || may_lack_space || may_fill_disk()) {
+            return self.run(spec, args, reply);
+        }
+        self.usage = Usage {
+            key_bytes_before: key_bytes,
+            bytes_before: self.keyspace.bytes(),
+            outcome_before: self.outcome.len(),
+            ..Usage::default()
+        };
+        let (savepoint, start) = (self.keyspace.save(), reply.position());
+        reply.guard = Some(Guard::new(&self.keyspace.local.limits));
+        self.run(spec, args, reply);
+        let guard = reply.guard.take().expect("the guard was set above");
+        let reply_bytes = if self.logs_reply { reply.position() - start } else { 0 };
+        let Some(limit) = guard.reached().or_else(|| self.lacking_space(reply_bytes)) else {
+            return self.keyspace.replicated.databases.keep_journal();
+        };
+        self.keyspace.restore(savepoint);
+        self.outcome.truncate(self.usage.outcome_before);
+        // A transaction ends its watches, whatever its result.
+        if let (Command::Exec, [_, _, watches]) = (spec.command, split_prefix(args).1) {
+            self.log_quietly(spec, &[b"exec", b"", watches]);
+        }
+        reply.truncate(start);
+        reply.error(&match limit {
+            Limit::KeyMemory if !is_costly => Error::MEMORY_FULL,
+            Limit::Disk if !is_costly => Error::DISK_FULL,
+            _ => guard.limits().error(limit),
+        });
+    }
+
+    /// The disk space that is left once the outcome has `logged` bytes, and the keyspace has a size of `bytes`.
+    fn disk_room_after(&self, logged: usize, bytes: usize) -> DiskRoom {
+        let added = bytes.saturating_sub(self.bytes_at_start);
+        self.disk_room.without(added + added.max(logged))
+    }
+
+    /// Decides whether there is space to keep the changes of the request that has just run. If not, returns the limit.
+    /// `reply_bytes` are logged as well.
+    fn lacking_space(&self, reply_bytes: usize) -> Option<Limit> {
+        let (usage, key_bytes) = (self.usage, self.keyspace.key_bytes());
+        let added = key_bytes.saturating_sub(usage.key_bytes_before);
+        let logged = self.outcome.len() - usage.outcome_before + reply_bytes;
+        if logged > self.keyspace.local.limits.outcome_bytes {
+            return Some(Limit::Outcome);
+        }
+        if self.lacks_disk && usage.has_added && (added > 0 || logged > PART_BYTES) {
+            return Some(Limit::Disk);
+        }
+        let room = self.disk_room_after(usage.outcome_before, usage.bytes_before);
+        let sizes = [usage.bytes_before, self.keyspace.bytes()];
+        if !room.fits(logged, sizes, usage.has_added && added > 0) {
+            return Some(Limit::Disk);
+        }
+        let max = self.keyspace.local.limits.max_memory?;
+        // Emptying a full queue takes a little memory first: to move a job, or to note its delivery.
+        let may_exceed = !usage.has_added || usage.has_freed && added <= MOVING_BYTES;
+        let ceiling = match may_exceed {
+            true => max.saturating_add(max.max(MAX_VALUE_BYTES)),
+            false => max,
+        };
+        (added > 0 && key_bytes > ceiling).then_some(Limit::KeyMemory)
+    }
+
+    /// Runs a request, or a command in a transaction or a script.
+    fn run(&mut self, spec: &Spec, prefixed: &[&[u8]], reply: &mut Reply) {
+        let (database, args) = split_prefix(prefixed);
+        let outcome = |reply: &mut Reply| match spec.command {
+            Command::Eval | Command::Evalsha => self.eval(database, spec, args, reply),
+            Command::Once => self.once(database, args, reply),
+            Command::Exec if spec.kind == Kind::Write => self.exec(spec, args, reply),
+            Command::Script => self.script(args, reply),
+            _ if spec.kind == Kind::Write => self.write(spec, prefixed, reply),
+            _ => {
+                (self.keyspace).run_read(spec, prefixed, self.keyspace.time_ms(), reply);
+                Ok(())
+            }
+        };
+        run_or_reply_error(outcome, reply);
+    }
+
+    /// Runs a write command under the request's limits.
+    fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        // Check before the command as well, because its arguments may be far too large.
+        let length = args.iter().map(|arg| arg.len()).sum();
+        self.check_memory(length, reply)?;
+        let (freed, before) = (self.keyspace.replicated.databases.shrinks(), self.keyspace.key_bytes());
+        // A plain write gives the same result whether or not it shares a trial with others.
+        if let Some(exact) =
+            reply.guard.as_ref().and_then(|_| ExactTrim::of(&self.keyspace.replicated.databases, spec, args))
+        {
+            self.log(spec, &exact.args(), reply);
+        } else if let Some(far) = FarExpiry::of(spec, split_prefix(args).1)
+            && let Some((at, time)) = far.shortened(args, self.keyspace.clock())
+        {
+            self.log(spec, &[&args[..at], &[time.as_bytes()], &args[at + 1..]].concat(), reply);
+        } else {
+            self.log(spec, args, reply);
+        }
+        let payload = length + super::padding_bytes(spec, args);
+        self.usage.structure_bytes += self.keyspace.key_bytes().saturating_sub(before + payload);
+        self.usage.has_added |= reply.guard.is_some() && spec.may_add(args);
+        self.usage.has_freed |= self.keyspace.replicated.databases.shrinks() != freed;
+        self.check_memory(0, reply)
+    }
+
+    /// Fails if the request has used up its memory, or would do so by logging `more_bytes`.
+    fn check_memory(&self, more_bytes: usize, reply: &Reply) -> Outcome {
+        let Some(guard) = &reply.guard else {
+            return Ok(());
+        };
+        let logged = self.outcome.len() - self.usage.outcome_before + more_bytes;
+        guard.check(Limit::Outcome, logged > guard.limits().outcome_bytes)?;
+        let is_over = self.held_bytes() + more_bytes > guard.limits().working_bytes();
+        guard.check(Limit::WorkingMemory, is_over)
+    }
+
+    /// Runs a write, and adds it to the outcome.
+    fn log(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        self.outcome.push(args);
+        match (spec.command, split_prefix(args).1) {
+            // Subscribers get the message when the entry is applied.
+            (Command::Publish | Command::Spublish, [_, channel, text])
+                if channel.len().max(text.len()) <= MAX_VALUE_BYTES =>
+            {
+                self.usage.published_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
+                self.keyspace.begin_write(split_prefix(args).0);
+                let (channels, kind) = (self.keyspace.channels(), ChannelKind::of(spec.command));
+                reply.count(match self.logs_reply {
+                    true => channels.receivers_anywhere(kind, channel),
+                    false => channels.receivers_of(kind, channel).count(),
+                });
+            }
+            _ => self.keyspace.write_as_logged(spec, args, reply),
+        }
+    }
+
+    /// Like [`log`](Self::log), but returns the reply instead of passing it on.
+    fn log_quietly(&mut self, spec: &Spec, args: &[&[u8]]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.log(spec, args, &mut Reply::new(Protocol::Resp3, &mut bytes));
+        bytes
+    }
+
+    fn exec(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        // A transaction without commands ends the watches. Its reply is null if a watched key has changed.
+        if let [_, _, watches] = args
+            && Shape::of(&self.log_quietly(spec, &[b"exec", b"", watches])) != Shape::Array
+        {
+            reply.null_array();
+            return Ok(());
+        }
+        let statistics = self.keyspace.local.statistics.clone();
+        transactions::run(args, &statistics, reply, |spec, args, reply| self.run(spec, args, reply))
+    }
+
+    fn once(&mut self, database: usize, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        let (token, spec, args) = self.keyspace.parse_once(args)?;
+        if let Some(answered) = self.keyspace.replicated.tokens.reply(token) {
+            reply.replay(answered);
+            return Ok(());
+        }
+        // After `NOSCRIPT`, the client sends the text with the same token. That must not count as a repetition.
+        if spec.command == Command::Evalsha {
+            self.keyspace.script_named(spec, args[1])?;
+        }
+        let mut bytes = Vec::new();
+        let mut first = Reply::for_storage(&mut bytes);
+        first.guard = reply.guard.take();
+        let args = with_prefix(database, args);
+        self.run(spec, &args, &mut first);
+        reply.guard = first.guard.take();
+        let kept = tokens::storable(&bytes);
+        self.outcome.push(&[KEEP_TOKEN.name.as_bytes(), token, kept]);
+        self.keyspace.replicated.tokens.push(token, kept);
+        reply.replay(&bytes);
+        Ok(())
+    }
+
+    fn eval(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        spec.check_arity(args)?;
+        let (sha1, text) = self.keyspace.script_named(spec, args[1])?;
+        let outcome = run_script(self, (&sha1, &text), database, args, false, reply);
+        if outcome.is_ok() || !self.keyspace.forget_if_invalid(&sha1, &text, reply) {
+            self.keep_script(&sha1, &text, Origin::Eval);
+        }
+        outcome
+    }
+
+    /// Runs `SCRIPT LOAD`, `FLUSH` or `EXISTS`, and lets the other members know of the change.
+    fn script(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        self.keyspace.answer_script(args, reply)?;
+        match look_up(args)?.command {
+            Command::ScriptLoad => {
+                let sha1 = script::sha1(args[2]);
+                self.keep_script(&sha1, args[2], Origin::Load);
+            }
+            Command::ScriptFlush => {
+                self.log_quietly(&FORGET_SCRIPTS, &[FORGET_SCRIPTS.name.as_bytes()]);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn keep_script(&mut self, sha1: &str, text: &[u8], origin: Origin) {
+        if !self.keyspace.replicated.scripts.has(sha1, origin) && text.len() <= MAX_VALUE_BYTES {
+            let args = [KEEP_SCRIPT.name.as_bytes(), origin.name(), text];
+            self.log_quietly(&KEEP_SCRIPT, &args);
+        }
+    }
+}
+
+impl Host for Trial<'_> {
+    fn keyspace(&self) -> &Keyspace {
+        self.keyspace
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.keyspace.time_ms()
+    }
+
+    fn call(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
+        self.run(spec, args, reply);
+    }
+
+    fn held_bytes(&self) -> usize {
+        let added = (self.keyspace.key_bytes()).saturating_sub(self.usage.key_bytes_before);
+        added + 2 * added.min(self.usage.structure_bytes) + self.usage.published_bytes + self.outcome.len()
+            - self.usage.outcome_before
+    }
+}

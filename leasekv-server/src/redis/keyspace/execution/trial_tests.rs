@@ -1,0 +1,223 @@
+//! Tests of requests at the edge of a limit, as a leader runs them.
+
+use super::outcome::PART_BYTES;
+use super::trial::Trial;
+use crate::redis::database::split_prefix;
+use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
+use crate::redis::marks::Ticket;
+use crate::redis::script::sha1;
+use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, SCRIPT_READ};
+use crate::redis::{Protocol, Reply, RequestLimits, Spec, find_write, look_up, pack, unpack};
+
+fn words(line: &str) -> Vec<&[u8]> {
+    line.split(' ').map(str::as_bytes).collect()
+}
+
+fn packed(lines: &[&str]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    lines.iter().for_each(|line| pack(&words(line), &mut bytes));
+    bytes
+}
+
+fn spec_of(args: &[&[u8]]) -> &'static Spec {
+    match split_prefix(args).1 {
+        [b"exec", ..] => &EXEC_WRITES,
+        [b"script", ..] => &SCRIPT_READ,
+        args => look_up(args).expect("a command"),
+    }
+}
+
+fn limited(limits: RequestLimits) -> Keyspace {
+    let mut keyspace = Keyspace::latest(1);
+    keyspace.set_limits(limits);
+    keyspace
+}
+
+/// Runs a trial, applies its outcome, and returns that.
+fn commit(keyspace: &mut Keyspace, run: impl FnOnce(&mut Trial<'_>)) -> Vec<u8> {
+    let outcome = keyspace.trial(keyspace.clock(), PART_BYTES, run).concat();
+    keyspace.set_clock(keyspace.clock());
+    let mut rest = &outcome[..];
+    while let Ok((args, after)) = unpack(rest) {
+        let spec = find_write(split_prefix(&args).1[0]).expect("a write");
+        keyspace.write(spec, &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+        rest = after;
+    }
+    outcome
+}
+
+/// Commits one request. Returns the beginning of its reply, with spaces in place of line ends.
+fn submit(keyspace: &mut Keyspace, args: &[&[u8]]) -> String {
+    let mut bytes = Vec::new();
+    commit(keyspace, |trial| trial.request(spec_of(args), args, &mut Reply::new(Protocol::Resp2, &mut bytes)));
+    bytes.truncate(200);
+    String::from_utf8_lossy(&bytes).replace("\r\n", " ").trim_end().to_owned()
+}
+
+fn run(keyspace: &mut Keyspace, line: &str) -> String {
+    submit(keyspace, &words(line))
+}
+
+fn eval(keyspace: &mut Keyspace, text: &str) -> String {
+    submit(keyspace, &[b"eval", text.as_bytes(), b"0"])
+}
+
+#[test]
+fn long_names_take_the_keys_no_further_than_the_ceiling() {
+    let max = 1 << 20;
+    let name = "n".repeat(4 << 20);
+    for template in ["rename k# NAME#", "renamenx k# NAME#", "once t# rename k# NAME#", "smove k# NAME# a"] {
+        let mut keyspace = limited(RequestLimits { max_memory: Some(max), ..RequestLimits::default() });
+        (0..6).for_each(|number| drop(run(&mut keyspace, &format!("sadd k{number} a"))));
+        let line = |number: usize| template.replace('#', &number.to_string()).replace("NAME", &name);
+        let refused: Vec<bool> = (0..6).map(|number| run(&mut keyspace, &line(number)).starts_with("-OOM")).collect();
+        assert_eq!(refused, [false, false, false, false, true, true], "{template}");
+        assert!(keyspace.key_bytes() <= max + MAX_VALUE_BYTES);
+        assert_eq!(run(&mut keyspace, "rename k5 k6"), "+OK");
+    }
+}
+
+#[test]
+fn keys_that_a_script_adds_and_removes_leave_no_records() {
+    let mut keyspace = Keyspace::latest(1);
+    let script = "for i = 1, 20000 do redis.call('set', i, '') redis.call('del', i) end";
+    let args: [&[u8]; 3] = [b"eval", script.as_bytes(), b"0"];
+    let mut logged = 0;
+    let counted = allocation_counter::measure(|| {
+        keyspace.trial(keyspace.clock(), 1 << 12, |trial| {
+            trial.request(spec_of(&args), &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+            logged = trial.outcome_bytes() as u64;
+        });
+    });
+    assert!(logged > 400_000 && counted.bytes_max < 2 * logged, "{logged}, {counted:?}");
+}
+
+#[test]
+fn a_reply_that_is_too_long_takes_no_element_with_it() {
+    let mut keyspace = Keyspace::latest(1);
+    let value = "x".repeat(16_000_000);
+    for line in ["set k V", "rpush q V", "xadd s 1 f V", "xgroup create s g 0"] {
+        run(&mut keyspace, &line.replace('V', &value));
+    }
+    for last in ["lpop q", "xreadgroup group g c streams s >"] {
+        let reply = submit(&mut keyspace, &[b"exec", &packed(&[&["get k"; 16][..], &[last]].concat())]);
+        assert!(reply.starts_with("-ERR the request has reached") && reply.ends_with("changed nothing"), "{reply}");
+    }
+    let reply = run(&mut keyspace, &format!("xclaim s g c 0{} force", " 1".repeat(17)));
+    assert!(reply.ends_with("changed nothing"), "{reply}");
+    assert_eq!([run(&mut keyspace, "llen q"), run(&mut keyspace, "xpending s g - + 1")], [":1", "*0"]);
+}
+
+#[test]
+fn a_read_waits_for_the_log_in_any_database_that_it_can_select() {
+    let mut keyspace = Keyspace::latest(1);
+    run(&mut keyspace, "#1 set k v px 5");
+    let waits = |line: &str, now_ms| keyspace.read_needs_entry(spec_of(&words(line)), &words(line), now_ms);
+    for line in ["eval_ro text 0", "evalsha_ro sha1 0"] {
+        assert_eq!([waits(line, 4), waits(line, 5)], [false, true], "{line}");
+    }
+    assert!(!waits("get k", 5));
+    let waits = |line: &str, now_ms| keyspace.read_needs_entry(&EXEC_READS, &[b"exec", &packed(&[line])], now_ms);
+    assert_eq!([waits("#1 get k", 4), waits("#1 get k", 5)], [false, true]);
+    assert!(waits("xpending s g", 1) && waits("xinfo consumers s g", 1), "idle times need the present time");
+}
+
+#[test]
+fn a_message_that_is_too_long_to_deliver_is_an_error() {
+    let mut keyspace = Keyspace::latest(1);
+    let long = vec![b'x'; MAX_VALUE_BYTES + 1];
+    for name in ["publish", "spublish"] {
+        let script = format!("return redis.call('{name}', 'c', ARGV[1])");
+        let mut publish = |text: &[u8]| submit(&mut keyspace, &[b"eval", script.as_bytes(), b"0", text]);
+        assert!(publish(&long).starts_with("-ERR string exceeds"));
+        assert_eq!(publish(&long[1..]), ":0");
+    }
+}
+
+/// Lets the wall clock show `unix_ms` while the log's clock shows 1,000 s.
+fn set_wall_clock(keyspace: &mut Keyspace, unix_ms: u64) {
+    let mut clock = keyspace.clock();
+    clock.advance_to(1_000_000);
+    clock.set_unix_time(unix_ms);
+    keyspace.set_clock(clock);
+}
+
+#[test]
+fn the_latest_expiry_time_survives_any_drift_of_the_wall_clock() {
+    let (ms, seconds) = (i64::MAX, i64::MAX / 1000);
+    let lines = [
+        format!("pexpireat k {ms}"),
+        format!("expireat k {seconds} nx"),
+        format!("set k v pxat {ms} get"),
+        format!("once t getex k EXAT {seconds}"),
+    ];
+    for (line, unix_ms) in lines.iter().flat_map(|line| [(line, 995_000), (line, 1_005_000)]) {
+        let mut keyspace = Keyspace::latest(1);
+        set_wall_clock(&mut keyspace, unix_ms);
+        run(&mut keyspace, "set k v");
+        assert!(!run(&mut keyspace, line).starts_with('-'), "{line} at {unix_ms}");
+        set_wall_clock(&mut keyspace, 1_010_000);
+        assert_eq!(run(&mut keyspace, "pexpiretime k"), format!(":{ms}"), "{line} at {unix_ms}");
+        assert_eq!(run(&mut keyspace, "expiretime k"), format!(":{seconds}"));
+    }
+}
+
+/// Comparing the names for each ID would take hours.
+#[test]
+fn long_names_are_compared_once_for_all_ids() {
+    let mut keyspace = Keyspace::latest(1);
+    let long = "n".repeat(2 << 20);
+    let ids: String = (1..=50_000).map(|id| format!(" {id}")).collect();
+    (1..=4).for_each(|id| drop(run(&mut keyspace, &format!("xadd s {id} f v"))));
+    for group in ["a", "b", "c"] {
+        run(&mut keyspace, &format!("xgroup create s {long}{group} 0"));
+        for consumer in ["x", "y"] {
+            run(&mut keyspace, &format!("xreadgroup group {long}{group} {long}{consumer} count 2 streams s >"));
+        }
+    }
+    assert_eq!(run(&mut keyspace, &format!("xack s {long}b 3 3")), ":1");
+    assert_eq!(run(&mut keyspace, &format!("xack s {long}b{ids}")), ":3");
+    let deleted =
+        ["a", "b", "c"].map(|group| run(&mut keyspace, &format!("xgroup delconsumer s {long}{group} {long}y")));
+    assert_eq!(deleted, [":2", ":0", ":2"]);
+}
+
+#[test]
+fn a_reply_that_is_logged_counts_as_outcome() {
+    let mut keyspace = limited(RequestLimits { outcome_bytes: 10_000, ..RequestLimits::default() });
+    run(&mut keyspace, "setrange k 20000 x");
+    let (ticket, script) = (Ticket { run: 1, number: 0 }, "eval return(redis.call('get','k')) 0");
+    assert!(run(&mut keyspace, script).starts_with("$20001"));
+    assert!(run(&mut keyspace, &format!("once t {script}")).contains("--max-outcome"));
+    let args = words(script);
+    let outcome = commit(&mut keyspace, |trial| trial.forwarded(ticket, spec_of(&args), &args, Protocol::Resp2));
+    assert!(outcome.len() < 1_000 && String::from_utf8_lossy(&outcome).contains("--max-outcome"));
+}
+
+#[test]
+fn only_a_script_that_compiles_is_kept() {
+    for (text, exists) in [("return (", "*1 :0"), ("#!nothing\nreturn", "*1 :0"), ("error('x')", "*1 :1")] {
+        let exists_after = |name: &str| {
+            let mut keyspace = Keyspace::latest(1);
+            assert!(submit(&mut keyspace, &[name.as_bytes(), text.as_bytes(), b"0"]).starts_with('-'));
+            run(&mut keyspace, &format!("script exists {}", sha1(text.as_bytes())))
+        };
+        assert_eq!(["eval", "eval_ro"].map(exists_after), [exists; 2], "{text}");
+    }
+}
+
+#[test]
+fn a_woken_client_pops_from_the_key_that_was_filled_first() {
+    for (fill, blocked, popped) in [
+        ("'rpush', key, 1", "blpop a none b 0", "*2 $1 b"),
+        ("'rpush', key, 1", "blmpop 0 2 a b left", "*2 $1 b"),
+        ("'zadd', key, 1, 1", "bzpopmin a b 0", "*3 $1 b"),
+    ] {
+        let mut keyspace = Keyspace::latest(1);
+        eval(&mut keyspace, &format!("for _, key in ipairs{{'b', 'a', 'b'}} do redis.call({fill}) end"));
+        let args = words(blocked);
+        let retried = keyspace.without_other_types(spec_of(&args), &args).expect("another order");
+        let reply = submit(&mut keyspace, &unpack(&retried).expect("a request").0);
+        assert!(reply.starts_with(popped), "{blocked}: {reply}");
+    }
+}

@@ -1,0 +1,153 @@
+//! Support for blocking commands such as `BLPOP`.
+//!
+//! The keyspace itself never blocks: if there is nothing to pop or read, it replies with null. To block a client, the
+//! server holds back that reply, and retries the request when one of the request's keys changes.
+
+use std::time::Duration;
+
+use crate::redis::database::split_prefix;
+use crate::redis::errors::Error;
+use crate::redis::keyspace::Keyspace;
+use crate::redis::keyspace::commands::arguments::timeout;
+use crate::redis::keyspace::commands::streams::reading::XreadArgs;
+use crate::redis::packed::pack;
+use crate::redis::table::{Kind, Spec};
+use crate::redis::types::{List, SortedSet, Stream};
+
+/// A key's database number and hash.
+pub type KeyId = (usize, u64);
+
+/// A blocking request that waits for data.
+#[derive(Debug)]
+pub struct BlockingRequest {
+    /// The request's timeout. Zero means no timeout.
+    pub timeout: Duration,
+    pub keys: Vec<KeyId>,
+    /// The consumer group if the command is XREADGROUP; otherwise empty.
+    pub group: Vec<u8>,
+    /// The encoded request, to be retried when one of `keys` changes.
+    pub request: Vec<u8>,
+}
+
+/// The keys that a blocking command pops from. For `BLMOVE a b`, this is only `a`.
+fn sources<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+    spec.keys(args).take(if has_destination(spec) { 1 } else { usize::MAX })
+}
+
+/// Whether a blocking command pushes the element that it pops, as `BLMOVE` does.
+pub fn has_destination(spec: &Spec) -> bool {
+    spec.keys == (1, 2, 1)
+}
+
+impl Keyspace {
+    /// Returns the keys and the timeout of a blocking request such as `BLPOP`, or `None` if the request cannot block.
+    /// Call this right after running the request, so that XREAD's `$` is resolved against the same data.
+    pub fn blocking_request(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<BlockingRequest> {
+        let (database, args) = split_prefix(prefixed);
+        let items = self.replicated.databases.get(database);
+        let (mut ids, mut group) = (Vec::new(), Vec::new());
+        let timeout = match spec.group {
+            "stream" => {
+                let reading = XreadArgs::parse(args).ok()?;
+                // In XREAD, `$` means the stream's last ID. Resolve it now, or a retry would skip the entries that were
+                // added during the wait.
+                if spec.kind == Kind::Read {
+                    ids.extend(reading.start_ids(items).ok()?.iter().map(ToString::to_string));
+                }
+                group.extend(reading.group_and_consumer.unwrap_or_default().0);
+                reading.timeout?
+            }
+            _ if spec.has_movable_keys() => timeout(args[1]).ok()?,
+            _ => timeout(args.last()?).ok()?,
+        };
+        let mut words = prefixed[..prefixed.len() - ids.len()].to_vec();
+        words.extend(ids.iter().map(String::as_bytes));
+        let mut request = Vec::new();
+        pack(&words, &mut request);
+        // All databases hash keys with the same seed, so use database 0, which always exists. For a database that does
+        // not exist yet, `get` returns an empty placeholder whose hashes would not match the later ones.
+        let keys = sources(spec, args).map(|key| (database, self.replicated.databases.get(0).hash(key))).collect();
+        Some(BlockingRequest { timeout, keys, group, request })
+    }
+
+    /// Encodes a blocking request without those of its keys that hold another type, so that they do not keep it from the
+    /// data in the others. As in Redis, the list or sorted set that was filled first comes first. Returns `None` if
+    /// that would change nothing, or remove all keys.
+    pub fn without_other_types(&self, spec: &Spec, prefixed: &[&[u8]]) -> Option<Vec<u8>> {
+        let (database, args) = split_prefix(prefixed);
+        let items = self.replicated.databases.get(database);
+        let keys: Vec<&[u8]> = sources(spec, args).collect();
+        let fits = |key: &[u8]| match spec.group {
+            "list" => items.collection::<List>(key).is_ok(),
+            // XREADGROUP fails if one of its streams is gone.
+            "stream" => spec.kind == Kind::Write || items.collection::<Stream>(key).is_ok(),
+            _ => items.collection::<SortedSet>(key).is_ok(),
+        };
+        let mut kept: Vec<usize> = (0..keys.len()).filter(|at| fits(keys[*at])).collect();
+        let serial = |at: &usize| items.at(&items.locate(keys[*at]))?.serial();
+        let is_in_order = kept.len() < 2 || spec.group == "stream" || kept.iter().filter_map(serial).is_sorted();
+        if kept.is_empty() || kept.len() == keys.len() && is_in_order {
+            return None;
+        }
+        if !is_in_order {
+            kept.sort_by_cached_key(|at| serial(at).unwrap_or(u64::MAX));
+        }
+        let kept_from = |first: usize| kept.iter().map(move |at| args[first + at]);
+        let count = kept.len().to_string();
+        let mut words = prefixed[..prefixed.len() - args.len()].to_vec();
+        if spec.group == "stream" {
+            // XREAD … STREAMS key … id …
+            let first = args.len() - 2 * keys.len();
+            words.extend(&args[..first]);
+            words.extend(kept_from(first).chain(kept_from(first + keys.len())));
+        } else if spec.has_movable_keys() {
+            // BLMPOP timeout numkeys key … option …
+            words.extend([args[0], args[1], count.as_bytes()]);
+            words.extend(kept_from(3));
+            words.extend(&args[3 + keys.len()..]);
+        } else {
+            // BLPOP key … timeout
+            words.push(args[0]);
+            words.extend(kept_from(1));
+            words.push(args[1 + keys.len()]);
+        }
+        let mut packed = Vec::new();
+        pack(&words, &mut packed);
+        Some(packed)
+    }
+
+    /// Returns a `KeyId` (database number and hash) for each key in a request.
+    pub fn key_ids<'a>(&'a self, spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = KeyId> {
+        let (database, args) = split_prefix(args);
+        spec.keys(args).map(move |key| (database, self.replicated.databases.get(0).hash(key)))
+    }
+
+    /// Returns an upper bound on how many clients could be served now if they all sent this blocking request. For
+    /// `BLPOP a b`, that is the total length of both lists.
+    ///
+    /// # Errors
+    ///
+    /// If the request reads a stream and would fail, for example because the consumer group was deleted.
+    pub fn servable_clients(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
+        let (database, args) = split_prefix(args);
+        let items = self.replicated.databases.get(database);
+        Ok(match spec.group {
+            "stream" => XreadArgs::parse(args)?.servable_clients(items)?,
+            "list" => {
+                sources(spec, args).map(|key| items.collection_or_empty::<List>(key).map_or(0, |it| it.len())).sum()
+            }
+            _ => sources(spec, args)
+                .map(|key| items.collection_or_empty::<SortedSet>(key).map_or(0, |it| it.len()))
+                .sum(),
+        })
+    }
+
+    /// Lists the keys of the collections that the latest log entry changed. A `None` item stands for all keys, as after
+    /// `FLUSHDB`.
+    pub fn changed_keys(&self) -> impl Iterator<Item = Option<KeyId>> {
+        self.replicated
+            .databases
+            .all()
+            .flat_map(|(database, items)| items.activity.changed.iter().map(move |hash| Some((database, (*hash)?))))
+    }
+}

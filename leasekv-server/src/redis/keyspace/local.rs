@@ -1,0 +1,40 @@
+//! The state of a keyspace that is this member's own.
+
+use std::mem::{swap, take};
+use std::sync::{Arc, Mutex};
+
+use crate::redis::channels::Channels;
+use crate::redis::request_limits::RequestLimits;
+use crate::redis::script::cache::ScriptCache;
+use crate::redis::statistics::Statistics;
+use crate::rope::garbage::Garbage;
+
+/// It differs from member to member, so applying a log entry must not let it decide about replicated state. It outlives
+/// a keyspace that a snapshot replaces. Each database also has an [`Activity`](super::storage::items::Activity).
+#[derive(Debug, Default)]
+pub(super) struct Local {
+    /// The limits for one request.
+    pub(super) limits: Arc<RequestLimits>,
+    /// The scripts that this member has seen.
+    pub(super) script_cache: Mutex<ScriptCache>,
+    /// The subscribers.
+    pub(super) channels: Mutex<Channels>,
+    pub(super) statistics: Arc<Statistics>,
+    /// The number of keys that have expired in the keyspaces which this one has replaced.
+    pub(super) expired_before: u64,
+    /// Deleted keys and elements whose memory is not freed yet.
+    pub(super) garbage: Garbage,
+}
+
+impl Local {
+    /// Continues from `before`, the state of a keyspace that has counted `expired_keys`.
+    pub(super) fn take_over(&mut self, before: &mut Local, expired_keys: u64) {
+        let Local { limits, script_cache, channels, statistics, expired_before, garbage } = self;
+        swap(limits, &mut before.limits);
+        swap(script_cache, &mut before.script_cache);
+        swap(channels, &mut before.channels);
+        swap(statistics, &mut before.statistics);
+        *expired_before = expired_keys;
+        garbage.append(take(&mut before.garbage));
+    }
+}

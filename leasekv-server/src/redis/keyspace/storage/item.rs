@@ -1,0 +1,294 @@
+//! A key with its value and expiry time.
+//!
+//! Most values are small strings, so these share one allocation with their key. Large strings and collections have
+//! their own allocation, in which they can grow.
+//!
+//! Items are copy-on-write, because snapshots share them with the keyspace.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::redis::types::Collection;
+use crate::trie;
+
+/// A key and its string value share one allocation if together they have at most this many bytes.
+const MAX_PACKED_BYTES: usize = 4096;
+/// The estimated memory overhead of each item, in bytes. It covers reference counts, lengths, the allocator's
+/// bookkeeping and the item's slot in the trie.
+const OVERHEAD_BYTES: usize = 60;
+/// The extra memory overhead of an `Item::Large`, in bytes.
+///
+/// Do not compute this with `size_of`, which can differ between builds. Item sizes count towards a Lua script's work
+/// limit, and all members must abort a script at the same point.
+const LARGE_BYTES: usize = 80;
+
+/// A key with its value and expiry time.
+#[derive(Clone, Debug)]
+pub(in crate::redis::keyspace) enum Item {
+    /// A key and a small string value in one buffer: header, optional expiry time, key, value. The header is the `u32`
+    /// `key_len * 2 + has_expiry`.
+    Packed(Arc<[u8]>),
+    Large(Arc<Large>),
+}
+
+impl Default for Item {
+    /// Returns an empty placeholder item, without allocating.
+    fn default() -> Item {
+        Item::Packed(Arc::default())
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::redis::keyspace) struct Large {
+    key: Box<[u8]>,
+    expiry_ms: Option<u64>,
+    value: OwnedValue,
+    /// See [`Item::serial`].
+    serial: u64,
+}
+
+#[derive(Clone, Debug)]
+enum OwnedValue {
+    String(Vec<u8>),
+    Collection(Collection),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::redis::keyspace) enum Value<'a> {
+    String(&'a [u8]),
+    Collection(&'a Collection),
+}
+
+impl Value<'_> {
+    /// The name of the type in replies to TYPE.
+    pub(in crate::redis::keyspace) fn type_name(&self) -> &'static str {
+        match self {
+            Value::String(_) => "string",
+            Value::Collection(collection) => collection.type_name(),
+        }
+    }
+}
+
+impl Item {
+    /// Creates an item with a string. `expiry_ms` is the expiry time in milliseconds, or `None` if the key never
+    /// expires. It is not a Unix time, but a reading of the clock that log entries advance (see `clock.rs`).
+    pub(in crate::redis::keyspace) fn string(key: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Item {
+        if key.len() + value.len() > MAX_PACKED_BYTES {
+            return Item::large(key, OwnedValue::String(value.to_vec()), expiry_ms);
+        }
+        let header = ((key.len() as u32) << 1 | u32::from(expiry_ms.is_some())).to_le_bytes();
+        let expiry = expiry_ms.map(u64::to_le_bytes);
+        let parts = [&header, expiry.as_slice().as_flattened(), key, value];
+        // An iterator of known length is collected with one allocation. Converting a `Vec` would take a second one.
+        let length = parts.iter().map(|part| part.len()).sum();
+        let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, length).collect();
+        let mut rest = Arc::get_mut(&mut bytes).expect("a new buffer is not shared");
+        for part in parts {
+            let (here, after) = rest.split_at_mut(part.len());
+            here.copy_from_slice(part);
+            rest = after;
+        }
+        Item::Packed(bytes)
+    }
+
+    pub(super) fn from_collection(key: &[u8], collection: Collection, expiry_ms: Option<u64>) -> Item {
+        Item::large(key, OwnedValue::Collection(collection), expiry_ms)
+    }
+
+    fn large(key: &[u8], value: OwnedValue, expiry_ms: Option<u64>) -> Item {
+        static CREATED: AtomicU64 = AtomicU64::new(0);
+        let serial = CREATED.fetch_add(1, Ordering::Relaxed);
+        Item::Large(Arc::new(Large { key: key.into(), expiry_ms, value, serial }))
+    }
+
+    /// A number that is higher for a collection that has got its key later. It differs from member to member.
+    pub(in crate::redis::keyspace) fn serial(&self) -> Option<u64> {
+        match self {
+            Item::Packed(_) => None,
+            Item::Large(large) => Some(large.serial),
+        }
+    }
+
+    /// The expiry time, the key and the value in a packed item.
+    fn unpacked(bytes: &[u8]) -> (Option<u64>, &[u8], &[u8]) {
+        let (header, rest) = bytes.split_first_chunk().expect("this process packed the item");
+        let header = u32::from_le_bytes(*header);
+        let (expiry_ms, rest) = match header & 1 {
+            0 => (None, rest),
+            _ => {
+                let (expiry_ms, rest) = rest.split_first_chunk().expect("this process packed the item");
+                (Some(u64::from_le_bytes(*expiry_ms)), rest)
+            }
+        };
+        let (key, value) = rest.split_at((header >> 1) as usize);
+        (expiry_ms, key, value)
+    }
+
+    pub(in crate::redis::keyspace) fn key(&self) -> &[u8] {
+        match self {
+            Item::Packed(bytes) => Item::unpacked(bytes).1,
+            Item::Large(large) => &large.key,
+        }
+    }
+
+    pub(in crate::redis::keyspace) fn expiry_ms(&self) -> Option<u64> {
+        match self {
+            Item::Packed(bytes) => Item::unpacked(bytes).0,
+            Item::Large(large) => large.expiry_ms,
+        }
+    }
+
+    pub(in crate::redis::keyspace) fn value(&self) -> Value<'_> {
+        match self {
+            Item::Packed(bytes) => Value::String(Item::unpacked(bytes).2),
+            Item::Large(large) => match &large.value {
+                OwnedValue::String(bytes) => Value::String(bytes),
+                OwnedValue::Collection(collection) => Value::Collection(collection),
+            },
+        }
+    }
+
+    /// The approximate memory that the item takes, in bytes.
+    pub(in crate::redis::keyspace) fn bytes(&self) -> usize {
+        OVERHEAD_BYTES
+            + match self {
+                Item::Packed(bytes) => bytes.len(),
+                Item::Large(large) => {
+                    let value = match &large.value {
+                        OwnedValue::String(bytes) => bytes.len(),
+                        OwnedValue::Collection(collection) => collection.memory(),
+                    };
+                    LARGE_BYTES + large.key.len() + value
+                }
+            }
+    }
+
+    pub(in crate::redis::keyspace) fn set_expiry_ms(&mut self, expiry_ms: Option<u64>) {
+        match self {
+            Item::Packed(bytes) => {
+                let (_, key, value) = Item::unpacked(bytes);
+                *self = Item::string(key, value, expiry_ms);
+            }
+            Item::Large(large) => Arc::make_mut(large).expiry_ms = expiry_ms,
+        }
+    }
+
+    /// Writes bytes into a string from `offset` on, and returns the string's new length. A gap between the string and
+    /// the offset is filled with zeros. The value must be a string.
+    pub(in crate::redis::keyspace) fn overwrite(&mut self, offset: usize, new: &[u8]) -> usize {
+        let write = |value: &mut Vec<u8>| {
+            let end = offset + new.len();
+            value.resize(value.len().max(end), 0);
+            value[offset..end].copy_from_slice(new);
+            value.len()
+        };
+        match self {
+            Item::Packed(bytes) => {
+                let (expiry_ms, key, value) = Item::unpacked(bytes);
+                let mut value = value.to_vec();
+                let len = write(&mut value);
+                *self = Item::string(key, &value, expiry_ms);
+                len
+            }
+            Item::Large(large) => match &mut Arc::make_mut(large).value {
+                OwnedValue::String(value) => write(value),
+                OwnedValue::Collection(_) => unreachable!("a collection has no bytes to overwrite"),
+            },
+        }
+    }
+
+    /// Takes a large string back to an earlier length.
+    pub(in crate::redis::keyspace) fn truncate(&mut self, len: usize) {
+        if let Item::Large(large) = self
+            && let OwnedValue::String(value) = &mut Arc::make_mut(large).value
+        {
+            value.truncate(len);
+            // Keep some room, because a trial's outcome is about to write there again.
+            value.shrink_to(2 * len);
+        }
+    }
+
+    /// Changes the item's key to `key`, and keeps its value and expiry time.
+    pub(in crate::redis::keyspace) fn renamed(self, key: &[u8]) -> Item {
+        match self {
+            Item::Packed(bytes) => {
+                let (expiry_ms, _, value) = Item::unpacked(&bytes);
+                Item::string(key, value, expiry_ms)
+            }
+            Item::Large(large) => {
+                let Large { expiry_ms, value, .. } = Arc::unwrap_or_clone(large);
+                match value {
+                    OwnedValue::String(value) if key.len() + value.len() <= MAX_PACKED_BYTES => {
+                        Item::string(key, &value, expiry_ms)
+                    }
+                    value => Item::large(key, value, expiry_ms),
+                }
+            }
+        }
+    }
+
+    /// The collection; `None` if the value is a string.
+    pub(in crate::redis::keyspace) fn collection(&self) -> Option<&Collection> {
+        match self {
+            Item::Packed(_) => None,
+            Item::Large(large) => match &large.value {
+                OwnedValue::Collection(collection) => Some(collection),
+                OwnedValue::String(_) => None,
+            },
+        }
+    }
+
+    /// Returns mutable access to the collection; `None` if the value is a string.
+    pub(super) fn collection_mut(&mut self) -> Option<&mut Collection> {
+        match self {
+            Item::Packed(_) => None,
+            Item::Large(large) => match large.value {
+                OwnedValue::String(_) => None,
+                OwnedValue::Collection(_) => match &mut Arc::make_mut(large).value {
+                    OwnedValue::Collection(collection) => Some(collection),
+                    OwnedValue::String(_) => None,
+                },
+            },
+        }
+    }
+}
+
+impl trie::Item for Item {
+    fn key(&self) -> &[u8] {
+        self.key()
+    }
+
+    fn touch(&self) -> u64 {
+        match self {
+            Item::Packed(bytes) => bytes.first().map_or(0, |&byte| byte.into()),
+            Item::Large(large) => large.key.len() as u64,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strings_of_all_sizes_come_back_with_and_without_an_end() {
+        for bytes in [0, 1, 5000] {
+            let value = vec![b'v'; bytes];
+            for expiry_ms in [None, Some(7)] {
+                let mut item = Item::string(b"key", &value, expiry_ms);
+                let frozen = item.clone();
+                assert_eq!(item.overwrite(bytes, b"w"), bytes + 1);
+                item.set_expiry_ms(Some(9));
+                assert_eq!((item.key(), item.expiry_ms()), (&b"key"[..], Some(9)));
+                assert!(matches!(item.value(), Value::String(new) if new == [&value[..], b"w"].concat()));
+                assert!(matches!(frozen.value(), Value::String(old) if old == value));
+                assert_eq!(frozen.expiry_ms(), expiry_ms);
+            }
+        }
+    }
+
+    #[test]
+    fn an_item_is_two_words() {
+        assert_eq!(size_of::<Item>(), 16);
+    }
+}

@@ -1,0 +1,584 @@
+//! The keys of one database, with their values and expiry times.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use siphasher::sip::SipHasher13;
+
+use super::clock::Clock;
+use super::events::{Class, Event, Setting};
+use super::item::{Item, Value};
+use super::journal::{Journal, MAX_PATCHES, Patch};
+use super::watched::Watched;
+use crate::redis::errors::Error;
+use crate::redis::script::budget::BYTES_PER_STEP;
+use crate::redis::statistics::Counter;
+use crate::redis::types::CollectionType;
+use crate::rope::garbage::{self, Waste};
+use crate::trie::{Position, Trie};
+
+/// The number of bits in a key's hash. It must not exceed 53, because hashes serve as SCAN cursors, and some clients
+/// parse a cursor as an `f64`.
+const HASH_BITS: u32 = 48;
+/// How many entries of the old `ExpiryIndex` to free with each leaf of the trie, after FLUSHDB or FLUSHALL.
+const EXPIRIES_FREED_PER_STEP: usize = 128;
+/// If a log entry changes more collections than this, all keys count as changed.
+const MAX_CHANGED: usize = 1 << 14;
+
+/// The average expiry time is estimated from this many of the earliest times, and as many of the latest.
+const AVERAGE_SAMPLES: usize = 50_000;
+
+/// One database. Each *item* in it is a key with its value and expiry time.
+#[derive(Debug)]
+pub(crate) struct Items {
+    /// The seed for hashing keys. It keeps clients from crafting hash collisions.
+    seed: u64,
+    /// The clock that decides which keys have expired. Only log entries advance it. An expired key counts as missing,
+    /// even if it is still stored.
+    pub(in crate::redis::keyspace) clock: Clock,
+    /// All items, indexed by key hash. A hash uses only the top `HASH_BITS` bits of its `u64`.
+    trie: Trie<Item>,
+    /// The total memory of the items, in bytes.
+    bytes: usize,
+    /// The expiry index: a sorted set of `(expiry time, key hash)`. Keys with the same time and hash share one entry.
+    expiries: ExpiryIndex,
+    /// The keys that have not changed since a client began to `WATCH` them.
+    pub(in crate::redis::keyspace) watched: Watched,
+    /// The counter from which random numbers are derived. It is reset before each write, so that a command such as SPOP
+    /// makes the same choice on every member.
+    pub(in crate::redis::keyspace) random_counter: AtomicU64,
+    /// The replicated setting for notifications. It is the same in all databases.
+    pub(in crate::redis::keyspace) event_setting: Setting,
+    pub(in crate::redis::keyspace) activity: Activity,
+    /// The open journals, each begun after the one before it. Changes are recorded in the last one.
+    journals: Vec<Journal>,
+}
+
+/// What this member notes while commands run on a database. Snapshots do not hold it.
+#[derive(Debug, Default)]
+pub(in crate::redis::keyspace) struct Activity {
+    /// The hashes of the keys whose collections were changed by the current log entry; `None` stands for all keys. Used
+    /// to wake clients that are blocked in a command such as BLPOP.
+    pub(in crate::redis::keyspace) changed: Vec<Option<u64>>,
+    /// A running total of the work spent on examining elements. Used to enforce the work limit of Lua scripts.
+    pub(in crate::redis::keyspace) visit_steps: AtomicUsize,
+    /// How often an item has become smaller or was removed.
+    pub(in crate::redis::keyspace) shrinks: u64,
+    /// How often [`get`](Items::get) has found nothing.
+    pub(in crate::redis::keyspace) missed: Counter,
+    /// The number of keys that were removed because they had expired. Trials do not count, because they are undone.
+    pub(in crate::redis::keyspace) expired: u64,
+    /// The events of the present write that the setting asks for.
+    pub(in crate::redis::keyspace) events: Vec<Event>,
+}
+
+/// All keys of a database, taken out of it.
+#[derive(Debug)]
+pub(super) struct Contents {
+    trie: Trie<Item>,
+    expiries: ExpiryIndex,
+    bytes: usize,
+}
+
+impl Waste for Contents {
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn free_some(&mut self) -> bool {
+        let has_items = self.trie.free_leaf(|item| self.bytes -= item.bytes());
+        let has_expiries = (0..EXPIRIES_FREED_PER_STEP).all(|_| self.expiries.pop_first().is_some());
+        has_items || has_expiries
+    }
+}
+
+type ExpiryIndex = BTreeSet<(u64, u64)>;
+
+impl Items {
+    pub(in crate::redis::keyspace) fn new(seed: u64) -> Items {
+        Items {
+            seed,
+            clock: Clock::default(),
+            trie: Trie::default(),
+            bytes: 0,
+            expiries: BTreeSet::new(),
+            watched: Watched::default(),
+            random_counter: AtomicU64::new(0),
+            event_setting: Setting::default(),
+            activity: Activity::default(),
+            journals: Vec::new(),
+        }
+    }
+
+    pub(in crate::redis::keyspace) fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    pub(in crate::redis::keyspace) fn snapshot(&self) -> Trie<Item> {
+        self.trie.clone()
+    }
+
+    /// The number of keys, including expired ones that are not removed yet.
+    pub(in crate::redis::keyspace) fn len(&self) -> usize {
+        self.trie.len()
+    }
+
+    pub(in crate::redis::keyspace) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The earliest expiry time, in milliseconds on `self.clock`; `None` if no key has a TTL.
+    pub(in crate::redis::keyspace) fn next_expiry_ms(&self) -> Option<u64> {
+        self.expiries.first().map(|&(expiry_ms, _)| expiry_ms)
+    }
+
+    /// The number of keys with an expiry time.
+    pub(in crate::redis::keyspace) fn expiring_len(&self) -> usize {
+        self.expiries.len()
+    }
+
+    /// The average expiry time, in milliseconds on `self.clock`; 0 if no key has a TTL.
+    pub(in crate::redis::keyspace) fn average_expiry_ms(&self) -> u64 {
+        let (first, last) = (self.expiries.iter(), self.expiries.iter().rev());
+        let some = first.take(AVERAGE_SAMPLES).chain(last.take(AVERAGE_SAMPLES));
+        let (count, sum) = some.fold((0, 0), |(count, sum), (expiry_ms, _)| (count + 1, sum + u128::from(*expiry_ms)));
+        u64::try_from(sum / u128::max(count, 1)).unwrap_or(u64::MAX)
+    }
+
+    pub(in crate::redis::keyspace) fn hash(&self, key: &[u8]) -> u64 {
+        let unused = u64::BITS - HASH_BITS;
+        SipHasher13::new_with_keys(self.seed, 0).hash(key) >> unused << unused
+    }
+
+    /// Looks up a key's position in the trie. Also finds a key that has expired but is still stored.
+    pub(in crate::redis::keyspace) fn locate(&self, key: &[u8]) -> Position {
+        self.trie.find(self.hash(key), key)
+    }
+
+    /// Warms the CPU cache for looking up these keys: see [`Trie::prefetch`].
+    pub(in crate::redis::keyspace) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        self.trie.prefetch(keys.map(|key| self.hash(key)));
+    }
+
+    /// Iterates over the items from a SCAN cursor onwards. Yields each item with the cursor that points to it.
+    pub(in crate::redis::keyspace) fn iter_from_cursor(&self, cursor: u64) -> impl Iterator<Item = (u64, &Item)> {
+        let unused = u64::BITS - HASH_BITS;
+        let hash = (cursor < 1 << HASH_BITS).then_some(cursor << unused);
+        let items = hash.into_iter().flat_map(|hash| self.trie.iter_from_hash(hash));
+        items.map(move |(hash, item)| (hash >> unused, item))
+    }
+
+    /// Iterates over the items in hash order, skipping the first `start`.
+    pub(in crate::redis::keyspace) fn iter_from_index(&self, start: usize) -> impl Iterator<Item = &Item> {
+        self.trie.iter_from_index(start).map(|(_, item)| item)
+    }
+
+    pub(in crate::redis::keyspace) fn get(&self, key: &[u8]) -> Option<&Item> {
+        let item = self.at(&self.locate(key)).filter(|item| self.is_alive(item));
+        if item.is_none() {
+            self.activity.missed.add(1);
+        }
+        item
+    }
+
+    pub(in crate::redis::keyspace) fn is_alive(&self, item: &Item) -> bool {
+        item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)
+    }
+
+    /// Returns the position of a key for a write. If the key has expired, it is removed first.
+    pub(in crate::redis::keyspace) fn locate_for_write(&mut self, key: &[u8]) -> Position {
+        let position = self.locate(key);
+        match self.at(&position) {
+            Some(item) if !self.is_alive(item) => {
+                self.activity.expired += u64::from(self.journals.is_empty());
+                self.remove_as(position, Class::Expired, "expired");
+                self.locate(key)
+            }
+            _ => position,
+        }
+    }
+
+    pub(in crate::redis::keyspace) fn at(&self, position: &Position) -> Option<&Item> {
+        self.trie.get(position)
+    }
+
+    /// Whether a new key inserted at `position` would be the last one in hash order.
+    pub(super) fn is_last(&self, position: &Position) -> bool {
+        self.trie.is_last(position)
+    }
+
+    /// Stores `item` at `position`, replacing any item that is there.
+    pub(in crate::redis::keyspace) fn put(&mut self, position: &Position, item: Item) {
+        if position.is_occupied() {
+            return self.change(position, |old| *old = item);
+        }
+        self.notify(Class::New, "new", item.key());
+        self.record(position.hash());
+        self.watched.note_change(position.hash());
+        self.note_collection(item.collection().is_some(), position);
+        self.bytes += item.bytes();
+        if let Some(expiry_ms) = item.expiry_ms() {
+            self.expiries.insert((expiry_ms, position.hash()));
+        }
+        self.trie.insert(position, item);
+    }
+
+    /// Calls `change` on the item at `position`. Keeps watches, the memory total and the expiry index up to date.
+    pub(in crate::redis::keyspace) fn change<R>(
+        &mut self,
+        position: &Position,
+        change: impl FnOnce(&mut Item) -> R,
+    ) -> R {
+        self.watched.note_change(position.hash());
+        self.change_unwatched(position, change)
+    }
+
+    fn change_unwatched<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
+        self.record(position.hash());
+        self.change_unrecorded(position, change)
+    }
+
+    /// Calls [`Item::overwrite`] on the string at `position`.
+    pub(in crate::redis::keyspace) fn overwrite(&mut self, position: &Position, offset: usize, new: &[u8]) -> usize {
+        self.record_part(position, offset..offset + new.len());
+        self.watched.note_change(position.hash());
+        self.change_unrecorded(position, |item| item.overwrite(offset, new))
+    }
+
+    pub(in crate::redis::keyspace) fn set_expiry_ms(&mut self, position: &Position, expiry_ms: Option<u64>) {
+        self.record_part(position, 0..0);
+        self.watched.note_change(position.hash());
+        self.change_unrecorded(position, |item| item.set_expiry_ms(expiry_ms));
+    }
+
+    fn change_unrecorded<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
+        let item = self.trie.get_mut(position);
+        let was_collection = item.collection().is_some();
+        let (bytes, old_expiry_ms) = (item.bytes(), item.expiry_ms());
+        let result = change(item);
+        let new_bytes = item.bytes();
+        self.bytes = self.bytes - bytes + new_bytes;
+        self.activity.shrinks += u64::from(new_bytes < bytes);
+        let expiry_ms = item.expiry_ms();
+        let is_collection = item.collection().is_some();
+        self.note_collection(was_collection || is_collection, position);
+        if expiry_ms != old_expiry_ms {
+            self.unindex_expiry(old_expiry_ms, position.hash());
+            self.expiries.extend(expiry_ms.map(|end_ms| (end_ms, position.hash())));
+        }
+        result
+    }
+
+    /// Removes the item at a position, and returns it if there is one.
+    pub(in crate::redis::keyspace) fn remove(&mut self, position: Position) -> Option<Item> {
+        position.is_occupied().then(|| {
+            self.record(position.hash());
+            self.watched.note_change(position.hash());
+            let item = self.trie.remove(&position);
+            self.drop_needless_record(position.hash());
+            self.activity.shrinks += 1;
+            self.bytes -= item.bytes();
+            self.note_collection(item.collection().is_some(), &position);
+            self.unindex_expiry(item.expiry_ms(), position.hash());
+            item
+        })
+    }
+
+    /// Like [`remove`](Self::remove), with the event `del`. Returns whether there was an item.
+    pub(in crate::redis::keyspace) fn delete(&mut self, position: Position) -> bool {
+        self.remove_as(position, Class::Generic, "del")
+    }
+
+    fn remove_as(&mut self, position: Position, class: Class, event: &'static str) -> bool {
+        self.remove(position).inspect(|item| self.notify(class, event, item.key())).is_some()
+    }
+
+    /// Notes an event for keyspace notifications. A trial has none, because its writes run again when they are committed.
+    #[inline]
+    pub(in crate::redis::keyspace) fn notify(&mut self, class: Class, name: &'static str, key: &[u8]) {
+        if self.event_setting.wants(class) && self.journals.is_empty() {
+            self.activity.events.push(Event { name, key: key.to_vec() });
+        }
+    }
+
+    /// Removes `(expiry_ms, hash)` from the expiry index `expiries`, unless another key has the same hash and expiry
+    /// time.
+    fn unindex_expiry(&mut self, expiry_ms: Option<u64>, hash: u64) {
+        if let Some(expiry_ms) = expiry_ms
+            && self.locate_by_expiry(expiry_ms, hash).is_none()
+        {
+            self.expiries.remove(&(expiry_ms, hash));
+        }
+    }
+
+    /// Returns the position of a key with this hash and this expiry time.
+    fn locate_by_expiry(&self, expiry_ms: u64, hash: u64) -> Option<Position> {
+        self.trie.find_by(hash, |item| item.expiry_ms() == Some(expiry_ms))
+    }
+
+    /// Removes up to `max_removed` expired keys, the earliest first. Returns the number of removed keys.
+    pub(in crate::redis::keyspace) fn clean_up(&mut self, max_removed: usize) -> usize {
+        let before = self.len();
+        for _ in 0..max_removed {
+            let Some(&(expiry_ms, hash)) = self.expiries.first() else {
+                break;
+            };
+            if expiry_ms > self.clock.ms {
+                break;
+            }
+            self.activity.expired += u64::from(self.journals.is_empty());
+            let position = self.locate_by_expiry(expiry_ms, hash).expect("every expiry time belongs to a key");
+            self.remove_as(position, Class::Expired, "expired");
+        }
+        before - self.len()
+    }
+
+    pub(in crate::redis::keyspace) fn clear(&mut self) {
+        self.watched.note_clear(|hash| self.trie.find_by(hash, |_| true).is_some());
+        let contents =
+            Contents { trie: take(&mut self.trie), expiries: take(&mut self.expiries), bytes: take(&mut self.bytes) };
+        match self.journals.last_mut() {
+            Some(journal) if journal.flushed.is_none() => journal.flushed = Some(contents),
+            _ => garbage::discard(contents),
+        }
+        self.note_all_changed();
+    }
+
+    fn note_all_changed(&mut self) {
+        self.activity.changed.clear();
+        self.activity.changed.push(None);
+    }
+
+    fn note_collection(&mut self, is_collection: bool, position: &Position) {
+        if is_collection && self.activity.changed.last() != Some(&Some(position.hash())) {
+            match self.activity.changed.len() < MAX_CHANGED {
+                true => self.activity.changed.push(Some(position.hash())),
+                false => self.note_all_changed(),
+            }
+        }
+    }
+}
+
+/// Undoing changes.
+impl Items {
+    pub(in crate::redis::keyspace) fn begin_journal(&mut self) {
+        self.journals.push(Journal { watched: self.watched.clone(), ..Journal::default() });
+    }
+
+    /// Records the items with this hash before one of them changes, if a journal is open.
+    #[inline]
+    fn record(&mut self, hash: u64) {
+        if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none()) {
+            (journal.items.entry(hash)).or_insert_with(|| self.trie.with_hash(hash).cloned().collect());
+        }
+    }
+
+    /// Forgets a key that was added and removed again. No limit would count its record.
+    fn drop_needless_record(&mut self, hash: u64) {
+        if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none())
+            && journal.items.get(&hash).is_some_and(|old| old.is_empty())
+            && self.trie.with_hash(hash).next().is_none()
+        {
+            journal.items.remove(&hash);
+        }
+    }
+
+    /// Like [`record`](Self::record), before a change of only an item's expiry time, or of `part` of its string.
+    fn record_part(&mut self, position: &Position, part: Range<usize>) {
+        let hash = position.hash();
+        if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none())
+            && let Some(item @ Item::Large(_)) = self.trie.get(position)
+            && let Value::String(value) = item.value()
+            && journal.patches.len() < MAX_PATCHES
+            && !journal.items.contains_key(&hash)
+            && self.trie.with_hash(hash).count() == 1
+        {
+            let (len, expiry_ms) = (value.len(), item.expiry_ms());
+            let offset = part.start.min(len);
+            let bytes = value[offset..part.end.min(len)].into();
+            return journal.patches.push(Patch { hash, offset, bytes, len, expiry_ms });
+        }
+        self.record(hash);
+    }
+
+    /// Ends the last journal, and keeps its changes. An earlier journal can still undo them.
+    pub(in crate::redis::keyspace) fn keep_journal(&mut self) {
+        let journal = self.journals.pop().expect("a journal is open");
+        if let Some(earlier) = self.journals.last_mut() {
+            earlier.absorb(journal);
+        }
+    }
+
+    /// Ends the last journal, and undoes its changes.
+    pub(in crate::redis::keyspace) fn undo_journal(&mut self) {
+        // Earlier journals must not record the undoing.
+        let mut journals = take(&mut self.journals);
+        let journal = journals.pop().expect("a journal is open");
+        if let Some(flushed) = journal.flushed {
+            (self.trie, self.expiries, self.bytes) = (flushed.trie, flushed.expiries, flushed.bytes);
+        }
+        for (hash, items) in journal.items {
+            while let Some(new) = self.trie.find_by(hash, |item| items.iter().all(|old| old.key() != item.key())) {
+                self.remove(new);
+            }
+            for old in items {
+                self.put(&self.trie.find(hash, old.key()), old);
+            }
+        }
+        for patch in journal.patches.into_iter().rev() {
+            let position = self.trie.find_by(patch.hash, |_| true).expect("all later changes are undone");
+            self.change(&position, |item| {
+                item.overwrite(patch.offset, &patch.bytes);
+                item.truncate(patch.len);
+                item.set_expiry_ms(patch.expiry_ms);
+            });
+        }
+        self.watched = journal.watched;
+        self.activity.events.clear();
+        self.journals = journals;
+    }
+}
+
+/// Access to collections. The functions that expect a type `T` return `WRONGTYPE` if the key holds another type.
+impl Items {
+    pub(in crate::redis::keyspace) fn collection<T: CollectionType>(&self, key: &[u8]) -> Result<Option<&T>, Error> {
+        self.get(key).map(typed).transpose()
+    }
+
+    /// The collection of a key, or an empty one if the key is missing.
+    pub(in crate::redis::keyspace) fn collection_or_empty<T: CollectionType>(
+        &self,
+        key: &[u8],
+    ) -> Result<Cow<'_, T>, Error> {
+        Ok(self.collection(key)?.map(Cow::Borrowed).unwrap_or_default())
+    }
+
+    /// Returns the first of `keys` that exists. Fails if its value is not a `T`.
+    pub(in crate::redis::keyspace) fn first_existing<'k, T: CollectionType>(
+        &self,
+        keys: &[&'k [u8]],
+    ) -> Result<Option<&'k [u8]>, Error> {
+        keys.iter().find_map(|key| Some(typed::<T>(self.get(key)?).map(|_| *key))).transpose()
+    }
+
+    /// Calls `change` on a key's collection. A missing key counts as an empty collection, and a collection that becomes
+    /// empty is deleted.
+    ///
+    /// `change` returns how many changes it made. If it returns 0, no key is created, no `WATCH` is triggered, and
+    /// subscribers are not notified of `event`.
+    pub(in crate::redis::keyspace) fn edit<T: CollectionType>(
+        &mut self,
+        key: &[u8],
+        event: &'static str,
+        change: impl FnOnce(&mut T) -> Result<usize, Error>,
+    ) -> Result<usize, Error> {
+        let position = self.locate_for_write(key);
+        if !position.is_occupied() {
+            let mut new = T::default();
+            let changes = change(&mut new)?;
+            if changes > 0 {
+                self.store(key, event, new);
+            }
+            return Ok(changes);
+        }
+        let (changes, rows, class) = self.change_unwatched(&position, |item| {
+            let collection = item.collection_mut().ok_or(Error::WRONG_TYPE)?;
+            Ok((
+                change(T::downcast_mut(collection).ok_or(Error::WRONG_TYPE)?)?,
+                collection.row_count(),
+                Class::of(collection),
+            ))
+        })?;
+        if changes > 0 {
+            self.watched.note_change(position.hash());
+            self.notify(class, event, key);
+        }
+        if rows == 0 {
+            self.delete(position);
+        }
+        Ok(changes)
+    }
+
+    /// Overwrites a key of any type with a collection, or deletes the key if the collection is empty. The event is
+    /// then `del`. Returns the number of elements.
+    pub(in crate::redis::keyspace) fn store(
+        &mut self,
+        key: &[u8],
+        event: &'static str,
+        collection: impl CollectionType,
+    ) -> usize {
+        let (position, collection) = (self.locate_for_write(key), collection.into_collection());
+        let (rows, class) = (collection.row_count(), Class::of(&collection));
+        if rows == 0 {
+            self.delete(position);
+        } else {
+            self.put(&position, Item::from_collection(key, collection, None));
+            self.notify(class, event, key);
+        }
+        rows
+    }
+
+    /// A random number below `end`, which must not be 0.
+    pub(in crate::redis::keyspace) fn random(&self, end: usize) -> usize {
+        let draw = self.random_counter.fetch_add(1, Relaxed);
+        (SipHasher13::new_with_keys(self.clock.ms, draw).hash(&(end as u64).to_le_bytes()) % end as u64) as usize
+    }
+
+    /// Counts the work of examining `element`. If a Lua script has called the current command, this work counts towards
+    /// the script's limit.
+    pub(in crate::redis::keyspace) fn note_visit(&self, element: &[u8]) {
+        self.activity
+            .visit_steps
+            .store(self.activity.visit_steps.load(Relaxed).wrapping_add(1 + element.len() / BYTES_PER_STEP), Relaxed);
+    }
+}
+
+fn typed<T: CollectionType>(item: &Item) -> Result<&T, Error> {
+    item.collection().and_then(T::downcast).ok_or(Error::WRONG_TYPE)
+}
+
+#[cfg(test)]
+impl Items {
+    /// Asserts that all derived data matches the items.
+    pub(in crate::redis::keyspace) fn check(&self) {
+        let items = || self.trie.iter_from_hash(0);
+        assert!(items().is_sorted_by(|a, b| (a.0, a.1.key()) < (b.0, b.1.key())));
+        assert_eq!(self.len(), items().count());
+        let bytes: usize = items().map(|(_, item)| item.bytes()).sum();
+        assert_eq!(self.bytes, bytes);
+        let expiries = items().filter_map(|(hash, item)| Some((item.expiry_ms()?, hash)));
+        assert_eq!(self.expiries, expiries.collect());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Looks up a key with a fixed fake hash, so that all keys collide. Real collisions are too hard to find.
+    fn place(items: &Items, key: &[u8]) -> Position {
+        items.trie.find(9 << 16, key)
+    }
+
+    #[test]
+    fn keys_with_one_hash_live_and_end_beside_each_other() {
+        let mut items = Items::new(0);
+        for key in [b"b", b"a", b"c"] {
+            let place = place(&items, key);
+            items.put(&place, Item::string(key, b"", Some(5)));
+            items.check();
+        }
+        let b = place(&items, b"b");
+        items.remove(b);
+        items.check();
+        items.clock.ms = 5;
+        items.clean_up(1);
+        items.check();
+        assert!(items.at(&place(&items, b"c")).is_some());
+        items.clean_up(1);
+        assert_eq!((items.len(), items.next_expiry_ms()), (0, None));
+    }
+}
