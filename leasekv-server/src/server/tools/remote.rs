@@ -56,6 +56,54 @@ impl ErrorReply<'_> {
     }
 }
 
+/// The kinds of Redis' errors that the tools act on. Most are an error's first word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ErrorCode {
+    Ask,
+    Busy,
+    ClusterDown,
+    Denied,
+    Loading,
+    MasterDown,
+    Misconf,
+    NoAuth,
+    NoGroup,
+    NoPasswordSet,
+    NoPermission,
+    NoSuchKey,
+    OutOfMemory,
+    TooManyClients,
+    TryAgain,
+    WrongType,
+    Other,
+}
+
+impl ErrorCode {
+    pub(super) fn of(error: &str) -> ErrorCode {
+        match error.split_once(' ').unwrap_or((error, "")) {
+            ("ASK", _) => ErrorCode::Ask,
+            ("BUSY", _) => ErrorCode::Busy,
+            ("CLUSTERDOWN", _) => ErrorCode::ClusterDown,
+            ("DENIED", _) => ErrorCode::Denied,
+            ("LOADING", _) => ErrorCode::Loading,
+            ("MASTERDOWN", _) => ErrorCode::MasterDown,
+            ("MISCONF", _) => ErrorCode::Misconf,
+            ("NOAUTH", _) => ErrorCode::NoAuth,
+            ("NOGROUP", _) => ErrorCode::NoGroup,
+            ("NOPERM", _) => ErrorCode::NoPermission,
+            ("OOM", _) => ErrorCode::OutOfMemory,
+            ("TRYAGAIN", _) => ErrorCode::TryAgain,
+            ("WRONGTYPE", _) => ErrorCode::WrongType,
+            ("ERR", reason) if reason.starts_with("no such key") => ErrorCode::NoSuchKey,
+            ("ERR", reason) if reason.starts_with("max number of clients") => ErrorCode::TooManyClients,
+            // As Redis says since and before version 6.
+            ("ERR", reason) if reason.starts_with("AUTH") => ErrorCode::NoPasswordSet,
+            _ if error.contains("no password is set") => ErrorCode::NoPasswordSet,
+            _ => ErrorCode::Other,
+        }
+    }
+}
+
 impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> RequestError {
         RequestError::Connection(match error.kind() {

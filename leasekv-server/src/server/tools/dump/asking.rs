@@ -9,7 +9,7 @@ use crate::server::config::settings::Settings;
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
-use crate::server::tools::remote::{ErrorReply, RequestError, Server, own_address};
+use crate::server::tools::remote::{ErrorCode, ErrorReply, RequestError, Server, own_address};
 
 /// The longest wait for each part of the keys, and for the server that uses the directory.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -88,13 +88,15 @@ fn search(
                 }
             }
             Err(RequestError::Reply(error)) => {
-                match (ErrorReply::parse(&error), error.split(' ').next()) {
+                match (ErrorReply::parse(&error), ErrorCode::of(&error)) {
                     (ErrorReply::Moved(leader), _) => {
                         addresses.retain(|other| other != leader);
                         addresses.push_front(leader.to_owned());
                         addresses.truncate(MAX_ADDRESSES);
                     }
-                    (_, Some("CLUSTERDOWN" | "LOADING" | "TRYAGAIN")) => reason = explained(&error, &address),
+                    (_, ErrorCode::ClusterDown | ErrorCode::Loading | ErrorCode::TryAgain) => {
+                        reason = explained(&error, &address)
+                    }
                     (ErrorReply::Refused(why), _) => return Err(format!("the server at {address} refuses: {why}")),
                     _ => return Err(explained(&error, &address)),
                 }

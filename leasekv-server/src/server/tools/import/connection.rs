@@ -7,7 +7,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use super::report::MAX_SHOWN_BYTES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::backup::requests::request;
-use crate::server::tools::remote::{ErrorReply, RequestError, Wire};
+use crate::server::tools::remote::{ErrorCode, ErrorReply, RequestError, Wire};
 
 /// The most memory for one reply. A field and a value of the greatest length fit.
 const MAX_REPLY_BYTES: usize = 3 * MAX_VALUE_BYTES;
@@ -75,8 +75,8 @@ impl Value {
 /// The reason why a server cannot be used now.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// A new connection may help.
-    Passing(String),
+    /// A new connection may help. The text is only shown.
+    Passing(Cause, String),
     /// The keys are at this address.
     Moved(String),
     /// The import must end with this message.
@@ -86,25 +86,62 @@ pub(super) enum Trouble {
 impl Trouble {
     /// The trouble that an error reply stands for. `None` if the error concerns only its request.
     pub(super) fn of(error: &str) -> Option<Trouble> {
-        match (ErrorReply::parse(error), error.split(' ').next()) {
-            (ErrorReply::Moved(address), _) => Some(Trouble::Moved(address.to_owned())),
-            (_, Some("LOADING" | "BUSY" | "MASTERDOWN" | "CLUSTERDOWN" | "TRYAGAIN" | "ASK" | "NOAUTH")) => {
-                Some(Trouble::Passing(error.to_owned()))
-            }
-            (ErrorReply::Refused(reason), _) if reason.starts_with("max number of clients") => {
-                Some(Trouble::Passing(error.to_owned()))
-            }
-            _ => None,
+        if let ErrorReply::Moved(address) = ErrorReply::parse(error) {
+            return Some(Trouble::Moved(address.to_owned()));
         }
+        let cause = match ErrorCode::of(error) {
+            ErrorCode::NoAuth => Cause::NeedsPassword,
+            ErrorCode::Ask
+            | ErrorCode::Busy
+            | ErrorCode::ClusterDown
+            | ErrorCode::Loading
+            | ErrorCode::MasterDown
+            | ErrorCode::TooManyClients
+            | ErrorCode::TryAgain => Cause::NotReady,
+            _ => return None,
+        };
+        Some(Trouble::Passing(cause, error.to_owned()))
     }
 }
 
 impl From<io::Error> for Trouble {
     fn from(error: io::Error) -> Trouble {
-        Trouble::Passing(match error.kind() {
+        let cause = Cause::of(&error);
+        let reason = match error.kind() {
             ErrorKind::UnexpectedEof => "it has closed the connection".to_owned(),
             _ => RequestError::from(error).to_string(),
-        })
+        };
+        Trouble::Passing(cause, reason)
+    }
+}
+
+/// The kind of a passing trouble.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    UnknownHost,
+    /// Nothing listens at the address.
+    Refused,
+    /// The server's certificate is not trusted.
+    Certificate,
+    /// The connection has failed in any other way.
+    Connection,
+    NeedsPassword,
+    /// The server replies, but cannot do what is asked now.
+    NotReady,
+}
+
+impl Cause {
+    pub(super) fn of(error: &io::Error) -> Cause {
+        match (error.kind(), error.get_ref().and_then(|inner| inner.downcast_ref())) {
+            (ErrorKind::ConnectionRefused, _) => Cause::Refused,
+            (_, Some(rustls::Error::InvalidCertificate(_))) => Cause::Certificate,
+            _ => Cause::Connection,
+        }
+    }
+
+    /// Whether the server has replied, so that the connection was in order.
+    pub(super) fn is_reply(self) -> bool {
+        matches!(self, Cause::NeedsPassword | Cause::NotReady)
     }
 }
 
@@ -278,6 +315,16 @@ mod tests {
             let _ = receiving(&changed).reply();
         }
         assert!(receiving(&b"*1\r\n".repeat(100_000)).reply().is_err());
+    }
+
+    #[test]
+    fn the_cause_of_trouble_does_not_depend_on_its_text() {
+        let cause = |error: io::Error| Cause::of(&error);
+        assert_eq!(cause(io::Error::new(ErrorKind::ConnectionRefused, "no")), Cause::Refused);
+        assert_eq!(cause(io::Error::other("refused: invalid peer certificate")), Cause::Connection);
+        let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
+        assert_eq!(cause(io::Error::new(ErrorKind::InvalidData, untrusted)), Cause::Certificate);
+        assert!(matches!(receiving(b"-LOADING refused\r\n").reply(), Err(Trouble::Passing(Cause::NotReady, _))));
     }
 
     #[test]

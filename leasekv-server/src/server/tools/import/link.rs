@@ -66,7 +66,7 @@ impl<'a, D: Dialer> Link<'a, D> {
             }
             Err(Trouble::Lasting(problem)) => return Err(problem),
             Err(Trouble::Moved(address)) => self.dialer.redirect(address).map(|()| None)?,
-            Err(Trouble::Passing(reason)) => Some(reason),
+            Err(Trouble::Passing(_, reason)) => Some(reason),
         };
         let name = self.dialer.name();
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience {
@@ -128,7 +128,7 @@ impl<'a, D: Dialer> Link<'a, D> {
                 return Err(Trouble::Lasting(format!("{name} refuses SELECT {database}: {error}")));
             }
             let mut note_cut = |trouble: &Trouble| {
-                is_cut = matches!(trouble, Trouble::Passing(reason) if Trouble::of(reason).is_none());
+                is_cut = matches!(trouble, Trouble::Passing(cause, _) if !cause.is_reply());
             };
             connection.send(requests.from(first)).inspect_err(&mut note_cut)?;
             let (mut first_ms, clock_offset_ms) = (None, connection.clock_offset_ms.unwrap_or(0));

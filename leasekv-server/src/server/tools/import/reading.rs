@@ -3,6 +3,7 @@
 use super::connection::{Requests, Value};
 use super::link::Arrival;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::server::tools::remote::ErrorCode;
 
 /// The greatest size of a part of a string, and the size that a part of a collection should have at most.
 pub(super) const PART_BYTES: usize = 256 << 10;
@@ -179,7 +180,7 @@ impl Failure {
     pub(super) fn of(reply: &Value) -> Failure {
         match reply {
             Value::Error(error)
-                if ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|it| error.starts_with(it)) =>
+                if matches!(ErrorCode::of(error), ErrorCode::WrongType | ErrorCode::NoGroup | ErrorCode::NoSuchKey) =>
             {
                 Failure::Gone
             }

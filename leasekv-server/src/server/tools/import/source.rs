@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::connection::{Connection, Requests, Trouble, Value, now_ms};
+use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
 use super::eviction::Eviction;
 use super::link::{Arrival, Dialer, Link, Scan};
 use super::origin::{Origin, PASSWORD_VARIABLE};
@@ -21,7 +21,7 @@ use super::report::{Report, counted, named};
 use super::url::Url;
 use crate::redis::slot::SLOTS;
 use crate::server::process::tls;
-use crate::server::tools::remote::{self, ErrorReply, Wire};
+use crate::server::tools::remote::{self, ErrorCode, ErrorReply, Wire};
 
 /// The longest wait for a connection, and for each read or write.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -51,20 +51,25 @@ pub(super) struct SourceDialer<'a> {
 }
 
 impl SourceDialer<'_> {
-    fn open(&self) -> Result<Box<dyn Wire>, String> {
+    fn open(&self) -> Result<Box<dyn Wire>, Trouble> {
         let address = &self.origin.url.address;
-        let mut socket = Err("the host name does not resolve".to_owned());
-        for resolved in remote::resolve(address)? {
-            socket = socket.or_else(|_| remote::open_socket(resolved, self.timeout).map_err(|error| error.to_string()));
+        let unknown = |problem| Trouble::Passing(Cause::UnknownHost, problem);
+        let failed = |error| Trouble::Passing(Cause::of(&error), error.to_string());
+        let mut socket = Err(unknown("the host name does not resolve".to_owned()));
+        for resolved in remote::resolve(address).map_err(unknown)? {
+            socket = socket.or_else(|_| remote::open_socket(resolved, self.timeout).map_err(failed));
         }
         Ok(match &self.origin.tls {
-            Some(config) => Box::new(tls::connect_with(Arc::clone(config), socket?, address)?),
+            Some(config) => {
+                let stream = tls::connect_with(Arc::clone(config), socket?, address);
+                Box::new(stream.map_err(|problem| Trouble::Passing(Cause::Connection, problem))?)
+            }
             None => Box::new(socket?),
         })
     }
 
     fn log_in(&mut self) -> Result<Connection, Trouble> {
-        let mut connection = Connection::new(self.open().map_err(Trouble::Passing)?);
+        let mut connection = Connection::new(self.open()?);
         let Url { user, password, .. } = &self.origin.url;
         let reply = match (&user[..], password) {
             (b"" | b"default", None) => connection.call(&[b"PING"]),
@@ -72,21 +77,22 @@ impl SourceDialer<'_> {
             (user, password) => connection.call(&[b"AUTH", user, password.as_deref().unwrap_or_default()]),
         };
         let problem = match reply {
-            Err(Trouble::Passing(error)) if error.starts_with("NOAUTH") => format!(
+            Err(Trouble::Passing(Cause::NeedsPassword, _)) => format!(
                 "needs a password: give it in the URL, with --source-password-file FILE, or in {PASSWORD_VARIABLE}"
             ),
-            // The source has no password, as Redis says since and before version 6.
-            Ok(Value::Error(error)) if error.starts_with("ERR AUTH") || error.contains("no password is set") => {
+            Ok(Value::Error(error)) if ErrorCode::of(&error) == ErrorCode::NoPasswordSet => {
                 return Ok(connection);
             }
-            Ok(Value::Error(error)) if error.starts_with("DENIED") => format!("refuses the connection: {error}"),
+            Ok(Value::Error(error)) if ErrorCode::of(&error) == ErrorCode::Denied => {
+                format!("refuses the connection: {error}")
+            }
             // The error is not shown, because it may quote the request.
             Ok(Value::Error(_)) if password.is_some() || !user.is_empty() => {
                 "does not accept the user name and the password".to_owned()
             }
-            Err(Trouble::Passing(error)) if Trouble::of(&error).is_some() => {
+            Err(trouble @ Trouble::Passing(Cause::NotReady, _)) => {
                 self.has_replied = true;
-                return Err(Trouble::Passing(error));
+                return Err(trouble);
             }
             reply => return reply.map(|_| connection),
         };
@@ -118,7 +124,7 @@ impl SourceDialer<'_> {
             }
         }
         if info.info("loading") == Some("1") || info.info("master_sync_in_progress") == Some("1") {
-            return Err(Trouble::Passing("it is loading its keys".to_owned()));
+            return Err(Trouble::Passing(Cause::NotReady, "it is loading its keys".to_owned()));
         }
         if info.info("master_link_status") == Some("down") {
             return Err(self.lasting(
@@ -151,16 +157,14 @@ impl Dialer for SourceDialer<'_> {
 
     fn dial(&mut self) -> Result<Connection, Trouble> {
         let mut connection = match self.log_in() {
-            Err(Trouble::Passing(reason)) if !self.has_replied => {
-                if reason.contains("refused") && self.since.elapsed() < START_TIMEOUT {
-                    return Err(Trouble::Passing(reason));
+            Err(Trouble::Passing(cause, reason)) if !self.has_replied => {
+                if cause == Cause::Refused && self.since.elapsed() < START_TIMEOUT {
+                    return Err(Trouble::Passing(cause, reason));
                 }
-                let hint = match (&self.origin.tls, reason.as_str()) {
-                    (_, reason) if reason.contains("refused") || reason.contains("lookup") => "",
+                let hint = match (&self.origin.tls, cause) {
+                    (_, Cause::Refused | Cause::UnknownHost) => "",
                     (None, _) => ". If it uses TLS, the URL must begin with rediss://",
-                    (_, reason) if reason.contains("invalid peer certificate") => {
-                        ". Give its authority, or its own certificate, with --source-ca FILE"
-                    }
+                    (_, Cause::Certificate) => ". Give its authority, or its own certificate, with --source-ca FILE",
                     _ => ". Check that it uses TLS, and whether it needs --source-cert and --source-key",
                 };
                 return Err(self.lasting(&format!("cannot be reached: {reason}{hint}")));
@@ -290,7 +294,7 @@ impl<'a> Source<'a> {
             let refusal = link.retry(|connection| connection.select(1))?;
             if refusal.as_ref().is_some_and(|error| matches!(ErrorReply::parse(error), ErrorReply::UnknownCommand)) {
                 report.say("warning: the source allows neither INFO nor SELECT, so only its database 0 is copied");
-            } else if let Some(error) = refusal.filter(|error| error.starts_with("NOPERM")) {
+            } else if let Some(error) = refusal.filter(|error| ErrorCode::of(error) == ErrorCode::NoPermission) {
                 return Err(format!(
                     "{} does not show which databases it has: {error}. Allow SELECT or INFO, or give --database 0",
                     link.dialer.name()

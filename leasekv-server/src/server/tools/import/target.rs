@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::Destination;
-use super::connection::{Connection, Trouble};
+use super::connection::{Cause, Connection, Trouble};
 use super::link::{Dialer, Link};
 use super::report::Report;
 use crate::redis::LogVersion;
@@ -42,12 +42,16 @@ impl TargetDialer<'_> {
                 Ok(Connection::new(server.into_wire()))
             }
             Err(RequestError::Reply(error)) => Err(Trouble::of(&error)
-                .filter(|_| !error.starts_with("NOAUTH"))
+                .filter(|trouble| !matches!(trouble, Trouble::Passing(Cause::NeedsPassword, _)))
                 .unwrap_or_else(|| Trouble::Lasting(explained(&error, address)))),
             Err(RequestError::Connection(problem)) => {
                 let problem = format!("the server at {address} cannot be reached: {problem}");
                 self.tries_left = self.tries_left.map(|left| left.saturating_sub(1));
-                Err(if self.tries_left == Some(0) { Trouble::Lasting(problem) } else { Trouble::Passing(problem) })
+                Err(if self.tries_left == Some(0) {
+                    Trouble::Lasting(problem)
+                } else {
+                    Trouble::Passing(Cause::Connection, problem)
+                })
             }
         }
     }
@@ -66,7 +70,7 @@ impl TargetDialer<'_> {
         if !version.is_some_and(LogVersion::has_trials) {
             let problem = "it has not switched to the present data format: start all members, without --hold-version";
             return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
-                true => Trouble::Passing(problem.to_owned()),
+                true => Trouble::Passing(Cause::NotReady, problem.to_owned()),
                 false => Trouble::Lasting(format!("the target cannot be used: {problem}")),
             });
         }
@@ -96,7 +100,7 @@ impl Dialer for TargetDialer<'_> {
         match connection {
             // The leader may be frozen when this connection fails, so ask another member first.
             Ok(_) if self.addresses.len() > 1 => self.addresses.swap(0, 1),
-            Err(Trouble::Passing(_)) => self.addresses.rotate_left(1),
+            Err(Trouble::Passing(..)) => self.addresses.rotate_left(1),
             _ => {}
         }
         connection

@@ -10,13 +10,14 @@
 use std::ops::Range;
 
 use super::Destination;
-use super::connection::{Connection, Requests, Trouble, Value};
+use super::connection::{Cause, Connection, Requests, Trouble, Value};
 use super::link::{Dialer, Link};
 use super::ownership::{self, Fingerprint, Listing, MARKER};
 use super::report::{Report, counted};
 use super::target::Target;
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::server::tools::remote::ErrorCode;
 
 /// The request for the mark of the last batch.
 const LAST_MARK: [&[u8]; 3] = [b"LINDEX", MARKER.as_bytes(), b"-1"];
@@ -109,7 +110,9 @@ impl Batch {
         }
         match connection.reply()? {
             Value::List(replies) => Ok(replies),
-            Value::Null => Err(Trouble::Passing(format!("another client has changed the key {MARKER}"))),
+            Value::Null => {
+                Err(Trouble::Passing(Cause::NotReady, format!("another client has changed the key {MARKER}")))
+            }
             reply => Err(refusal(&reply.problem())),
         }
     }
@@ -118,9 +121,11 @@ impl Batch {
 fn refusal(error: &str) -> Trouble {
     let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
     Trouble::of(error).unwrap_or_else(|| {
-        Trouble::Lasting(match error.split(' ').next() {
-            Some("OOM") => format!("the target is out of memory; raise --max-memory on all members: {error}"),
-            Some("MISCONF") => format!("the target is out of disk space: {error}"),
+        Trouble::Lasting(match ErrorCode::of(error) {
+            ErrorCode::OutOfMemory => {
+                format!("the target is out of memory; raise --max-memory on all members: {error}")
+            }
+            ErrorCode::Misconf => format!("the target is out of disk space: {error}"),
             _ => format!("the target refuses the writes: {error}"),
         })
     })
