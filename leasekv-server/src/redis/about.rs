@@ -112,7 +112,7 @@ fn movable_key_specs(spec: &Spec, reply: &mut Reply) {
         key_spec(destination, (1, 0, 1), reply);
         flags = others;
     }
-    match spec.numkeys_position() {
+    match spec.properties.numkeys_position {
         Some(at) => write_key_spec(
             flags,
             ("index", at as i8),
@@ -232,7 +232,7 @@ fn list(filter: &[&[u8]], reply: &mut Reply) {
 fn keys<'a>(args: &'a [&'a [u8]]) -> Result<Vec<&'a [u8]>, Error> {
     let error = |text| Error::constant(text);
     let spec = look_up(args).ok().or(find(args[0])).ok_or(error("ERR Invalid command specified"))?;
-    if spec.keys.0 == 0 && !spec.has_movable_keys() || spec.key_flags == "not_key" {
+    if spec.keys.0 == 0 && !spec.has_movable_keys() || spec.properties.has_channels_as_keys {
         return Err(error("ERR The command has no key arguments"));
     }
     look_up(args).map_err(|_| error("ERR Invalid number of arguments specified for command"))?;

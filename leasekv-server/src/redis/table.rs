@@ -10,7 +10,8 @@ use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
 use super::specs::{
-    EXEC_WRITES, FORGET_SCRIPTS, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, SET_EVENTS, SPECS, WATCH_WRITE,
+    EXEC_WRITES, FORGET_SCRIPTS, Group, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, Properties, SET_EVENTS, SPECS,
+    WATCH_WRITE,
 };
 use super::transaction::commands;
 use super::version::LogVersion;
@@ -159,6 +160,27 @@ pub enum Command {
     SetEvents,
 }
 
+/// Tells apart commands that have the same [`Command`]. That enum is public and exhaustive, so it cannot gain variants.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Tag {
+    None,
+    Bitop,
+    /// HSCAN, SSCAN or ZSCAN.
+    CollectionScan,
+    /// LMOVE or RPOPLPUSH.
+    Lmove,
+    MarkPlace,
+    MarkReply,
+    SlowlogLen,
+    SlowlogReset,
+    Smove,
+    Spop,
+    Xadd,
+    XinfoConsumers,
+    Xpending,
+    Xtrim,
+}
+
 /// A command's class, which decides where in the server the command is handled.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
@@ -189,8 +211,11 @@ pub struct Spec {
     pub(super) handler: Handler,
     /// The command's position in [`all`], under which its statistics are kept. Out of range for the server's own requests.
     pub number: u16,
-    /// Whether it is in Redis' category `fast`.
-    pub(super) is_fast: bool,
+    pub(crate) tag: Tag,
+    /// Whether the command is [costly](Self::is_costly), whatever its arguments.
+    pub(super) is_always_costly: bool,
+    /// What the texts below say. Code decides by this, and only shows the texts.
+    pub(crate) properties: Properties,
     /// The first version of the [log format](super::keyspace::clock) that supports the command.
     pub version: u32,
     /// The number of words in a request, including the command's name. A negative value is a minimum.
@@ -364,16 +389,11 @@ impl Spec {
         if !self.has_movable_keys() {
             return None;
         }
-        let Some(at) = self.numkeys_position() else {
+        let Some(at) = self.properties.numkeys_position else {
             return XreadArgs::parse(args).ok().map(|reading| reading.keys);
         };
         let count = usize::try_from(integer(args.get(at)?)?).ok()?;
         args[at + 1..].get(..count)
-    }
-
-    /// The position of the `numkeys` argument, if the command has one.
-    pub(super) fn numkeys_position(&self) -> Option<usize> {
-        Some(1 + self.syntax.split(' ').position(|word| word == "numkeys")?)
     }
 
     /// Whether the reply to this write may contain stored values, and so may be much longer than the request.
@@ -389,18 +409,19 @@ impl Spec {
 
     /// Whether the reply is short although the command accesses whole values.
     pub(super) fn returns_only_numbers(&self) -> bool {
-        matches!(self.group, "bitmap" | "hyperloglog") || matches!(self.command, Command::Copy | Command::Move)
+        matches!(self.properties.group, Group::Bitmap | Group::HyperLogLog)
+            || matches!(self.command, Command::Copy | Command::Move)
     }
 
     /// Whether this is a blocking command, such as BLPOP.
     pub fn may_block(&self) -> bool {
-        self.categories.ends_with("blocking")
+        self.properties.may_block
     }
 
     /// Whether the positions of the keys depend on other arguments, as in EVAL and XREAD. SORT does not count:
     /// it has Redis' flag, but no key specification can describe its other keys.
     pub fn has_movable_keys(&self) -> bool {
-        self.flags.ends_with("movablekeys") && self.command != Command::Sort
+        self.properties.has_movable_keys && self.command != Command::Sort
     }
 
     /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only
@@ -422,35 +443,7 @@ impl Spec {
             Command::Set | Command::Getex | Command::Expireat | Command::Pexpireat => {
                 FarExpiry::of(spec, args).is_some()
             }
-            Command::Plain => matches!(
-                spec.name,
-                "bitcount"
-                    | "bitop"
-                    | "bitpos"
-                    | "pfmerge"
-                    | "linsert"
-                    | "lpos"
-                    | "lrem"
-                    | "xautoclaim"
-                    | "xclaim"
-                    | "xreadgroup"
-                    | "zrangestore"
-                    | "sdiff"
-                    | "sdiffstore"
-                    | "sinter"
-                    | "sintercard"
-                    | "sinterstore"
-                    | "sunion"
-                    | "sunionstore"
-                    | "zdiff"
-                    | "zdiffstore"
-                    | "zinter"
-                    | "zintercard"
-                    | "zinterstore"
-                    | "zunion"
-                    | "zunionstore"
-            ),
-            _ => false,
+            _ => spec.is_always_costly,
         }
     }
 
@@ -461,12 +454,13 @@ impl Spec {
             Command::Container => look_up(args).unwrap_or(spec),
             _ => spec,
         };
-        spec.flags.starts_with("write denyoom")
+        spec.properties.may_add
     }
 
     /// Whether this command can create a key of any length, although Redis allows it when memory is full.
     pub(super) fn may_name_key(&self, args: &[&[u8]]) -> bool {
-        matches!(self.inner(split_prefix(args).1).0.name, "rename" | "renamenx" | "smove")
+        let (spec, _) = self.inner(split_prefix(args).1);
+        matches!(spec.command, Command::Rename | Command::Renamenx) || spec.tag == Tag::Smove
     }
 
     /// Whether the command may grow the keyspace, for log versions without trials. For a script this is a guess: `true`
@@ -476,7 +470,7 @@ impl Spec {
             (Command::Eval, [_, script, _, rest @ ..]) => {
                 may_need_memory(script, &rest[self.keys(args).count().min(rest.len())..])
             }
-            _ => self.flags.contains("denyoom"),
+            _ => self.properties.may_add,
         }
     }
 
@@ -509,6 +503,12 @@ impl Spec {
         !LogVersion::new(self.version).has_trials()
     }
 
+    /// Whether this is one of the writes that only the server can put into the log.
+    pub(super) fn is_internal(&self) -> bool {
+        matches!(self.command, Command::KeepToken | Command::KeepScript | Command::ForgetScripts | Command::SetEvents)
+            || matches!(self.tag, Tag::MarkPlace | Tag::MarkReply)
+    }
+
     pub(super) fn subcommands(&self) -> impl Iterator<Item = &'static Spec> {
         let name = self.name;
         let is_below = move |spec: &&Spec| {
@@ -536,7 +536,7 @@ fn may_need_memory(script: &[u8], args: &[&[u8]]) -> bool {
     let words = script.split(|byte| !byte.is_ascii_alphanumeric());
     // These scripts cannot call newer commands, so `table.sort` does not count as SORT.
     let mut named = words.chain(args.iter().copied()).filter_map(find);
-    named.any(|spec| spec.predates_trials() && spec.flags.contains("denyoom"))
+    named.any(|spec| spec.predates_trials() && spec.properties.may_add)
 }
 
 #[cfg(test)]

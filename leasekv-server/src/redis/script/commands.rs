@@ -193,11 +193,11 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
             Command::Select | Command::Info | Command::Help | Command::Slowlog => !host.is_frozen(),
             _ => false,
         },
-        Kind::Read | Kind::Write => spec.command != Command::Once && !spec.flags.contains("noscript"),
+        Kind::Read | Kind::Write => spec.command != Command::Once && !spec.properties.is_barred_from_scripts,
     };
     match is_allowed {
         false => Err("ERR This Redis command is not allowed from script"),
-        true if is_readonly && (spec.kind == Kind::Write || spec.name == "sort") => {
+        true if is_readonly && (spec.kind == Kind::Write || spec.properties.may_write) => {
             Err("ERR Write commands are not allowed from read-only scripts.")
         }
         true => Ok(spec),

@@ -2,13 +2,18 @@
 
 mod channels;
 mod data;
+mod properties;
 mod server;
+
+pub(crate) use properties::{Group, Properties};
+
+use properties::derived;
 
 use super::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION, TYPES_VERSION};
 use super::keyspace::{ReadHandler, WriteHandler};
 use super::table::Command::*;
 use super::table::Kind::{Connection, Read, Write};
-use super::table::{Command, Handler, Kind, Spec};
+use super::table::{Command, Handler, Kind, Spec, Tag};
 
 /// The [number](Spec::number) of a command that is not in the table.
 pub(super) const UNCOUNTED: u16 = u16::MAX;
@@ -40,7 +45,9 @@ const EXEC: Spec = Spec {
     kind: Connection,
     handler: Handler::Special,
     number: UNCOUNTED,
-    is_fast: false,
+    tag: Tag::None,
+    is_always_costly: false,
+    properties: Properties::NONE,
     version: 2,
     arity: 1,
     flags: "noscript loading stale skip_slowlog",
@@ -61,7 +68,9 @@ const WATCH: Spec = Spec {
     kind: Connection,
     handler: Handler::Special,
     number: UNCOUNTED,
-    is_fast: true,
+    tag: Tag::None,
+    is_always_costly: false,
+    properties: Properties::NONE,
     version: 2,
     arity: -2,
     flags: "noscript loading stale fast allow_busy",
@@ -88,13 +97,18 @@ pub static EXEC_READS: Spec = Spec { kind: Read, arity: 2, ..named("exec") };
 pub static CATCH_UP: Spec = Spec { number: UNCOUNTED, ..named("exists") };
 
 /// `SCRIPT` with its subcommand, as the leader handles it: in the order of the connection's reads and writes.
-pub static SCRIPT_READ: Spec =
-    Spec { name: "script", number: named("script").number, arity: -2, version: FIRST_VERSION, ..special(Script, Read) };
+pub static SCRIPT_READ: Spec = derived(Spec {
+    name: "script",
+    number: named("script").number,
+    arity: -2,
+    version: FIRST_VERSION,
+    ..special(Script, Read)
+});
 
 /// A template for a write that only the server can put into the log. It is not in [`SPECS`], so no client or script can
 /// name it.
 const fn internal(name: &'static str, command: Command, arity: i8) -> Spec {
-    Spec { name, arity, version: OUTCOME_VERSION, ..special(command, Write) }
+    derived(Spec { name, arity, version: OUTCOME_VERSION, ..special(command, Write) })
 }
 
 /// `!token TOKEN REPLY` stores the reply to a `ONCE` request.
@@ -106,8 +120,8 @@ pub(super) static FORGET_SCRIPTS: Spec = internal("!noscripts", ForgetScripts, 1
 /// `!events LETTERS` is what `CONFIG SET notify-keyspace-events LETTERS` becomes in the log.
 pub static SET_EVENTS: Spec = internal("!events", SetEvents, 2);
 /// `!place TICKET COUNT` and `!reply TICKET REPLY` are [marks](super::marks).
-pub(super) static MARK_PLACE: Spec = internal("!place", Plain, 3);
-pub(super) static MARK_REPLY: Spec = internal("!reply", Plain, 3);
+pub(super) static MARK_PLACE: Spec = Spec { tag: Tag::MarkPlace, ..internal("!place", Plain, 3) };
+pub(super) static MARK_REPLY: Spec = Spec { tag: Tag::MarkReply, ..internal("!reply", Plain, 3) };
 
 /// All commands and subcommands. Subcommands have names such as `client|list`.
 pub(super) static SPECS: &[Spec] = ALL;
@@ -121,8 +135,7 @@ const ALL: &[Spec] = &{
     third.copy_from_slice(server::SPECS);
     let mut number = 0;
     while number < all.len() {
-        all[number].number = number as u16;
-        all[number].is_fast = contains(all[number].categories, "fast");
+        all[number] = derived(Spec { number: number as u16, ..all[number] });
         number += 1;
     }
     all
@@ -131,19 +144,8 @@ const ALL: &[Spec] = &{
 /// The command of this name, which must exist.
 const fn named(name: &str) -> Spec {
     let mut number = 0;
-    while ALL[number].name.len() != name.len() || !contains(ALL[number].name, name) {
+    while !ALL[number].name.eq_ignore_ascii_case(name) {
         number += 1;
     }
     ALL[number]
-}
-
-const fn contains(text: &str, word: &str) -> bool {
-    let mut rest = text.as_bytes();
-    while let Some((start, _)) = rest.split_at_checked(word.len()) {
-        if start.eq_ignore_ascii_case(word.as_bytes()) {
-            return true;
-        }
-        rest = rest.split_at(1).1;
-    }
-    false
 }

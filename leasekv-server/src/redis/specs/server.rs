@@ -3,7 +3,7 @@
 use super::{EXEC, WATCH, special};
 use crate::redis::table::Command::*;
 use crate::redis::table::Kind::Connection;
-use crate::redis::table::Spec;
+use crate::redis::table::{Spec, Tag};
 
 /// The subcommand `HELP` of a command.
 const fn help(name: &'static str, group: &'static str, since: &'static str, categories: &'static str) -> Spec {
@@ -282,11 +282,11 @@ pub(super) const SPECS: &[Spec] = &[
         key_flags: "", categories: "admin slow dangerous", tips: "request_policy:all_nodes nondeterministic_output",
         group: "server", since: "2.2.12", syntax: "[count]",
         summary: "The latest entries of the slow log: 10, or this many, or all for -1", ..special(Slowlog, Connection) },
-    Spec { name: "slowlog|len", arity: 2, flags: "admin loading stale", keys: (0, 0, 0),
+    Spec { name: "slowlog|len", tag: Tag::SlowlogLen, arity: 2, flags: "admin loading stale", keys: (0, 0, 0),
         key_flags: "", categories: "admin slow dangerous", tips: "request_policy:all_nodes response_policy:agg_sum nondeterministic_output",
         group: "server", since: "2.2.12", syntax: "",
         summary: "The number of entries in the slow log", ..special(Slowlog, Connection) },
-    Spec { name: "slowlog|reset", arity: 2, flags: "admin loading stale", keys: (0, 0, 0),
+    Spec { name: "slowlog|reset", tag: Tag::SlowlogReset, arity: 2, flags: "admin loading stale", keys: (0, 0, 0),
         key_flags: "", categories: "admin slow dangerous", tips: "request_policy:all_nodes response_policy:all_succeeded",
         group: "server", since: "2.2.12", syntax: "",
         summary: "Empty the slow log", ..special(Slowlog, Connection) },

@@ -260,11 +260,11 @@ impl Statistics {
         let histogram = usage.durations();
         histogram.add(ns, 1);
         usage.last_ns.set(ns);
-        let longest = &self.longest_ns[usize::from(!spec.is_fast)];
+        let longest = &self.longest_ns[usize::from(!spec.properties.is_fast)];
         longest.set(longest.get().max(ns));
         let mut slow_log = self.slow_log();
         // The work of these commands does not depend on the size of a collection.
-        let is_cheap = spec.is_fast && spec.arity > 0 || spec.command == Command::Set;
+        let is_cheap = spec.properties.is_fast && spec.arity > 0 || spec.command == Command::Set;
         let may_sample = is_cheap
             && histogram.count() >= TIMED_CALLS
             && slow_log.threshold.is_none_or(|it| it >= MIN_SAMPLING_THRESHOLD);

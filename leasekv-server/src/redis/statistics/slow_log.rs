@@ -7,7 +7,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
-use crate::redis::table::{Command, Spec};
+use crate::redis::table::{Command, Spec, Tag};
 use crate::redis::transaction::commands;
 
 /// An entry has at most this many words of a request, and this many bytes of each word, as in Redis.
@@ -82,9 +82,9 @@ impl SlowLog {
 
     /// Answers a subcommand of `SLOWLOG`.
     pub fn answer(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) {
-        match (spec.name, &args[2..]) {
-            ("slowlog|len", _) => reply.count(self.entries.len()),
-            ("slowlog|reset", _) => {
+        match (spec.tag, &args[2..]) {
+            (Tag::SlowlogLen, _) => reply.count(self.entries.len()),
+            (Tag::SlowlogReset, _) => {
                 self.entries = VecDeque::new();
                 reply.ok();
             }

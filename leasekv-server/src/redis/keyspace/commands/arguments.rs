@@ -95,8 +95,7 @@ pub(super) struct MpopArgs<'a> {
 
 impl<'a> MpopArgs<'a> {
     /// Parses the request. `ends` are the keywords for the two ends of the collection, such as LEFT and RIGHT.
-    pub(super) fn parse(args: &'a [&'a [u8]], ends: [&str; 2]) -> Result<MpopArgs<'a>, Error> {
-        let blocks = is(&args[0][..1], "b");
+    pub(super) fn parse(args: &'a [&'a [u8]], ends: [&str; 2], blocks: bool) -> Result<MpopArgs<'a>, Error> {
         let rest = &args[1 + usize::from(blocks)..];
         let keys = at_least(1, rest[0], "ERR numkeys should be greater than 0")?;
         let (keys, mut rest) = rest[1..].split_at_checked(keys).ok_or(Error::SYNTAX)?;

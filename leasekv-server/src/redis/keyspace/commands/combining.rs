@@ -48,10 +48,18 @@ fn or_zero(score: f64) -> f64 {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Operation {
+pub(crate) enum Operation {
     Union,
     Intersection,
     Difference,
+}
+
+/// What a command does with the members that it finds.
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    List,
+    Store,
+    Count,
 }
 
 /// A parsed union, intersection or difference request, with its input sets.
@@ -67,17 +75,12 @@ struct SetOperation<'a> {
 }
 
 impl<'a> SetOperation<'a> {
-    /// Looks up the input sets at `keys`. `command` is the command's name, such as SINTERCARD or ZUNION.
-    fn of(items: &'a Items, command: &[u8], keys: &[&[u8]]) -> Result<Self, Error> {
+    /// Looks up the input sets at `keys`. They may be sorted sets only if `allows_sorted`.
+    fn of(items: &'a Items, operation: Operation, allows_sorted: bool, keys: &[&[u8]]) -> Result<Self, Error> {
         let source = |key: &&[u8]| {
-            let sorted = items.collection(key).unwrap_or(None).filter(|_| is(&command[..1], "z"));
+            let sorted = items.collection(key).unwrap_or(None).filter(|_| allows_sorted);
             let set = if sorted.is_some() { None } else { items.collection(key)? };
             Ok(Source { set, sorted, weight: 1.0 })
-        };
-        let operation = match command[1].to_ascii_lowercase() {
-            b'u' => Operation::Union,
-            b'i' => Operation::Intersection,
-            _ => Operation::Difference,
         };
         let sources = keys.iter().map(source).collect::<Result<_, Error>>()?;
         Ok(SetOperation {
@@ -90,15 +93,16 @@ impl<'a> SetOperation<'a> {
         })
     }
 
-    /// Reads the arguments `numkeys key ... [option ...]` of a command for sorted sets.
-    fn parse(items: &'a Items, command: &[u8], args: &[&[u8]]) -> Result<Self, Error> {
-        let name = String::from_utf8_lossy(command).to_lowercase();
+    /// Reads a request for sorted sets, which ends with `numkeys key ... [option ...]`.
+    fn parse(items: &'a Items, operation: Operation, purpose: Purpose, request: &[&[u8]]) -> Result<Self, Error> {
+        let args = &request[if purpose == Purpose::Store { 2 } else { 1 }..];
         let Ok(count @ 1..) = usize::try_from(integer(args[0])?) else {
+            let name = own_name(request);
             return Err(Error::new(format!("ERR at least 1 input key is needed for '{name}' command")));
         };
         let (keys, mut rest) = args[1..].split_at_checked(count).ok_or(Error::SYNTAX)?;
-        let mut all = SetOperation::of(items, command, keys)?;
-        let counts = name.ends_with("card");
+        let mut all = SetOperation::of(items, operation, true, keys)?;
+        let counts = purpose == Purpose::Count;
         let aggregates = !counts && all.operation != Operation::Difference;
         while let Some(option) = rest.split_off_first() {
             match &*option.to_ascii_lowercase() {
@@ -116,7 +120,7 @@ impl<'a> SetOperation<'a> {
                         _ => return Err(Error::SYNTAX),
                     }
                 }
-                b"withscores" if !counts && !name.ends_with("store") => all.with_scores = true,
+                b"withscores" if purpose == Purpose::List => all.with_scores = true,
                 b"limit" if counts => all.limit = limit(next_value(&mut rest)?)?,
                 _ => return Err(Error::SYNTAX),
             }
@@ -195,13 +199,13 @@ fn own_name(args: &[&[u8]]) -> &'static str {
 }
 
 /// SUNION, SINTER and SDIFF.
-pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    sets::write(&SetOperation::of(items, args[0], &args[1..])?.set(reply)?, reply)
+pub(crate) fn sets(items: &Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> Outcome {
+    sets::write(&SetOperation::of(items, operation, false, &args[1..])?.set(reply)?, reply)
 }
 
 /// SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
-pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let result = SetOperation::of(items, args[0], &args[2..])?.set(reply)?;
+pub(crate) fn store_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> Outcome {
+    let result = SetOperation::of(items, operation, false, &args[2..])?.set(reply)?;
     reply.count(items.store(args[1], own_name(args), result));
     Ok(())
 }
@@ -215,25 +219,25 @@ pub(crate) fn sintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Ou
         [word, number] if is(word, "limit") => limit(number),
         _ => Err(Error::SYNTAX),
     })?;
-    reply.count(SetOperation { limit, ..SetOperation::of(items, args[0], keys)? }.count(reply)?);
+    reply.count(SetOperation { limit, ..SetOperation::of(items, Operation::Intersection, false, keys)? }.count(reply)?);
     Ok(())
 }
 
 /// ZUNION, ZINTER and ZDIFF.
-pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let all = SetOperation::parse(items, args[0], &args[1..])?;
+pub(crate) fn sorted_sets(items: &Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> Outcome {
+    let all = SetOperation::parse(items, operation, Purpose::List, args)?;
     let (with_scores, result) = (all.with_scores, all.sorted_set(reply)?);
     Selection { ranks: 0..result.len(), is_reversed: false, with_scores }.write(&result, reply)
 }
 
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE.
-pub(crate) fn store_sorted_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let result = SetOperation::parse(items, args[0], &args[2..])?.sorted_set(reply)?;
+pub(crate) fn store_sorted_set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, operation: Operation) -> Outcome {
+    let result = SetOperation::parse(items, operation, Purpose::Store, args)?.sorted_set(reply)?;
     reply.count(items.store(args[1], own_name(args), result));
     Ok(())
 }
 
 pub(crate) fn zintercard(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(SetOperation::parse(items, args[0], &args[1..])?.count(reply)?);
+    reply.count(SetOperation::parse(items, Operation::Intersection, Purpose::Count, args)?.count(reply)?);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The commands for hashes. Commands shared with other types are in `tables.rs`.
 
-use super::arguments::{integer, integer_or, is};
+use super::arguments::{integer, integer_or};
 use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
@@ -32,14 +32,22 @@ impl TableBacked for Hash {
     }
 }
 
-/// HSET and HMSET.
 pub(crate) fn hset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    set_fields(items, args, reply, false)
+}
+
+pub(crate) fn hmset(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    set_fields(items, args, reply, true)
+}
+
+/// HSET and HMSET.
+fn set_fields(items: &mut Items, args: &[&[u8]], reply: &mut Reply, replies_ok: bool) -> Outcome {
     let (pairs, []) = args[2..].as_chunks() else {
         return Err(Error::wrong_arity_of(args));
     };
     items.edit(args[1], "hset", |hash: &mut Hash| {
         let added = pairs.iter().filter(|[name, value]| hash.set(name, value)).count();
-        match is(args[0], "hmset") {
+        match replies_ok {
             true => reply.ok(),
             false => reply.count(added),
         }

@@ -2,7 +2,7 @@
 //! element. `waiting.rs` explains how the client is then made to wait.
 
 use super::arguments::{
-    MpopArgs, at_least, count, first_or_last, integer, is, is_second_keyword, next_value, positions, require, timeout,
+    MpopArgs, at_least, count, first_or_last, integer, is_second_keyword, next_value, positions, require, timeout,
     zero_as_unlimited,
 };
 use crate::redis::errors::Error;
@@ -13,9 +13,11 @@ use crate::redis::types::{List, Text};
 
 const ENDS: [&str; 2] = ["left", "right"];
 
-/// Whether the command `name` works on the right end of a list, as RPUSH and BRPOP do.
-fn is_right(name: &[u8]) -> bool {
-    is(&name[..1], "r") || is(&name[..2], "br")
+/// The end of a list on which a command works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Left,
+    Right,
 }
 
 /// Returns a list's size in bytes, counting 4 bytes of overhead per element. Old versions of the log format (before
@@ -33,13 +35,13 @@ fn push_event(is_right: bool) -> &'static str {
 }
 
 /// LPUSH and RPUSH.
-pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
     let (elements, is_limited) = (&args[2..], !items.clock.log_version().has_large_collections());
-    items.edit(args[1], push_event(is_right(args[0])), |list: &mut List| {
+    items.edit(args[1], push_event(end == End::Right), |list: &mut List| {
         if is_limited && legacy_bytes(list) + elements.iter().map(|it| it.len() + 4).sum::<usize>() > MAX_VALUE_BYTES {
             return Err(Error::new(format!("ERR a list cannot have more than {MAX_VALUE_BYTES} bytes")));
         }
-        elements.iter().for_each(|element| add(list, is_right(args[0]), Text::new(element)));
+        elements.iter().for_each(|element| add(list, end == End::Right, Text::new(element)));
         reply.count(list.len());
         Ok(elements.len())
     })?;
@@ -47,9 +49,9 @@ pub(crate) fn push(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 }
 
 /// LPUSHX and RPUSHX.
-pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn pushx(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
     match items.collection::<List>(args[1])? {
-        Some(_) => push(items, args, reply),
+        Some(_) => push(items, args, reply, end),
         None => llen(items, args, reply),
     }
 }
@@ -69,13 +71,13 @@ fn pop_elements(items: &mut Items, key: &[u8], is_right: bool, count: Option<usi
 }
 
 /// LPOP and RPOP.
-pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
     if args.len() > 3 {
         return Err(Error::wrong_arity_of(args));
     }
     let count = args.get(2).copied().map(count).transpose()?;
     match (items.collection::<List>(args[1])?, count) {
-        (Some(_), _) => pop_elements(items, args[1], is_right(args[0]), count, reply)?,
+        (Some(_), _) => pop_elements(items, args[1], end == End::Right, count, reply)?,
         (None, Some(_)) => reply.null_array(),
         (None, None) => reply.null(),
     }
@@ -99,14 +101,22 @@ fn pop_from_first(
 }
 
 /// BLPOP and BRPOP.
-pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, end: End) -> Outcome {
     timeout(args[args.len() - 1])?;
-    pop_from_first(items, &args[1..args.len() - 1], is_right(args[0]), None, reply)
+    pop_from_first(items, &args[1..args.len() - 1], end == End::Right, None, reply)
+}
+
+pub(crate) fn lmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    pop_many(items, args, reply, false)
+}
+
+pub(crate) fn blmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    pop_many(items, args, reply, true)
 }
 
 /// LMPOP and BLMPOP.
-pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let pops = MpopArgs::parse(args, ENDS)?;
+fn pop_many(items: &mut Items, args: &[&[u8]], reply: &mut Reply, blocks: bool) -> Outcome {
+    let pops = MpopArgs::parse(args, ENDS, blocks)?;
     pop_from_first(items, pops.keys, pops.is_at_end, Some(pops.count), reply)
 }
 

@@ -25,3 +25,10 @@ pub(crate) mod sorting;
 pub(crate) mod streams;
 pub(crate) mod strings;
 pub(crate) mod tables;
+
+/// The direction in which a command goes through a sorted set or a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    Ascending,
+    Descending,
+}

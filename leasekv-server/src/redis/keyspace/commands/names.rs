@@ -7,16 +7,24 @@ use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::reply::Reply;
 
+pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    give_name(items, args, reply, false)
+}
+
+pub(crate) fn renamenx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    give_name(items, args, reply, true)
+}
+
 /// Runs RENAME or RENAMENX. The key keeps its expiry time. If there is a key with the new name, RENAME replaces it, and
 /// RENAMENX changes nothing.
-pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+fn give_name(items: &mut Items, args: &[&[u8]], reply: &mut Reply, needs_free_name: bool) -> Outcome {
     let (old, new) = (args[1], args[2]);
     let position = items.locate_for_write(old);
     if !position.is_occupied() {
         return Err(Error::constant("ERR no such key"));
     }
     let is_free = items.get(new).is_none();
-    if old != new && (is_free || is(args[0], "rename")) {
+    if old != new && (is_free || !needs_free_name) {
         let item = items.remove(position).expect("the key exists");
         let position = items.locate_for_write(new);
         // Redis also counts a replaced key as new.
@@ -27,9 +35,9 @@ pub(crate) fn rename(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
         items.notify(Class::Generic, "rename_from", old);
         items.notify(Class::Generic, "rename_to", new);
     }
-    match is(args[0], "rename") {
-        true => reply.ok(),
-        false => reply.count(is_free.into()),
+    match needs_free_name {
+        true => reply.count(is_free.into()),
+        false => reply.ok(),
     }
     Ok(())
 }

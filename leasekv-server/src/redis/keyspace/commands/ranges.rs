@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use super::arguments::{first_or_last, integer, is, next_value, positions, require};
-use super::sorted_sets;
+use super::arguments::{first_or_last, integer, next_value, positions, require};
+use super::{Order, sorted_sets};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{Outcome, write_each};
 use crate::redis::keyspace::storage::items::Items;
@@ -13,21 +13,21 @@ use crate::redis::types::{ScoredMember, SortedSet};
 
 /// Whether a range selects members by rank, by score or by name.
 #[derive(Clone, Copy, PartialEq)]
-enum By {
+pub(crate) enum By {
     Rank,
     Score,
     Name,
 }
 
-impl By {
-    /// The kind of bounds that a command's name implies.
-    fn of(command: &[u8]) -> By {
-        match &*command.to_ascii_lowercase() {
-            name if name == b"zcount" || name.ends_with(b"byscore") => By::Score,
-            name if name == b"zlexcount" || name.ends_with(b"bylex") => By::Name,
-            _ => By::Rank,
-        }
-    }
+/// The kind of a command that selects a range.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Form {
+    /// ZRANGE, whose options choose the bounds and the order.
+    General,
+    /// ZRANGESTORE, which has the same options except for WITHSCORES.
+    Storing,
+    /// A command that implies both, such as ZREVRANGEBYSCORE.
+    Fixed(By, Order),
 }
 
 /// One end of a range in a sorted set. For example, `Score(5.0, false)` cuts just before the members with score 5, and
@@ -100,14 +100,13 @@ fn ranks(items: &Items, by: By, [key, min, max]: [&[u8]; 3]) -> Result<Range<usi
 }
 
 /// ZCOUNT and ZLEXCOUNT.
-pub(crate) fn count(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(ranks(items, By::of(args[0]), [args[1], args[2], args[3]])?.len());
+pub(crate) fn count(items: &Items, args: &[&[u8]], reply: &mut Reply, by: By) -> Outcome {
+    reply.count(ranks(items, by, [args[1], args[2], args[3]])?.len());
     Ok(())
 }
 
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
-pub(crate) fn remove(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let by = By::of(args[0]);
+pub(crate) fn remove(items: &mut Items, args: &[&[u8]], reply: &mut Reply, by: By) -> Outcome {
     let ranks = ranks(items, by, [args[1], args[2], args[3]])?;
     let event = match by {
         By::Rank => "zremrangebyrank",
@@ -130,10 +129,12 @@ pub(super) struct Selection {
 
 impl Selection {
     /// Reads the arguments `key min max [option ...]` of a command.
-    fn parse(items: &Items, command: &[u8], args: &[&[u8]]) -> Result<Selection, Error> {
-        let stores = is(command, "zrangestore");
-        let is_general = stores || is(command, "zrange");
-        let (mut by, mut is_reversed, mut with_scores) = (By::of(command), is(&command[..4], "zrev"), false);
+    fn parse(items: &Items, form: Form, args: &[&[u8]]) -> Result<Selection, Error> {
+        let (is_general, mut by, mut is_reversed) = match form {
+            Form::General | Form::Storing => (true, By::Rank, false),
+            Form::Fixed(by, order) => (false, by, order == Order::Descending),
+        };
+        let (stores, mut with_scores) = (form == Form::Storing, false);
         let (mut offset, mut limit, mut rest) = (0, -1, &args[3..]);
         while let Some(option) = rest.split_off_first() {
             match &*option.to_ascii_lowercase() {
@@ -188,12 +189,12 @@ impl Selection {
 }
 
 /// ZRANGE, ZREVRANGE, and their variants BYSCORE and BYLEX.
-pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    Selection::parse(items, args[0], &args[1..])?.write(&*items.collection_or_empty(args[1])?, reply)
+pub(crate) fn zrange(items: &Items, args: &[&[u8]], reply: &mut Reply, form: Form) -> Outcome {
+    Selection::parse(items, form, &args[1..])?.write(&*items.collection_or_empty(args[1])?, reply)
 }
 
 pub(crate) fn zrangestore(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let ranks = Selection::parse(items, args[0], &args[2..])?.ranks;
+    let ranks = Selection::parse(items, Form::Storing, &args[2..])?.ranks;
     let mut result = SortedSet::default();
     for member in items.collection_or_empty::<SortedSet>(args[2])?.ranked().range(ranks) {
         items.note_visit(&member.name);

@@ -3,6 +3,7 @@
 
 use std::cmp::Ordering;
 
+use super::Order;
 use super::arguments::{MpopArgs, count, first_or_last, is, require, timeout};
 use super::tables::{MAX_COMPACT_BYTES, TableBacked};
 use crate::redis::decimal;
@@ -45,13 +46,21 @@ pub(super) fn write(member: &ScoredMember, reply: &mut Reply) {
     SortedSet::write(&member.score, false, reply);
 }
 
-/// ZADD and ZINCRBY.
 pub(crate) fn zadd(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    add(items, args, reply, false)
+}
+
+pub(crate) fn zincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    add(items, args, reply, true)
+}
+
+/// ZADD and ZINCRBY.
+fn add(items: &mut Items, args: &[&[u8]], reply: &mut Reply, increments: bool) -> Outcome {
     const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
     let count = args[2..].iter().take_while(|arg| OPTIONS.iter().any(|it| is(arg, it))).count();
     let (options, rest) = args[2..].split_at(count);
     let [nx, xx, gt, lt, ch, incr] = OPTIONS.map(|word| options.iter().any(|it| is(it, word)));
-    let incr = incr || is(args[0], "zincrby");
+    let incr = incr || increments;
     let (pairs @ [_, ..], []) = rest.as_chunks() else {
         return Err(Error::SYNTAX);
     };
@@ -100,10 +109,10 @@ pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 }
 
 /// ZRANK and ZREVRANK.
-pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
     let set = items.collection_or_empty::<SortedSet>(args[1])?;
     match set.rank(args[2]) {
-        Some(rank) if is(args[0], "zrank") => reply.count(rank),
+        Some(rank) if order == Order::Ascending => reply.count(rank),
         Some(rank) => reply.count(set.len() - 1 - rank),
         None => reply.null(),
     }
@@ -134,8 +143,8 @@ fn pop_members(
 }
 
 /// ZPOPMIN and ZPOPMAX.
-pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let is_max = is(args[0], "zpopmax");
+pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
+    let is_max = order == Order::Descending;
     match *args {
         [_, key] => pop_members(items, key, (1, is_max), reply, |reply, len| reply.array(2 * len), |_| {}),
         [_, key, most] => {
@@ -146,19 +155,27 @@ pub(crate) fn pop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
 }
 
 /// BZPOPMIN and BZPOPMAX.
-pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn bpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
     timeout(args[args.len() - 1])?;
     let Some(key) = items.first_existing::<SortedSet>(&args[1..args.len() - 1])? else {
         reply.null_array();
         return Ok(());
     };
     reply.array(3);
-    pop_members(items, key, (1, is(args[0], "bzpopmax")), reply, |reply, _| reply.bulk(key), |_| {})
+    pop_members(items, key, (1, order == Order::Descending), reply, |reply, _| reply.bulk(key), |_| {})
+}
+
+pub(crate) fn zmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    pop_many(items, args, reply, false)
+}
+
+pub(crate) fn bzmpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    pop_many(items, args, reply, true)
 }
 
 /// ZMPOP and BZMPOP.
-pub(crate) fn mpop(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let pops = MpopArgs::parse(args, ["min", "max"])?;
+fn pop_many(items: &mut Items, args: &[&[u8]], reply: &mut Reply, blocks: bool) -> Outcome {
+    let pops = MpopArgs::parse(args, ["min", "max"], blocks)?;
     let Some(key) = items.first_existing::<SortedSet>(pops.keys)? else {
         reply.null_array();
         return Ok(());

@@ -1,6 +1,5 @@
 //! The commands for strings, including the ones that treat strings as numbers.
 
-use super::arguments::is;
 use super::expiry::{Expiry, Unit, clear_expiry, set_expiry};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
@@ -174,11 +173,19 @@ pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outco
     Ok(())
 }
 
-/// Runs SETEX or PSETEX.
 pub(crate) fn setex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let (name, unit) = match is(args[0], "setex") {
-        true => ("setex", Unit::Seconds),
-        false => ("psetex", Unit::Ms),
+    set_expiring(items, args, reply, false)
+}
+
+pub(crate) fn psetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    set_expiring(items, args, reply, true)
+}
+
+/// Runs SETEX or PSETEX.
+fn set_expiring(items: &mut Items, args: &[&[u8]], reply: &mut Reply, is_in_ms: bool) -> Outcome {
+    let (name, unit) = match is_in_ms {
+        true => ("psetex", Unit::Ms),
+        false => ("setex", Unit::Seconds),
     };
     let expiry = Expiry { unit, number: args[2] };
     let expiry_ms = expiry.positive_ms(items.clock, name)?;

@@ -17,7 +17,7 @@ use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
 use crate::redis::keyspace::storage::{events, watched};
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::request_limits::Guard;
-use crate::redis::table::{Command, Handler, Kind, Spec, look_up};
+use crate::redis::table::{Command, Handler, Kind, Spec, Tag, look_up};
 use crate::redis::transaction::commands;
 
 /// Before each write command, up to this many expired keys are removed, so that cleanup keeps pace with the writes.
@@ -54,7 +54,7 @@ impl Keyspace {
             _ if spec.needs_types_version() && !spec.exists_in(self.clock().log_version()) => {
                 reply.error(&spec.too_new_error())
             }
-            Kind::Write if spec.name.starts_with('!') => self.write_internal(spec, split_prefix(args).1, reply),
+            Kind::Write if spec.is_internal() => self.write_internal(spec, split_prefix(args).1, reply),
             Kind::Write => self.change(|keyspace| {
                 let (database, args) = split_prefix(args);
                 keyspace.begin_write(database);
@@ -278,7 +278,7 @@ impl Keyspace {
             _ => {}
         }
         let spec = if spec.command == Command::Container { look_up(args).unwrap_or(spec) } else { spec };
-        if matches!(spec.name, "xpending" | "xinfo|consumers") && now_ms > self.time_ms() {
+        if matches!(spec.tag, Tag::Xpending | Tag::XinfoConsumers) && now_ms > self.time_ms() {
             return true;
         }
         let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);

@@ -6,7 +6,7 @@ use crate::redis::keyspace::{Keyspace, MAX_VALUE_BYTES};
 use crate::redis::number::integer;
 use crate::redis::request_limits::MAX_REPLY_BYTES;
 use crate::redis::sketch;
-use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec};
+use crate::redis::table::{Command, Kind, MAX_UNTRIED_PADDING, MAX_UNTRIED_WORDS, Spec, Tag};
 use crate::redis::transaction::commands;
 use crate::redis::types::Collection;
 
@@ -55,6 +55,15 @@ pub fn padding_bytes(spec: &Spec, args: &[&[u8]]) -> usize {
     }
 }
 
+/// Whether a command may store what is at its first key under another key.
+fn stores_first_key(spec: &Spec) -> bool {
+    match spec.command {
+        Command::Rename | Command::Renamenx | Command::Copy | Command::Move => true,
+        Command::Sort => spec.properties.may_write,
+        _ => spec.tag == Tag::Lmove,
+    }
+}
+
 impl Keyspace {
     /// Estimates how many bytes of stored data the reply to a request will contain. The estimate is based on the
     /// current values, and ignores pending writes.
@@ -87,8 +96,8 @@ impl Keyspace {
             _ if spec.returns_only_numbers() => 0,
             // Assume that a command on a collection returns the whole collection. If the command is blocking or in
             // Redis's `@fast` category (such as HMGET), assume only one element per argument.
-            _ if spec.needs_types_version() && spec.key_flags.contains("access") => {
-                values((spec.categories.contains("fast") || spec.may_block()).then_some(args.len()))
+            _ if spec.needs_types_version() && spec.properties.accesses_values => {
+                values((spec.properties.is_fast || spec.may_block()).then_some(args.len()))
             }
             Command::Exec => self.transaction_reply_bytes(args),
             _ => 0,
@@ -122,12 +131,8 @@ impl Keyspace {
             self.replicated.databases.get(database).get(key).map_or(0, |item| item.bytes().min(MAX_VALUE_BYTES))
         };
         match spec.inner(args) {
-            (spec, [_, key, ..])
-                if matches!(spec.name, "rename" | "renamenx" | "lmove" | "rpoplpush" | "copy" | "move" | "sort") =>
-            {
-                stored_bytes(key)
-            }
-            (spec, [_, _, _, sources @ ..]) if spec.name == "bitop" => {
+            (spec, [_, key, ..]) if stores_first_key(spec) => stored_bytes(key),
+            (spec, [_, _, _, sources @ ..]) if spec.tag == Tag::Bitop => {
                 sources.iter().map(|key| stored_bytes(key)).max().unwrap_or(0)
             }
             (spec, args @ [_, key, ..]) if matches!(spec.command, Command::Setbit | Command::Bitfield) => {

@@ -11,6 +11,7 @@ use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::arguments::timeout;
 use crate::redis::keyspace::commands::streams::reading::XreadArgs;
 use crate::redis::packed::pack;
+use crate::redis::specs::Group;
 use crate::redis::table::{Kind, Spec};
 use crate::redis::types::{List, SortedSet, Stream};
 
@@ -46,8 +47,8 @@ impl Keyspace {
         let (database, args) = split_prefix(prefixed);
         let items = self.replicated.databases.get(database);
         let (mut ids, mut group) = (Vec::new(), Vec::new());
-        let timeout = match spec.group {
-            "stream" => {
+        let timeout = match spec.properties.group {
+            Group::Stream => {
                 let reading = XreadArgs::parse(args).ok()?;
                 // In XREAD, `$` means the stream's last ID. Resolve it now, or a retry would skip the entries that were
                 // added during the wait.
@@ -77,15 +78,16 @@ impl Keyspace {
         let (database, args) = split_prefix(prefixed);
         let items = self.replicated.databases.get(database);
         let keys: Vec<&[u8]> = sources(spec, args).collect();
-        let fits = |key: &[u8]| match spec.group {
-            "list" => items.collection::<List>(key).is_ok(),
+        let fits = |key: &[u8]| match spec.properties.group {
+            Group::List => items.collection::<List>(key).is_ok(),
             // XREADGROUP fails if one of its streams is gone.
-            "stream" => spec.kind == Kind::Write || items.collection::<Stream>(key).is_ok(),
+            Group::Stream => spec.kind == Kind::Write || items.collection::<Stream>(key).is_ok(),
             _ => items.collection::<SortedSet>(key).is_ok(),
         };
         let mut kept: Vec<usize> = (0..keys.len()).filter(|at| fits(keys[*at])).collect();
         let serial = |at: &usize| items.at(&items.locate(keys[*at]))?.serial();
-        let is_in_order = kept.len() < 2 || spec.group == "stream" || kept.iter().filter_map(serial).is_sorted();
+        let is_in_order =
+            kept.len() < 2 || spec.properties.group == Group::Stream || kept.iter().filter_map(serial).is_sorted();
         if kept.is_empty() || kept.len() == keys.len() && is_in_order {
             return None;
         }
@@ -95,7 +97,7 @@ impl Keyspace {
         let kept_from = |first: usize| kept.iter().map(move |at| args[first + at]);
         let count = kept.len().to_string();
         let mut words = prefixed[..prefixed.len() - args.len()].to_vec();
-        if spec.group == "stream" {
+        if spec.properties.group == Group::Stream {
             // XREAD … STREAMS key … id …
             let first = args.len() - 2 * keys.len();
             words.extend(&args[..first]);
@@ -131,9 +133,9 @@ impl Keyspace {
     pub fn servable_clients(&self, spec: &Spec, args: &[&[u8]]) -> Result<usize, Error> {
         let (database, args) = split_prefix(args);
         let items = self.replicated.databases.get(database);
-        Ok(match spec.group {
-            "stream" => XreadArgs::parse(args)?.servable_clients(items)?,
-            "list" => {
+        Ok(match spec.properties.group {
+            Group::Stream => XreadArgs::parse(args)?.servable_clients(items)?,
+            Group::List => {
                 sources(spec, args).map(|key| items.collection_or_empty::<List>(key).map_or(0, |it| it.len())).sum()
             }
             _ => sources(spec, args)

@@ -15,6 +15,7 @@ use crate::redis::script::error::{LIBRARY, ScriptError, Uncaught, from_mlua_erro
 use crate::redis::script::host::{Account, Function, Host, return_string};
 use crate::redis::script::replies::{error_table, until_nul};
 use crate::redis::script::{json, msgpack, numbers, structs};
+use crate::redis::table::{Command, Tag};
 
 /// The longest text that is compiled. Lua's lexer counts in 32 bits.
 const MAX_SOURCE_BYTES: usize = 512 << 20;
@@ -141,9 +142,9 @@ fn call(args: &Arguments, context: &Context, raises: bool) -> Result<MultiValue>
     let mut bytes = context.reply.take();
     let mut reply = Reply::new(host.protocol.get(), &mut bytes);
     if let Some(spec) = context.rules.get().admit(&words, host, &mut reply) {
-        let position = match spec.name {
-            "scan" => Some(1),
-            "hscan" | "sscan" | "zscan" => Some(2),
+        let position = match (spec.command, spec.tag) {
+            (Command::Scan, _) => Some(1),
+            (_, Tag::CollectionScan) => Some(2),
             _ => None,
         };
         if let Some(position) = position

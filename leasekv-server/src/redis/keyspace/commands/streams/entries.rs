@@ -4,6 +4,7 @@ use super::blocks::{self, MAX_BLOCK_LEN};
 use super::{NO_KEY, bound, id, id_part, ids, write_all, write_entry, write_id};
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
+use crate::redis::keyspace::commands::Order;
 use crate::redis::keyspace::commands::arguments::{integer, is, next_value, require, zero_as_unlimited};
 use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
 use crate::redis::keyspace::storage::databases::Databases;
@@ -11,7 +12,7 @@ use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::packed::pack;
 use crate::redis::reply::Reply;
-use crate::redis::table::Spec;
+use crate::redis::table::{Spec, Tag};
 use crate::redis::types::stream::{Entry, EntryId};
 use crate::redis::types::{Stream, Text};
 
@@ -112,9 +113,9 @@ pub(in crate::redis::keyspace) struct ExactTrim<'a> {
 impl<'a> ExactTrim<'a> {
     /// Returns `None` for all requests that stay as they are. `prefixed` may have the prefix of a database.
     pub(crate) fn of(databases: &Databases, spec: &Spec, prefixed: &'a [&'a [u8]]) -> Option<ExactTrim<'a>> {
-        let is_xadd = spec.name == "xadd";
+        let is_xadd = spec.tag == Tag::Xadd;
         let (database, args) = split_prefix(prefixed);
-        let mut behind = args.get(2..).filter(|_| is_xadd || spec.name == "xtrim")?;
+        let mut behind = args.get(2..).filter(|_| is_xadd || spec.tag == Tag::Xtrim)?;
         let before = &prefixed[..prefixed.len() - behind.len()];
         let options = Options::parse(&mut behind, is_xadd).ok().filter(|it| it.is_approximate)?;
         let stream = databases.get(database).collection::<Stream>(args[1]).ok()??;
@@ -200,8 +201,8 @@ pub(crate) fn xlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome 
 }
 
 /// XRANGE and XREVRANGE.
-pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let is_reversed = is(args[0], "xrevrange");
+pub(crate) fn xrange(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
+    let is_reversed = order == Order::Descending;
     let (start, end) = if is_reversed { (args[3], args[2]) } else { (args[2], args[3]) };
     let ids = bound(start, false)?..=bound(end, true)?;
     let count = args[4..].chunks(2).try_fold(usize::MAX, |_, option| match option {

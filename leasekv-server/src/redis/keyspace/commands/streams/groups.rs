@@ -5,7 +5,7 @@ use super::{
     write_id,
 };
 use crate::redis::errors::Error;
-use crate::redis::keyspace::commands::arguments::{at_least, integer, integer_or, is, next_value, require};
+use crate::redis::keyspace::commands::arguments::{at_least, integer, integer_or, next_value, require};
 use crate::redis::keyspace::limits::Outcome;
 use crate::redis::keyspace::storage::events::Class;
 use crate::redis::keyspace::storage::items::Items;
@@ -24,9 +24,16 @@ fn existing<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a Stream, Error> {
     ))
 }
 
+pub(crate) fn setid(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    set(items, args, reply, false)
+}
+
+pub(crate) fn create(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    set(items, args, reply, true)
+}
+
 /// XGROUP CREATE and XGROUP SETID.
-pub(crate) fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let creates = is(args[1], "create");
+fn set(items: &mut Items, args: &[&[u8]], reply: &mut Reply, creates: bool) -> Outcome {
     let (mut makes_stream, mut read, mut rest) = (false, -1, &args[5..]);
     while let Some(option) = rest.split_off_first() {
         match &*option.to_ascii_lowercase() {
