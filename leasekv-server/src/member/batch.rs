@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::redis::database::split_prefix;
-use crate::redis::keyspace::clock::{Clock, LATEST_VERSION, unknown_version};
+use crate::redis::keyspace::clock::{Clock, unknown_version};
 use crate::redis::keyspace::outcome::Part;
 use crate::redis::marks::Mark;
-use crate::redis::{Args, Command, find_write, pack, transaction, unpack};
+use crate::redis::{Args, Command, LogVersion, find_write, pack, transaction, unpack};
 use leasekv::consensus::{self, Index, Members, bytes};
 use leasekv::stored::codec::Storable;
 
@@ -99,7 +99,7 @@ impl Record {
         let number = number.map(u64::from_le_bytes);
         let record = match (&*words, number) {
             ([VERSION, _], Some(version)) => match u32::try_from(version) {
-                Ok(known @ ..=LATEST_VERSION) => Record::Version(known),
+                Ok(known) if LogVersion::new(known).is_known() => Record::Version(known),
                 _ => return Err(unknown_version(version)),
             },
             ([WALL_CLOCK, _], Some(ms)) => Record::WallClock(ms),

@@ -7,7 +7,7 @@ use leasekv::consensus::{Consensus, Time};
 
 /// How stale a member's data may be before the member stops serving `READONLY` clients, which accept stale reads. An
 /// election takes less time than this, even on slow disks, so it does not interrupt those reads.
-pub(super) const MAX_AGE: Duration = Duration::from_secs(5);
+const MAX_AGE: Duration = Duration::from_secs(5);
 /// How long an idle leader goes without a lease before it gets a new one, just to check that it still leads. Each check
 /// costs a log entry and a disk sync.
 const IDLE_RENEWAL: Duration = Duration::from_secs(5);
@@ -35,8 +35,13 @@ impl Freshness {
     }
 
     /// Whether an idle leader is due to renew its lease. The renewal shows whether this member still leads.
-    pub(super) fn must_renew(&self, now: Time) -> bool {
-        self.fresh_at.is_some_and(|at| now.since(at) >= IDLE_RENEWAL)
+    pub(super) fn must_renew(&self, consensus: &Consensus<Batch>) -> bool {
+        !consensus.members().is_sole_voter()
+            && self.fresh_at.is_some_and(|at| consensus.now().since(at) >= IDLE_RENEWAL)
+    }
+
+    pub(super) fn is_fresh(&self, consensus: &Consensus<Batch>, now: Time) -> bool {
+        self.staleness(consensus, now).is_some_and(|age| age <= MAX_AGE)
     }
 
     /// How stale this member's data may be; `None` if the member has not caught up since it started.

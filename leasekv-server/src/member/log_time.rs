@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::batch::{Batch, Record};
-use crate::redis::keyspace::clock::{Clock, FIRST_VERSION, OUTCOME_VERSION};
+use crate::redis::LogVersion;
+use crate::redis::keyspace::clock::Clock;
 use leasekv::consensus::{Consensus, Index, LogId, Term, Time};
 use leasekv::id::Id;
 
@@ -62,17 +63,17 @@ impl LogTime {
 
     /// The current version of the log format. A leader switches to a new version when it appends the upgrade entry, a
     /// follower when it applies that entry.
-    pub(super) fn version(&self) -> u32 {
-        self.clock.version()
+    pub(super) fn version(&self) -> LogVersion {
+        self.clock.log_version()
     }
 
     /// Estimates the cluster-wide time at `now`, in milliseconds. This time decides when keys expire.
     pub(super) fn ms_at(&self, now: Time) -> u64 {
         let wall_ms = self.wall_clock.ms_at(now);
-        match (self.version(), self.anchor) {
-            (FIRST_VERSION, _) => wall_ms,
-            (_, Some(log)) => log.ms_at(now).max(self.clock.ms()),
-            (_, None) => self.clock.to_log_ms(wall_ms).max(self.clock.ms()),
+        match self.anchor {
+            _ if !self.version().has_own_clock() => wall_ms,
+            Some(log) => log.ms_at(now).max(self.clock.ms()),
+            None => self.clock.to_log_ms(wall_ms).max(self.clock.ms()),
         }
     }
 
@@ -91,7 +92,7 @@ impl LogTime {
     /// time is the last wall-clock reading that a leader has logged (`Record::WallClock`), plus the time since then.
     fn is_wall_clock_off(&self, now: Time, tolerated_ms: u64) -> bool {
         let replicated_ms = self.clock.to_unix_ms(self.ms_at(now));
-        self.version() > FIRST_VERSION && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
+        self.version().has_own_clock() && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
     }
 
     /// From now on, estimates the cluster-wide time as the timestamp of `entry` (in `clock`) plus the time since the
@@ -108,14 +109,14 @@ impl LogTime {
     /// - hold this machine's wall-clock time, if the Unix time according to the log differs from it.
     ///
     /// `record` is a further record for the entry.
-    pub(super) fn stamp(&mut self, now: Time, version: u32, record: Option<Record>, writes: &[u8]) -> Batch {
+    pub(super) fn stamp(&mut self, now: Time, version: LogVersion, record: Option<Record>, writes: &[u8]) -> Batch {
         let mut requests = Vec::new();
         if version > self.version() {
             self.clock.advance_to(self.ms_at(now));
-            self.clock.upgrade_to(version);
+            self.clock.upgrade_to(version.number());
             self.anchor = Some(Reading { ms: self.clock.ms(), at: now });
-            Record::Version(version).pack(&mut requests);
-            if version >= OUTCOME_VERSION && self.clock.cluster_id().is_none() {
+            Record::Version(version.number()).pack(&mut requests);
+            if version.has_cluster_id() && self.clock.cluster_id().is_none() {
                 Record::ClusterId(self.new_cluster_id).pack(&mut requests);
             }
         }
@@ -144,7 +145,7 @@ impl LogTime {
     /// of a new log entry. Always `false` unless this member leads.
     pub(super) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
         let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
-        self.version() > FIRST_VERSION && consensus.match_indices().any(is_uninformed)
+        self.version().has_own_clock() && consensus.match_indices().any(is_uninformed)
     }
 
     /// Records the local wall-clock time, `wall_ms`. A newly elected leader also scans its

@@ -25,11 +25,10 @@ use super::forwarding::NOBODY;
 use super::group::{Group, TriedReplies};
 use super::options::Options;
 use super::replies::{ConnectionId, Replies};
-use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::reply::Shape;
 use crate::redis::statistics::Timer;
-use crate::redis::{Command, Error, Keyspace, Kind, Protocol, Reply, Spec, find, pack};
+use crate::redis::{Command, Error, Keyspace, Kind, LogVersion, Protocol, Reply, Spec, find, pack};
 use leasekv::consensus::{LogId, Time};
 
 /// A client's request without its arguments.
@@ -89,10 +88,6 @@ fn packed(request: Request, args: &[&[u8]]) -> Packed {
 pub(super) struct Requests {
     /// The groups for the next log entries, none of them empty. New requests join the last one until it is full.
     gathered: VecDeque<Group>,
-    /// Whether to propose a log entry even without writes. This is set in two cases:
-    /// - A read has found an expired key, and only applying an entry can remove the key.
-    /// - A membership change must know which followers are alive, and a new entry makes them respond.
-    pub needs_entry: bool,
     /// The groups that this member has proposed in the current term, and not applied yet.
     proposed: VecDeque<Proposal>,
     /// The time from which waiting for a commit counts at the earliest. A request must not time out while the log makes
@@ -234,10 +229,11 @@ impl Requests {
     /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
     /// `ONCE` in the log, and replies with an error if the wrapped command is too new. The write thus keeps its
     /// position among its connection's replies.
-    pub(super) fn refuse_too_new_writes(group: &mut Group, version: u32) {
+    pub(super) fn refuse_too_new_writes(group: &mut Group, version: LogVersion) {
         let is_too_new =
-            |request: &Request, args: &[&[u8]]| request.is_write() && request.spec.version_for(args) > version;
-        if version == LATEST_VERSION || !group.each(&group.writes).any(|(request, args)| is_too_new(request, &args)) {
+            |request: &Request, args: &[&[u8]]| request.is_write() && request.spec.version_for(args) > version.number();
+        if version == LogVersion::LATEST || !group.each(&group.writes).any(|(request, args)| is_too_new(request, &args))
+        {
             return;
         }
         let gathered = take(group);
@@ -262,7 +258,6 @@ impl Requests {
     /// Records that the first entry of `group` was proposed as `entry`. `unsent` are its further entries.
     pub(super) fn note_proposed(&mut self, entry: LogId, unsent: VecDeque<Batch>, mut group: Group) {
         group.writes = Vec::new();
-        self.needs_entry = false;
         self.proposed.push_back(Proposal { last: entry, unsent, group });
     }
 
@@ -330,7 +325,6 @@ impl Requests {
         all.extend(requests.map(|(request, args)| packed(*request, &args)));
         all.extend(take(&mut self.held));
         self.held_bytes = 0;
-        self.needs_entry = false;
         self.forget(all.iter().map(|(request, _)| request));
         all
     }

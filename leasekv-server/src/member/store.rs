@@ -26,12 +26,23 @@ const SMALL_KEYSPACE_BYTES: usize = 128 << 10;
 /// The number of requests whose keys are prefetched together.
 const FETCHED_AT_ONCE: usize = 16;
 
+/// A member's keys after a log entry that asks all members to keep them, so that they can be compared.
+#[derive(Debug)]
+pub struct Checkpoint {
+    /// The number that was passed to [`Member::request_checkpoint`](super::Member::request_checkpoint).
+    pub id: u64,
+    pub index: Index,
+    pub keys: Frozen,
+}
+
 /// The Raft state machine: the keyspace and its snapshots.
 #[derive(Debug)]
 pub(super) struct Store {
     pub keyspace: Keyspace,
     /// The index of the last entry that was applied to the keyspace.
     pub applied: Index,
+    /// The last checkpoint that was applied, until the driver takes it.
+    pub checkpoint: Option<Checkpoint>,
     compactor: Compactor<Keyspace>,
     /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
     has_been_large: bool,
@@ -40,7 +51,7 @@ pub(super) struct Store {
 impl Store {
     /// Creates the store at startup. `applied` is the index of the last log entry applied to `keyspace`.
     pub(super) fn new(keyspace: Keyspace, applied: Index) -> Store {
-        Store { keyspace, applied, compactor: Compactor::default(), has_been_large: false }
+        Store { keyspace, applied, checkpoint: None, compactor: Compactor::default(), has_been_large: false }
     }
 
     /// Applies the writes of `group`, which are the first ones in `batch`, and adds the clients' replies to `all`.

@@ -39,6 +39,13 @@ pub enum Message {
     Copies(Vec<(Id, Index)>),
 }
 
+impl Message {
+    /// Whether it is an origin's message, which only a leader takes.
+    pub(in crate::member) fn is_for_leader(&self) -> bool {
+        matches!(self, Message::Parcel(_) | Message::Probe { .. } | Message::Question { .. })
+    }
+}
+
 /// Consecutive requests of one run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parcel {

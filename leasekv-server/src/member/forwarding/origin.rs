@@ -119,7 +119,7 @@ impl Origin {
         }
     }
 
-    pub(super) fn open(&mut self, connection: ConnectionId) {
+    pub(in crate::member) fn open(&mut self, connection: ConnectionId) {
         self.connections.entry(connection).or_default();
     }
 
@@ -147,7 +147,7 @@ impl Origin {
     }
 
     /// Whether a read need not wait for any request at this member.
-    pub(super) fn may_read_at_once(&self, read: &Request, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+    pub(in crate::member) fn may_read_at_once(&self, read: &Request, args: &[&[u8]], keyspace: &Keyspace) -> bool {
         self.counts(read.connection).all == 0 && !self.awaits_pop(read, args, keyspace)
     }
 
@@ -164,7 +164,7 @@ impl Origin {
         self.popping.extend(keys.map(|key| (key, self.next_serial)));
     }
 
-    pub(super) fn add(&mut self, request: Request, args: &[&[u8]], keyspace: &Keyspace) {
+    pub(in crate::member) fn add(&mut self, request: Request, args: &[&[u8]], keyspace: &Keyspace) {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
         let is_queued = role == Role::Write
             || self.counts(request.connection).queued > 0
@@ -469,7 +469,7 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
 }
 
 /// Whether only the leader can run a request. It has to log what `SCRIPT` changes, and its scripts decide `EVALSHA`.
-pub(super) fn needs_leader(request: &Request) -> bool {
+pub(in crate::member) fn needs_leader(request: &Request) -> bool {
     request.is_write() || request.spec.command == Command::Script
 }
 

@@ -58,6 +58,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Batch;
+use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use handshake::{Handshake, HandshakeResponse, LogEnd, Refusal, Status, StatusUpdate};
 use history::{History, VersionStamp};
@@ -698,8 +699,13 @@ impl Peers {
         others.fold(self.version, u32::min)
     }
 
+    pub(crate) fn log_version(&self) -> LogVersion {
+        LogVersion::new(self.version())
+    }
+
     /// Returns a member that is known not to support `version` of the log format.
-    pub(super) fn below_version(&self, version: u32) -> Option<Id> {
+    pub(super) fn below_version(&self, version: LogVersion) -> Option<Id> {
+        let version = version.number();
         let is_below = |peer: &Peer| peer.process.version.map_or(peer.is_reachable(), |supported| supported < version);
         let other = self.peers.iter().find_map(|(id, peer)| is_below(peer).then_some(*id));
         other.or((self.version < version).then_some(self.members.own_id()))

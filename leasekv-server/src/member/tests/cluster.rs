@@ -418,13 +418,13 @@ impl Cluster {
         member.sync_with_peers(now, &mut node.peers);
         member.advance(now, wall_ms);
         if self.plan.charges_reads {
-            node.paused_until = self.now + member.reading_time;
+            node.paused_until = self.now + member.reads.time;
         }
         let read = self.log_reader.read(member, &mut self.coverage);
         // A server takes a snapshot whenever its disk needs one.
         let density = if self.plan.is_short { 4.0 } else { 1.0 };
         if member.keyspace().has_parts() && self.plan.has_scripts && self.rng.random_bool(0.002 * density) {
-            member.store.take_snapshot(&mut member.consensus);
+            member.core.store.take_snapshot(&mut member.core.consensus);
             self.coverage.count(Case::SnapshotBetweenParts);
         }
         let is_in_outcome = member.keyspace().has_parts() && member.requests.unfinished().is_some();
@@ -602,8 +602,7 @@ impl Cluster {
             // `inject_fault` completes a shutdown, so the member would otherwise stay in that state, in which it
             // accepts no writes.
             let member = self.nodes[index].member.as_ref();
-            if member.is_some_and(|member| lose_power || member.resigns_at.is_some() && member.steps_down_at.is_none())
-            {
+            if member.is_some_and(|member| lose_power || member.succession.is_stopping()) {
                 self.crash(index);
             }
         }

@@ -83,7 +83,7 @@ pub(super) struct LogReader {
 impl LogReader {
     /// Reads the entries that `member` is the first to apply. Fails if one has what its log version must not have.
     pub(super) fn read(&mut self, member: &Member, coverage: &mut Coverage) -> Result<(), String> {
-        while self.last < member.store.applied {
+        while self.last < member.stats().applied {
             self.last = self.last.next();
             let Some(entry) = member.consensus().log().entry(self.last) else {
                 self.unfinished = None;

@@ -118,7 +118,7 @@ pub(super) fn interrupt_outcome(cluster: &mut Cluster, index: usize) {
             cluster.with_member(index, |member, now| member.resign(now));
         }
         1 => cluster.with_member(index, |member, _| {
-            let consensus = &mut member.consensus;
+            let consensus = &mut member.core.consensus;
             let change = Change::Lease(consensus.lease_duration() - Duration::from_millis(1));
             let present = consensus.log().configuration();
             if let Some(Ok(next)) = present.map(|it| it.with_change(&change))

@@ -280,7 +280,7 @@ fn calm_world(seed: u64) -> World {
     let mut world = calm_world_of(seed, Plan { has_standalone: true, has_changes: true, ..Plan::default() });
     // No member is to need a snapshot.
     for member in world.cluster.nodes.iter_mut().filter_map(|node| node.member.as_mut()) {
-        member.options.log_bytes = usize::MAX;
+        member.core.options.log_bytes = usize::MAX;
     }
     world.run_for(SECOND);
     world

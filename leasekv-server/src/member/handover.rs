@@ -1,0 +1,164 @@
+//! Hands the leadership to another member: for a shutdown, for the leader's removal, or at an operator's request.
+
+use std::time::Duration;
+
+use super::core::Core;
+use super::goal::GoalError;
+use super::requests::Requests;
+use leasekv::consensus::{Term, Time};
+use leasekv::id::Id;
+
+/// The retry interval for a leadership transfer. The successor is usually elected within this time.
+const RETRY_INTERVAL: Duration = Duration::from_millis(30);
+/// How long a leader that was asked to hand over to any voter does so again whenever it is elected itself.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why this member gives up the leadership. While it does, new writes wait for the next leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handover {
+    /// It does not end, because the process does.
+    Shutdown,
+    /// The leader is being removed. At `ends_at` it steps down even if no other member has taken over.
+    Removal { ends_at: Time },
+    /// An operator has asked for it, and the member stays.
+    Transfer {
+        ends_at: Time,
+        /// The successor; `None` if any voter will do.
+        to: Option<Id>,
+        /// Whether a voter was asked to take over, which costs the leader its lease.
+        has_asked: bool,
+    },
+}
+
+impl Handover {
+    fn ends_at(self) -> Option<Time> {
+        match self {
+            Handover::Shutdown => None,
+            Handover::Removal { ends_at } | Handover::Transfer { ends_at, .. } => Some(ends_at),
+        }
+    }
+}
+
+/// A request to hand over to any voter, which no operator's command repeats.
+#[derive(Clone, Copy, Debug)]
+struct Failover {
+    /// The term of the last attempt.
+    term: Term,
+    until: Time,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Succession {
+    handover: Option<Handover>,
+    /// During a hand-over, the time of the next attempt to transfer the leadership.
+    due_at: Time,
+    failover: Option<Failover>,
+}
+
+impl Succession {
+    pub(super) fn is_resigning(&self) -> bool {
+        self.handover.is_some()
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.handover == Some(Handover::Shutdown)
+    }
+
+    /// Whether this member is shutting down, and is the only voter.
+    pub(super) fn is_stopping_alone(&self, core: &Core) -> bool {
+        self.is_stopping() && core.consensus.members().is_sole_voter()
+    }
+
+    fn begin(&mut self, handover: Handover, now: Time) {
+        if self.handover.replace(handover).is_none() {
+            self.due_at = now;
+        }
+    }
+
+    pub(super) fn begin_shutdown(&mut self, now: Time) {
+        self.begin(Handover::Shutdown, now);
+    }
+
+    pub(super) fn begin_removal(&mut self, timeout: Duration, now: Time) {
+        self.begin(Handover::Removal { ends_at: now + timeout }, now);
+    }
+
+    /// Does nothing unless this member leads, and is not handing over already.
+    pub(super) fn begin_transfer(&mut self, to: Option<Id>, timeout: Duration, core: &Core) {
+        if core.consensus.is_leader() && !self.is_resigning() {
+            let now = core.consensus.now();
+            self.begin(Handover::Transfer { ends_at: now + timeout, to, has_asked: false }, now);
+            let until = self.failover.map_or(now + FAILOVER_TIMEOUT, |it| it.until);
+            self.failover = to.is_none().then_some(Failover { term: core.consensus.term(), until });
+        }
+    }
+
+    /// Hands over again if the successor has lost its election to this member, as it does while its links are opening.
+    pub(super) fn continue_failover(&mut self, timeout: Duration, core: &Core) {
+        let consensus = &core.consensus;
+        let has_successor = consensus.leader().is_some() && !consensus.is_leader();
+        self.failover.take_if(|it| has_successor || it.until <= consensus.now());
+        if self.failover.is_some_and(|it| it.term < consensus.term()) && self.check_transfer(core).is_ok() {
+            self.begin_transfer(None, timeout, core);
+        }
+    }
+
+    pub(super) fn check_transfer(&self, core: &Core) -> Result<(), GoalError> {
+        let consensus = &core.consensus;
+        if consensus.members().is_sole_voter() {
+            Err(GoalError::Refused(format!("member {} is the only one with a vote, so no other can lead", core.id())))
+        } else if !consensus.is_leader() || !consensus.is_up_to_date() || self.is_resigning() {
+            Err(GoalError::Waiting("a leader has to be elected".to_owned()))
+        } else if consensus.doubts_quorum() {
+            Err(GoalError::Waiting("a leader with a majority is needed".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Starts or retries the leadership transfer, and ends a hand-over that has succeeded or taken too long.
+    pub(super) fn advance(&mut self, core: &mut Core, requests: &Requests) {
+        let now = core.consensus.now();
+        let is_over = |it: &mut Handover| it.ends_at().is_some_and(|at| at <= now || !core.consensus.is_leader());
+        match self.handover.take_if(is_over) {
+            // A leader that has asked nobody to take over still has its lease, and can go on.
+            None | Some(Handover::Transfer { has_asked: false, .. }) => {}
+            Some(_) => core.consensus.step_down(),
+        }
+        if self.next_attempt(core, requests).is_some_and(|at| at <= now) {
+            let is_asking = match self.handover {
+                Some(Handover::Transfer { to: Some(to), .. }) => core.consensus.transfer_leadership_to(to),
+                _ => core.consensus.transfer_leadership(),
+            };
+            if let Some(Handover::Transfer { has_asked, .. }) = &mut self.handover {
+                *has_asked |= is_asking;
+            }
+            self.due_at = now + RETRY_INTERVAL;
+        }
+    }
+
+    /// `None` until this leader has finished its work: it has answered all requests in its log, and has logged the
+    /// current time for the next leader.
+    fn next_attempt(&self, core: &Core, requests: &Requests) -> Option<Time> {
+        let is_ready = self.is_resigning()
+            && core.leadership.term().is_some()
+            && requests.proposed().len() == 0
+            && !self.must_inform_successor(core);
+        is_ready.then_some(self.due_at)
+    }
+
+    /// Whether this leader must log the current time before it hands over the leadership. The next leader estimates the
+    /// time as the last entry's timestamp plus the time since that entry arrived. If the entry was already old when it
+    /// arrived, the estimate would be too low, and keys would expire late.
+    pub(super) fn must_inform_successor(&self, core: &Core) -> bool {
+        let (consensus, log) = (&core.consensus, core.consensus.log());
+        self.is_resigning()
+            && !consensus.members().is_sole_voter()
+            && self.due_at <= consensus.now()
+            && log.held_since(log.last_index()) < Some(self.due_at)
+    }
+
+    pub(super) fn deadline(&self, core: &Core, requests: &Requests) -> Option<Time> {
+        self.next_attempt(core, requests).into_iter().chain(self.handover?.ends_at()).min()
+    }
+}

@@ -1,0 +1,189 @@
+//! What the driver can ask a member. Nothing here changes it.
+
+use std::time::Duration;
+
+use super::core::Leadership;
+use super::forwarding::Availability;
+use super::goal::Health;
+use super::proposing::has_queued;
+use super::{Batch, ConnectionId, Member, MemberStats, Peers};
+use crate::redis::transaction::commands;
+use crate::redis::{Command, Error, Keyspace, LogVersion, Spec, slot};
+use leasekv::consensus::{Consensus, Index, Time};
+use leasekv::id::Id;
+
+impl Member {
+    pub fn id(&self) -> Id {
+        self.core.id()
+    }
+
+    pub fn consensus(&self) -> &Consensus<Batch> {
+        &self.core.consensus
+    }
+
+    /// The keyspace as of the last applied entry.
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.core.store.keyspace
+    }
+
+    pub fn stats(&self) -> MemberStats {
+        MemberStats {
+            applied: self.core.store.applied,
+            waiting: self.requests.waiting_for_log() + self.forwarding.origin.len(),
+            held: self.requests.held(),
+            blocked: self.requests.blocked.len(),
+        }
+    }
+
+    /// Whether this member has memory and time for more requests. While this is `false`, the event loop should not read from
+    /// clients.
+    pub fn has_room(&self) -> bool {
+        // Pending replies count towards the limit too, because a short request may have a long reply.
+        // All waiting requests may have to be held, so stay below that limit.
+        let origin = &self.forwarding.origin;
+        let waiting = self.requests.waiting_for_log() + self.requests.held() + origin.len();
+        waiting < self.core.options.max_held_requests / 4 * 3
+            && self.requests.bytes() + origin.bytes() < self.core.options.max_gathered_bytes
+            && self.reads.has_time()
+            && !self.succession.is_stopping_alone(&self.core)
+    }
+
+    /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no
+    /// requests left to answer. Unless it is the only voter, it must also have stopped leading.
+    pub fn has_resigned(&self) -> bool {
+        let is_alone = self.core.consensus.members().is_sole_voter();
+        let is_done = self.requests.proposed().len() == 0 && self.requests.replies.is_empty();
+        self.succession.is_resigning()
+            && is_done
+            && self.forwarding.origin.len() == 0
+            && if is_alone {
+                !has_queued(&self.requests, &self.forwarding.inbox)
+            } else {
+                self.core.leadership.term().is_none()
+            }
+    }
+
+    /// Whether this member is handing over the leadership, for whatever reason.
+    pub fn is_handing_over(&self) -> bool {
+        self.core.consensus.is_leader() && self.succession.is_resigning()
+    }
+
+    pub fn availability(&self) -> Availability {
+        self.forwarding.availability()
+    }
+
+    /// Whether this member redirects requests to the leader.
+    pub fn is_following(&self) -> bool {
+        matches!(self.core.leadership, Leadership::Following(_))
+    }
+
+    /// Returns a `MOVED` error that sends the client to the leader; `None` if this member leads or knows no leader.
+    ///
+    /// Use this for commands inside `MULTI`, so that the redirect does not have to wait for `EXEC`.
+    pub fn redirect(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+        match self.core.leadership {
+            Leadership::Following(leader) => Some(self.moved(leader, spec, args)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn moved(&self, leader: Id, spec: &Spec, args: &[&[u8]]) -> Error {
+        let slot_of = |spec: &Spec, args: &[&[u8]]| spec.keys(args).next().map(slot);
+        let slot = match spec.command {
+            Command::Exec => commands(args).find_map(|(spec, args)| slot_of(spec, &args)),
+            _ => slot_of(spec, args),
+        };
+        let address = self.address(leader);
+        address.map_or(Error::CLUSTER_DOWN, |address| Error::moved(slot.unwrap_or(0), address))
+    }
+
+    /// Checks a request against the limits for memory and disk space. If this returns an error, the request must not be
+    /// passed to [`submit`](Self::submit).
+    ///
+    /// Only the leader enforces the limits. Reads always pass. So do writes that delete or expire keys, because they
+    /// free space. Where the log [has trials](Self::has_trials), those decide nearly all cases.
+    pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+        self.core.leadership.term()?;
+        match self.has_trials() {
+            true => self.space.refusal(spec, args),
+            false => self.space.refusal_without_trials(spec, args, self.max_memory, &self.core, &self.requests),
+        }
+    }
+
+    /// Like [`refusal`](Self::refusal), for a [standalone](Self::open_standalone) connection at any member.
+    pub fn standalone_refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+        if self.has_trials() { self.space.refusal(spec, args) } else { self.refusal(spec, args) }
+    }
+
+    /// Whether a client's blocking request waits for data.
+    pub fn is_blocked(&self, connection: ConnectionId) -> bool {
+        self.requests.blocked.has(connection)
+    }
+
+    /// The connections with a transaction that waits for its trial.
+    pub fn untried_transactions(&self) -> impl Iterator<Item = ConnectionId> {
+        let requests =
+            self.requests.gathered().iter().filter(|group| group.is_costly).flat_map(|group| &group.requests);
+        requests.filter(|request| request.spec.command == Command::Exec).map(|request| request.connection)
+    }
+
+    /// How stale this member's data may be at `now`; `None` after a start, until it has caught up with the leader.
+    ///
+    /// An idle leader confirms its leadership only every few seconds. In between it returns zero, unless it suspects
+    /// that it has lost its quorum.
+    pub fn staleness(&self, now: Time) -> Option<Duration> {
+        self.freshness.staleness(&self.core.consensus, now)
+    }
+
+    /// Whether this member's keys are recent enough for `READONLY` connections.
+    pub fn is_fresh(&self, now: Time) -> bool {
+        self.freshness.is_fresh(&self.core.consensus, now)
+    }
+
+    /// Whether the log has a version in which the leader tries requests before it logs them.
+    pub fn has_trials(&self) -> bool {
+        self.core.log_time.version().has_trials()
+    }
+
+    /// The format version of the log's entries, as of the last applied entry. It never decreases. For the differences
+    /// between the versions, see `redis/version.rs`.
+    pub fn version(&self) -> u32 {
+        self.core.version().number()
+    }
+
+    /// The highest format version in this member's log. The switch to it may not be committed yet.
+    pub fn stored_version(&self) -> u32 {
+        self.stored_log_version().number()
+    }
+
+    pub(crate) fn stored_log_version(&self) -> LogVersion {
+        self.format.stored(&self.core)
+    }
+
+    /// The format version that the data directory needs in order to store this member's log and snapshots. The value
+    /// never decreases.
+    pub fn disk_format(&self) -> u32 {
+        self.stored_log_version().disk_format()
+    }
+
+    /// Whether this member's log has been upgraded beyond format version 1. The upgrade cannot be undone.
+    pub fn has_upgraded_format(&self) -> bool {
+        self.stored_log_version() > LogVersion::FIRST
+    }
+
+    /// The address of a member, as "host:port"; `None` if it is unknown.
+    pub fn address(&self, id: Id) -> Option<&str> {
+        self.configurator.address(id, &self.core)
+    }
+
+    /// The health of the member `id`. Only meaningful on the leader.
+    pub fn health(&self, id: Id, peers: &Peers) -> Health {
+        self.configurator.health(id, peers, &self.core)
+    }
+
+    /// The number of other members that are known to have the committed entry `index` on their disks. Beyond a quorum,
+    /// only those count that are `reachable`.
+    pub fn copies_elsewhere(&self, index: Index, reachable: impl Fn(Id) -> bool) -> usize {
+        self.forwarding.copies_elsewhere(index, reachable, &self.core)
+    }
+}
