@@ -81,6 +81,12 @@ pub struct Client {
     pub(super) error: Vec<u8>,
     /// A pending export of the whole keyspace to this client. It is sent after all earlier replies.
     pub export: Option<Export>,
+    backlog: Backlog,
+}
+
+/// A client's requests that have no reply yet, and the replies that wait behind them.
+#[derive(Debug, Default)]
+struct Backlog {
     /// The unanswered requests, oldest first, each with the number of bytes in `held_replies` to send right after its
     /// reply, and the number of its command.
     ///
@@ -99,6 +105,30 @@ pub struct Client {
     /// The number of requests that were refused for lack of memory and still need an error reply. These are always the
     /// client's most recent requests.
     refused: usize,
+}
+
+impl Backlog {
+    /// Removes the oldest request. Returns it with the length of the held replies that follow its own.
+    fn pop(&mut self) -> Option<(PendingRequest, usize)> {
+        let (request, following, _) = self.pending.pop_front()?;
+        self.expected_bytes -= request.reply_bytes;
+        self.longest_write.remove_first(self.pending.len());
+        Some((request, following))
+    }
+
+    /// Moves the first `count` bytes of the held replies to `output`.
+    fn release(&mut self, count: usize, output: &mut Output) {
+        let end = self.held_offset + count;
+        output.append(self.held_replies[self.held_offset..end].into());
+        self.held_offset = end;
+        // Draining shifts the rest of the buffer, so wait until more than half of it is consumed. Then each byte is
+        // moved at most once on average.
+        if self.held_offset > self.held_replies.len() / 2 {
+            self.held_replies.drain(..self.held_offset);
+            self.held_replies.shrink_to(2 * self.held_replies.len());
+            self.held_offset = 0;
+        }
+    }
 }
 
 /// A client request that was passed to the Raft layer and has not been answered yet.
@@ -177,55 +207,50 @@ impl Client {
             command: u16::MAX,
             error: Vec::new(),
             export: None,
-            pending: VecDeque::new(),
-            expected_bytes: 0,
-            longest_write: QueueMax::default(),
-            held_replies: Vec::new(),
-            held_offset: 0,
-            refused: 0,
+            backlog: Backlog::default(),
         }
     }
 
     /// The number of this client's requests that the Raft layer has not answered yet.
     pub fn waiting(&self) -> usize {
-        self.pending.len()
+        self.backlog.pending.len()
     }
 
     /// The arrival of the oldest request that the Raft layer has not answered yet.
     pub fn waiting_since(&self) -> Option<Time> {
-        Some(self.pending.front()?.0.at)
+        Some(self.backlog.pending.front()?.0.at)
     }
 
     /// The [number](crate::redis::Spec::number) of the command that is to be answered next.
     pub fn next_command(&self) -> Option<u16> {
-        Some(self.pending.front()?.2)
+        Some(self.backlog.pending.front()?.2)
     }
 
     /// If the client is waiting in a blocking request such as `BLPOP`, returns that request's size in bytes.
     pub fn blocking_bytes(&self) -> Option<usize> {
-        self.pending.back()?.0.blocking_bytes
+        self.backlog.pending.back()?.0.blocking_bytes
     }
 
     /// The estimated total size of the replies to all unanswered requests, in bytes.
     pub fn expected_bytes(&self) -> usize {
-        self.expected_bytes
+        self.backlog.expected_bytes
     }
 
     /// An upper bound on the size of any unanswered write, in bytes; 0 if all requests are answered.
     pub fn longest_write(&self) -> usize {
-        self.longest_write.bound()
+        self.backlog.longest_write.bound()
     }
 
     /// Whether every request has been answered. The replies may still be in the connection's output buffer.
     pub fn is_answered(&self) -> bool {
-        self.pending.is_empty() && self.refused == 0 && self.wait.is_none()
+        self.backlog.pending.is_empty() && self.backlog.refused == 0 && self.wait.is_none()
     }
 
     /// The memory for this client's pending replies, in bytes. It includes the queue of unanswered requests, an
     /// estimate for their replies, and any replies that are ready but must wait their turn.
     pub fn held_bytes(&self) -> usize {
-        let queue = self.pending.len() * size_of::<(PendingRequest, usize, u16)>();
-        queue + self.expected_bytes + self.held_replies.len() - self.held_offset
+        let queue = self.backlog.pending.len() * size_of::<(PendingRequest, usize, u16)>();
+        queue + self.backlog.expected_bytes + self.backlog.held_replies.len() - self.backlog.held_offset
     }
 
     /// The memory used by watched keys, a transaction's queued commands, a blocking request and subscriptions, in
@@ -241,36 +266,36 @@ impl Client {
     /// of the value that it stores. The bound helps to estimate the replies to later reads, which may return that
     /// value.
     pub fn add_pending(&mut self, request: PendingRequest, request_bytes: usize) {
-        self.longest_write.add(if request.is_write { request_bytes } else { 0 });
-        self.expected_bytes += request.reply_bytes;
-        self.pending.push_back((request, 0, self.command));
+        self.backlog.longest_write.add(if request.is_write { request_bytes } else { 0 });
+        self.backlog.expected_bytes += request.reply_bytes;
+        self.backlog.pending.push_back((request, 0, self.command));
     }
 
     /// Replies to the client's newest request. The reply is held back until all earlier requests have been answered.
     pub fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
-        let buffer = if self.pending.is_empty() { output.buffer_mut() } else { &mut self.held_replies };
+        let buffer = if self.backlog.pending.is_empty() { output.buffer_mut() } else { &mut self.backlog.held_replies };
         let before = buffer.len();
         write(&mut Reply::new(self.protocol, buffer));
         let written = &buffer[before..];
         if written.starts_with(b"-") {
             self.error = written.to_vec();
         }
-        if let Some((_, following, _)) = self.pending.back_mut() {
+        if let Some((_, following, _)) = self.backlog.pending.back_mut() {
             *following += written.len();
         }
     }
 
     /// Calls `run`, whose replies are not held back behind unanswered requests. They must go to a separate buffer.
     pub fn out_of_turn(&mut self, run: impl FnOnce(&mut Client)) {
-        let pending = std::mem::take(&mut self.pending);
+        let pending = std::mem::take(&mut self.backlog.pending);
         run(self);
-        self.pending = pending;
+        self.backlog.pending = pending;
     }
 
     /// Sends a Pub/Sub message to the client. If finished replies are being held back, the message is queued behind
     /// them. Otherwise it is written at once, even if some requests are still unanswered.
     pub fn push_message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
-        match self.held_replies.len() == self.held_offset {
+        match self.backlog.held_replies.len() == self.backlog.held_offset {
             true => write(&mut Reply::new(self.protocol, output.buffer_mut())),
             false => self.reply(output, write),
         }
@@ -284,64 +309,47 @@ impl Client {
 
     /// Like [`answer`](Self::answer), but may take over the reply's buffer.
     pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
-        let (request, following, _) = self.pending.pop_front()?;
-        self.must_drain &= !self.pending.is_empty();
-        if self.pending.is_empty()
+        let (request, following) = self.backlog.pop()?;
+        self.must_drain &= !self.backlog.pending.is_empty();
+        if self.backlog.pending.is_empty()
             && let Some(database) = self.next_database.take()
             && Shape::of(&reply) == Shape::Array
         {
             self.database = database;
         }
-        self.expected_bytes -= request.reply_bytes;
-        self.longest_write.remove_first(self.pending.len());
-        if !(self.is_catching_up && self.pending.is_empty()) {
+        if !(self.is_catching_up && self.backlog.pending.is_empty()) {
             output.append(reply);
         }
-        let end = self.held_offset + following;
-        output.append(self.held_replies[self.held_offset..end].into());
-        self.held_offset = end;
-        // Draining shifts the rest of the buffer, so wait until more than half of it is consumed. Then each byte is
-        // moved at most once on average.
-        if self.held_offset > self.held_replies.len() / 2 {
-            self.held_replies.drain(..self.held_offset);
-            self.held_replies.shrink_to(2 * self.held_replies.len());
-            self.held_offset = 0;
-        }
+        self.backlog.release(following, output);
         Some(request)
     }
 
     /// Refuses a request because unread replies take too much memory. Later requests are refused, too, until the client
     /// has read its replies.
     pub fn refuse(&mut self) {
-        self.refused += 1;
+        self.backlog.refused += 1;
     }
 
     /// Whether a refused request is still waiting for its error reply. If so, new requests must be refused too, to keep
     /// the replies in order.
     pub fn is_refused(&self) -> bool {
-        self.refused > 0
+        self.backlog.refused > 0
     }
 
     /// Writes the error replies for refused requests, once all other replies are sent. Until then, the refused requests
     /// are only counted, so a client that never reads cannot fill the memory with errors.
     pub fn write_refusals(&mut self, output: &mut Output) {
-        if self.pending.is_empty() && output.is_empty() {
-            let count = self.refused.min(REFUSED_AT_ONCE);
+        if self.backlog.pending.is_empty() && output.is_empty() {
+            let count = self.backlog.refused.min(REFUSED_AT_ONCE);
             let mut reply = Reply::new(self.protocol, output.buffer_mut());
             (0..count).for_each(|_| reply.error(&NO_ROOM));
-            self.refused -= count;
+            self.backlog.refused -= count;
         }
     }
 
     /// Drops all unanswered requests, because the connection is about to be closed.
     pub fn drop_pending(&mut self) {
-        self.pending.clear();
-        self.wait = None;
-        self.expected_bytes = 0;
-        self.longest_write = QueueMax::default();
-        self.held_replies.clear();
-        self.held_offset = 0;
-        self.refused = 0;
+        (self.backlog, self.wait) = (Backlog::default(), None);
     }
 }
 

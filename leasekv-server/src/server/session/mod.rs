@@ -6,12 +6,14 @@
 //! | `places` | limits their number, and keeps places for operators |
 //! | [`greeting`] | distinguishes clients from other members |
 //! | [`client`] | the state of a client's connection |
-//! | [`serving`] | admits a client's requests, and passes them on |
+//! | `admission` | decides whether a client's next request runs, and tells why it waits |
+//! | [`serving`] | parses a client's requests, and passes them on |
 //! | [`commands`] | commands about connections, the server and the cluster |
 //! | [`delays`] | the events that have taken long |
 //! | [`metrics`] | counters and durations |
 //! | [`http`] | serves metrics and health checks |
 
+mod admission;
 pub mod client;
 pub mod commands;
 pub mod connections;
@@ -22,10 +24,13 @@ pub mod metrics;
 pub(crate) mod places;
 pub mod serving;
 
+use crate::member::{Batch, Member};
+use crate::redis::Keyspace;
 use crate::redis::statistics::Statistics;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
 use connections::Connections;
+use leasekv::consensus::Consensus;
 use metrics::Metrics;
 
 /// State shared by all connections.
@@ -45,6 +50,18 @@ pub struct Shared {
 impl Shared {
     /// This member's statistics of commands.
     pub fn statistics(&self) -> &Statistics {
-        self.node.member.keyspace().statistics()
+        self.keyspace().statistics()
+    }
+
+    pub(crate) fn member(&self) -> &Member {
+        &self.node.member
+    }
+
+    pub(crate) fn keyspace(&self) -> &Keyspace {
+        self.node.member.keyspace()
+    }
+
+    pub(crate) fn consensus(&self) -> &Consensus<Batch> {
+        self.node.member.consensus()
     }
 }

@@ -3,27 +3,19 @@
 
 use std::time::Duration;
 
+use super::admission::admit;
 use super::client::{Client, NO_ROOM, PendingRequest};
 use super::commands::{self, channels, config, databases, scripts, standalone, transactions};
 use super::connections::{Connection, Remote};
 use super::{Shared, greeting, places};
-use crate::member::forwarding::Availability;
 use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
 use crate::redis::transaction::{CATCH_UP, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use leasekv::consensus::Time;
 
-/// The server pauses reading from a client that has this many requests in flight. Requests from all clients are batched
-/// into shared log entries, and this limit keeps one client from filling a whole batch.
-const MAX_WAITING: usize = 8_192;
-/// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
-const MAX_EXPECTED_BYTES: usize = 16 << 20;
-/// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
-///
-/// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
-/// its pipeline first.
-const REFUSED_AFTER: Duration = Duration::from_secs(1);
+pub use super::admission::{Admission, must_wait};
+
 /// If all of a client's requests have been redirected for this long, the server disconnects it. This helps clients
 /// without cluster support: they ignore `MOVED`, but look up the leader again when they reconnect.
 const REDIRECTED_FOR: Duration = Duration::from_secs(1);
@@ -33,74 +25,6 @@ const DATABASES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A read of this many bytes suggests that more of a pipeline follows.
 const LONG_READ_BYTES: usize = 4 << 10;
-
-/// The server's decision on a client's next request: run, delay or refuse it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admission {
-    /// The request is run.
-    Run,
-    /// The request stays unread for now, which applies backpressure to the client.
-    Wait,
-    /// The request is answered with an error.
-    Refuse,
-}
-
-/// Decides whether to run, delay or refuse a client's next request.
-///
-/// - `own_bytes`: the size of the replies buffered for this client.
-/// - `others_bytes`: the size of the replies buffered for all other clients.
-/// - `stuck_since`: the time at which the connection [stalled](Connection::stuck_since), if it has.
-///
-/// The reply buffers of all clients share one memory budget. A single client may use the whole budget, because clients
-/// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
-/// uses less than `budget / number of clients`, including the reply to a request that [waits](Client::wanted_bytes).
-fn admit(
-    client: &Client,
-    own_bytes: usize,
-    others_bytes: usize,
-    stuck_since: Option<Time>,
-    shared: &Shared,
-    now: Time,
-) -> Admission {
-    if client.is_refused() {
-        return Admission::Refuse;
-    }
-    if client.blocking_bytes().is_some()
-        || client.next_database.is_some()
-        || client.must_drain
-        || client.wait.is_some()
-        || !client.killed.is_empty()
-        || client.is_standalone && shared.node.member.availability() != Availability::Open
-        || client.is_readonly && shared.node.is_catching_up(now)
-    {
-        return Admission::Wait;
-    }
-    if client.awaits_databases_until.is_some_and(|until| now < until) && databases::are_awaited(shared) {
-        return Admission::Wait;
-    }
-    let room = shared.settings.max_buffer_bytes;
-    let share = || room / shared.connections.clients.max(1);
-    if own_bytes + others_bytes >= room && own_bytes + client.wanted_bytes >= share() {
-        return match stuck_since {
-            Some(since) if now.since(since) >= REFUSED_AFTER => Admission::Refuse,
-            _ => Admission::Wait,
-        };
-    }
-    let waits_for_little = client.waiting() < MAX_WAITING && client.expected_bytes() < MAX_EXPECTED_BYTES;
-    match waits_for_little && shared.node.member.has_room() {
-        true => Admission::Run,
-        false => Admission::Wait,
-    }
-}
-
-/// Whether a [paused](Connection::is_paused) client connection must stay paused.
-pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
-    let (own_bytes, stuck_since) = (connection.measured_usage.replies, connection.stuck_since);
-    let others_bytes = shared.connections.buffer_usage.replies - own_bytes;
-    connection
-        .client()
-        .is_some_and(|client| admit(client, own_bytes, others_bytes, stuck_since, shared, now) == Admission::Wait)
-}
 
 /// Processes requests from the start of `bytes`, and returns the number of bytes consumed. If a request must wait,
 /// reading from the connection is [paused](Connection::is_paused).
@@ -205,7 +129,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
 /// Estimates the length of the reply to a request; `None` if it is short.
 fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<usize> {
     let spec = redis::look_up(args).ok().filter(|_| client.is_authenticated)?;
-    let keyspace = shared.node.member.keyspace();
+    let keyspace = shared.keyspace();
     let bytes = match &client.transaction {
         Some(transaction) if spec.command == Command::Exec => {
             let (spec, args) = transaction.request(&[]).ok()?;
@@ -370,7 +294,7 @@ fn watch(
     now: Time,
 ) -> Result<(), Error> {
     let has_new_keys = transactions::check_watch(caller.client, args, shared)?;
-    if let Some(moved) = shared.node.member.redirect(spec, args).filter(|_| !caller.client.is_standalone) {
+    if let Some(moved) = shared.member().redirect(spec, args).filter(|_| !caller.client.is_standalone) {
         return Err(moved);
     }
     if !has_new_keys {
@@ -387,7 +311,7 @@ fn watch(
 
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
 pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
-    let member = &shared.node.member;
+    let member = shared.member();
     let needs_leader = !client.is_standalone && (spec.kind == Kind::Write || !client.is_readonly);
     client.needs_leader |= needs_leader;
     client.redirected_since = match needs_leader && member.is_following() {
@@ -434,10 +358,10 @@ fn submit(
         }
     };
     let is_write = spec.kind == Kind::Write;
-    let keyspace = shared.node.member.keyspace();
+    let keyspace = shared.keyspace();
     let has_long_reply = match is_write {
         true => returns_values,
-        false => !reads_at_once(client, &shared.node.member),
+        false => !reads_at_once(client, shared.member()),
     };
     let reply_bytes = match has_long_reply {
         true => keyspace.reply_bytes(spec, args).max(client.longest_write()),

@@ -97,7 +97,7 @@ pub fn refusal(client: &Client, spec: &Spec) -> Option<Error> {
 pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared: &Shared) -> Result<(), Error> {
     let count_before = caller.client.subscriptions.count();
     let Subscriptions { channels, patterns, shard_channels, bytes } = &mut caller.client.subscriptions;
-    let mut all = shared.node.member.keyspace().channels();
+    let mut all = shared.keyspace().channels();
     // The replies count channels and patterns together, and shard channels by themselves.
     let (others, changed, subscribers, topic): (_, _, _, fn(_) -> _) = match spec.command {
         Command::Subscribe | Command::Unsubscribe => (patterns.len(), channels, &mut all.by_name, Topic::Channel),
@@ -152,7 +152,7 @@ pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, names: &[&[u8]], shared:
 
 /// Runs the subcommands of `PUBSUB`. At the standalone port, they count the subscribers at all members.
 pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared: &Shared, reply: &mut Reply<'_>) {
-    let (all, kind) = (shared.node.member.keyspace().channels(), ChannelKind::of(spec.command));
+    let (all, kind) = (shared.keyspace().channels(), ChannelKind::of(spec.command));
     match (spec.command, &args[2..]) {
         (Command::PubsubNumpat, _) => {
             let others = all.patterns_elsewhere().take_while(|_| is_standalone).map(|(pattern, _)| pattern);
@@ -184,7 +184,7 @@ pub(super) fn describe(spec: &Spec, args: &[&[u8]], is_standalone: bool, shared:
 /// Informs the subscribed clients that a new leader has replaced `before`.
 pub fn announce(before: Id, shared: &Shared) {
     for (channel, text) in sentinel::messages(before, shared) {
-        let mut all = shared.node.member.keyspace().channels();
+        let mut all = shared.keyspace().channels();
         all.announcements += usize::from(all.publish(channel.as_bytes(), text.as_bytes()) > 0);
     }
 }

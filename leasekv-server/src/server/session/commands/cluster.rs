@@ -87,7 +87,7 @@ pub(super) fn slots(shared: &Shared, reply: &mut Reply<'_>) {
 
 pub(super) fn shards(shared: &Shared, reply: &mut Reply<'_>) {
     let members = shard(shared);
-    let applied = shared.node.member.stats().applied.0;
+    let applied = shared.member().stats().applied.0;
     reply.array(1);
     reply.map(2);
     reply.bulk(b"slots");
@@ -118,7 +118,7 @@ pub(super) fn shards(shared: &Shared, reply: &mut Reply<'_>) {
 
 pub(super) fn nodes(shared: &Shared) -> String {
     let members = shard(shared);
-    let term = shared.node.member.consensus().term();
+    let term = shared.consensus().term();
     let master = &members[0].name;
     let lines = members.iter().enumerate().map(|(position, member)| {
         let NodeInfo { id, name, host, port, is_reachable } = member;
@@ -142,7 +142,7 @@ pub(super) fn info(shared: &Shared, now: Time) -> String {
         false => ("fail", 0),
     };
     let failed = LAST_SLOT + 1 - served;
-    let term = shared.node.member.consensus().term();
+    let term = shared.consensus().term();
     let count = members(shared).len();
     format!(
         "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:{served}\r\n\

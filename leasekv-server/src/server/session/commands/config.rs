@@ -149,7 +149,7 @@ fn parameters(is_standalone: bool, shared: &Shared) -> Vec<(&'static str, String
         ("maxclients", settings.max_clients.to_string()),
         ("maxmemory", settings.max_memory.unwrap_or(0).to_string()),
         ("maxmemory-policy", text("noeviction")),
-        (events::SETTING_NAME, shared.node.member.keyspace().event_setting().to_string()),
+        (events::SETTING_NAME, shared.keyspace().event_setting().to_string()),
         ("port", address.port().to_string()),
         ("proto-max-bulk-len", settings.max_request_bytes.to_string()),
         ("save", String::new()),

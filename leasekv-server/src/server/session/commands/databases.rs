@@ -2,9 +2,8 @@
 
 use super::Caller;
 use crate::redis::database::{DATABASES, parse_number};
-use crate::redis::keyspace::clock::{FIRST_VERSION, OUTCOME_VERSION};
 use crate::redis::keyspace::events::SETTING_NAME;
-use crate::redis::{Command, Error, Spec};
+use crate::redis::{Command, Error, LogVersion, Spec};
 use crate::server::session::Shared;
 use crate::server::session::client::Client;
 
@@ -28,13 +27,13 @@ pub(super) fn mode(shared: &Shared) -> &'static str {
 }
 
 fn is_cluster(shared: &Shared) -> bool {
-    let members = shared.node.member.consensus().members();
+    let members = shared.consensus().members();
     !members.is_sole_voter() || !members.peers().is_empty()
 }
 
 /// Whether all members support log version 5. The leader then switches to it before it runs any request.
 pub(super) fn supports_version_5(shared: &Shared) -> bool {
-    shared.node.member.stored_version().max(shared.node.peers.version()) >= OUTCOME_VERSION
+    shared.member().stored_log_version().max(shared.node.peers.log_version()).has_databases()
 }
 
 /// Whether the store supports several databases. Before log version 5, only one that was created as a single server
@@ -52,7 +51,7 @@ fn has_databases(shared: &Shared) -> bool {
 
 /// Whether a new cluster may be about to get its databases, which it does once all members have met.
 pub fn are_awaited(shared: &Shared) -> bool {
-    let member = &shared.node.member;
+    let member = shared.member();
     member.keyspace().is_empty()
         && !member.has_upgraded_format()
         && !shared.settings.holds_version
@@ -71,7 +70,7 @@ pub fn selects_awaited(args: &[&[u8]], shared: &Shared) -> bool {
 
 fn is_held_back(shared: &Shared) -> bool {
     let node = &shared.node;
-    node.peers.version() == FIRST_VERSION && !node.member.has_upgraded_format()
+    node.peers.log_version() == LogVersion::FIRST && !node.member.has_upgraded_format()
 }
 
 pub(super) fn select(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {

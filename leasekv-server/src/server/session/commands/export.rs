@@ -94,7 +94,7 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     let max_request_bytes = str::from_utf8(max_request_bytes).ok();
     let max_request_bytes = max_request_bytes.and_then(|text| text.parse().ok());
     let max_request_bytes = max_request_bytes.ok_or(Error::NOT_INTEGER)?;
-    let export = Export::begin(shared.node.member.keyspace(), max_request_bytes);
+    let export = Export::begin(shared.keyspace(), max_request_bytes);
     export.ok_or(Error::constant("ERR too many dumps are under way"))
 }
 

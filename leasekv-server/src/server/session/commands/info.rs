@@ -83,7 +83,7 @@ fn server(mode: &str, is_standalone: bool, shared: &Shared, to: &mut Lines) {
 }
 
 fn clients(shared: &Shared, to: &mut Lines) {
-    let numbers = shared.node.member.stats();
+    let numbers = shared.member().stats();
     let in_wait = shared.connections.iter().filter(|it| it.client().is_some_and(|client| client.wait.is_some()));
     to.add("connected_clients", shared.connections.clients);
     to.add("maxclients", shared.settings.max_clients);
@@ -94,7 +94,7 @@ fn clients(shared: &Shared, to: &mut Lines) {
 }
 
 fn memory(shared: &Shared, to: &mut Lines) {
-    let used = shared.node.member.keyspace().key_bytes();
+    let used = shared.keyspace().key_bytes();
     to.add_bytes("used_memory", used as u64);
     to.add_bytes("used_memory_rss", machine::resident_bytes().unwrap_or(0));
     to.add_bytes("used_memory_peak", shared.metrics.peak_bytes.get().max(used) as u64);
@@ -105,7 +105,7 @@ fn memory(shared: &Shared, to: &mut Lines) {
 }
 
 fn persistence(shared: &Shared, to: &mut Lines) {
-    let (member, directory) = (&shared.node.member, &shared.node.directory);
+    let (member, directory) = (shared.member(), &shared.node.directory);
     to.add("loading", 0);
     to.add("async_loading", 0);
     to.add("rdb_bgsave_in_progress", 0);
@@ -191,7 +191,7 @@ fn percentiles(shared: &Shared, to: &mut Lines) {
 
 fn keyspace(shared: &Shared, to: &mut Lines) {
     let unix_ms = u64::try_from(machine::unix_time().as_millis()).unwrap_or(u64::MAX);
-    for database in shared.node.member.keyspace().stats(unix_ms) {
+    for database in shared.keyspace().stats(unix_ms) {
         to.0 += &format!("{database}\r\n");
     }
 }

@@ -24,7 +24,6 @@ use std::net::SocketAddr;
 use super::Caller;
 use crate::member::goal::{Goal, GoalError, Health};
 use crate::redis::Error;
-use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::server::config::settings::{Settings, is_local, read_address, read_addresses, read_id};
 use crate::server::process::checkpoints::Question;
 use crate::server::process::node::Node;
@@ -64,7 +63,7 @@ impl State {
     }
 
     fn of(shared: &Shared) -> State {
-        let consensus = shared.node.member.consensus();
+        let consensus = shared.consensus();
         let is_founder = !shared.settings.members.is_empty() && !shared.node.identity.initial_members.is_empty();
         // A candidate may count a vote that the asking server has given before it lost its directory.
         match is_founder && !consensus.has_log() && consensus.role() != RoleName::Candidate {
@@ -86,7 +85,7 @@ impl fmt::Display for State {
 /// Runs `LEASEKV.MEMBER`.
 pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> Result<(), Error> {
     let words = args[1..].iter().map(|arg| str::from_utf8(arg).unwrap_or_default());
-    let member = &shared.node.member;
+    let member = shared.member();
     let is_own = args.get(1).is_some_and(|it| it == b"DIGEST" || it == b"STATE");
     let leader = member.consensus().leader().filter(|id| *id != member.id() && !is_own);
     let answer = match leader.and_then(|id| member.address(id)) {
@@ -180,7 +179,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
 
 /// Logs a checkpoint, and lists the members.
 fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
-    let is_held = node.member.version().max(node.peers.version()) < OUTCOME_VERSION;
+    let is_held = !node.member.keyspace().clock().log_version().max(node.peers.log_version()).has_checkpoints();
     // Only a leader that has applied its log knows the version.
     if is_held && node.member.consensus().is_leader() && node.staleness().is_some() {
         return Err(GoalError::Refused(

@@ -112,7 +112,7 @@ fn answer(
             return Ok(());
         }
         Command::Reset => {
-            caller.client.subscriptions.unsubscribe_all(caller.connection_id, &shared.node.member);
+            caller.client.subscriptions.unsubscribe_all(caller.connection_id, shared.member());
             own::reset(caller.client, shared);
         }
         command if channels::changes_subscriptions(command) => return channels::run(caller, spec, &args[1..], shared),

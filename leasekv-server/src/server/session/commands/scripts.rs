@@ -32,11 +32,11 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
     let [name, script, ..] = args.get(name_position(args)..)? else {
         return None;
     };
-    let has_trials = shared.node.member.has_trials();
+    let has_trials = shared.member().has_trials();
     if !caller.client.is_authenticated || has_trials && !caller.client.is_standalone {
         return None;
     }
-    let keyspace = shared.node.member.keyspace();
+    let keyspace = shared.keyspace();
     match find(name)?.command {
         // The leader does not know a script that `EVAL_RO` has run here.
         Command::Evalsha if has_trials => keyspace.own_script_text(&sha1(script)),
@@ -69,7 +69,7 @@ fn sha1(arg: &[u8]) -> String {
 /// Whether the member must handle this command in the order of the connection's reads and writes. A leader logs `SCRIPT
 /// LOAD` and `SCRIPT FLUSH`, so that all members learn of them.
 pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool {
-    let member = &shared.node.member;
+    let member = shared.member();
     let is_ordered = match spec.command {
         Command::ScriptLoad | Command::ScriptFlush => true,
         Command::ScriptExists => caller.client.waiting() > 0 || caller.client.is_standalone,
@@ -80,6 +80,6 @@ pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool 
 
 /// Runs `SCRIPT EXISTS`, `FLUSH`, `KILL` or `LOAD` on this member's own cache.
 pub(super) fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) {
-    let keyspace = shared.node.member.keyspace();
+    let keyspace = shared.keyspace();
     caller.reply(|reply| keyspace.read(&SCRIPT_READ, args, keyspace.time_ms(), reply));
 }

@@ -102,7 +102,7 @@ pub(super) fn master(shared: &Shared, reply: &mut Reply<'_>) {
     };
     let others = (members.len() - 1).to_string();
     let majority = (members.len() / 2 + 1).to_string();
-    let term = shared.node.member.consensus().term().to_string();
+    let term = shared.consensus().term().to_string();
     let more = [
         ("role-reported", "master"),
         ("config-epoch", &term),
@@ -162,7 +162,7 @@ fn state(name: &str, member: &NodeInfo, flags: &str, more: &[(&str, &str)], repl
 /// Replies to `ROLE`.
 pub(super) fn role(shared: &Shared, reply: &mut Reply<'_>) {
     let members = cluster::members(shared);
-    let consensus = shared.node.member.consensus();
+    let consensus = shared.consensus();
     let commit = consensus.log().commit_index().0;
     let offset = i64::try_from(commit).unwrap_or(i64::MAX);
     if shared.node.leads() {

@@ -213,7 +213,7 @@ pub fn check_watch(client: &Client, args: &[&[u8]], shared: &Shared) -> Result<b
     }
     // Skip a `WATCH` that adds no new keys. The exception is a cluster that still uses log format 1. That format has no
     // watches, so every `WATCH` must be passed on to get its error reply.
-    if shared.node.member.has_upgraded_format() && watches_all(client, &args[1..]) {
+    if shared.member().has_upgraded_format() && watches_all(client, &args[1..]) {
         return Ok(false);
     }
     let bytes: usize = args.iter().map(|arg| arg.len() + 1).sum();
@@ -305,12 +305,12 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
             | Command::LeasekvMember => Err(NOT_ALLOWED),
             command if channels::changes_subscriptions(command) => Err(NOT_ALLOWED),
             // In earlier log versions, a transaction enters the log as it is, and older members could not run it.
-            _ if shared.node.member.has_trials() => Ok(()),
+            _ if shared.member().has_trials() => Ok(()),
             _ => Err(NOT_ALLOWED),
         };
     }
     let needs_leader = !client.is_standalone && (spec.kind == Kind::Write || !client.is_readonly);
-    let redirect = || shared.node.member.redirect(spec, args);
+    let redirect = || shared.member().redirect(spec, args);
     let refusal = serving::refusal(client, spec, args, shared, now);
     match refusal.or_else(|| needs_leader.then(redirect)?) {
         Some(error) => Err(error),

@@ -94,7 +94,7 @@ pub(super) fn answer(
 }
 
 fn check_role(client: &Client, spec: &Spec, shared: &Shared) -> Result<(), Error> {
-    if client.is_standalone || !shared.node.member.is_following() {
+    if client.is_standalone || !shared.member().is_following() {
         return Ok(());
     }
     let name = spec.name.to_uppercase();
