@@ -19,7 +19,8 @@
 //! | this one | the [`Member`] itself: passes inputs to the components, and takes them through a turn |
 //! | `view` | what the driver can ask a member |
 //! | `core` | the state that all components work on: the log, the keys, and who leads |
-//! | `requests` | requests that wait for the log or for a leader |
+//! | `clients` | the connections of both ports, and the routes of their requests |
+//! | `requests` | the direct route: requests that wait for the log or for a leader |
 //! | `group` | the requests that share a log entry |
 //! | [`forwarding`] | serves clients at any member, and across a change of the leader |
 //! | `blocked` | blocking requests that wait for a change of their keys |
@@ -44,6 +45,7 @@
 
 pub mod batch;
 mod blocked;
+mod clients;
 mod commit_latency;
 mod configuring;
 mod core;
@@ -81,9 +83,10 @@ use ::log::{debug, info};
 use self::core::{Core, Leadership};
 use crate::redis::{Command, DiskRoom, Error, Keyspace, LogVersion, RequestLimits, Spec, unpack};
 use batch::unpack_all;
+use clients::{Clients, Route};
 use configuring::Configurator;
 use format::Format;
-use forwarding::{Forwarding, Out};
+use forwarding::Forwarding;
 use freshness::Freshness;
 use goal::{Goal, GoalError};
 use handover::Succession;
@@ -102,6 +105,7 @@ use store::{Store, run_batch, run_writes};
 
 pub use batch::Batch;
 pub(crate) use blocked::may_wait;
+pub(crate) use clients::Port;
 pub use observer::ApplyObserver;
 pub use options::Options;
 pub use peers::Peers;
@@ -139,6 +143,7 @@ pub fn initial_members(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
 #[derive(Debug)]
 pub struct Member {
     core: Core,
+    clients: Clients,
     requests: Requests,
     forwarding: Forwarding,
     reads: Reads,
@@ -207,6 +212,7 @@ impl Member {
         let store = Store::new(keyspace, consensus.log().base().index);
         let (log_time, format) = (LogTime::new(&consensus, seed), Format::new(&consensus));
         Ok(Member {
+            clients: Clients::new(options.max_reply_bytes),
             core: Core { consensus, leadership: Leadership::Leaderless, store, log_time, options },
             requests: Requests::default(),
             forwarding: Forwarding::new(id, seed, may_be_behind, now),
@@ -257,7 +263,7 @@ impl Member {
         self.core.consensus.set_clock(now);
         // A learner could keep the only voter from ever finishing. It sends its requests again after the restart.
         if !(message.is_for_leader() && self.succession.is_stopping_alone(&self.core)) {
-            self.forwarding.receive(from, message, &self.core, &mut self.requests);
+            self.forwarding.receive(from, message, &self.core, &mut self.clients);
         }
     }
 
@@ -297,7 +303,7 @@ impl Member {
     pub fn note_peer_disconnected(&mut self, now: Time, peer: Id) {
         self.core.consensus.set_clock(now);
         self.core.log_time.note_disconnect(&self.core.consensus, peer);
-        self.requests.blocked.claims.remove_all(|member| member == peer);
+        self.clients.blocked.claims.remove_all(|member| member == peer);
         self.core.store.keyspace.channels().elsewhere.remove(&peer.0);
         if self.core.consensus.leader() == Some(peer) {
             self.lost_leader = Some(LostLeader { id: peer, since: now, link: peers::LinkState::Unreachable });
@@ -412,20 +418,19 @@ impl Member {
     /// [costly](crate::redis::Spec::is_costly) read, it must hold back the connection's later requests until that one is
     /// answered.
     pub fn open_standalone(&mut self, connection: ConnectionId) {
-        self.forwarding.origin.open(connection);
+        self.clients.open_standalone(connection);
         self.core.store.keyspace.channels().changed.get_or_insert_default();
     }
 
     /// Records that a client has disconnected. Its requests may still take effect.
     pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
-        self.requests.note_disconnected(connection);
-        self.forwarding.origin.note_disconnected(connection);
+        self.clients.remove(connection);
     }
 
     /// Times out a client's blocking request early, because the client seems to have disconnected.
     pub fn unblock(&mut self, connection: ConnectionId) {
-        if let Some(request) = self.requests.blocked.cancel(connection) {
-            self.requests.time_out(request);
+        if let Some(request) = self.clients.blocked.cancel(connection) {
+            self.clients.time_out(request);
         }
     }
 
@@ -439,7 +444,7 @@ impl Member {
             self.update_leadership();
         }
         if may_wait(request.spec, args) {
-            self.requests.blocked.assign_position(&request, self.core.store.applied);
+            self.clients.blocked.assign_position(&request, self.core.store.applied);
         }
         self.serve(request, args);
     }
@@ -451,9 +456,9 @@ impl Member {
             if request.is_write() {
                 let next = self.core.consensus.log().last_index().next();
                 let keys = self.core.store.keyspace.key_ids(request.spec, &args);
-                match self.forwarding.forwards(request.connection, &self.core, &self.requests) {
-                    true => self.forwarding.origin.note_popping(keys),
-                    false => self.requests.blocked.popping.extend(keys.map(|key| (key, next))),
+                match self.clients.route(&request, self.core.version()).0 {
+                    Route::Forwarded => self.forwarding.origin.note_popping(keys),
+                    Route::Direct => self.clients.blocked.popping.extend(keys.map(|key| (key, next))),
                 }
             }
             self.serve(Request { arrived_at: self.core.consensus.now(), ..request }, &args);
@@ -463,12 +468,11 @@ impl Member {
     /// Dispatches a request: answers it, queues it for the next log entry, forwards or redirects it to the leader, or
     /// holds it until there is a working leader.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
-        if self.forwarding.forwards(request.connection, &self.core, &self.requests) {
-            return self.forward(request, args);
+        let (route, is_next_read) = self.clients.route(&request, self.core.version());
+        if route == Route::Forwarded {
+            return self.forward(request, args, is_next_read);
         }
-        // A read must not be answered before earlier requests of its connection.
-        let may_read =
-            !request.is_write() && !self.requests.has_any_of(request.connection) && !self.awaits_pop(&request, args);
+        let may_read = is_next_read && !self.awaits_pop(&request, args);
         // A leader passes `SCRIPT` on to the other members by a log entry.
         let is_script = request.spec.command == Command::Script;
         let entry_bytes = self.core.options.entry_bytes;
@@ -481,23 +485,23 @@ impl Member {
                     false => self.read(&request, args),
                     true => {
                         self.proposer.needs_entry = true;
-                        self.requests.gather(request, args, entry_bytes);
+                        self.requests.gather(request, args, entry_bytes, &mut self.clients);
                     }
                 }
             }
-            Leadership::Leading(_) => self.requests.gather(request, args, entry_bytes),
+            Leadership::Leading(_) => self.requests.gather(request, args, entry_bytes, &mut self.clients),
             Leadership::Following(_) | Leadership::Leaderless if may_read && request.is_readonly => {
                 match self.is_fresh(self.core.consensus.now()) {
                     true => self.read(&request, args),
-                    false => self.refuse(&request, &LOADING),
+                    false => self.clients.refuse(&request, &LOADING),
                 }
             }
             Leadership::Following(leader) => {
                 let moved = self.moved(leader, request.spec, args);
-                self.requests.replies.redirect(request.connection, request.protocol, &moved);
+                self.clients.redirect(&request, &moved);
             }
             Leadership::Doubting(_) | Leadership::Leaderless => {
-                self.requests.hold(request, args, &self.core.options);
+                self.requests.hold(request, args, &self.core.options, &mut self.clients);
                 self.core.consensus.hurry_election();
             }
         }
@@ -506,7 +510,7 @@ impl Member {
     /// Whether `read` must wait for a pending pop from one of its keys. When a push wakes a blocked client such as a
     /// `BLPOP`, Redis runs the pop at once. So no read may see the state between the push and the pop.
     fn awaits_pop(&self, read: &Request, args: &[&[u8]]) -> bool {
-        let popping = &self.requests.blocked.popping;
+        let popping = &self.clients.blocked.popping;
         !popping.is_empty()
             && self.requests.waiting_for_log() > 0
             && self.core.store.keyspace.key_ids(read.spec, args).any(|key| popping.contains_key(&key))
@@ -517,30 +521,25 @@ impl Member {
         let (keyspace, now_ms) = (&self.core.store.keyspace, self.core.log_ms());
         self.reads.timed(request.spec.is_costly(args), keyspace, || {
             let timer = keyspace.statistics().start(request.spec);
-            self.requests.run(request, self.core.options.max_reply_bytes, |reply| {
+            self.clients.run(request, |reply| {
                 keyspace.read(request.spec, args, now_ms, reply);
             });
             request.stop_timer(timer, args, keyspace);
         });
-        self.requests.block_if_empty(request, args, keyspace);
+        self.clients.block_if_empty(request, args, keyspace);
     }
 
-    fn forward(&mut self, request: Request, args: &[&[u8]]) {
+    fn forward(&mut self, request: Request, args: &[&[u8]], is_next_read: bool) {
         let keyspace = &self.core.store.keyspace;
         let reads_at_once = !forwarding::needs_leader(&request)
             && self.reads.may_run(&self.core)
-            && self.forwarding.origin.may_read_at_once(&request, args, keyspace)
+            && is_next_read
+            && !self.forwarding.origin.awaits_pop(&request, args, keyspace)
             && !keyspace.read_needs_entry(request.spec, args, self.core.log_ms());
         match reads_at_once {
             true => self.read(&request, args),
-            false => self.forwarding.origin.add(request, args, keyspace),
+            false => self.forwarding.origin.add(request, args, keyspace, &mut self.clients),
         }
-    }
-
-    fn refuse(&mut self, request: &Request, error: &Error) {
-        self.requests.replies.add(request.connection, request.protocol, |reply| {
-            reply.error(error);
-        });
     }
 
     /// Handles expired timers, applies committed entries, and proposes the queued writes.
@@ -568,23 +567,22 @@ impl Member {
         let applied = self.core.store.applied;
         let has_skipped = self.core.install_snapshot();
         if has_skipped {
-            self.requests.blocked.note_changes([None].into_iter());
+            self.clients.blocked.note_changes([None].into_iter());
         }
         self.update_leadership();
-        self.forwarding.begin_turn(has_skipped, &mut self.core, &mut self.requests);
+        self.forwarding.begin_turn(has_skipped, &mut self.core, &mut self.clients);
         self.apply(&clock);
         if self.core.store.applied != applied && self.awaits_trial() {
             // The last outcome must not take memory beside the next trial's.
             self.core.compact();
         }
-        self.requests.blocked.popping.retain(|_, index| *index > self.core.store.applied);
-        let (keyspace, now) = (&self.core.store.keyspace, self.core.consensus.now());
-        let may_claim = |it| self.forwarding.origin.serves(it) && self.core.version().has_forwarding();
-        let ready = self.requests.blocked.take_ready(keyspace, &mut self.requests.replies, now, may_claim);
+        self.clients.blocked.popping.retain(|_, index| *index > self.core.store.applied);
+        let ready = self.clients.take_ready(&self.core.store.keyspace, self.core.consensus.now());
         self.wake(ready);
-        self.forwarding.advance(&mut self.core, &mut self.requests, &mut self.reads, &mut self.proposer);
+        self.forwarding.advance(&mut self.core, &mut self.clients, &self.requests, &mut self.reads, &mut self.proposer);
         self.requests.note_progress(self.core.consensus.follower_busy_at());
-        self.requests.handle_timeouts(self.core.consensus.now(), &self.core.options);
+        self.clients.time_out_blocked(self.core.consensus.now());
+        self.requests.handle_timeouts(self.core.consensus.now(), &self.core.options, &mut self.clients);
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
         self.propose(&clock);
@@ -594,7 +592,7 @@ impl Member {
         // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
         self.update_leadership();
         self.freshness.update(&self.core.consensus, self.core.is_behind());
-        self.forwarding.end_turn(&self.core, &mut self.requests, &self.freshness, &self.format);
+        self.forwarding.end_turn(&self.core, &mut self.clients, &mut self.requests, &self.freshness, &self.format);
         self.assert_invariants();
     }
 
@@ -613,11 +611,11 @@ impl Member {
             let Member { core, requests, forwarding: Forwarding { inbox, .. }, proposer, space, .. } = self;
             match proposer.next_step(agenda, core, requests, inbox, space) {
                 Step::AppendPart => requests.propose_part(|it| core.consensus.propose(it).expect("this member leads")),
-                Step::Append if proposer.append(agenda.upgrade, core, requests, inbox, space, clock) => {
+                Step::Append if proposer.append(agenda, core, requests, inbox, space, clock) => {
                     self.reads.has_readers = false;
                 }
                 Step::Read => {
-                    for group in requests.take_gathered() {
+                    for group in requests.take_gathered(&mut self.clients) {
                         group.each_read().for_each(|(request, args)| self.serve(*request, &args));
                     }
                     // `serve` queues a read again if it needs a log entry first, for example because its key has expired.
@@ -638,6 +636,7 @@ impl Member {
             must_inform_successor: self.succession.must_inform_successor(core),
             must_renew: self.reads.must_renew(core) || self.freshness.must_renew(&core.consensus),
             may_read: self.reads.may_run(core),
+            may_try: self.clients.replies.bytes() < core.options.max_gathered_bytes,
         }
     }
 
@@ -657,12 +656,11 @@ impl Member {
             return;
         }
         self.proposer.note_leadership_changed();
-        let again = self.requests.take_all(before.term() != leadership.term());
+        let again = self.requests.take_all(before.term() != leadership.term(), &mut self.clients);
         if !again.is_empty() {
             debug!("requests to process again: {}; the leadership is now {leadership:?}", again.len());
         }
-        let has_switched = self.core.version().has_forwarding();
-        let blocked = self.requests.blocked.take_all(|it| has_switched && self.forwarding.origin.serves(it));
+        let blocked = self.clients.take_blocked_direct(self.core.version());
         self.wake(blocked);
         for (request, args) in again {
             let (args, _) = unpack(&args).expect("this process packed the request");
@@ -680,28 +678,26 @@ impl Member {
             let entry = self.core.consensus.log().entry(index);
             let entry = entry.expect("committed entries are in the log");
             let id = LogId { term: entry.term, index };
-            let group = self.requests.take_proposed(id);
+            let group = self.requests.take_proposed(id, &mut self.clients);
             if let Some(batch) = entry.command() {
                 bytes += batch.requests.len();
                 if let Some(observer) = &mut self.observer {
                     observer.before(index, batch);
                 }
                 let (version, now_ms) = (self.version(), self.core.log_ms());
-                let max_bytes = self.core.options.max_reply_bytes;
                 let untried = group.as_ref().filter(|group| group.tried.is_none());
-                untried.inspect(|group| self.core.store.run(batch, group, now_ms, max_bytes, &mut self.requests));
-                let (keyspace, out) =
-                    (&mut self.core.store.keyspace, &mut Out { requests: &mut self.requests, max_bytes });
+                untried.inspect(|group| self.core.store.run(batch, group, now_ms, &mut self.clients));
+                let (keyspace, clients) = (&mut self.core.store.keyspace, &mut self.clients);
                 let origin = &mut self.forwarding.origin;
                 let intercept = &mut |keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]]| {
-                    origin.intercept(keyspace, spec, args, out)
+                    origin.intercept(keyspace, spec, args, clients)
                 };
                 match untried {
                     Some(group) => run_writes(keyspace, unpack_all(&batch.writes()[group.logged_bytes..]), intercept),
                     None => run_batch(keyspace, batch, intercept),
                 }
                 match group {
-                    Some(group) => group.tried.into_iter().for_each(|tried| self.requests.answer_tried(tried)),
+                    Some(group) => group.tried.into_iter().for_each(|tried| self.clients.answer_tried(tried)),
                     // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages,
                     // which may predate the current subscriptions. Its last process has also counted the expired keys.
                     None if self.staleness(self.core.consensus.now()).is_none() => {
@@ -710,7 +706,7 @@ impl Member {
                     }
                     None => {}
                 }
-                self.requests.blocked.note_changes(self.core.store.keyspace.changed_keys());
+                self.clients.blocked.note_changes(self.core.store.keyspace.changed_keys());
                 if let Some(observer) = &mut self.observer {
                     observer.after(index);
                 }
@@ -753,15 +749,16 @@ impl Member {
         let (core, requests, inbox, agenda) = (&self.core, &self.requests, &self.forwarding.inbox, self.agenda());
         if core.is_behind()
             || core.store.has_garbage()
-            || requests.blocked.has_changes()
+            || self.clients.blocked.has_changes()
             || agenda.is_urgent(core, requests, inbox)
         {
             return core.consensus.now();
         }
         let times = [
             requests.next_timeout(&core.options),
+            self.clients.blocked.next_timeout(),
             agenda.next_expiry_wakeup(core, requests, inbox),
-            self.forwarding.deadline(core),
+            self.forwarding.deadline(core, &self.clients),
             self.succession.deadline(core, requests),
             self.lost_leader.and_then(|it| it.failed_at()),
         ];
@@ -791,7 +788,7 @@ impl Member {
 
     /// Like [`drain_replies`](Self::drain_replies), but with the details of [`Outgoing`].
     pub fn drain_outgoing(&mut self, give: impl FnMut(ConnectionId, Outgoing<'_>)) {
-        self.requests.replies.drain(give);
+        self.clients.replies.drain(give);
     }
 
     /// Returns the new changes that must be written to disk, if any. The event loop calls this after each

@@ -30,6 +30,8 @@ pub(super) struct Agenda {
     pub must_renew: bool,
     /// Whether reads may run without an entry.
     pub may_read: bool,
+    /// Whether the driver has taken any long replies, so that a trial may add more.
+    pub may_try: bool,
 }
 
 impl Agenda {
@@ -151,7 +153,7 @@ impl Proposer {
     /// `clock` is read again after a trial, which can take seconds.
     pub(super) fn append(
         &mut self,
-        upgrade: Upgrade,
+        agenda: Agenda,
         core: &mut Core,
         requests: &mut Requests,
         inbox: &mut Inbox,
@@ -161,7 +163,7 @@ impl Proposer {
         let now = core.consensus.now();
         // An upgrade has an entry of its own, because the new format decides how requests are logged.
         let own_bytes = requests.gathered().front().map_or(0, Group::bytes);
-        let (version, (has_own, parcels, forwarded)) = match upgrade {
+        let (version, (has_own, parcels, forwarded)) = match agenda.upgrade {
             Upgrade::Due(version) => (version, (false, 0, Load::default())),
             Upgrade::None | Upgrade::Awaited => (LogVersion::FIRST, inbox.plan(own_bytes, core.options.entry_bytes)),
         };
@@ -172,7 +174,7 @@ impl Proposer {
             inbox.pack(parcels, &mut group.writes);
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             VecDeque::from([core.log_time.stamp(now, version, checkpoint, &group.writes)])
-        } else if can_try(core, requests) {
+        } else if core.has_applied_all() && agenda.may_try {
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             let first = core.log_time.stamp(now, version, checkpoint, &[]);
             let entries = try_group(&mut group, parcels, &first, core, requests, inbox, space);
@@ -205,11 +207,6 @@ impl Proposer {
 /// Whether requests wait for this leader to propose them.
 pub(super) fn has_queued(requests: &Requests, inbox: &Inbox) -> bool {
     !requests.gathered().is_empty() || !inbox.is_empty()
-}
-
-/// Whether a trial may begin: all entries are applied, and the driver has taken any long replies.
-fn can_try(core: &Core, requests: &Requests) -> bool {
-    core.has_applied_all() && requests.replies.bytes() < core.options.max_gathered_bytes
 }
 
 /// Whether entries that have waited for a link, a trial or earlier parts must be followed by one with the current

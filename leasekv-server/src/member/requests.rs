@@ -1,4 +1,4 @@
-//! Tracks unanswered client requests, and buffers replies until the event loop sends them.
+//! The unanswered requests on the direct route, on which only the leader serves clients.
 //!
 //! The leader batches many requests into one log entry. An unanswered request is in one of four states:
 //!
@@ -12,23 +12,20 @@
 //! A deposed leader cannot know whether its proposed writes will commit, so it can report neither success nor failure.
 //! It disconnects the clients that sent those writes, and drops their gathered and held requests.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::hash::BuildHasherDefault;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
 use ::log::info;
 
 use super::batch::Batch;
-use super::blocked::Blocked;
+use super::clients::Clients;
 use super::forwarding::NOBODY;
-use super::group::{Group, TriedReplies};
+use super::group::Group;
 use super::options::Options;
-use super::replies::{ConnectionId, Replies};
-use crate::redis::keyspace::waiting::BlockingRequest;
-use crate::redis::reply::Shape;
+use super::replies::ConnectionId;
 use crate::redis::statistics::Timer;
-use crate::redis::{Command, Error, Keyspace, Kind, LogVersion, Protocol, Reply, Spec, find, pack};
+use crate::redis::{Command, Error, Keyspace, Kind, LogVersion, Protocol, Spec, find, pack};
 use leasekv::consensus::{LogId, Time};
 
 /// A client's request without its arguments.
@@ -83,7 +80,7 @@ fn packed(request: Request, args: &[&[u8]]) -> Packed {
     (request, bytes)
 }
 
-/// All requests that wait for a reply, and the replies that the event loop has not taken yet.
+/// The requests that are gathered, proposed or held.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     /// The groups for the next log entries, none of them empty. New requests join the last one until it is full.
@@ -96,26 +93,15 @@ pub(super) struct Requests {
     /// Requests that wait until a leader is available, the oldest first.
     held: VecDeque<Packed>,
     held_bytes: usize,
-    /// The number of waiting requests of each connection, not counting those in `blocked`. Connections without waiting
-    /// requests have no entry.
-    waiting: HashMap<ConnectionId, u32, BuildHasherDefault<rustc_hash::FxHasher>>,
-    pub blocked: Blocked,
-    pub replies: Replies,
 }
 
 impl Requests {
-    /// Whether this connection has waiting requests. If so, its next request must wait too, to keep replies in order.
-    pub(super) fn has_any_of(&self, connection: ConnectionId) -> bool {
-        self.waiting.contains_key(&connection)
-    }
-
-    /// The bytes of memory needed for the unsent replies and for the requests that are not in the log yet.
+    /// The bytes of memory needed for the replies of trials and for the requests that are not in the log yet.
     pub(super) fn bytes(&self) -> usize {
         let tried = (self.proposed_groups()).filter_map(|group| group.tried.as_ref());
         self.gathered.iter().map(Group::bytes).sum::<usize>()
             + tried.map(|tried| tried.replies.bytes()).sum::<usize>()
             + self.held_bytes
-            + self.replies.bytes()
     }
 
     fn proposed_groups(&self) -> impl Iterator<Item = &Group> {
@@ -151,8 +137,8 @@ impl Requests {
 
     /// Queues a request for a log entry of about `entry_bytes` at most. Only writes are stored in the entry; reads just
     /// wait for it to be applied.
-    pub(super) fn gather(&mut self, request: Request, args: &[&[u8]], entry_bytes: usize) {
-        *self.waiting.entry(request.connection).or_default() += 1;
+    pub(super) fn gather(&mut self, request: Request, args: &[&[u8]], entry_bytes: usize, clients: &mut Clients) {
+        clients.add_direct(request.connection);
         if (self.gathered.back()).is_none_or(|last| last.bytes() >= entry_bytes) {
             self.gathered.push_back(Group::default());
         }
@@ -178,49 +164,10 @@ impl Requests {
     }
 
     /// Removes and returns all requests that are not proposed yet, except held ones.
-    pub(super) fn take_gathered(&mut self) -> VecDeque<Group> {
+    pub(super) fn take_gathered(&mut self, clients: &mut Clients) -> VecDeque<Group> {
         let groups = take(&mut self.gathered);
-        self.forget(groups.iter().flat_map(|group| &group.requests));
+        clients.finish_direct(groups.iter().flat_map(|group| &group.requests));
         groups
-    }
-
-    /// Passes on the replies that a trial has prepared.
-    pub(super) fn answer_tried(&mut self, tried: TriedReplies) {
-        self.replies.append(tried.replies);
-        for (request, wait, bytes) in tried.blocking {
-            (self.replies).add(request.connection, request.protocol, |reply| reply.encoded(&bytes));
-            self.block_if_null(&request, wait);
-        }
-    }
-
-    /// Runs a request and adds its reply, unless the replies take more than `max_bytes` already. In that case the
-    /// connection may be closed instead, and a write runs all the same.
-    pub(super) fn run(&mut self, request: &Request, max_bytes: usize, run: impl FnOnce(&mut Reply<'_>)) {
-        if !self.replies.is_flooded(request.connection) {
-            self.replies.add_within(max_bytes, request.connection, request.protocol, run);
-        } else if request.is_write() {
-            run(&mut Reply::new(request.protocol, &mut Vec::new()));
-        }
-    }
-
-    /// If a blocking request such as `BLPOP` has just run and found nothing, withdraws that reply and lets the request
-    /// wait for data.
-    pub(super) fn block_if_empty(&mut self, request: &Request, args: &[&[u8]], keyspace: &Keyspace) {
-        if request.spec.may_block()
-            && !self.replies.is_flooded(request.connection)
-            && let Some(wait) = keyspace.blocking_request(request.spec, args)
-        {
-            self.block_if_null(request, wait);
-        }
-    }
-
-    fn block_if_null(&mut self, request: &Request, wait: BlockingRequest) {
-        self.replies.withhold(|reply| self.blocked.note_run(*request, wait, Shape::of(reply)));
-    }
-
-    /// Answers a blocking request that has timed out or was cancelled.
-    pub(super) fn time_out(&mut self, request: Request) {
-        self.replies.add(request.connection, request.protocol, |reply| reply.null_array());
     }
 
     /// Makes each write of `group` fail if it needs a newer log format than `version`.
@@ -274,10 +221,10 @@ impl Requests {
     }
 
     /// Removes and returns the requests that wait for `entry` to be applied; `None` if there are none.
-    pub(super) fn take_proposed(&mut self, entry: LogId) -> Option<Group> {
+    pub(super) fn take_proposed(&mut self, entry: LogId, clients: &mut Clients) -> Option<Group> {
         let is_done = |first: &mut Proposal| first.last == entry && first.unsent.is_empty();
         let Proposal { group, .. } = self.proposed.pop_front_if(is_done)?;
-        self.forget(&group.requests);
+        clients.finish_direct(&group.requests);
         (!group.is_empty()).then_some(group)
     }
 
@@ -292,15 +239,15 @@ impl Requests {
     }
 
     /// Holds a request until a leader is available. If too many requests are held, the oldest one is refused.
-    pub(super) fn hold(&mut self, request: Request, args: &[&[u8]], options: &Options) {
+    pub(super) fn hold(&mut self, request: Request, args: &[&[u8]], options: &Options, clients: &mut Clients) {
         let (request, args) = packed(request, args);
         let is_full =
             self.held.len() >= options.max_held_requests || self.held_bytes + args.len() > options.max_held_bytes;
-        *self.waiting.entry(request.connection).or_default() += 1;
+        clients.add_direct(request.connection);
         self.held_bytes += args.len();
         self.held.push_back((request, args));
         if is_full {
-            self.refuse_oldest_held();
+            self.refuse_oldest_held(clients);
         }
     }
 
@@ -308,7 +255,7 @@ impl Requests {
     ///
     /// Set `is_deposed` if this member was the old leader. A write that it has proposed may still commit, so a retry
     /// could apply the write twice. Clients with such a write are disconnected instead.
-    pub(super) fn take_all(&mut self, is_deposed: bool) -> Vec<Packed> {
+    pub(super) fn take_all(&mut self, is_deposed: bool, clients: &mut Clients) -> Vec<Packed> {
         let mut all = Vec::new();
         if is_deposed {
             let proposed = take(&mut self.proposed);
@@ -318,32 +265,23 @@ impl Requests {
             let reads = proposed.iter().flat_map(|it| it.group.each_read());
             let reads = reads.filter(|(read, _)| !writers.contains(&read.connection));
             all.extend(reads.map(|(read, args)| packed(*read, &args)));
-            self.close(&writers);
+            self.close(&writers, clients);
         }
         let gathered = take(&mut self.gathered);
         let requests = gathered.iter().flat_map(|group| group.each(&group.writes));
         all.extend(requests.map(|(request, args)| packed(*request, &args)));
         all.extend(take(&mut self.held));
         self.held_bytes = 0;
-        self.forget(all.iter().map(|(request, _)| request));
+        clients.finish_direct(all.iter().map(|(request, _)| request));
         all
     }
 
-    /// Records that a client has disconnected. Its requests may still take effect.
-    pub(super) fn note_disconnected(&mut self, connection: ConnectionId) {
-        self.blocked.cancel(connection);
-        self.waiting.remove(&connection);
-    }
-
-    /// Times out the requests that have waited too long for data, for a commit, or for a leader.
+    /// Times out the requests that have waited too long for a commit or for a leader.
     ///
     /// If a request's entry is not committed in time, its outcome is unknown, so the connection is closed without a
     /// reply. Such connections are closed first. Otherwise the client could get the refusal of a later request that
     /// waits for a leader, and take it for the missing reply.
-    pub(super) fn handle_timeouts(&mut self, now: Time, options: &Options) {
-        while let Some(request) = self.blocked.take_timed_out(now) {
-            self.time_out(request);
-        }
+    pub(super) fn handle_timeouts(&mut self, now: Time, options: &Options, clients: &mut Clients) {
         let mut lost = BTreeSet::new();
         let is_late = |all: &Requests, group: &Group| {
             (all.commit_deadline(group, options.commit_timeout)).is_some_and(|at| at <= now)
@@ -359,15 +297,15 @@ impl Requests {
         }
         if !lost.is_empty() {
             info!("no quorum; client connections to close: {}", lost.len());
-            self.close(&lost);
+            self.close(&lost, clients);
         }
         while self.gathered.front().is_some_and(|it| is_late(self, it)) {
             let late = self.next_group();
-            late.requests.iter().for_each(|request| self.refuse(request));
+            late.requests.iter().for_each(|request| self.refuse(request, clients));
         }
         let is_late = |(first, _): &Packed| first.arrived_at + options.leader_wait_timeout <= now;
         while self.held.front().is_some_and(is_late) {
-            self.refuse_oldest_held();
+            self.refuse_oldest_held(clients);
         }
     }
 
@@ -377,13 +315,13 @@ impl Requests {
         let proposed = groups.find_map(|group| self.commit_deadline(group, options.commit_timeout));
         let held = self.held.front();
         let held = held.map(|(first, _)| first.arrived_at + options.leader_wait_timeout);
-        proposed.into_iter().chain(held).chain(self.blocked.next_timeout()).min()
+        proposed.into_iter().chain(held).min()
     }
 
-    fn refuse_oldest_held(&mut self) {
+    fn refuse_oldest_held(&mut self, clients: &mut Clients) {
         if let Some((request, args)) = self.held.pop_front() {
             self.held_bytes -= args.len();
-            self.refuse(&request);
+            self.refuse(&request, clients);
         }
     }
 
@@ -391,38 +329,21 @@ impl Requests {
     ///
     /// Replies must stay in order. So if an earlier request on the same connection still waits for its log entry, this
     /// closes the connection instead.
-    fn refuse(&mut self, request: &Request) {
-        if !self.has_any_of(request.connection) {
+    fn refuse(&mut self, request: &Request, clients: &mut Clients) {
+        if !clients.has_direct(request.connection) {
             return;
         }
         let is_earlier = |earlier: &Request| earlier.connection == request.connection;
         if (self.proposed_groups()).any(|group| group.requests.iter().any(is_earlier)) {
-            return self.close(&BTreeSet::from([request.connection]));
+            return self.close(&BTreeSet::from([request.connection]), clients);
         }
-        self.forget([request]);
-        self.replies.add(request.connection, request.protocol, |reply| {
-            reply.error(&Error::CLUSTER_DOWN);
-        });
-    }
-
-    /// Closes a connection whose requests the caller has kept.
-    pub(super) fn close_one(&mut self, connection: ConnectionId) {
-        self.blocked.cancel(connection);
-        let only = BTreeSet::from([connection]);
-        match self.has_any_of(connection) {
-            true => self.close(&only),
-            false => self.replies.close(connection),
-        }
+        clients.finish_direct([request]);
+        clients.refuse(request, &Error::CLUSTER_DOWN);
     }
 
     /// Closes the connections, and drops those of their requests that have not been proposed yet.
-    fn close(&mut self, connections: &BTreeSet<ConnectionId>) {
-        for connection in connections {
-            // If the connection is not in `waiting`, its client has already disconnected.
-            if self.waiting.remove(connection).is_some() {
-                self.replies.close(*connection);
-            }
-        }
+    pub(super) fn close(&mut self, connections: &BTreeSet<ConnectionId>, clients: &mut Clients) {
+        connections.iter().for_each(|connection| clients.close(*connection));
         for group in &mut self.gathered {
             let all = take(group);
             let kept = all.each(&all.writes);
@@ -433,18 +354,6 @@ impl Requests {
         self.gathered.retain(|group| !group.is_empty());
         self.held.retain(|(request, _)| !connections.contains(&request.connection));
         self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
-    }
-
-    /// Decrements the per-connection count of waiting requests for each of these requests.
-    fn forget<'r>(&mut self, requests: impl IntoIterator<Item = &'r Request>) {
-        for request in requests {
-            if let Some(count) = self.waiting.get_mut(&request.connection) {
-                *count -= 1;
-                if *count == 0 {
-                    self.waiting.remove(&request.connection);
-                }
-            }
-        }
     }
 }
 
@@ -472,8 +381,8 @@ mod tests {
         }
     }
 
-    fn gather(requests: &mut Requests, connection: u64, line: &str) {
-        requests.gather(request(connection, line), &args(line), usize::MAX);
+    fn gather(requests: &mut Requests, clients: &mut Clients, connection: u64, line: &str) {
+        requests.gather(request(connection, line), &args(line), usize::MAX, clients);
     }
 
     fn propose(requests: &mut Requests) {
@@ -482,9 +391,9 @@ mod tests {
     }
 
     /// Drains the reply buffer into `(connection number, reply text)` pairs.
-    fn replies(requests: &mut Requests) -> Vec<(u64, String)> {
+    fn replies(clients: &mut Clients) -> Vec<(u64, String)> {
         let mut replies = Vec::new();
-        requests.replies.drain(|connection, answer| {
+        clients.replies.drain(|connection, answer| {
             let text = match answer.as_answer() {
                 Answer::Reply(bytes) => String::from_utf8_lossy(bytes).into_owned(),
                 Answer::Close => "closed".to_owned(),
@@ -496,69 +405,69 @@ mod tests {
 
     #[test]
     fn a_deposed_leader_closes_the_connections_of_its_writes_and_serves_the_rest_again() {
-        let mut requests = Requests::default();
-        gather(&mut requests, 1, "get a");
-        gather(&mut requests, 2, "set a 1");
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        gather(&mut requests, clients, 1, "get a");
+        gather(&mut requests, clients, 2, "set a 1");
         propose(&mut requests);
-        gather(&mut requests, 2, "get a");
-        gather(&mut requests, 3, "set a 2");
-        let again = requests.take_all(true);
+        gather(&mut requests, clients, 2, "get a");
+        gather(&mut requests, clients, 3, "set a 2");
+        let again = requests.take_all(true, clients);
         let again = again.iter().map(|(request, args)| {
             let (args, _) = unpack(args).expect("a request");
             (request.connection.0, args.concat())
         });
         assert_eq!(again.collect::<Vec<_>>(), [(1, b"geta".to_vec()), (3, b"seta2".to_vec())]);
-        assert_eq!(replies(&mut requests), [(2, "closed".to_owned())]);
-        assert!(requests.waiting.is_empty());
+        assert_eq!(replies(clients), [(2, "closed".to_owned())]);
+        assert!((1..=3).all(|number| !clients.has_direct(ConnectionId(number))));
     }
 
     #[test]
     fn a_held_request_is_refused_when_there_are_too_many_or_no_leader_comes() {
         let options = Options { max_held_requests: 2, ..Options::default() };
-        let mut requests = Requests::default();
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
         for connection in 1..=3 {
             let line = "set a 1";
-            requests.hold(request(connection, line), &args(line), &options);
+            requests.hold(request(connection, line), &args(line), &options, clients);
         }
         let refused = |connection| {
             let text = "-CLUSTERDOWN The cluster is down\r\n";
             (connection, text.to_owned())
         };
-        assert_eq!(replies(&mut requests), [refused(1)]);
+        assert_eq!(replies(clients), [refused(1)]);
         let end = Time::ZERO + options.leader_wait_timeout;
         assert_eq!(requests.next_timeout(&options), Some(end));
-        requests.handle_timeouts(end, &options);
-        assert_eq!(replies(&mut requests), [refused(2), refused(3)]);
+        requests.handle_timeouts(end, &options, clients);
+        assert_eq!(replies(clients), [refused(2), refused(3)]);
         assert_eq!((requests.held(), requests.held_bytes), (0, 0));
     }
 
     #[test]
     fn requests_behind_a_stuck_entry_time_out_too_but_only_while_nothing_is_committed() {
         let options = Options::default();
-        let mut requests = Requests::default();
-        gather(&mut requests, 1, "set a 1");
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        gather(&mut requests, clients, 1, "set a 1");
         propose(&mut requests);
-        gather(&mut requests, 2, "get a");
+        gather(&mut requests, clients, 2, "get a");
         let progress = Time::ZERO + Duration::from_secs(30);
         requests.note_progress(progress);
-        requests.handle_timeouts(progress, &options);
-        assert_eq!(replies(&mut requests), []);
-        requests.handle_timeouts(progress + options.commit_timeout, &options);
+        requests.handle_timeouts(progress, &options, clients);
+        assert_eq!(replies(clients), []);
+        requests.handle_timeouts(progress + options.commit_timeout, &options, clients);
         let refusal = "-CLUSTERDOWN The cluster is down\r\n".to_owned();
-        assert_eq!(replies(&mut requests), [(1, "closed".to_owned()), (2, refusal)]);
+        assert_eq!(replies(clients), [(1, "closed".to_owned()), (2, refusal)]);
     }
 
     #[test]
     fn clients_that_wait_too_long_for_a_quorum_are_disconnected() {
         let options = Options::default();
-        let mut requests = Requests::default();
-        gather(&mut requests, 1, "set a 1");
-        gather(&mut requests, 2, "set a 1");
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        gather(&mut requests, clients, 1, "set a 1");
+        gather(&mut requests, clients, 2, "set a 1");
         propose(&mut requests);
-        requests.note_disconnected(ConnectionId(1));
-        requests.handle_timeouts(Time::ZERO + options.commit_timeout, &options);
-        assert_eq!(replies(&mut requests), [(2, "closed".to_owned())]);
+        clients.remove(ConnectionId(1));
+        requests.handle_timeouts(Time::ZERO + options.commit_timeout, &options, clients);
+        assert_eq!(replies(clients), [(2, "closed".to_owned())]);
         assert_eq!(requests.proposed().len(), 1, "the entry stays in the log");
-        assert!(requests.take_proposed(ENTRY).is_none());
+        assert!(requests.take_proposed(ENTRY, clients).is_none());
     }
 }

@@ -8,8 +8,8 @@ use ::log::info;
 use smallvec::SmallVec;
 
 use super::batch::{Batch, Record, unpack_all};
+use super::clients::Clients;
 use super::group::Group;
-use super::requests::Requests;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::outcome::Part;
 use crate::redis::{Args, Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
@@ -54,30 +54,23 @@ impl Store {
         Store { keyspace, applied, checkpoint: None, compactor: Compactor::default(), has_been_large: false }
     }
 
-    /// Applies the writes of `group`, which are the first ones in `batch`, and adds the clients' replies to `all`.
+    /// Applies the writes of `group`, which are the first ones in `batch`, and answers their clients.
     ///
     /// `group` lists the requests in execution order: the batch's writes, and any reads between them. `now_ms` is the
     /// current time, from which reads compute remaining TTLs.
-    pub(super) fn run(
-        &mut self,
-        batch: &Batch,
-        group: &Group,
-        now_ms: u64,
-        max_reply_bytes: usize,
-        all: &mut Requests,
-    ) {
+    pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, clients: &mut Clients) {
         set_clock(&mut self.keyspace, batch);
         self.keyspace.parts_mut().clear();
         let requests = group.each(batch.writes());
         let requests = requests.map(|(request, args)| (request.spec, args, request));
         run_each(&mut self.keyspace, requests, |keyspace, spec, args, request| {
             let timer = keyspace.statistics().start(spec);
-            all.run(request, max_reply_bytes, |reply| match spec.kind {
+            clients.run(request, |reply| match spec.kind {
                 Kind::Write => keyspace.write(spec, args, reply),
                 Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
             });
             request.stop_timer(timer, args, keyspace);
-            all.block_if_empty(request, args, keyspace);
+            clients.block_if_empty(request, args, keyspace);
         });
     }
 

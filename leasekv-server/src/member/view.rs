@@ -6,7 +6,7 @@ use super::core::Leadership;
 use super::forwarding::Availability;
 use super::goal::Health;
 use super::proposing::has_queued;
-use super::{Batch, ConnectionId, Member, MemberStats, Peers};
+use super::{Batch, ConnectionId, Member, MemberStats, Peers, Port};
 use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Keyspace, LogVersion, Spec, slot};
 use leasekv::consensus::{Consensus, Index, Time};
@@ -31,7 +31,7 @@ impl Member {
             applied: self.core.store.applied,
             waiting: self.requests.waiting_for_log() + self.forwarding.origin.len(),
             held: self.requests.held(),
-            blocked: self.requests.blocked.len(),
+            blocked: self.clients.blocked.len(),
         }
     }
 
@@ -43,7 +43,8 @@ impl Member {
         let origin = &self.forwarding.origin;
         let waiting = self.requests.waiting_for_log() + self.requests.held() + origin.len();
         waiting < self.core.options.max_held_requests / 4 * 3
-            && self.requests.bytes() + origin.bytes() < self.core.options.max_gathered_bytes
+            && self.requests.bytes() + origin.bytes() + self.clients.replies.bytes()
+                < self.core.options.max_gathered_bytes
             && self.reads.has_time()
             && !self.succession.is_stopping_alone(&self.core)
     }
@@ -52,7 +53,7 @@ impl Member {
     /// requests left to answer. Unless it is the only voter, it must also have stopped leading.
     pub fn has_resigned(&self) -> bool {
         let is_alone = self.core.consensus.members().is_sole_voter();
-        let is_done = self.requests.proposed().len() == 0 && self.requests.replies.is_empty();
+        let is_done = self.requests.proposed().len() == 0 && self.clients.replies.is_empty();
         self.succession.is_resigning()
             && is_done
             && self.forwarding.origin.len() == 0
@@ -103,21 +104,28 @@ impl Member {
     /// Only the leader enforces the limits. Reads always pass. So do writes that delete or expire keys, because they
     /// free space. Where the log [has trials](Self::has_trials), those decide nearly all cases.
     pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        self.core.leadership.term()?;
-        match self.has_trials() {
-            true => self.space.refusal(spec, args),
-            false => self.space.refusal_without_trials(spec, args, self.max_memory, &self.core, &self.requests),
-        }
+        self.refusal_at(Port::Listen, spec, args)
     }
 
     /// Like [`refusal`](Self::refusal), for a [standalone](Self::open_standalone) connection at any member.
     pub fn standalone_refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        if self.has_trials() { self.space.refusal(spec, args) } else { self.refusal(spec, args) }
+        self.refusal_at(Port::Standalone, spec, args)
+    }
+
+    pub(crate) fn refusal_at(&self, port: Port, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+        let is_leader = self.core.leadership.term().is_some();
+        match self.has_trials() {
+            true if is_leader || port == Port::Standalone => self.space.refusal(spec, args),
+            false if is_leader => {
+                self.space.refusal_without_trials(spec, args, self.max_memory, &self.core, &self.requests)
+            }
+            _ => None,
+        }
     }
 
     /// Whether a client's blocking request waits for data.
     pub fn is_blocked(&self, connection: ConnectionId) -> bool {
-        self.requests.blocked.has(connection)
+        self.clients.blocked.has(connection)
     }
 
     /// The connections with a transaction that waits for its trial.

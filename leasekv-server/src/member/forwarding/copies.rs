@@ -1,8 +1,8 @@
 //! Tells how many members have a committed entry on their disks. Only the leader knows that, so the others ask it.
 
 use super::{Forwarding, Message};
+use crate::member::clients::Clients;
 use crate::member::core::Core;
-use crate::member::requests::Requests;
 use leasekv::consensus::Index;
 use leasekv::id::Id;
 
@@ -31,12 +31,12 @@ impl Forwarding {
     }
 
     /// Answers a [`Message::Survey`]. Entries that are not committed are left out, because others may replace them.
-    pub(super) fn report_copies(&mut self, to: Id, core: &Core, requests: &mut Requests) {
+    pub(super) fn report_copies(&mut self, to: Id, core: &Core, clients: &mut Clients) {
         if core.consensus.is_leader() {
             let log = core.consensus.log();
             let all = core.consensus.match_indices().chain([(core.id(), log.durable_index())]);
             let copies = all.map(|(id, stored)| (id, stored.min(log.commit_index()))).collect();
-            self.send(to, Message::Copies(copies), core, requests);
+            self.send(to, Message::Copies(copies), core, clients);
         }
     }
 }

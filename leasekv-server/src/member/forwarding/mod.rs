@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use ::log::{info, warn};
 
+use super::clients::Clients;
 use super::core::{Core, Leadership};
 use super::format::Format;
 use super::freshness::Freshness;
@@ -54,7 +55,7 @@ pub use claims::Claim;
 pub(super) use claims::{Claims, GroupId, group_id};
 pub(super) use inbox::Inbox;
 pub use message::{Message, Parcel};
-pub(super) use origin::{Origin, Out, needs_leader};
+pub(super) use origin::{Origin, needs_leader};
 
 /// The connection for a request that the server makes for a standalone client, and whose reply is dropped.
 pub const NOBODY: ConnectionId = ConnectionId(u64::MAX);
@@ -147,7 +148,7 @@ impl Forwarding {
         self.patience.availability
     }
 
-    pub(super) fn receive(&mut self, from: Id, message: Message, core: &Core, requests: &mut Requests) {
+    pub(super) fn receive(&mut self, from: Id, message: Message, core: &Core, clients: &mut Clients) {
         self.update_inbox(core);
         let Forwarding { origin, inbox, reported, .. } = self;
         let is_for_leader = message.is_for_leader();
@@ -160,7 +161,7 @@ impl Forwarding {
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
                 if expected < sent {
-                    self.send(from, Message::Resend { run, from: expected }, core, requests);
+                    self.send(from, Message::Resend { run, from: expected }, core, clients);
                 }
             }
             Message::Resend { run, from } => origin.resend(run, from),
@@ -171,10 +172,10 @@ impl Forwarding {
             }
             Message::Committed(commit) => *reported = commit.max(*reported),
             Message::Durations(all) => origin.note_durations(&all),
-            Message::Survey => self.report_copies(from, core, requests),
+            Message::Survey => self.report_copies(from, core, clients),
             Message::Copies(copies) => self.copies = copies,
-            Message::Claim { position, claim } => requests.blocked.claims.add((from, position), claim),
-            Message::Release { position } => requests.blocked.claims.remove((from, position)),
+            Message::Claim { position, claim } => clients.blocked.claims.add((from, position), claim),
+            Message::Release { position } => clients.blocked.claims.remove((from, position)),
             Message::Subscribers { is_whole, counts } => {
                 let mut channels = core.store.keyspace.channels();
                 channels.elsewhere.retain(|member, _| !is_whole || *member != from.0);
@@ -182,13 +183,13 @@ impl Forwarding {
             }
         }
         if has_missed_commits {
-            self.send(from, Message::Committed(core.last_committed()), core, requests);
+            self.send(from, Message::Committed(core.last_committed()), core, clients);
         }
     }
 
-    fn send(&mut self, to: Id, message: Message, core: &Core, requests: &mut Requests) {
+    fn send(&mut self, to: Id, message: Message, core: &Core, clients: &mut Clients) {
         match to == core.id() {
-            true => self.receive(to, message, core, requests),
+            true => self.receive(to, message, core, clients),
             false => self.outbox.push((to, message)),
         }
     }
@@ -203,10 +204,9 @@ impl Forwarding {
         }
     }
 
-    /// Whether the requests of `connection` take the way through the origin. Before log version 5 they cannot, and
-    /// afterwards they must not pass those that have taken the other way.
-    pub(super) fn forwards(&self, connection: ConnectionId, core: &Core, requests: &Requests) -> bool {
-        self.origin.serves(connection) && core.version().has_forwarding() && !requests.has_any_of(connection)
+    /// Whether there are standalone connections, or requests of closed ones.
+    fn is_in_use(&self, clients: &Clients) -> bool {
+        clients.has_standalone() || self.origin.len() > 0
     }
 
     pub(super) fn update_links(&mut self, peers: &Peers, core: &Core, freshness: &Freshness) {
@@ -222,13 +222,13 @@ impl Forwarding {
     }
 
     /// The part of a turn before entries are applied. `has_skipped` says that a snapshot was just installed.
-    pub(super) fn begin_turn(&mut self, has_skipped: bool, core: &mut Core, requests: &mut Requests) {
+    pub(super) fn begin_turn(&mut self, has_skipped: bool, core: &mut Core, clients: &mut Clients) {
         core.consensus.note_committed(self.reported);
         if has_skipped {
             self.has_skipped = true;
             match makes(Mistake::ResendAfterSnapshot) {
                 true => self.origin.forget_run(),
-                false => self.origin.close_writers(requests),
+                false => self.origin.close_writers(clients),
             }
         }
     }
@@ -237,27 +237,27 @@ impl Forwarding {
     pub(super) fn advance(
         &mut self,
         core: &mut Core,
-        requests: &mut Requests,
+        clients: &mut Clients,
+        requests: &Requests,
         reads: &mut Reads,
         proposer: &mut Proposer,
     ) {
         self.update_inbox(core);
-        self.send_requests(core, requests);
-        self.answer_questions(core, requests, reads, proposer);
+        self.send_requests(core, clients);
+        self.answer_questions(core, clients, requests, reads, proposer);
         let keyspace = &core.store.keyspace;
-        let out = &mut Out { requests, max_bytes: core.options.max_reply_bytes };
-        self.origin.run_reads(core.store.applied, keyspace, out);
+        self.origin.run_reads(core.store.applied, keyspace, clients);
         while self.origin.has_costly_read() && reads.has_time() {
-            reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, out));
+            reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, clients));
             self.has_excuse = true;
         }
         // A read may have added a barrier.
-        self.send_requests(core, requests);
+        self.send_requests(core, clients);
         self.origin.end_turn();
     }
 
-    fn send_requests(&mut self, core: &mut Core, requests: &mut Requests) {
-        if !self.origin.is_in_use() || !core.version().has_forwarding() {
+    fn send_requests(&mut self, core: &mut Core, clients: &mut Clients) {
+        if !self.is_in_use(clients) || !core.version().has_forwarding() {
             return;
         }
         let (now, term) = (core.consensus.now(), core.consensus.term());
@@ -275,21 +275,28 @@ impl Forwarding {
         self.origin.follow_term(term, if makes(Mistake::NoFence) { term } else { applied.term });
         is_probe_due |= std::mem::replace(&mut self.probed, term) != term;
         if is_probe_due {
-            self.send(leader, self.origin.probe(term), core, requests);
+            self.send(leader, self.origin.probe(term), core, clients);
         }
         let max_bytes = core.options.entry_bytes;
         while let Some(parcel) =
-            self.origin.next_parcel(term, max_bytes, |connection| requests.blocked.is_wanted(connection))
+            self.origin.next_parcel(term, max_bytes, |connection| clients.blocked.is_wanted(connection))
         {
-            self.send(leader, Message::Parcel(parcel), core, requests);
+            self.send(leader, Message::Parcel(parcel), core, clients);
         }
         if let Some(question) = self.origin.question(is_probe_due) {
-            self.send(leader, question, core, requests);
+            self.send(leader, question, core, clients);
         }
     }
 
     /// Answers the origins' questions as far as this leader may, and has an entry proposed for the others.
-    fn answer_questions(&mut self, core: &Core, requests: &mut Requests, reads: &mut Reads, proposer: &mut Proposer) {
+    fn answer_questions(
+        &mut self,
+        core: &Core,
+        clients: &mut Clients,
+        requests: &Requests,
+        reads: &mut Reads,
+        proposer: &mut Proposer,
+    ) {
         if self.inbox.questions.is_empty() {
             return;
         }
@@ -302,14 +309,21 @@ impl Forwarding {
         proposer.needs_entry |= is_idle && questions.need_entry(core.consensus.log().last_index());
         reads.has_readers |= !answerable.is_empty();
         for (member, serial) in answerable {
-            self.send(member, Message::Answer { serial, commit, at_ms }, core, requests);
+            self.send(member, Message::Answer { serial, commit, at_ms }, core, clients);
         }
     }
 
     /// The last part of a turn.
-    pub(super) fn end_turn(&mut self, core: &Core, requests: &mut Requests, freshness: &Freshness, format: &Format) {
+    pub(super) fn end_turn(
+        &mut self,
+        core: &Core,
+        clients: &mut Clients,
+        requests: &mut Requests,
+        freshness: &Freshness,
+        format: &Format,
+    ) {
         for (member, durations) in std::mem::take(&mut self.inbox.durations) {
-            self.send(member, Message::Durations(durations), core, requests);
+            self.send(member, Message::Durations(durations), core, clients);
         }
         let (now, own, commit) = (core.consensus.now(), core.id(), core.last_committed());
         let has_switched = core.version().has_forwarding();
@@ -318,13 +332,20 @@ impl Forwarding {
         informed.inform(now, peers, &mut core.store.keyspace.channels(), outbox);
         let listeners = inbox.announce(commit.index, now).filter(|member| *member != own);
         outbox.extend(listeners.map(|member| (member, Message::Committed(commit))));
-        for news in requests.blocked.claims.news.drain(..) {
+        for news in clients.blocked.claims.news.drain(..) {
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, news.clone())));
         }
-        self.update_availability(core, requests, freshness, format);
+        self.update_availability(core, clients, requests, freshness, format);
     }
 
-    fn update_availability(&mut self, core: &Core, requests: &mut Requests, freshness: &Freshness, format: &Format) {
+    fn update_availability(
+        &mut self,
+        core: &Core,
+        clients: &mut Clients,
+        requests: &mut Requests,
+        freshness: &Freshness,
+        format: &Format,
+    ) {
         let now = core.consensus.now();
         let (has_switched, may_switch) = (core.version().has_forwarding(), format.allowed().has_forwarding());
         let has_moved = std::mem::replace(&mut self.applied, core.store.applied) != core.store.applied;
@@ -341,12 +362,11 @@ impl Forwarding {
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
             is_stuck: self.origin.len() > 0 && !has_moved && !has_excuse,
         };
-        let Forwarding { origin, patience, .. } = self;
-        let Some(closing) = patience.update(now, seen, core.options.commit_timeout) else {
+        let Some(closing) = self.patience.update(now, seen, core.options.commit_timeout) else {
             return;
         };
         match closing {
-            _ if !origin.is_in_use() => {}
+            _ if !self.is_in_use(clients) => {}
             Closing::All if seen.is_held_back => info!("closing the standalone connections: another member leads"),
             Closing::All if seen.has_leader => {
                 warn!("closing the standalone connections: this member is not up to date")
@@ -354,15 +374,17 @@ impl Forwarding {
             Closing::All => warn!("closing the standalone connections: this member has had no leader for too long"),
             Closing::Unanswered => warn!("closing the standalone connections that wait: nothing is committed"),
         }
-        origin.close_all(closing == Closing::All, requests);
+        let connections = self.origin.busy().chain(clients.standalone().filter(|_| closing == Closing::All)).collect();
+        self.origin.forget(&connections);
+        requests.close(&connections, clients);
     }
 
     /// When forwarding needs the next turn at the latest.
-    pub(super) fn deadline(&self, core: &Core) -> Option<Time> {
+    pub(super) fn deadline(&self, core: &Core, clients: &Clients) -> Option<Time> {
         let Forwarding { origin, probe_at, .. } = self;
         if origin.has_costly_read() {
             return Some(core.consensus.now());
         }
-        (origin.is_in_use() && core.version().has_forwarding()).then_some(*probe_at)
+        (self.is_in_use(clients) && core.version().has_forwarding()).then_some(*probe_at)
     }
 }

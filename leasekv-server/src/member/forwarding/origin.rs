@@ -1,7 +1,7 @@
 //! The side of the member that has the client: its queue of requests for the log, and its reads.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use ::log::error;
@@ -10,8 +10,9 @@ use siphasher::sip::SipHasher13;
 use super::NOBODY;
 use super::message::{Item, Message, Parcel};
 use crate::member::blocked::may_wait;
+use crate::member::clients::Clients;
 use crate::member::replies::ConnectionId;
-use crate::member::requests::{Request, Requests};
+use crate::member::requests::Request;
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::padding_bytes;
@@ -64,16 +65,8 @@ struct Run {
     exposed: usize,
 }
 
-/// The numbers of a connection's unanswered requests.
-#[derive(Clone, Copy, Debug, Default)]
-struct Counts {
-    all: u32,
-    queued: u32,
-}
-
 #[derive(Debug)]
 pub(in crate::member) struct Origin {
-    connections: HashMap<ConnectionId, Counts, BuildHasherDefault<rustc_hash::FxHasher>>,
     /// The requests that need a place in the log, in that order: writes, and reads behind them on their connection.
     queue: VecDeque<Pending>,
     /// `None` while nothing in the queue can be in the log.
@@ -103,7 +96,6 @@ impl Origin {
         id.hash(&mut random);
         let first_serial = random.finish() >> 1;
         Origin {
-            connections: HashMap::default(),
             queue: VecDeque::new(),
             run: None,
             reads: VecDeque::new(),
@@ -119,24 +111,6 @@ impl Origin {
         }
     }
 
-    pub(in crate::member) fn open(&mut self, connection: ConnectionId) {
-        self.connections.entry(connection).or_default();
-    }
-
-    /// Records that a client has disconnected. Its writes may still take effect.
-    pub(in crate::member) fn note_disconnected(&mut self, connection: ConnectionId) {
-        self.connections.remove(&connection);
-    }
-
-    pub(in crate::member) fn serves(&self, connection: ConnectionId) -> bool {
-        connection == NOBODY || !self.connections.is_empty() && self.connections.contains_key(&connection)
-    }
-
-    /// Whether there are connections, or requests of closed ones.
-    pub(super) fn is_in_use(&self) -> bool {
-        !self.connections.is_empty() || self.len() > 0
-    }
-
     /// The number of unanswered requests, without blocked ones.
     pub(in crate::member) fn len(&self) -> usize {
         self.queue.len() + self.reads.len() + self.costly.len()
@@ -146,16 +120,7 @@ impl Origin {
         self.bytes
     }
 
-    /// Whether a read need not wait for any request at this member.
-    pub(in crate::member) fn may_read_at_once(&self, read: &Request, args: &[&[u8]], keyspace: &Keyspace) -> bool {
-        self.counts(read.connection).all == 0 && !self.awaits_pop(read, args, keyspace)
-    }
-
-    fn counts(&self, connection: ConnectionId) -> Counts {
-        self.connections.get(&connection).copied().unwrap_or_default()
-    }
-
-    fn awaits_pop(&self, read: &Request, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+    pub(in crate::member) fn awaits_pop(&self, read: &Request, args: &[&[u8]], keyspace: &Keyspace) -> bool {
         !self.popping.is_empty() && keyspace.key_ids(read.spec, args).any(|key| self.popping.contains_key(&key))
     }
 
@@ -164,15 +129,16 @@ impl Origin {
         self.popping.extend(keys.map(|key| (key, self.next_serial)));
     }
 
-    pub(in crate::member) fn add(&mut self, request: Request, args: &[&[u8]], keyspace: &Keyspace) {
+    pub(in crate::member) fn add(
+        &mut self,
+        request: Request,
+        args: &[&[u8]],
+        keyspace: &Keyspace,
+        clients: &mut Clients,
+    ) {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
-        let is_queued = role == Role::Write
-            || self.counts(request.connection).queued > 0
-            || self.awaits_pop(&request, args, keyspace);
-        if let Some(counts) = self.connections.get_mut(&request.connection) {
-            counts.all += 1;
-            counts.queued += u32::from(is_queued);
-        }
+        let needs_place = role == Role::Write || self.awaits_pop(&request, args, keyspace);
+        let is_queued = clients.add_forwarded(request.connection, needs_place);
         let mut packed = Vec::with_capacity(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
         pack(args, &mut packed);
         let pending = self.pending(request, packed, role);
@@ -283,7 +249,7 @@ impl Origin {
     }
 
     /// Runs the reads whose point has been applied. One that would miss the expiry of a key waits for a new entry.
-    pub(super) fn run_reads(&mut self, applied: Index, keyspace: &Keyspace, out: &mut Out<'_>) {
+    pub(super) fn run_reads(&mut self, applied: Index, keyspace: &Keyspace, clients: &mut Clients) {
         while let Some(read) = self.reads.front()
             && let Some((index, at_ms)) = read.point
             && index <= applied
@@ -297,7 +263,7 @@ impl Origin {
                 return;
             }
             let read = self.reads.pop_front().expect("it was just looked at");
-            self.read_or_defer(read, keyspace, out);
+            self.read_or_defer(read, keyspace, clients);
         }
     }
 
@@ -306,36 +272,35 @@ impl Origin {
     }
 
     /// Runs the next costly read, if there is one.
-    pub(super) fn run_costly_read(&mut self, keyspace: &Keyspace, out: &mut Out<'_>) {
+    pub(super) fn run_costly_read(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
         if let Some(read) = self.costly.pop_front() {
-            self.read(&read, keyspace, out);
+            self.read(&read, keyspace, clients);
         }
     }
 
-    fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, out: &mut Out<'_>) {
+    fn read_or_defer(&mut self, read: Pending, keyspace: &Keyspace, clients: &mut Clients) {
         let is_costly = read.request.spec.is_costly(&read.args());
         match is_costly {
             true => self.costly.push_back(read),
-            false => self.read(&read, keyspace, out),
+            false => self.read(&read, keyspace, clients),
         }
     }
 
-    fn read(&mut self, read: &Pending, keyspace: &Keyspace, out: &mut Out<'_>) {
-        if self.finish(read) {
+    fn read(&mut self, read: &Pending, keyspace: &Keyspace, clients: &mut Clients) {
+        if self.finish(read, clients) {
             let (request, args) = (&read.request, read.args());
             let now_ms = read.point.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
             let timer = keyspace.statistics().start(request.spec);
-            out.requests.run(request, out.max_bytes, |reply| keyspace.read(request.spec, &args, now_ms, reply));
+            clients.run(request, |reply| keyspace.read(request.spec, &args, now_ms, reply));
             request.stop_timer(timer, &args, keyspace);
-            out.requests.block_if_empty(request, &args, keyspace);
+            clients.block_if_empty(request, &args, keyspace);
         }
     }
 
     /// Stops counting a request. Returns whether its client is still connected.
-    fn finish(&mut self, pending: &Pending) -> bool {
+    fn finish(&mut self, pending: &Pending, clients: &mut Clients) -> bool {
         self.bytes -= pending.args.len();
-        let counts = self.connections.get_mut(&pending.request.connection);
-        counts.map(|counts| counts.all -= 1).is_some()
+        clients.finish_forwarded(pending.request.connection)
     }
 
     /// Looks at a write in the entry that is being applied. Returns `true` if it was a mark, or a request of this
@@ -345,42 +310,44 @@ impl Origin {
         keyspace: &mut Keyspace,
         spec: &Spec,
         args: &[&[u8]],
-        out: &mut Out<'_>,
+        clients: &mut Clients,
     ) -> bool {
         match Mark::decode(spec, args) {
-            Some(Mark::Place(ticket, count)) if self.is_next(ticket, count, out) => {
-                self.run_earlier_reads(keyspace, out);
+            Some(Mark::Place(ticket, count)) if self.is_next(ticket, count, clients) => {
+                self.run_earlier_reads(keyspace, clients);
                 self.placed = count;
             }
-            Some(Mark::Reply(ticket, bytes)) if self.is_next(ticket, 1, out) => {
-                let write = self.take_first(keyspace, out);
+            Some(Mark::Reply(ticket, bytes)) if self.is_next(ticket, 1, clients) => {
+                let write = self.take_first(keyspace, clients);
                 if let Some(took) = write.took.filter(|_| write.request.has_client()) {
                     let Request { spec, connection, .. } = write.request;
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
                 }
-                if self.finish(&write) {
-                    out.requests.run(&write.request, out.max_bytes, |reply| reply.encoded(bytes));
-                    out.block_if_empty(&write, keyspace);
+                if self.finish(&write, clients) {
+                    clients.run(&write.request, |reply| reply.encoded(bytes));
+                    if write.request.spec.may_block() {
+                        clients.block_if_empty(&write.request, &write.args(), keyspace);
+                    }
                 }
             }
             Some(_) => {}
             None if self.placed == 0 => return false,
             None => {
                 self.placed -= 1;
-                let write = self.take_first(keyspace, out);
-                self.finish(&write);
+                let write = self.take_first(keyspace, clients);
+                self.finish(&write, clients);
                 let timer = keyspace.statistics().start(write.request.spec);
-                out.requests.run(&write.request, out.max_bytes, |reply| run_write(keyspace, spec, args, reply));
+                clients.run(&write.request, |reply| run_write(keyspace, spec, args, reply));
                 write.request.stop_timer(timer, args, keyspace);
-                out.block_if_empty(&write, keyspace);
+                clients.block_if_empty(&write.request, args, keyspace);
             }
         }
         while self.placed > 0 && self.queue.front().is_some_and(|next| next.role != Role::Write) {
             self.placed -= 1;
-            let next = self.take_first(keyspace, out);
+            let next = self.take_first(keyspace, clients);
             match next.role {
-                Role::Read => self.read_or_defer(next, keyspace, out),
-                _ if self.finish(&next) => out.requests.time_out(next.request),
+                Role::Read => self.read_or_defer(next, keyspace, clients),
+                _ if self.finish(&next, clients) => clients.time_out(next.request),
                 _ => {}
             }
         }
@@ -388,59 +355,53 @@ impl Origin {
     }
 
     /// Whether `ticket` is that of the first request in the queue. Any other of this run shows a fault of the leader.
-    fn is_next(&mut self, ticket: Ticket, count: u64, out: &mut Out<'_>) -> bool {
+    fn is_next(&mut self, ticket: Ticket, count: u64, clients: &mut Clients) -> bool {
         let Some(run) = self.run.filter(|run| run.id == ticket.run) else {
             return false;
         };
         let is_next = ticket.number == run.first && count.max(1) <= run.exposed as u64;
         if !is_next {
             error!("the log has this member's request {} where {} is due", ticket.number, run.first);
-            self.close_writers(out.requests);
+            self.close_writers(clients);
         }
         is_next
     }
 
     /// Runs the reads that arrived before the first request in the queue. That request got its place after they had
     /// arrived, so they see all earlier writes there. And they must not see the request itself.
-    fn run_earlier_reads(&mut self, keyspace: &Keyspace, out: &mut Out<'_>) {
+    fn run_earlier_reads(&mut self, keyspace: &Keyspace, clients: &mut Clients) {
         let serial = self.queue.front().map_or(0, |first| first.serial);
         while let Some(read) = self.reads.pop_front_if(|read| read.serial < serial) {
-            self.read_or_defer(Pending { point: None, ..read }, keyspace, out);
+            self.read_or_defer(Pending { point: None, ..read }, keyspace, clients);
         }
     }
 
-    fn take_first(&mut self, keyspace: &Keyspace, out: &mut Out<'_>) -> Pending {
-        self.run_earlier_reads(keyspace, out);
+    fn take_first(&mut self, keyspace: &Keyspace, clients: &mut Clients) -> Pending {
+        self.run_earlier_reads(keyspace, clients);
         let run = self.run.as_mut().expect("a mark has named the run");
         (run.first, run.sent, run.exposed) = (run.first + 1, run.sent.saturating_sub(1), run.exposed - 1);
         let first = self.queue.pop_front().expect("the exposed requests are in the queue");
-        if let Some(counts) = self.connections.get_mut(&first.request.connection) {
-            counts.queued -= 1;
-        }
+        clients.note_placed(first.request.connection);
         first
     }
 
     /// Closes the connections that have a write which may be in the log, because its reply can no longer be found. The
     /// other requests go on in a new run.
-    pub(super) fn close_writers(&mut self, requests: &mut Requests) {
+    pub(super) fn close_writers(&mut self, clients: &mut Clients) {
         let exposed = self.queue.iter().take(self.run.map_or(0, |run| run.exposed));
         let writers = exposed.filter(|pending| pending.role == Role::Write).map(|write| write.request.connection);
-        self.close(&writers.collect(), requests);
+        let writers = writers.collect();
+        self.forget(&writers);
+        writers.into_iter().for_each(|connection| clients.close(connection));
     }
 
-    /// Closes the connections that have unanswered requests. With `with_idle`, also closes all others.
-    pub(super) fn close_all(&mut self, with_idle: bool, requests: &mut Requests) {
-        let busy = self.queue.iter().chain(&self.reads).chain(&self.costly).map(|it| it.request.connection);
-        let idle = self.connections.keys().copied().filter(|_| with_idle);
-        self.close(&busy.chain(idle).collect(), requests);
+    /// The connections that have unanswered requests.
+    pub(super) fn busy(&self) -> impl Iterator<Item = ConnectionId> {
+        self.queue.iter().chain(&self.reads).chain(&self.costly).map(|it| it.request.connection)
     }
 
-    fn close(&mut self, connections: &BTreeSet<ConnectionId>, requests: &mut Requests) {
-        for connection in connections {
-            if self.connections.remove(connection).is_some() {
-                requests.close_one(*connection);
-            }
-        }
+    /// Drops the requests of connections that are being closed. The other requests go on in a new run.
+    pub(super) fn forget(&mut self, connections: &BTreeSet<ConnectionId>) {
         self.bytes = 0;
         for queue in [&mut self.queue, &mut self.reads, &mut self.costly] {
             queue.retain(|pending| !connections.contains(&pending.request.connection));
@@ -471,20 +432,4 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
 /// Whether only the leader can run a request. It has to log what `SCRIPT` changes, and its scripts decide `EVALSHA`.
 pub(in crate::member) fn needs_leader(request: &Request) -> bool {
     request.is_write() || request.spec.command == Command::Script
-}
-
-/// Where replies go.
-#[derive(Debug)]
-pub(in crate::member) struct Out<'a> {
-    pub requests: &'a mut Requests,
-    /// See [`Options::max_reply_bytes`](crate::member::Options::max_reply_bytes).
-    pub max_bytes: usize,
-}
-
-impl Out<'_> {
-    fn block_if_empty(&mut self, pending: &Pending, keyspace: &Keyspace) {
-        if pending.request.spec.may_block() {
-            self.requests.block_if_empty(&pending.request, &pending.args(), keyspace);
-        }
-    }
 }

@@ -8,7 +8,7 @@ use super::client::{Client, NO_ROOM, PendingRequest};
 use super::commands::{self, channels, config, databases, scripts, standalone, transactions};
 use super::connections::{Connection, Remote};
 use super::{Shared, greeting, places};
-use crate::member::{self, Member};
+use crate::member::{self, Member, Port};
 use crate::redis::database::with_prefix;
 use crate::redis::transaction::{CATCH_UP, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
@@ -322,10 +322,8 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
         return Some(Error::CLUSTER_DOWN);
     }
     let refusal = databases::flush_refusal(client, spec, args);
-    let refusal = refusal.or_else(|| match client.is_standalone {
-        true => member.standalone_refusal(spec, args),
-        false => member.refusal(spec, args),
-    });
+    let port = if client.is_standalone { Port::Standalone } else { Port::Listen };
+    let refusal = refusal.or_else(|| member.refusal_at(port, spec, args));
     refusal.map(|error| match spec.command {
         Command::Exec => transactions::discarded(&error),
         _ => error,
