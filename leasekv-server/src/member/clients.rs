@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::BuildHasherDefault;
+use std::ops::Deref;
 
 use super::blocked::Blocked;
 use super::forwarding::NOBODY;
@@ -169,9 +170,30 @@ impl Clients {
         self.table.standalone_mut(connection).map(|client| client.forwarded -= 1).is_some()
     }
 
+    /// Runs a request by calling `command`, records its time, and replies. A blocking request such as `BLPOP` that has
+    /// found nothing waits for data instead.
+    pub(super) fn run<K: Deref<Target = Keyspace>>(
+        &mut self,
+        request: &Request,
+        args: &[&[u8]],
+        mut keyspace: K,
+        command: impl FnOnce(&mut K, &mut Reply<'_>),
+    ) {
+        let timer = keyspace.statistics().start(request.spec);
+        self.add_reply(request, |reply| command(&mut keyspace, reply));
+        request.stop_timer(timer, args, &keyspace);
+        self.block_if_empty(request, args, &keyspace);
+    }
+
+    /// Like [`run`](Self::run), for a request that the leader has run, and whose reply is in the log.
+    pub(super) fn answer(&mut self, request: &Request, args: &[&[u8]], keyspace: &Keyspace, encoded: &[u8]) {
+        self.add_reply(request, |reply| reply.encoded(encoded));
+        self.block_if_empty(request, args, keyspace);
+    }
+
     /// Runs a request and adds its reply, unless the replies take more than `max_reply_bytes` already. In that case the
     /// connection may be closed instead, and a write runs all the same.
-    pub(super) fn run(&mut self, request: &Request, run: impl FnOnce(&mut Reply<'_>)) {
+    fn add_reply(&mut self, request: &Request, run: impl FnOnce(&mut Reply<'_>)) {
         if !self.replies.is_flooded(request.connection) {
             self.replies.add_within(self.max_reply_bytes, request.connection, request.protocol, run);
         } else if request.is_write() {
@@ -190,7 +212,7 @@ impl Clients {
 
     /// If a blocking request such as `BLPOP` has just run and found nothing, withdraws that reply and lets the request
     /// wait for data.
-    pub(super) fn block_if_empty(&mut self, request: &Request, args: &[&[u8]], keyspace: &Keyspace) {
+    fn block_if_empty(&mut self, request: &Request, args: &[&[u8]], keyspace: &Keyspace) {
         if request.spec.may_block()
             && !self.replies.is_flooded(request.connection)
             && let Some(wait) = keyspace.blocking_request(request.spec, args)

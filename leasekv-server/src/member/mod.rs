@@ -520,13 +520,9 @@ impl Member {
         self.reads.has_readers = true;
         let (keyspace, now_ms) = (&self.core.store.keyspace, self.core.log_ms());
         self.reads.timed(request.spec.is_costly(args), keyspace, || {
-            let timer = keyspace.statistics().start(request.spec);
-            self.clients.run(request, |reply| {
-                keyspace.read(request.spec, args, now_ms, reply);
-            });
-            request.stop_timer(timer, args, keyspace);
+            self.clients
+                .run(request, args, keyspace, |keyspace, reply| keyspace.read(request.spec, args, now_ms, reply));
         });
-        self.clients.block_if_empty(request, args, keyspace);
     }
 
     fn forward(&mut self, request: Request, args: &[&[u8]], is_next_read: bool) {

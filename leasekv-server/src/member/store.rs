@@ -64,13 +64,10 @@ impl Store {
         let requests = group.each(batch.writes());
         let requests = requests.map(|(request, args)| (request.spec, args, request));
         run_each(&mut self.keyspace, requests, |keyspace, spec, args, request| {
-            let timer = keyspace.statistics().start(spec);
-            clients.run(request, |reply| match spec.kind {
+            clients.run(request, args, keyspace, |keyspace, reply| match spec.kind {
                 Kind::Write => keyspace.write(spec, args, reply),
                 Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
             });
-            request.stop_timer(timer, args, keyspace);
-            clients.block_if_empty(request, args, keyspace);
         });
     }
 

@@ -290,10 +290,7 @@ impl Origin {
         if self.finish(read, clients) {
             let (request, args) = (&read.request, read.args());
             let now_ms = read.point.map_or(0, |(_, at_ms)| at_ms).max(keyspace.time_ms());
-            let timer = keyspace.statistics().start(request.spec);
-            clients.run(request, |reply| keyspace.read(request.spec, &args, now_ms, reply));
-            request.stop_timer(timer, &args, keyspace);
-            clients.block_if_empty(request, &args, keyspace);
+            clients.run(request, &args, keyspace, |keyspace, reply| keyspace.read(request.spec, &args, now_ms, reply));
         }
     }
 
@@ -324,10 +321,7 @@ impl Origin {
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
                 }
                 if self.finish(&write, clients) {
-                    clients.run(&write.request, |reply| reply.encoded(bytes));
-                    if write.request.spec.may_block() {
-                        clients.block_if_empty(&write.request, &write.args(), keyspace);
-                    }
+                    clients.answer(&write.request, &write.args(), keyspace, bytes);
                 }
             }
             Some(_) => {}
@@ -336,10 +330,9 @@ impl Origin {
                 self.placed -= 1;
                 let write = self.take_first(keyspace, clients);
                 self.finish(&write, clients);
-                let timer = keyspace.statistics().start(write.request.spec);
-                clients.run(&write.request, |reply| run_write(keyspace, spec, args, reply));
-                write.request.stop_timer(timer, args, keyspace);
-                clients.block_if_empty(&write.request, args, keyspace);
+                clients.run(&write.request, args, &mut *keyspace, |keyspace, reply| {
+                    run_write(keyspace, spec, args, reply)
+                });
             }
         }
         while self.placed > 0 && self.queue.front().is_some_and(|next| next.role != Role::Write) {
