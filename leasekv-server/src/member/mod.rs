@@ -469,51 +469,49 @@ impl Member {
     /// holds it until there is a working leader.
     fn serve(&mut self, request: Request, args: &[&[u8]]) {
         let (route, is_next_read) = self.clients.route(&request, self.core.version());
-        if route == Route::Forwarded {
-            return self.forward(request, args, is_next_read);
-        }
-        let may_read = is_next_read && !self.awaits_pop(&request, args);
         // A leader passes `SCRIPT` on to the other members by a log entry.
-        let is_script = request.spec.command == Command::Script;
-        let entry_bytes = self.core.options.entry_bytes;
-        match self.core.leadership {
-            Leadership::Leading(_) | Leadership::Doubting(_)
-                if may_read && self.reads.may_run(&self.core) && !(is_script && self.has_trials()) =>
-            {
-                let keyspace = &self.core.store.keyspace;
-                match keyspace.read_needs_entry(request.spec, args, self.core.log_ms()) {
-                    false => self.read(&request, args),
-                    true => {
-                        self.proposer.needs_entry = true;
-                        self.requests.gather(request, args, entry_bytes, &mut self.clients);
-                    }
-                }
+        let is_logged = request.spec.command == Command::Script && self.has_trials();
+        let is_confirmed =
+            is_next_read && !is_logged && self.reads.may_run(&self.core) && !self.awaits_pop(route, &request, args);
+        let Member { core, clients, requests, .. } = self;
+        if is_confirmed && !core.store.keyspace.read_needs_entry(request.spec, args, core.log_ms()) {
+            return self.read(&request, args);
+        }
+        match core.leadership {
+            _ if route == Route::Forwarded => self.forwarding.origin.add(request, args, &core.store.keyspace, clients),
+            _ if is_confirmed || core.is_leading() => {
+                self.proposer.needs_entry |= is_confirmed;
+                requests.gather(request, args, core.options.entry_bytes, clients);
             }
-            Leadership::Leading(_) => self.requests.gather(request, args, entry_bytes, &mut self.clients),
-            Leadership::Following(_) | Leadership::Leaderless if may_read && request.is_readonly => {
-                match self.is_fresh(self.core.consensus.now()) {
+            Leadership::Following(_) | Leadership::Leaderless if is_next_read && request.is_readonly => {
+                match self.freshness.is_fresh(&core.consensus, core.consensus.now()) {
                     true => self.read(&request, args),
-                    false => self.clients.refuse(&request, &LOADING),
+                    false => clients.refuse(&request, &LOADING),
                 }
             }
             Leadership::Following(leader) => {
                 let moved = self.moved(leader, request.spec, args);
                 self.clients.redirect(&request, &moved);
             }
-            Leadership::Doubting(_) | Leadership::Leaderless => {
-                self.requests.hold(request, args, &self.core.options, &mut self.clients);
-                self.core.consensus.hurry_election();
+            _ => {
+                requests.hold(request, args, &core.options, clients);
+                core.consensus.hurry_election();
             }
         }
     }
 
     /// Whether `read` must wait for a pending pop from one of its keys. When a push wakes a blocked client such as a
     /// `BLPOP`, Redis runs the pop at once. So no read may see the state between the push and the pop.
-    fn awaits_pop(&self, read: &Request, args: &[&[u8]]) -> bool {
-        let popping = &self.clients.blocked.popping;
-        !popping.is_empty()
-            && self.requests.waiting_for_log() > 0
-            && self.core.store.keyspace.key_ids(read.spec, args).any(|key| popping.contains_key(&key))
+    fn awaits_pop(&self, route: Route, read: &Request, args: &[&[u8]]) -> bool {
+        let (keyspace, popping) = (&self.core.store.keyspace, &self.clients.blocked.popping);
+        match route {
+            Route::Forwarded => self.forwarding.origin.awaits_pop(read, args, keyspace),
+            Route::Direct => {
+                !popping.is_empty()
+                    && self.requests.waiting_for_log() > 0
+                    && keyspace.key_ids(read.spec, args).any(|key| popping.contains_key(&key))
+            }
+        }
     }
 
     fn read(&mut self, request: &Request, args: &[&[u8]]) {
@@ -523,19 +521,6 @@ impl Member {
             self.clients
                 .run(request, args, keyspace, |keyspace, reply| keyspace.read(request.spec, args, now_ms, reply));
         });
-    }
-
-    fn forward(&mut self, request: Request, args: &[&[u8]], is_next_read: bool) {
-        let keyspace = &self.core.store.keyspace;
-        let reads_at_once = !forwarding::needs_leader(&request)
-            && self.reads.may_run(&self.core)
-            && is_next_read
-            && !self.forwarding.origin.awaits_pop(&request, args, keyspace)
-            && !keyspace.read_needs_entry(request.spec, args, self.core.log_ms());
-        match reads_at_once {
-            true => self.read(&request, args),
-            false => self.forwarding.origin.add(request, args, keyspace, &mut self.clients),
-        }
     }
 
     /// Handles expired timers, applies committed entries, and proposes the queued writes.
@@ -575,7 +560,7 @@ impl Member {
         self.clients.blocked.popping.retain(|_, index| *index > self.core.store.applied);
         let ready = self.clients.take_ready(&self.core.store.keyspace, self.core.consensus.now());
         self.wake(ready);
-        self.forwarding.advance(&mut self.core, &mut self.clients, &self.requests, &mut self.reads, &mut self.proposer);
+        self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);
         self.requests.note_progress(self.core.consensus.follower_busy_at());
         self.clients.time_out_blocked(self.core.consensus.now());
         self.requests.handle_timeouts(self.core.consensus.now(), &self.core.options, &mut self.clients);

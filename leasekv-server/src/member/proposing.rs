@@ -134,13 +134,17 @@ impl Proposer {
             || self.needs_entry
             || self.checkpoint_wanted.is_some()
             || matches!(agenda.upgrade, Upgrade::Due(_));
+        let has_reads = !requests.gathered().is_empty();
         if changes_something {
             Step::Append
         } else if requests.proposed().len() > 0 {
-            // Reads wait for the entries in flight, which may bring a lease.
+            // Reads and questions wait for the entries in flight, which may bring a lease.
             Step::Rest
-        } else if !requests.gathered().is_empty() {
-            if agenda.may_read { Step::Read } else { Step::Append }
+        } else if has_reads && !agenda.may_read || inbox.has_question_after(core.consensus.log().last_index()) {
+            // Only a later entry can confirm them.
+            Step::Append
+        } else if has_reads {
+            Step::Read
         } else if agenda.needs_empty_entry(core) {
             Step::Append
         } else {

@@ -1,10 +1,23 @@
 //! Decides when a read may run.
+//!
+//! A read must see all that was committed before it arrived, so the leader has to be sure that no other one had committed
+//! anything by then. A lease proves that. So does the commit of an entry that the leader has appended after the arrival: a
+//! quorum was still in its term then. That second way is needed whenever a commit takes longer than a lease lasts.
+//!
+//! On the direct route, a read without a lease joins the next entry, and runs when that is applied. For a forwarded read,
+//! the leader holds back its answer to the origin's question.
 
 use std::time::Duration;
 
 use super::core::Core;
 use super::options::WORK_PER_TURN;
 use crate::redis::Keyspace;
+use leasekv::consensus::Index;
+
+/// Whether the leader may serve a read or a question that has arrived while its log ended at `last`.
+pub(super) fn is_confirmed(last: Index, core: &Core) -> bool {
+    core.consensus.lease_left().is_some() || last < core.consensus.log().commit_index()
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Reads {
@@ -15,9 +28,9 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// Whether this member may answer reads from its keyspace: it has a lease, and all committed entries are applied.
+    /// Whether a read that arrives now may run at once: it is confirmed, and all committed entries are applied.
     pub(super) fn may_run(&self, core: &Core) -> bool {
-        core.consensus.lease_left().is_some() && !core.is_behind() && self.has_time()
+        is_confirmed(core.consensus.log().last_index(), core) && !core.is_behind() && self.has_time()
     }
 
     /// After long reads, the event loop must have its turn first.

@@ -68,6 +68,11 @@ impl Inbox {
         self.bytes
     }
 
+    /// Whether a question has arrived after the entry `last`, which ends the log.
+    pub(in crate::member) fn has_question_after(&self, last: Index) -> bool {
+        self.questions.need_entry(last)
+    }
+
     /// The number of the next request that is expected in `run`.
     pub(super) fn expected(&self, run: u64) -> u64 {
         self.accepted.get(&run).copied().unwrap_or(0)

@@ -19,7 +19,7 @@
 //! | `message` | the messages between members |
 //! | `origin` | the requests of this member's clients |
 //! | `inbox` | the requests that the leader has received |
-//! | `questions` | decides when the leader may tell its commit index |
+//! | `questions` | the questions that wait until the leader may tell its commit index |
 //! | `claims` | lets blocked clients at different members take turns |
 //! | `subscribers` | tells the other members how many clients are subscribed here |
 //! | `copies` | tells how many members have an entry on their disks |
@@ -42,8 +42,7 @@ use super::clients::Clients;
 use super::core::{Core, Leadership};
 use super::format::Format;
 use super::freshness::Freshness;
-use super::proposing::Proposer;
-use super::reads::Reads;
+use super::reads::{Reads, is_confirmed};
 use super::requests::Requests;
 use super::{ConnectionId, Peers};
 use availability::{Closing, Patience, Situation};
@@ -55,7 +54,7 @@ pub use claims::Claim;
 pub(super) use claims::{Claims, GroupId, group_id};
 pub(super) use inbox::Inbox;
 pub use message::{Message, Parcel};
-pub(super) use origin::{Origin, needs_leader};
+pub(super) use origin::Origin;
 
 /// The connection for a request that the server makes for a standalone client, and whose reply is dropped.
 pub const NOBODY: ConnectionId = ConnectionId(u64::MAX);
@@ -234,17 +233,10 @@ impl Forwarding {
     }
 
     /// The part of a turn between applying and proposing.
-    pub(super) fn advance(
-        &mut self,
-        core: &mut Core,
-        clients: &mut Clients,
-        requests: &Requests,
-        reads: &mut Reads,
-        proposer: &mut Proposer,
-    ) {
+    pub(super) fn advance(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
         self.update_inbox(core);
         self.send_requests(core, clients);
-        self.answer_questions(core, clients, requests, reads, proposer);
+        self.answer_questions(core, clients, reads);
         let keyspace = &core.store.keyspace;
         self.origin.run_reads(core.store.applied, keyspace, clients);
         while self.origin.has_costly_read() && reads.has_time() {
@@ -288,28 +280,16 @@ impl Forwarding {
         }
     }
 
-    /// Answers the origins' questions as far as this leader may, and has an entry proposed for the others.
-    fn answer_questions(
-        &mut self,
-        core: &Core,
-        clients: &mut Clients,
-        requests: &Requests,
-        reads: &mut Reads,
-        proposer: &mut Proposer,
-    ) {
-        if self.inbox.questions.is_empty() {
-            return;
-        }
-        let (commit, at_ms) = (core.last_committed(), core.log_ms());
-        let questions = &mut self.inbox.questions;
-        let confirmed = if makes(Mistake::WaitForLease) { Index::ZERO } else { commit.index };
-        let answerable = questions.take_answerable(confirmed, core.consensus.lease_left().is_some());
-        // An entry that is on its way may bring a lease.
-        let is_idle = requests.proposed().len() == 0;
-        proposer.needs_entry |= is_idle && questions.need_entry(core.consensus.log().last_index());
+    /// Answers the origins' questions as far as this leader may.
+    fn answer_questions(&mut self, core: &Core, clients: &mut Clients, reads: &mut Reads) {
+        let answerable = self.inbox.questions.take_answerable(|after| match makes(Mistake::WaitForLease) {
+            true => core.consensus.lease_left().is_some(),
+            false => is_confirmed(after, core),
+        });
         reads.has_readers |= !answerable.is_empty();
         for (member, serial) in answerable {
-            self.send(member, Message::Answer { serial, commit, at_ms }, core, clients);
+            let answer = Message::Answer { serial, commit: core.last_committed(), at_ms: core.log_ms() };
+            self.send(member, answer, core, clients);
         }
     }
 

@@ -423,6 +423,6 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
 }
 
 /// Whether only the leader can run a request. It has to log what `SCRIPT` changes, and its scripts decide `EVALSHA`.
-pub(in crate::member) fn needs_leader(request: &Request) -> bool {
+fn needs_leader(request: &Request) -> bool {
     request.is_write() || request.spec.command == Command::Script
 }

@@ -1,8 +1,4 @@
-//! The origins' questions that wait at the leader.
-//!
-//! The leader may tell its commit index if no other leader can have committed anything before the question arrived. A
-//! lease proves that. So does the commit of an entry that it has appended after the arrival: a quorum was still in its
-//! term then. That second way is needed whenever a commit takes longer than a lease lasts.
+//! The origins' questions that wait at the leader until they are [confirmed](crate::member::reads::is_confirmed).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,10 +17,6 @@ struct Question {
 pub(super) struct Questions(BTreeMap<Id, VecDeque<Question>>);
 
 impl Questions {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Adds a question that has arrived while the log ends at `last`. The waits of earlier ones go on.
     pub(super) fn add(&mut self, from: Id, serial: u64, last: Index) {
         let waiting = self.0.entry(from).or_default();
@@ -36,10 +28,10 @@ impl Questions {
     }
 
     /// Removes the questions that may be answered, and returns each member's latest one, whose answer covers the others.
-    pub(super) fn take_answerable(&mut self, commit: Index, has_lease: bool) -> Vec<(Id, u64)> {
+    pub(super) fn take_answerable(&mut self, is_confirmed: impl Fn(Index) -> bool) -> Vec<(Id, u64)> {
         let mut answerable = Vec::new();
         self.0.retain(|member, waiting| {
-            let count = waiting.partition_point(|question| has_lease || question.after < commit);
+            let count = waiting.partition_point(|question| is_confirmed(question.after));
             answerable.extend(waiting.drain(..count).next_back().map(|latest| (*member, latest.serial)));
             !waiting.is_empty()
         });
@@ -62,10 +54,10 @@ mod tests {
         for (serial, last) in [(10, 5), (11, 5), (11, 6), (12, 6), (13, 7)] {
             questions.add(Id(2), serial, Index(last));
         }
-        assert_eq!(questions.take_answerable(Index(5), false), []);
-        assert_eq!(questions.take_answerable(Index(6), false), [(Id(2), 11)]);
+        assert_eq!(questions.take_answerable(|after| after < Index(5)), []);
+        assert_eq!(questions.take_answerable(|after| after < Index(6)), [(Id(2), 11)]);
         assert!(questions.need_entry(Index(7)) && !questions.need_entry(Index(8)));
-        assert_eq!(questions.take_answerable(Index(6), true), [(Id(2), 13)]);
-        assert!(questions.is_empty());
+        assert_eq!(questions.take_answerable(|_| true), [(Id(2), 13)]);
+        assert!(questions.0.is_empty());
     }
 }
