@@ -3,6 +3,7 @@
 use super::batch::Batch;
 use super::log_time::LogTime;
 use super::options::Options;
+use super::progress::Progress;
 use super::store::Store;
 use crate::redis::LogVersion;
 use leasekv::consensus::{Consensus, LogId, Term};
@@ -36,6 +37,7 @@ pub(super) struct Core {
     pub leadership: Leadership,
     pub store: Store,
     pub log_time: LogTime,
+    pub progress: Progress,
     pub options: Options,
 }
 
@@ -83,6 +85,7 @@ impl Core {
         self.store.install_snapshot(&mut self.consensus);
         let has_skipped = self.store.applied != applied;
         if has_skipped {
+            self.progress.note(self.consensus.now());
             self.log_time.note_snapshot(self.consensus.now(), self.store.keyspace.clock());
         }
         has_skipped

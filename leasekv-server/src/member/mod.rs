@@ -26,6 +26,7 @@
 //! | `blocked` | blocking requests that wait for a change of their keys |
 //! | `replies` | replies that the driver has not taken yet |
 //! | `reads` | decides when a read may run |
+//! | `progress` | measures how long requests have waited for a commit |
 //! | `space` | decides whether writes have room in memory and on the disks |
 //! | [`batch`] | the command in a log entry: the requests of one iteration |
 //! | `proposing` | decides when the leader creates a log entry |
@@ -64,6 +65,7 @@ pub mod options;
 #[cfg(test)]
 mod outcome_tests;
 pub mod peers;
+mod progress;
 mod proposing;
 mod reads;
 mod replies;
@@ -97,6 +99,7 @@ use leasekv::stored::opening;
 use log_time::LogTime;
 use lost_leader::LostLeader;
 use options::WORK_PER_TURN;
+use progress::Progress;
 use proposing::{Agenda, Proposer, Step};
 use reads::Reads;
 use requests::{Packed, Requests};
@@ -213,7 +216,14 @@ impl Member {
         let (log_time, format) = (LogTime::new(&consensus, seed), Format::new(&consensus));
         Ok(Member {
             clients: Clients::new(options.max_reply_bytes),
-            core: Core { consensus, leadership: Leadership::Leaderless, store, log_time, options },
+            core: Core {
+                consensus,
+                leadership: Leadership::Leaderless,
+                store,
+                log_time,
+                progress: Progress::default(),
+                options,
+            },
             requests: Requests::default(),
             forwarding: Forwarding::new(id, seed, may_be_behind, now),
             reads: Reads::default(),
@@ -274,7 +284,7 @@ impl Member {
 
     /// Records that another member is busy with a long command, which may delay commits.
     pub fn note_peer_busy(&mut self) {
-        self.forwarding.has_excuse = true;
+        self.core.progress.note_peer_busy();
     }
 
     /// Records that the input which had arrived by `time` is passed in before the next [`advance`](Self::advance).
@@ -540,7 +550,7 @@ impl Member {
             self.set_limits(RequestLimits { max_memory: self.max_memory, ..self.core.store.keyspace.limits().clone() });
         }
         if self.reads.begin_turn() {
-            self.requests.note_progress(self.core.consensus.now());
+            self.core.progress.note(self.core.consensus.now());
         }
         let keys_clock = self.core.store.keyspace.clock();
         self.core.log_time.update(&self.core.consensus, self.core.store.applied, keys_clock, wall_ms);
@@ -561,9 +571,7 @@ impl Member {
         let ready = self.clients.take_ready(&self.core.store.keyspace, self.core.consensus.now());
         self.wake(ready);
         self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);
-        self.requests.note_progress(self.core.consensus.follower_busy_at());
-        self.clients.time_out_blocked(self.core.consensus.now());
-        self.requests.handle_timeouts(self.core.consensus.now(), &self.core.options, &mut self.clients);
+        self.handle_timeouts();
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
         self.propose(&clock);
@@ -575,6 +583,14 @@ impl Member {
         self.freshness.update(&self.core.consensus, self.core.is_behind());
         self.forwarding.end_turn(&self.core, &mut self.clients, &mut self.requests, &self.freshness, &self.format);
         self.assert_invariants();
+    }
+
+    fn handle_timeouts(&mut self) {
+        let Core { consensus, progress, options, .. } = &mut self.core;
+        progress.note(consensus.follower_busy_at());
+        progress.note_turn(consensus.now(), self.requests.waiting_for_log() + self.forwarding.origin.len() > 0);
+        self.clients.time_out_blocked(consensus.now());
+        self.requests.handle_timeouts(consensus.now(), options, progress, &mut self.clients);
     }
 
     /// Whether the next entry has a costly request.
@@ -708,7 +724,7 @@ impl Member {
             self.core.consensus.set_clock(clock());
             work = self.core.consensus.now().since(started);
             // The followers apply the same entries after the leader, and may be slower.
-            self.requests.note_progress(self.core.consensus.now() + 2 * work);
+            self.core.progress.note(self.core.consensus.now() + 2 * work);
         }
     }
 
@@ -736,7 +752,8 @@ impl Member {
             return core.consensus.now();
         }
         let times = [
-            requests.next_timeout(&core.options),
+            requests.next_timeout(&core.options, &core.progress),
+            core.progress.deadline(),
             self.clients.blocked.next_timeout(),
             agenda.next_expiry_wakeup(core, requests, inbox),
             self.forwarding.deadline(core, &self.clients),

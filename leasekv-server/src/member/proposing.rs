@@ -183,7 +183,7 @@ impl Proposer {
             let first = core.log_time.stamp(now, version, checkpoint, &[]);
             let entries = try_group(&mut group, parcels, &first, core, requests, inbox, space);
             core.consensus.set_clock(clock());
-            requests.note_progress(core.consensus.now());
+            core.progress.note(core.consensus.now());
             entries
         } else {
             requests.put_back(group);

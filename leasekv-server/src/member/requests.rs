@@ -14,7 +14,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
-use std::time::Duration;
 
 use ::log::info;
 
@@ -23,6 +22,7 @@ use super::clients::Clients;
 use super::forwarding::NOBODY;
 use super::group::Group;
 use super::options::Options;
+use super::progress::Progress;
 use super::replies::ConnectionId;
 use crate::redis::statistics::Timer;
 use crate::redis::{Command, Error, Keyspace, Kind, LogVersion, Protocol, Spec, find, pack};
@@ -87,9 +87,6 @@ pub(super) struct Requests {
     gathered: VecDeque<Group>,
     /// The groups that this member has proposed in the current term, and not applied yet.
     proposed: VecDeque<Proposal>,
-    /// The time from which waiting for a commit counts at the earliest. A request must not time out while the log makes
-    /// progress, or while members are busy with a long command.
-    progress_at: Time,
     /// Requests that wait until a leader is available, the oldest first.
     held: VecDeque<Packed>,
     held_bytes: usize,
@@ -228,14 +225,9 @@ impl Requests {
         (!group.is_empty()).then_some(group)
     }
 
-    /// Lets the wait for a commit count from `at` at the earliest.
-    pub(super) fn note_progress(&mut self, at: Time) {
-        self.progress_at = self.progress_at.max(at);
-    }
-
     /// The time at which the requests of `group` have waited too long for a commit; `None` if it has none.
-    fn commit_deadline(&self, group: &Group, timeout: Duration) -> Option<Time> {
-        Some(group.requests.first()?.arrived_at.max(self.progress_at) + timeout)
+    fn commit_deadline(group: &Group, options: &Options, progress: &Progress) -> Option<Time> {
+        Some(progress.timeout_at(group.requests.first()?.arrived_at, options.commit_timeout))
     }
 
     /// Holds a request until a leader is available. If too many requests are held, the oldest one is refused.
@@ -281,15 +273,12 @@ impl Requests {
     /// If a request's entry is not committed in time, its outcome is unknown, so the connection is closed without a
     /// reply. Such connections are closed first. Otherwise the client could get the refusal of a later request that
     /// waits for a leader, and take it for the missing reply.
-    pub(super) fn handle_timeouts(&mut self, now: Time, options: &Options, clients: &mut Clients) {
+    pub(super) fn handle_timeouts(&mut self, now: Time, options: &Options, progress: &Progress, clients: &mut Clients) {
         let mut lost = BTreeSet::new();
-        let is_late = |all: &Requests, group: &Group| {
-            (all.commit_deadline(group, options.commit_timeout)).is_some_and(|at| at <= now)
-        };
-        for number in 0..self.proposed.len() {
-            if is_late(self, &self.proposed[number].group) {
+        let is_late = |group: &Group| Self::commit_deadline(group, options, progress).is_some_and(|at| at <= now);
+        for Proposal { group, .. } in &mut self.proposed {
+            if is_late(group) {
                 // Drop the timed-out requests. Their entry stays in the log, and may still commit.
-                let group = &mut self.proposed[number].group;
                 let growth = group.growth;
                 lost.extend(take(group).requests.iter().map(|it| it.connection));
                 group.growth = growth;
@@ -299,7 +288,7 @@ impl Requests {
             info!("no quorum; client connections to close: {}", lost.len());
             self.close(&lost, clients);
         }
-        while self.gathered.front().is_some_and(|it| is_late(self, it)) {
+        while self.gathered.front().is_some_and(is_late) {
             let late = self.next_group();
             late.requests.iter().for_each(|request| self.refuse(request, clients));
         }
@@ -310,9 +299,9 @@ impl Requests {
     }
 
     /// The earliest time at which a waiting request times out.
-    pub(super) fn next_timeout(&self, options: &Options) -> Option<Time> {
+    pub(super) fn next_timeout(&self, options: &Options, progress: &Progress) -> Option<Time> {
         let mut groups = self.proposed_groups().chain(&self.gathered);
-        let proposed = groups.find_map(|group| self.commit_deadline(group, options.commit_timeout));
+        let proposed = groups.find_map(|group| Self::commit_deadline(group, options, progress));
         let held = self.held.front();
         let held = held.map(|(first, _)| first.arrived_at + options.leader_wait_timeout);
         proposed.into_iter().chain(held).min()
@@ -359,6 +348,8 @@ impl Requests {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::member::Answer;
     use crate::redis::unpack;
@@ -435,8 +426,8 @@ mod tests {
         };
         assert_eq!(replies(clients), [refused(1)]);
         let end = Time::ZERO + options.leader_wait_timeout;
-        assert_eq!(requests.next_timeout(&options), Some(end));
-        requests.handle_timeouts(end, &options, clients);
+        assert_eq!(requests.next_timeout(&options, &Progress::default()), Some(end));
+        requests.handle_timeouts(end, &options, &Progress::default(), clients);
         assert_eq!(replies(clients), [refused(2), refused(3)]);
         assert_eq!((requests.held(), requests.held_bytes), (0, 0));
     }
@@ -448,11 +439,11 @@ mod tests {
         gather(&mut requests, clients, 1, "set a 1");
         propose(&mut requests);
         gather(&mut requests, clients, 2, "get a");
-        let progress = Time::ZERO + Duration::from_secs(30);
-        requests.note_progress(progress);
-        requests.handle_timeouts(progress, &options, clients);
+        let (mut progress, at) = (Progress::default(), Time::ZERO + Duration::from_secs(30));
+        progress.note(at);
+        requests.handle_timeouts(at, &options, &progress, clients);
         assert_eq!(replies(clients), []);
-        requests.handle_timeouts(progress + options.commit_timeout, &options, clients);
+        requests.handle_timeouts(at + options.commit_timeout, &options, &progress, clients);
         let refusal = "-CLUSTERDOWN The cluster is down\r\n".to_owned();
         assert_eq!(replies(clients), [(1, "closed".to_owned()), (2, refusal)]);
     }
@@ -465,7 +456,7 @@ mod tests {
         gather(&mut requests, clients, 2, "set a 1");
         propose(&mut requests);
         clients.remove(ConnectionId(1));
-        requests.handle_timeouts(Time::ZERO + options.commit_timeout, &options, clients);
+        requests.handle_timeouts(Time::ZERO + options.commit_timeout, &options, &Progress::default(), clients);
         assert_eq!(replies(clients), [(2, "closed".to_owned())]);
         assert_eq!(requests.proposed().len(), 1, "the entry stays in the log");
         assert!(requests.take_proposed(ENTRY, clients).is_none());

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use crate::member::progress::LONGEST_STEP;
 use leasekv::consensus::Time;
 
 /// How long a member keeps its clients without a leader. An election takes far less.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a follower's clients wait for the switch to log version 5, which a new cluster makes at once.
 const OLD_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
-/// A longer time between two turns means that the process was frozen or busy, which says nothing about the leader.
-const LONGEST_STEP: Duration = Duration::from_secs(1);
 
 /// What a member does with connections to its standalone port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +31,7 @@ pub(super) struct Situation {
     pub is_able: bool,
     /// It follows, and has not switched to log version 5.
     pub is_held_back: bool,
-    /// It has unanswered requests, and has seen no progress since the last turn.
+    /// A request has waited too long for a commit.
     pub is_stuck: bool,
 }
 
@@ -49,17 +48,15 @@ pub(in crate::member) struct Patience {
     last_turn: Time,
     unable_for: Duration,
     held_back_for: Duration,
-    stuck_for: Duration,
 }
 
 impl Patience {
     pub(in crate::member) fn new(availability: Availability, now: Time) -> Patience {
-        let [unable_for, held_back_for, stuck_for] = [Duration::ZERO; 3];
-        Patience { availability, last_turn: now, unable_for, held_back_for, stuck_for }
+        Patience { availability, last_turn: now, unable_for: Duration::ZERO, held_back_for: Duration::ZERO }
     }
 
-    /// Takes note of a turn. `commit_timeout` is how long requests may be stuck.
-    pub(super) fn update(&mut self, now: Time, seen: Situation, commit_timeout: Duration) -> Option<Closing> {
+    /// Takes note of a turn.
+    pub(super) fn update(&mut self, now: Time, seen: Situation) -> Option<Closing> {
         let step = now.since(std::mem::replace(&mut self.last_turn, now)).min(LONGEST_STEP);
         self.held_back_for = if seen.is_held_back { self.held_back_for + step } else { Duration::ZERO };
         let has_waited_in_vain = self.held_back_for >= OLD_VERSION_TIMEOUT;
@@ -67,18 +64,12 @@ impl Patience {
             return None;
         }
         self.unable_for = if seen.has_leader && seen.is_able { Duration::ZERO } else { self.unable_for + step };
-        self.stuck_for = if seen.is_stuck { self.stuck_for + step } else { Duration::ZERO };
         self.availability = if seen.is_able { Availability::Open } else { Availability::Starting };
         if self.unable_for >= LEADERLESS_TIMEOUT || has_waited_in_vain {
-            (self.availability, self.unable_for, self.stuck_for) =
-                (Availability::Closed, Duration::ZERO, Duration::ZERO);
+            (self.availability, self.unable_for) = (Availability::Closed, Duration::ZERO);
             return Some(Closing::All);
         }
-        let is_overdue = self.stuck_for >= commit_timeout;
-        is_overdue.then(|| {
-            self.stuck_for = Duration::ZERO;
-            Closing::Unanswered
-        })
+        seen.is_stuck.then_some(Closing::Unanswered)
     }
 }
 
@@ -88,14 +79,14 @@ mod tests {
 
     const WORKING: Situation =
         Situation { has_leader: true, is_fresh: true, is_able: true, is_held_back: false, is_stuck: false };
-    const LEADERLESS: Situation = Situation { has_leader: false, is_stuck: true, ..WORKING };
+    const LEADERLESS: Situation = Situation { has_leader: false, ..WORKING };
 
     /// Plays turns at these seconds. Returns the closings with their seconds, and the last availability.
     fn play(turns: impl IntoIterator<Item = (u64, Situation)>) -> (Vec<(u64, Closing)>, Availability) {
         let mut patience = Patience::new(Availability::Starting, Time::ZERO);
         let mut turn = |(second, seen)| {
             let now = Time::ZERO + Duration::from_secs(second);
-            Some((second, patience.update(now, seen, Duration::from_secs(10))?))
+            Some((second, patience.update(now, seen)?))
         };
         (turns.into_iter().filter_map(&mut turn).collect(), patience.availability)
     }
@@ -121,7 +112,7 @@ mod tests {
 
     #[test]
     fn requests_that_are_stuck_behind_a_leader_are_given_up() {
-        let stuck = (1..=15).map(|second| (second, Situation { is_stuck: true, ..WORKING }));
+        let stuck = (1..=15).map(|second| (second, Situation { is_stuck: second == 10, ..WORKING }));
         assert_eq!(play(stuck), (vec![(10, Closing::Unanswered)], Availability::Open));
     }
 }

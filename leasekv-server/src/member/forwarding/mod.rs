@@ -107,10 +107,6 @@ pub(super) struct Forwarding {
     probe_at: Time,
     /// Whether this member has the links that it needs to its leader, or as the leader.
     is_linked: bool,
-    /// The applied index in the last turn.
-    applied: Index,
-    /// Whether this or another member has been busy with a long command or message since the last turn.
-    pub has_excuse: bool,
     /// Whether a snapshot has been installed since the driver last asked.
     pub has_skipped: bool,
     /// The last answer to a [`Message::Survey`].
@@ -130,8 +126,6 @@ impl Forwarding {
             probed: Term(0),
             probe_at: now,
             is_linked: false,
-            applied: Index::ZERO,
-            has_excuse: false,
             has_skipped: false,
             copies: Vec::new(),
         }
@@ -241,7 +235,6 @@ impl Forwarding {
         self.origin.run_reads(core.store.applied, keyspace, clients);
         while self.origin.has_costly_read() && reads.has_time() {
             reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, clients));
-            self.has_excuse = true;
         }
         // A read may have added a barrier.
         self.send_requests(core, clients);
@@ -328,8 +321,7 @@ impl Forwarding {
     ) {
         let now = core.consensus.now();
         let (has_switched, may_switch) = (core.version().has_forwarding(), format.allowed().has_forwarding());
-        let has_moved = std::mem::replace(&mut self.applied, core.store.applied) != core.store.applied;
-        let has_excuse = std::mem::take(&mut self.has_excuse);
+        let timeout_at = |arrived_at| core.progress.timeout_at(arrived_at, core.options.commit_timeout);
         let has_caught_up = freshness.staleness(&core.consensus, now).is_some();
         let seen = Situation {
             has_leader: self.is_linked,
@@ -340,9 +332,9 @@ impl Forwarding {
                 false => core.consensus.is_leader() && !may_switch,
             },
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),
-            is_stuck: self.origin.len() > 0 && !has_moved && !has_excuse,
+            is_stuck: self.origin.first_arrival().is_some_and(|at| timeout_at(at) <= now),
         };
-        let Some(closing) = self.patience.update(now, seen, core.options.commit_timeout) else {
+        let Some(closing) = self.patience.update(now, seen) else {
             return;
         };
         match closing {

@@ -19,7 +19,7 @@ use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::KeyId;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::{Args, Command, Keyspace, Protocol, Reply, Spec, pack, unpack};
-use leasekv::consensus::{Index, Term};
+use leasekv::consensus::{Index, Term, Time};
 use leasekv::id::Id;
 
 /// What happens at a request's place in the log.
@@ -114,6 +114,11 @@ impl Origin {
     /// The number of unanswered requests, without blocked ones.
     pub(in crate::member) fn len(&self) -> usize {
         self.queue.len() + self.reads.len() + self.costly.len()
+    }
+
+    /// When the oldest unanswered request arrived.
+    pub(super) fn first_arrival(&self) -> Option<Time> {
+        [&self.queue, &self.reads, &self.costly].into_iter().filter_map(|it| Some(it.front()?.request.arrived_at)).min()
     }
 
     pub(in crate::member) fn bytes(&self) -> usize {
