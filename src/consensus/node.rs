@@ -307,6 +307,11 @@ impl<C: Command> Consensus<C> {
         }
     }
 
+    /// The messages that [`drain_outbox`](Self::drain_outbox) would take.
+    pub fn outbox(&self) -> &[Envelope<C>] {
+        &self.core.outbox
+    }
+
     /// Takes the messages to send, in order. Any of them may be lost.
     pub fn drain_outbox(&mut self) -> std::vec::Drain<'_, Envelope<C>> {
         self.core.outbox.drain(..)
