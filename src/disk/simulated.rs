@@ -89,11 +89,17 @@ impl Change {
     }
 }
 
+/// Like [`Vec::resize`] with zeros, which goes byte by byte in a build for tests.
+fn resize(bytes: &mut Vec<u8>, length: usize) {
+    bytes.truncate(length);
+    bytes.append(&mut vec![0; length - bytes.len()]);
+}
+
 impl File {
     fn write(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
         if self.visible.len() < end {
-            self.visible.resize(end, 0);
+            resize(&mut self.visible, end);
         }
         self.visible[offset..end].copy_from_slice(bytes);
         self.written = self.written.max(end);
@@ -104,7 +110,7 @@ impl File {
 
     fn set_length(&mut self, length: usize) {
         let before = self.visible.len();
-        self.visible.resize(length, 0);
+        resize(&mut self.visible, length);
         self.written = self.written.min(length);
         // Mark the added or removed sectors as dirty. Otherwise, truncating and then extending a file would leave old
         // data on the disk instead of zeros.
@@ -115,7 +121,7 @@ impl File {
     /// Resizes the file's durable copy to `length`, and writes the dirty sectors to it. A sector is skipped if
     /// `reaches_disk()` returns false, but is still marked clean.
     fn flush_dirty(&mut self, length: usize, mut reaches_disk: impl FnMut() -> bool) {
-        self.durable.resize(length, 0);
+        resize(&mut self.durable, length);
         for sector in std::mem::take(&mut self.dirty) {
             let start = sector * SECTOR_BYTES;
             let end = (start + SECTOR_BYTES).min(length);
