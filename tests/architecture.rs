@@ -103,7 +103,8 @@ fn modules_use_what_the_tables_allow() {
         for path in found {
             let inside = path.strip_prefix(&package).expect("below it");
             let module = first_word(inside.to_str().expect("UTF-8")).to_owned();
-            if module == "lib" || module == "main" {
+            // Only the server's unit tests have `simulation`.
+            if ["lib", "main", "simulation"].contains(&&*module) {
                 continue;
             }
             let position = table.iter().position(|row| row.module == module);

@@ -13,6 +13,8 @@
 //! | [`member`] | a member of a cluster: replicates a keyspace by consensus | no |
 //! | [`server`] | the server process: connections, disk, TLS, metrics | yes |
 //! | [`launcher`] | `./run cluster`: starts several servers on this machine and shows their status | yes |
+//!
+//! The unit tests add `simulation`, which runs whole clusters of servers in virtual time.
 
 pub mod buffer;
 pub mod launcher;
@@ -20,4 +22,6 @@ pub mod member;
 pub mod redis;
 pub mod rope;
 pub mod server;
+#[cfg(test)]
+mod simulation;
 pub mod trie;

@@ -56,14 +56,10 @@ mod freshness;
 pub mod goal;
 mod group;
 mod handover;
-#[cfg(test)]
-mod lifetimes;
 mod log_time;
 mod lost_leader;
 mod observer;
 pub mod options;
-#[cfg(test)]
-mod outcome_tests;
 pub mod peers;
 mod progress;
 mod proposing;

@@ -18,7 +18,6 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogVersion(u32);
 
-#[allow(dead_code)]
 impl LogVersion {
     pub(crate) const FIRST: LogVersion = LogVersion(1);
     const OWN_CLOCK: LogVersion = LogVersion(2);

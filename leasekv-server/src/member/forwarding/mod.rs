@@ -64,7 +64,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A deliberate bug, which the simulation must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mistake {
+pub(crate) enum Mistake {
     /// An origin sends its requests again as soon as it hears of a new term.
     NoFence,
     /// A leader accepts parcels of earlier terms, and keeps those that it had then.
@@ -73,14 +73,12 @@ pub(super) enum Mistake {
     ResendAfterSnapshot,
     /// A leader accepts a parcel although an earlier one is missing.
     AcceptGaps,
-    /// A leader answers questions only under its lease.
-    WaitForLease,
 }
 
 #[cfg(test)]
 thread_local! {
     /// The mistake that all members in this thread make.
-    pub(super) static MISTAKE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+    pub(crate) static MISTAKE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
 }
 
 #[cfg(test)]
@@ -275,10 +273,7 @@ impl Forwarding {
 
     /// Answers the origins' questions as far as this leader may.
     fn answer_questions(&mut self, core: &Core, clients: &mut Clients, reads: &mut Reads) {
-        let answerable = self.inbox.questions.take_answerable(|after| match makes(Mistake::WaitForLease) {
-            true => core.consensus.lease_left().is_some(),
-            false => is_confirmed(after, core),
-        });
+        let answerable = self.inbox.questions.take_answerable(|after| is_confirmed(after, core));
         reads.has_readers |= !answerable.is_empty();
         for (member, serial) in answerable {
             let answer = Message::Answer { serial, commit: core.last_committed(), at_ms: core.log_ms() };

@@ -299,5 +299,5 @@ fn memory_returns_after_random_requests() {
 #[test]
 #[ignore = "slow: .ci/long simulation"]
 fn memory_returns_for_thousands_of_seeds() {
-    super::seeds_from_env().unwrap_or(0..10_000).for_each(play);
+    crate::simulation::seeds_from_env().unwrap_or(0..10_000).for_each(play);
 }

@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
 use std::time::{Duration, Instant};
 
-use crate::server::process::machine;
 use crate::server::process::stream::Stream;
+use crate::server::process::system;
 
 /// How long a connection lingers at most.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,8 +29,8 @@ impl Lingering {
     pub(super) fn add(&mut self, mut stream: Stream, buffer: &mut [u8]) {
         stream.end_output();
         if must_stay(&mut stream, buffer) {
-            self.streams.push_back((stream, Instant::now()));
-            self.due_at.get_or_insert_with(|| Instant::now() + INTERVAL);
+            self.streams.push_back((stream, system::now()));
+            self.due_at.get_or_insert_with(|| system::now() + INTERVAL);
         }
     }
 
@@ -41,24 +41,31 @@ impl Lingering {
 
     /// The time until [`advance`](Self::advance) has something to do. `None` if no connection lingers.
     pub(super) fn pause(&self) -> Option<Duration> {
-        self.due_at.map(|at| at.saturating_duration_since(Instant::now()))
+        self.due_at.map(|at| at.saturating_duration_since(system::now()))
     }
 
     /// Discards input, and closes the connections that need not stay.
     pub(super) fn advance(&mut self, buffer: &mut [u8]) {
         if self.pause() == Some(Duration::ZERO) {
-            self.streams.retain_mut(|(stream, since)| must_stay(stream, buffer) && since.elapsed() < TIMEOUT);
+            self.streams.retain_mut(|(stream, since)| must_stay(stream, buffer) && system::now() - *since < TIMEOUT);
             let intervals = u32::try_from(self.streams.len().div_ceil(PER_INTERVAL)).unwrap_or(u32::MAX);
-            self.due_at = (intervals > 0).then(|| Instant::now() + INTERVAL * intervals);
+            self.due_at = (intervals > 0).then(|| system::now() + INTERVAL * intervals);
         }
     }
+}
 
-    /// Blocks until no connection lingers, or until `deadline`.
-    pub(super) fn finish(mut self, deadline: Instant, buffer: &mut [u8]) {
-        while let Some(pause) = self.pause().filter(|pause| Instant::now() + *pause < deadline) {
-            std::thread::sleep(pause);
-            self.advance(buffer);
-        }
+/// What is left of a server that has ended: the connections whose replies are still on their way.
+pub(crate) struct Ending {
+    pub(super) lingering: Lingering,
+    pub(super) deadline: Instant,
+    pub(super) buffer: Vec<u8>,
+}
+
+impl Ending {
+    /// Closes the connections that need not stay. Returns the pause until the next call; `None` if the process may exit.
+    pub(crate) fn advance(&mut self) -> Option<Duration> {
+        self.lingering.advance(&mut self.buffer);
+        self.lingering.pause().filter(|pause| system::now() + *pause < self.deadline)
     }
 }
 
@@ -69,7 +76,7 @@ fn must_stay(stream: &mut Stream, buffer: &mut [u8]) -> bool {
         match socket.read(buffer) {
             Ok(1..) => {}
             // The end of the output counts as one byte.
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return machine::undelivered_bytes(&*socket) > 1,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return system::undelivered_bytes(&*socket) > 1,
             Ok(0) | Err(_) => return false,
         }
     }

@@ -2,43 +2,51 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use log::warn;
-use mio::net::{TcpListener, TcpStream};
-use mio::{Interest, Poll, Token};
-use rustix::net::{AddressFamily, SocketType};
+use mio::{Interest, Token};
 
 use super::standalone::Port;
-use super::{FIRST_CONNECTION, HTTP, LISTENER, STANDALONE, Server};
-use crate::server::process::machine;
+use super::{FIRST_CONNECTION, HTTP, LISTENER, STANDALONE, Server, WAKER};
+use crate::server::config::settings::Settings;
 use crate::server::process::stream::Stream;
+use crate::server::process::system::{self, Poll, TcpListener, TcpStream, Waker, bind, listen};
 use crate::server::session::connections::{Connection, Connections, Remote};
 use crate::server::session::places::{self, Place};
 use crate::server::session::{Shared, greeting};
 
-/// The backlog passed to `listen`. The operating system may lower it.
-const LISTEN_BACKLOG: i32 = 4_096;
 /// The pause before accepting again, while no connection has to leave its place yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Binds a socket to `address` without listening yet. Connections are refused until [`listen`] is called.
-pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let family = match address {
-        SocketAddr::V4(_) => AddressFamily::INET,
-        SocketAddr::V6(_) => AddressFamily::INET6,
-    };
-    let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
-    rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
-    rustix::io::ioctl_fionbio(&socket, true)?;
-    rustix::net::bind(&socket, &address)?;
-    Ok(TcpListener::from_std(socket.into()))
+/// The ports of a starting server. Only that for HTTP accepts connections yet.
+pub(crate) struct Ports {
+    pub(crate) poll: Poll,
+    pub(crate) waker: Arc<Waker>,
+    pub(super) listener: TcpListener,
+    pub(super) http: Option<TcpListener>,
+    pub(super) standalone: Option<Port>,
 }
 
-pub(super) fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<TcpListener> {
-    rustix::net::listen(&listener, LISTEN_BACKLOG)?;
-    poll.registry().register(&mut listener, token, Interest::READABLE)?;
-    Ok(listener)
+impl Ports {
+    /// Reserves the addresses. Replaces port 0 in `settings` by the one that the system has chosen.
+    pub(crate) fn bind(settings: &mut Settings) -> Result<Ports, String> {
+        let text = |error: io::Error| error.to_string();
+        let poll = Poll::new().map_err(text)?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(text)?);
+        let listener = bind(settings.listen).map_err(|error| format!("--listen {}: {error}", settings.listen))?;
+        let http = settings.http.map(|address| {
+            let http = bind(address).and_then(|http| listen(http, &poll, HTTP));
+            http.map_err(|error| format!("--http {address}: {error}"))
+        });
+        let http = http.transpose()?;
+        if settings.listen.port() == 0 {
+            settings.listen = listener.local_addr().map_err(text)?;
+        }
+        let standalone = settings.listen_standalone.as_mut().map(Port::bind).transpose()?;
+        Ok(Ports { poll, waker, listener, http, standalone })
+    }
 }
 
 impl Server {
@@ -124,7 +132,7 @@ impl Server {
             return Err("too many connections".to_owned());
         }
         let set_up = socket.set_nodelay(true);
-        set_up.and_then(|()| machine::keep_alive(&socket)).map_err(|error| error.to_string())?;
+        set_up.and_then(|()| system::keep_alive(&socket)).map_err(|error| error.to_string())?;
         let mut stream = match &self.tls {
             Some(tls) if listener != HTTP => tls.accept(socket).map_err(|error| error.to_string())?,
             _ => Stream::Plain(socket),

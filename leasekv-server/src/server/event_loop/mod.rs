@@ -6,7 +6,10 @@
 //! A slow socket never stalls the loop, because output is buffered. Disk writes are queued for a separate thread, so a
 //! slow disk stalls the loop only when that queue is full.
 //!
-//! An iteration is called a *turn*. A costly command makes its turn long. [`keep_alive`] then keeps in touch with the
+//! An iteration is called a *turn*, and has three parts: [`Server::read_input`], [`Server::step`] and
+//! [`Server::send_output`]. The simulation calls the same three.
+//!
+//! A costly command makes its turn long. [`keep_alive`] then keeps in touch with the
 //! other members, and the time does not count against those who were not heard meanwhile.
 //!
 //! | file | contents |
@@ -33,13 +36,12 @@ mod standalone;
 mod waiting;
 
 use std::io::{self, ErrorKind};
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use log::{error, info, warn};
-use mio::event::Event;
-use mio::net::TcpListener;
-use mio::{Events, Poll, Token, Waker};
+use mio::Token;
 
 use crate::member::peers::REJOIN;
 use crate::server::config::settings::Settings;
@@ -47,7 +49,8 @@ use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use crate::server::process::links::Links;
 use crate::server::process::machine;
 use crate::server::process::node::Node;
-use crate::server::process::signals::{Requested, Signals};
+use crate::server::process::signals::Requested;
+use crate::server::process::system::{self, Event, Events, Poll, Signals, TcpListener, listen};
 use crate::server::process::tls::{Tls, Usage};
 use crate::server::session::commands::channels;
 use crate::server::session::connections::{Connections, mark_dirty};
@@ -58,13 +61,16 @@ use crate::server::tools::members::{asking, enrolling};
 use input::unblock_if_closed;
 use leasekv::consensus::Time;
 use leasekv::disk::Failure;
+use leasekv::id::Id;
 use lingering::Lingering;
-use listening::{bind, listen};
 use waiting::EarlySignals;
+
+pub(crate) use lingering::Ending;
+pub(crate) use listening::Ports;
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
-const SIGNALS: Token = Token(2);
+pub(crate) const SIGNALS: Token = Token(2);
 const HTTP: Token = Token(3);
 const STANDALONE: Token = Token(4);
 const FIRST_LINK: usize = 5;
@@ -105,23 +111,26 @@ pub fn serve(settings: Settings) -> Result<(), Problem> {
         reload: requested.reload || signals.wants_reload(),
     });
     let served = server.run();
-    let mut buffer = std::mem::take(&mut server.buffer);
-    let (lingering, deadline) = server.end(&mut buffer);
-    lingering.finish(deadline, &mut buffer);
+    let (node, mut ending) = server.end();
+    node.close();
+    while let Some(pause) = ending.advance() {
+        std::thread::sleep(pause);
+    }
     served.map_err(|failure| Problem::Failed(failure.to_string()))
 }
 
 #[derive(Debug)]
-struct Server {
+pub(crate) struct Server {
     poll: Poll,
     listener: TcpListener,
     http: Option<TcpListener>,
     standalone: Option<standalone::Port>,
     signals: Signals,
     tls: Option<Tls>,
-    links: Arc<Mutex<Links>>,
+    pub(crate) links: Arc<Mutex<Links>>,
     keep_alive: KeepAlive,
-    shared: Shared,
+    pub(crate) shared: Shared,
+    turn: Turn,
     /// The read buffer, shared by all connections.
     buffer: Vec<u8>,
     /// The indices of connections that may have data to read.
@@ -139,6 +148,17 @@ struct Server {
     shutdown_deadline: Option<Time>,
 }
 
+/// What the parts of a turn tell each other.
+#[derive(Clone, Copy, Debug, Default)]
+struct Turn {
+    /// When the turn has looked for events.
+    polled_at: Time,
+    /// The last known leader before the step.
+    old_leader: Option<Id>,
+    /// Whether the last complete turn was long.
+    was_long: bool,
+}
+
 impl Server {
     /// Starts the server. `None` if a stop is requested before it has an identity.
     fn open(mut settings: Settings, early: &EarlySignals) -> Result<Option<Server>, String> {
@@ -154,36 +174,21 @@ impl Server {
         if let Some(bytes) = machine::memory_limit() {
             settings.fit_buffers_into(bytes);
         }
-        let poll = Poll::new().map_err(system)?;
-        let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(system)?);
         let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
-        let address = settings.listen;
-        let unusable = |error: io::Error| format!("--listen {address}: {error}");
-        let listener = bind(address).map_err(unusable)?;
-        let http = settings
-            .http
-            .map(|address| {
-                let http = bind(address).and_then(|http| listen(http, &poll, HTTP));
-                http.map_err(|error| format!("--http {address}: {error}"))
-            })
-            .transpose()?;
-        if settings.listen.port() == 0 {
-            settings.listen = listener.local_addr().map_err(system)?;
-        }
-        let standalone = settings.listen_standalone.as_mut().map(standalone::Port::bind).transpose()?;
+        let ports = Ports::bind(&mut settings)?;
         let has_joined = identity::exists(&settings);
         if !settings.join.is_empty() && !has_joined {
             if let Some(tls) = &tls {
                 let address = settings.advertise.clone();
                 tls.check_joiner(&address.unwrap_or_else(|| settings.listen.to_string()))?;
             }
-            waiting::wait_to_join(&settings, http.as_ref(), early)?;
+            waiting::wait_to_join(&settings, ports.http.as_ref(), early)?;
             if early.wants_stop() {
                 return Ok(None);
             }
         }
-        let signals = Signals::listen(poll.registry(), SIGNALS).map_err(system)?;
-        let disk_waker = Arc::clone(&waker);
+        let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(system)?;
+        let disk_waker = Arc::clone(&ports.waker);
         let node = Node::start(&settings, move || {
             if let Err(error) = disk_waker.wake() {
                 warn!("cannot wake the event loop: {error}");
@@ -196,19 +201,34 @@ impl Server {
             asking::announce(&settings, &node).map_err(system)?;
         }
         enrolling::claim_vote(&settings, &node).map_err(system)?;
+        Server::new(settings, ports, signals, tls, node).map(Some)
+    }
+
+    /// Opens the ports for a node that has started.
+    pub(crate) fn new(
+        settings: Settings,
+        ports: Ports,
+        signals: Signals,
+        tls: Option<Tls>,
+        node: Node,
+    ) -> Result<Server, String> {
+        let Ports { poll, waker, listener, http, standalone } = ports;
+        let system = |error: io::Error| error.to_string();
         let registry = poll.registry().try_clone().map_err(system)?;
         let mut links = Links::new(&settings, &node.identity, tls.clone(), registry, FIRST_LINK, waker);
         links.update_members(&node);
         let links = Arc::new(Mutex::new(links));
         let hang_timeout = keep_alive::hang_timeout(settings.max_request_time);
         let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(system)?;
-        // Do not listen any earlier. The steps above can take seconds, and a client that is refused meanwhile can try
+        // Do not listen any earlier. The start can take seconds, and a client that is refused meanwhile can try
         // another member instead of waiting.
-        let listener = listen(listener, &poll, LISTENER).map_err(unusable)?;
+        let listener =
+            listen(listener, &poll, LISTENER).map_err(|error| format!("--listen {}: {error}", settings.listen))?;
         info!("listening on {}", settings.listen);
         let mut metrics = Metrics::default();
         metrics.max_clients = settings.max_clients;
-        Ok(Some(Server {
+        let mut server = Server {
+            turn: Turn::default(),
             next_tick: node.now(),
             accept_at: None,
             poll,
@@ -233,103 +253,141 @@ impl Server {
             waiters: copies::Waiters::default(),
             lingering: Lingering::default(),
             shutdown_deadline: None,
-        }))
+        };
+        // What has happened while the log was replayed does not count.
+        server.shared.metrics.reset_all(&server.shared.node, &server.shared.connections);
+        server.update_standalone();
+        Ok(server)
     }
 
     fn run(&mut self) -> Result<(), Failure> {
         let mut events = Events::with_capacity(1_024);
-        let mut was_long = false;
-        // What has happened while the log was replayed does not count.
-        self.shared.metrics.reset_all(&self.shared.node, &self.shared.connections);
-        self.update_standalone();
         loop {
-            self.keep_alive.end_turn();
-            self.wait(&mut events, was_long);
-            self.keep_alive.begin_turn();
-            let polled_at = self.shared.node.now();
-            // Accept last: a new connection may get the token of one that it displaces, but must not get its events.
-            let is_listener = |event: &&Event| matches!(event.token(), LISTENER | HTTP | STANDALONE);
-            for event in events.iter().filter(|it| !is_listener(it)).chain(events.iter().filter(is_listener)) {
-                self.handle_event(event);
-            }
-            if was_long {
-                self.read_members();
-            }
-            self.shared.node.begin_turn(polled_at);
-            for index in std::mem::take(&mut self.ready) {
-                self.read(index);
-            }
-            let before = self.shared.node.known_leader();
-            self.shared.node.step_with(|node| self.keep_alive.prepare(node))?;
-            let removed = lock(&self.links).update_members(&self.shared.node);
-            for removed in removed {
-                // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
-                self.disconnect(removed, "the member was removed", |_| true);
-            }
-            self.survey_copies();
-            self.shared.node.send_messages_shared(&self.links);
-            lock(&self.links).ping(&self.shared.node);
-            // Start replicating and saving new log entries before replying to clients, so that the entries commit
-            // sooner.
-            let now = self.shared.node.now();
-            lock(&self.links).advance_as_of(now, polled_at, &mut self.shared.node.peers);
-            self.keep_alive.while_storing(|| self.shared.node.store());
-            let is_replaced = self.shared.node.take_replaced();
-            self.answer(is_replaced);
-            self.drop_abandoned_waits();
-            self.answer_waiters();
-            if is_replaced {
-                self.disconnect_leader_clients();
-            }
-            self.update_standalone();
-            if let Some(before) = before
-                && before != self.shared.node.leader()
-            {
-                channels::announce(before, &self.shared);
-            }
-            for index in channels::deliver(&mut self.shared, &mut self.dirty) {
-                self.cut_off(index);
-            }
-            self.send_all();
-            let length = self.shared.node.now().since(polled_at);
-            was_long = length >= LONG_TURN;
-            if was_long {
-                self.note_long_turn(length);
-            }
-            self.resume();
-            self.lingering.advance(&mut self.buffer);
-            if self.shared.node.now() >= self.next_tick {
-                self.disconnect_silent_members(polled_at);
-            }
-            self.do_housekeeping();
-            if self.accept_at.is_some_and(|at| at <= self.shared.node.now()) {
-                self.accept_all();
-            }
-            if self.shared.node.peers.is_removed() {
-                let id = self.shared.node.identity.id;
-                error!("member {id} was removed from its cluster, so this process exits. To join again, {REJOIN}");
-                return Ok(());
-            }
-            if self.drive_shutdown() {
-                info!("ending");
+            self.read_input(&mut events, self.pause());
+            self.step()?;
+            if self.send_output().is_break() {
                 return Ok(());
             }
         }
     }
 
-    /// Closes the ports, the connections and the directory. Returns the connections whose replies are still on their
-    /// way, and until when to wait for them.
-    fn end(mut self, buffer: &mut [u8]) -> (Lingering, Instant) {
+    /// How long the next turn may wait for an event.
+    pub(crate) fn pause(&self) -> Duration {
+        if !self.ready.is_empty() || self.turn.was_long {
+            return Duration::ZERO;
+        }
+        let now = self.shared.node.now();
+        let deadlines = [
+            Some(self.shared.node.member.deadline()),
+            self.shared.node.peers.deadline(now),
+            lock(&self.links).deadline(),
+            self.waiters.deadline,
+            self.accept_at,
+        ];
+        let next = deadlines.into_iter().flatten().fold(self.next_tick, Time::min);
+        next.since(now).min(self.lingering.pause().unwrap_or(Duration::MAX))
+    }
+
+    /// Begins a turn: waits up to `pause` for events, and reads once from each connection that has data.
+    pub(crate) fn read_input(&mut self, events: &mut Events, pause: Duration) {
+        if let Err(error) = self.poll.poll(events, Some(pause))
+            && error.kind() != ErrorKind::Interrupted
+        {
+            warn!("cannot wait for events: {error}");
+        }
+        self.keep_alive.begin_turn();
+        self.turn.polled_at = self.shared.node.now();
+        // Accept last: a new connection may get the token of one that it displaces, but must not get its events.
+        let is_listener = |event: &&Event| matches!(event.token(), LISTENER | HTTP | STANDALONE);
+        for event in events.iter().filter(|it| !is_listener(it)).chain(events.iter().filter(is_listener)) {
+            self.handle_event(event);
+        }
+        if self.turn.was_long {
+            self.read_members();
+        }
+        self.shared.node.begin_turn(self.turn.polled_at);
+        for index in std::mem::take(&mut self.ready) {
+            self.read(index);
+        }
+    }
+
+    /// Lets the member process the input, and its timeouts.
+    pub(crate) fn step(&mut self) -> Result<(), Failure> {
+        self.turn.old_leader = self.shared.node.known_leader();
+        self.shared.node.step_with(|node| self.keep_alive.prepare(node))
+    }
+
+    /// Ends a turn: sends messages and replies, and passes writes to the disk. Breaks if the server is to end.
+    pub(crate) fn send_output(&mut self) -> ControlFlow<()> {
+        let Turn { polled_at, old_leader, .. } = self.turn;
+        let removed = lock(&self.links).update_members(&self.shared.node);
+        for removed in removed {
+            // Disconnect the removed member. When it tries to reconnect, it is told that it was removed.
+            self.disconnect(removed, "the member was removed", |_| true);
+        }
+        self.survey_copies();
+        self.shared.node.send_messages_shared(&self.links);
+        lock(&self.links).ping(&self.shared.node);
+        // Start replicating and saving new log entries before replying to clients, so that the entries commit
+        // sooner.
+        let now = self.shared.node.now();
+        lock(&self.links).advance_as_of(now, polled_at, &mut self.shared.node.peers);
+        self.keep_alive.while_storing(|| self.shared.node.store());
+        let is_replaced = self.shared.node.take_replaced();
+        self.answer(is_replaced);
+        self.drop_abandoned_waits();
+        self.answer_waiters();
+        if is_replaced {
+            self.disconnect_leader_clients();
+        }
+        self.update_standalone();
+        if let Some(before) = old_leader
+            && before != self.shared.node.leader()
+        {
+            channels::announce(before, &self.shared);
+        }
+        for index in channels::deliver(&mut self.shared, &mut self.dirty) {
+            self.cut_off(index);
+        }
+        self.send_all();
+        let length = self.shared.node.now().since(polled_at);
+        self.turn.was_long = length >= LONG_TURN;
+        if self.turn.was_long {
+            self.note_long_turn(length);
+        }
+        self.resume();
+        self.lingering.advance(&mut self.buffer);
+        if self.shared.node.now() >= self.next_tick {
+            self.disconnect_silent_members(polled_at);
+        }
+        self.do_housekeeping();
+        if self.accept_at.is_some_and(|at| at <= self.shared.node.now()) {
+            self.accept_all();
+        }
+        if self.shared.node.peers.is_removed() {
+            let id = self.shared.node.identity.id;
+            error!("member {id} was removed from its cluster, so this process exits. To join again, {REJOIN}");
+            return ControlFlow::Break(());
+        }
+        if self.drive_shutdown() {
+            info!("ending");
+            return ControlFlow::Break(());
+        }
+        self.keep_alive.end_turn();
+        ControlFlow::Continue(())
+    }
+
+    /// Closes the ports and the connections, except those whose replies are still on their way.
+    pub(crate) fn end(mut self) -> (Node, Ending) {
         let left = self.shutdown_deadline.map_or(SHUTDOWN_TIMEOUT, |at| at.since(self.shared.node.now()));
-        let deadline = Instant::now() + left;
+        let deadline = system::now() + left;
         drop((self.listener, self.http, self.standalone));
         let connections = &mut self.shared.connections;
         let clients: Vec<u64> = connections.iter().filter(|it| it.client().is_some()).map(|it| it.id).collect();
         for connection in clients.into_iter().filter_map(|id| connections.take(Connections::index_of(id))) {
-            self.lingering.add(connection.stream, buffer);
+            self.lingering.add(connection.stream, &mut self.buffer);
         }
-        self.shared.node.close();
-        (self.lingering, deadline)
+        (self.shared.node, Ending { lingering: self.lingering, deadline, buffer: self.buffer })
     }
 
     /// Makes allowance for a long turn, in which nobody was served.
@@ -340,30 +398,6 @@ impl Server {
             if let Some(since) = &mut connection.stuck_since {
                 *since = now.min(*since + length);
             }
-        }
-    }
-
-    /// Waits for an event or the next deadline. `is_behind` means that there is no time to wait.
-    fn wait(&mut self, events: &mut Events, is_behind: bool) {
-        let now = self.shared.node.now();
-        let wait = match self.ready.is_empty() && !is_behind {
-            false => Duration::ZERO,
-            true => {
-                let deadlines = [
-                    Some(self.shared.node.member.deadline()),
-                    self.shared.node.peers.deadline(now),
-                    lock(&self.links).deadline(),
-                    self.waiters.deadline,
-                    self.accept_at,
-                ];
-                let next = deadlines.into_iter().flatten().fold(self.next_tick, Time::min);
-                next.since(now).min(self.lingering.pause().unwrap_or(Duration::MAX))
-            }
-        };
-        if let Err(error) = self.poll.poll(events, Some(wait))
-            && error.kind() != ErrorKind::Interrupted
-        {
-            warn!("cannot wait for events: {error}");
         }
     }
 

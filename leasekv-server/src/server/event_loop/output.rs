@@ -48,7 +48,6 @@ impl Server {
                     None
                 }
                 Outgoing::Reply(bytes) => Some(bytes),
-                Outgoing::Redirect(_) if client.is_standalone => None,
                 Outgoing::Redirect(bytes) if !is_replaced || client.is_readonly => Some(bytes.into()),
                 Outgoing::Redirect(_) | Outgoing::Close => None,
             };

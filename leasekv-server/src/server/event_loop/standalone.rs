@@ -4,13 +4,11 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 use log::{info, warn};
-use mio::Poll;
-use mio::net::{TcpListener, TcpStream};
 
-use super::listening::{bind, listen};
 use super::{STANDALONE, Server};
 use crate::member::forwarding::Availability;
 use crate::server::config::settings::read_standalone_passwords;
+use crate::server::process::system::{Poll, TcpListener, TcpStream, bind, listen};
 use crate::server::session::connections::{Remote, mark_dirty};
 
 #[derive(Debug)]

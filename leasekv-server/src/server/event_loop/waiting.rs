@@ -6,23 +6,21 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
-use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use log::{info, warn};
-use mio::net::TcpListener;
-use mio::{Events, Interest, Poll, Token};
+use mio::{Interest, Token};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use super::listening::{bind, listen};
 use super::{FIRST_CONNECTION, HTTP, LISTENER};
 use crate::redis::{Limits, Parser};
 use crate::server::config::settings::Settings;
 use crate::server::process::frames;
 use crate::server::process::stream::{Output, Stream};
+use crate::server::process::system::{self, Event, Events, Poll, TcpListener, bind, listen};
 use crate::server::process::tls::Tls;
 use crate::server::session::commands::members::{COMMAND, State, TRY_AGAIN};
 use crate::server::session::http;
@@ -109,8 +107,7 @@ pub(super) fn wait_to_join(
     let reason = format!("this server is new, and waits to join the cluster at {}", settings.join.join(", "));
     let mut room = WaitingRoom::new(settings, None, reason)?;
     if let Some(http) = http {
-        let socket = http.as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
-        room.listeners.push((HTTP, TcpListener::from_std(socket.into())));
+        room.listeners.push((HTTP, system::duplicate_listener(http).map_err(|error| error.to_string())?));
     }
     room.wait(signals, |own, _| asking::join(own))?.unwrap_or(Ok(()))
 }
@@ -190,7 +187,7 @@ impl WaitingRoom<'_> {
         {
             warn!("cannot wait for events: {error}");
         }
-        for token in events.iter().map(mio::event::Event::token) {
+        for token in events.iter().map(Event::token) {
             let visitor = self.visitors.get_mut(&token);
             if visitor.is_some_and(|it| !it.serve(self.settings, &self.reason).unwrap_or(false)) {
                 self.visitors.remove(&token);

@@ -3,15 +3,8 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
-
+use super::system::time_since_boot;
 use leasekv::consensus::Time;
-
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const SOURCE: ClockId = ClockId::Boottime;
-/// On macOS and OpenBSD, this is the clock that counts suspended time.
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-const SOURCE: ClockId = ClockId::Monotonic;
 
 /// A monotonic clock that begins at zero.
 #[derive(Clone, Copy, Debug)]
@@ -21,14 +14,10 @@ pub struct Clock {
 
 impl Clock {
     pub fn start() -> Clock {
-        Clock { started: read() }
+        Clock { started: time_since_boot() }
     }
 
     pub fn now(self) -> Time {
-        Time::from_epoch(read().saturating_sub(self.started))
+        Time::from_epoch(time_since_boot().saturating_sub(self.started))
     }
-}
-
-fn read() -> Duration {
-    Duration::try_from(clock_gettime(SOURCE)).expect("the time since the boot is not negative")
 }

@@ -8,13 +8,13 @@
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use log::warn;
 
 use super::links::Links;
 use super::node::Node;
+use super::system::{self, Pause, Repeater};
 use crate::member::Batch;
 use leasekv::consensus::Envelope;
 
@@ -39,7 +39,7 @@ pub fn hang_timeout(max_request_time: Duration) -> Duration {
 #[derive(Debug)]
 pub struct KeepAlive {
     state: Arc<Mutex<State>>,
-    thread: Thread,
+    thread: Repeater,
     hang_timeout: Duration,
 }
 
@@ -72,15 +72,14 @@ impl KeepAlive {
     /// If no thread can be started.
     pub fn start(links: Arc<Mutex<Links>>, hang_timeout: Duration) -> io::Result<KeepAlive> {
         let state = Arc::default();
-        let watched = Arc::downgrade(&state);
-        let send = move |messages: Option<&[Envelope<Batch>]>| lock(&links).keep_alive(messages);
-        let thread = thread::Builder::new().name("keep-alive".to_owned());
-        let thread = thread.spawn(move || watch(&watched, send))?;
-        Ok(KeepAlive { state, thread: thread.thread().clone(), hang_timeout })
+        let mut watcher =
+            Watcher { state: Arc::downgrade(&state), links, due_at: system::now(), last_duty: Duty::Send };
+        let thread = Repeater::start("keep-alive", move || watcher.tick())?;
+        Ok(KeepAlive { state, thread, hang_timeout })
     }
 
     pub fn begin_turn(&self) {
-        lock(&self.state).turn = Some(Turn { began: Instant::now(), timeout: self.hang_timeout });
+        lock(&self.state).turn = Some(Turn { began: system::now(), timeout: self.hang_timeout });
     }
 
     pub fn end_turn(&self) {
@@ -94,14 +93,14 @@ impl KeepAlive {
         node.keep_alives(&mut state.messages);
         let has_peers = node.peers.ids().next().is_some();
         if std::mem::replace(&mut state.has_peers, has_peers) != has_peers {
-            self.thread.unpark();
+            self.thread.wake();
         }
     }
 
     /// Runs `store`, which may block on the disk. A member whose disk hangs is given up after `DISK_TIMEOUT`.
     pub fn while_storing(&self, store: impl FnOnce()) {
         if let Some(turn) = &mut lock(&self.state).turn {
-            turn.timeout = turn.timeout.min(turn.began.elapsed() + DISK_TIMEOUT);
+            turn.timeout = turn.timeout.min(system::now() - turn.began + DISK_TIMEOUT);
         }
         store();
         if let Some(turn) = &mut lock(&self.state).turn {
@@ -114,7 +113,7 @@ impl Drop for KeepAlive {
     fn drop(&mut self) {
         // Release the state first, or the thread could park again.
         self.state = Arc::default();
-        self.thread.unpark();
+        self.thread.wake();
     }
 }
 
@@ -139,43 +138,47 @@ fn duty(turn: Option<Turn>, now: Instant) -> Duty {
     }
 }
 
-/// The thread's loop. The event loop never wakes it for a turn, because that would cost a system call each time.
-///
-/// `send` sends the links' backlog and the keep-alives if they are due, and returns whether a peer is reading a backlog.
-fn watch(state: &Weak<Mutex<State>>, send: impl Fn(Option<&[Envelope<Batch>]>) -> bool) {
-    let mut due_at = Instant::now();
-    let mut last_duty = Duty::Send;
-    while let Some(shared) = state.upgrade() {
+/// The thread's own state. The event loop never wakes it for a turn, because that would cost a system call each time.
+struct Watcher {
+    state: Weak<Mutex<State>>,
+    links: Arc<Mutex<Links>>,
+    /// When the next keep-alives are due.
+    due_at: Instant,
+    last_duty: Duty,
+}
+
+impl Watcher {
+    /// During a long turn, sends the links' backlog, and the keep-alives if they are due.
+    fn tick(&mut self) -> Pause {
+        let Some(state) = self.state.upgrade() else {
+            return Pause::End;
+        };
         // Keep the lock while sending, so that no keep-alive follows the messages of a later turn.
-        let state = lock(&shared);
-        let now = Instant::now();
+        let state = lock(&state);
+        let now = system::now();
         let duty = duty(state.turn, now);
         let pause = match duty {
             Duty::Wait(pause) => pause,
             Duty::Send => {
                 let mut messages = None;
-                if now >= due_at {
-                    (messages, due_at) = (Some(&state.messages[..]), now + INTERVAL);
+                if now >= self.due_at {
+                    (messages, self.due_at) = (Some(&state.messages[..]), now + INTERVAL);
                 }
-                match send(messages) {
+                match lock(&self.links).keep_alive(messages) {
                     true => SENDING_INTERVAL,
-                    false => due_at - now,
+                    false => self.due_at - now,
                 }
             }
             Duty::GiveUp => LONG_TURN,
         };
         let (turn, has_peers) = (state.turn, state.has_peers);
         drop(state);
-        drop(shared);
-        if let Some(turn) = turn.filter(|_| duty == Duty::GiveUp && last_duty != duty) {
-            let seconds = turn.began.elapsed().as_secs();
+        if let Some(turn) = turn.filter(|_| duty == Duty::GiveUp && self.last_duty != duty) {
+            let seconds = (now - turn.began).as_secs();
             warn!("busy for {seconds} s without a break: the others will regard this member as failed");
         }
-        last_duty = duty;
-        match has_peers {
-            true => thread::sleep(pause),
-            false => thread::park(),
-        }
+        self.last_duty = duty;
+        if has_peers { Pause::For(pause) } else { Pause::UntilWoken }
     }
 }
 

@@ -16,14 +16,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use log::{info, warn};
-use mio::net::TcpStream;
-use mio::{Interest, Registry, Token, Waker};
+use mio::{Interest, Token};
 
 use super::frames::{self, Hello};
 use super::liveness::{ANSWER_TIMEOUT, Outgoing};
-use super::machine;
 use super::node::Node;
 use super::stream::{Output, Stream};
+use super::system::{self, Registry, TcpStream, Waker};
 use super::tls::Tls;
 use crate::member::peers::LinkState as Contact;
 use crate::member::peers::handshake::StatusUpdate;
@@ -38,22 +37,22 @@ const MAX_WAITING_BYTES: usize = 64 << 20;
 /// The capacity that a link's buffer keeps when it is empty.
 const KEPT_BYTES: usize = 1 << 20;
 /// The pause before a broken link is opened again. It doubles with each failure.
-pub(crate) const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The upper limit for the reconnect backoff.
-pub(crate) const MAX_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// The delay before reconnecting to a peer that has refused this member. The delay ends early if that peer successfully
 /// connects to this member.
 pub(crate) const REFUSED_BACKOFF: Duration = Duration::from_secs(10);
 /// A link that breaks after it has been open for this long is opened again at once.
-pub(crate) const STABLE_AFTER: Duration = Duration::from_millis(100);
+const STABLE_AFTER: Duration = Duration::from_millis(100);
 /// The time for TCP to connect. A new attempt finds a healed network sooner than TCP's retransmissions do.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// The time for a whole attempt, up to the peer's response, unless the peer says that it is busy.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// The time for a whole attempt if the peer has connected to this member within as long. Then it is merely slow.
-pub(crate) const PATIENT_TIMEOUT: Duration = Duration::from_secs(3);
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// When the peer connects to this member, an unanswered attempt of this age is begun again.
-pub(crate) const STALE_AFTER: Duration = Duration::from_millis(300);
+const STALE_AFTER: Duration = Duration::from_millis(300);
 /// If looking up a name takes longer, the previous result is used.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// The maximum number of IP addresses that are tried for one name.
@@ -75,6 +74,8 @@ pub struct Links {
     /// A channel for the results of address lookups, which run on separate threads.
     lookups: (Sender<Lookup>, Receiver<Lookup>),
     wake: Arc<Waker>,
+    /// [`MAX_WAITING_BYTES`], unless a test lowers it.
+    pub(crate) max_waiting_bytes: usize,
 }
 
 /// A finished address lookup, as `(member, host and port, result)`.
@@ -194,6 +195,7 @@ impl Links {
             password: password.map_or(String::new(), |it| it.text().to_owned()),
             lookups: channel(),
             wake,
+            max_waiting_bytes: MAX_WAITING_BYTES,
         }
     }
 
@@ -243,7 +245,7 @@ impl Links {
 
     /// Whether the link to a member is open and its buffer is not full. If not, messages to it are to be dropped.
     pub fn has_room(&self, to: Id) -> bool {
-        (self.links.iter()).any(|link| link.to == to && link.has_room())
+        (self.links.iter()).any(|link| link.to == to && link.has_room(self.max_waiting_bytes))
     }
 
     /// Sends a message to a member, unless its link has no room.
@@ -345,7 +347,7 @@ impl Links {
     /// Sends a status update to the other members. Skips members whose release is too old to understand it.
     pub fn broadcast_status(&mut self, update: &StatusUpdate) {
         let links = self.links.iter_mut();
-        for link in links.filter(|link| link.takes_status_updates && link.has_room()) {
+        for link in links.filter(|link| link.takes_status_updates && link.has_room(self.max_waiting_bytes)) {
             frames::write_status(update, link.output.buffer_mut());
         }
     }
@@ -513,8 +515,8 @@ impl Link {
     }
 
     /// Whether the link is open and its buffer is not full.
-    fn has_room(&self) -> bool {
-        self.is_open() && self.output.len() <= MAX_WAITING_BYTES
+    fn has_room(&self, max_waiting_bytes: usize) -> bool {
+        self.is_open() && self.output.len() <= max_waiting_bytes
     }
 
     fn deadline(&self) -> Time {
@@ -654,7 +656,7 @@ impl Link {
             self.reached = stream.socket().peer_addr().ok();
             if !liveness.takes_pings {
                 // An older leader's heartbeats pass for answers, so let TCP watch the link, too.
-                machine::limit_retransmission(&*stream.socket(), ANSWER_TIMEOUT);
+                system::limit_retransmission(&*stream.socket(), ANSWER_TIMEOUT);
             }
             self.state = State::Open(stream, liveness, now);
         }

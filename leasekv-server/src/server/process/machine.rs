@@ -1,14 +1,12 @@
 //! Helpers that call the operating system to enable TCP keepalive, lower a thread's priority, raise the open-file
 //! limit, and stop the server when its parent process exits.
 
-use std::ffi::c_int;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use log::warn;
-use rustix::ioctl::{Getter, Opcode, ioctl};
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -44,27 +42,6 @@ pub fn limit_retransmission(socket: impl AsFd, timeout: Duration) {
     let _ = (socket, ms);
 }
 
-/// The bytes that were written to a TCP socket, and that the other machine has not acknowledged. 0 if the system does
-/// not tell, as only Linux does.
-pub(crate) fn undelivered_bytes(socket: impl AsFd) -> usize {
-    /// The request has another number on other architectures.
-    const IS_KNOWN: bool = cfg!(all(
-        target_os = "linux",
-        any(
-            target_arch = "x86",
-            target_arch = "x86_64",
-            target_arch = "arm",
-            target_arch = "aarch64",
-            target_arch = "riscv64"
-        )
-    ));
-    const SIOCOUTQ: Opcode = 0x5411;
-    // SAFETY: on these systems, the request writes one `int` and has no other effect.
-    #[expect(unsafe_code, reason = "rustix has no function for this request")]
-    let bytes = IS_KNOWN.then(|| unsafe { ioctl(socket, Getter::<SIOCOUTQ, c_int>::new()) });
-    bytes.and_then(|bytes| bytes.ok()?.try_into().ok()).unwrap_or(0)
-}
-
 /// Lowers the calling thread's priority. Works only on Linux, which has per-thread priorities.
 pub fn lower_thread_priority() {
     #[cfg(target_os = "linux")]
@@ -94,7 +71,7 @@ pub fn processor_times(of_thread: bool) -> Option<[Duration; 2]> {
 
 /// This machine's time of day, since 1970.
 pub fn unix_time() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    super::system::unix_time()
 }
 
 /// The memory that this process may use, in bytes: the least of its resource limits and of those of its control groups.

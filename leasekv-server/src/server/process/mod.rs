@@ -5,7 +5,8 @@
 //! | [`node`] | the member with its data directory and clocks |
 //! | [`problem`] | the reasons why a member is not ready |
 //! | [`clock`] | the member's clock, which counts suspended time |
-//! | [`machine`] | services of the operating system |
+//! | `system` | sockets, clocks, threads and the directory: the real ones, or in unit tests simulated ones |
+//! | [`machine`] | further services of the operating system |
 //! | [`logging`] | writes the log without blocking |
 //! | [`signals`] | receives signals as events |
 //! | [`stream`] | a socket with or without TLS, and the buffer for its output |
@@ -35,4 +36,5 @@ pub mod node;
 pub mod problem;
 pub mod signals;
 pub mod stream;
+pub(crate) mod system;
 pub mod tls;

@@ -3,7 +3,7 @@
 use std::borrow::BorrowMut;
 use std::sync::Mutex;
 use std::sync::mpsc::sync_channel;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use log::{info, warn};
 
@@ -13,19 +13,19 @@ use super::frames::{self, Frame};
 use super::keep_alive::lock;
 use super::links::Links;
 use super::problem::Problem;
+use super::system::{self, Directory};
 use crate::member::peers::INITIAL_MEMBERS;
 use crate::member::peers::handshake::Status;
-use crate::member::{Batch, Member, Options, Peers};
+use crate::member::{Batch, Member, Options, Peers, Recovered};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
-use crate::server::storage::directory::{Directory, Ticket};
+use crate::server::storage::directory::Ticket;
 use crate::server::storage::identity::Identity;
 use leasekv::consensus::message::Body;
 use leasekv::consensus::{Envelope, LogId, Message, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
-use leasekv::stored::jobs;
 
 /// After this long without a leader, new requests fail immediately instead of waiting.
 const FAIL_FAST_AFTER: Duration = Duration::from_secs(5);
@@ -87,39 +87,66 @@ impl Node {
     ///
     /// An error message: the reason why the directory cannot be used.
     pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
-        let (clock, started) = (Clock::start(), Instant::now());
+        let clock = Clock::start();
         let identity = Identity::read(settings)?;
-        let (id, path) = (identity.id, &settings.data);
         let (woken, wakes) = sync_channel(1);
-        let (mut directory, recovered) =
-            Directory::open_with_reserve(path, settings.disk_reserve, &identity, move || {
+        let (directory, recovered) =
+            Directory::open_with_reserve(&settings.data, settings.disk_reserve, &identity, move || {
                 // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
                 let _ = woken.try_send(());
                 wake();
             })?;
-        let now = clock.now();
         let options = Options { max_reply_bytes: settings.max_unread_bytes(), ..Options::default() };
         #[cfg(feature = "mistakes")]
         let options = super::mistakes::add_to(options)?;
-        let member =
-            Member::start(id, identity.initial_members.clone(), identity.seed, options, recovered, rand::random(), now);
-        let mut member = member.map_err(|problem| format!("{}: {problem}", path.display()))?;
-        member.set_limits(RequestLimits {
-            time: settings.max_request_time,
-            max_memory: settings.max_memory,
-            stopwatch: Stopwatch::new(move || started.elapsed()),
-            outcome_bytes: settings.max_outcome_bytes,
-        });
-        member.keyspace().statistics().set_stopwatch(Stopwatch::new(move || clock.now().since_epoch()));
-        member.observer = directory.marker.take().map(|it| Box::new(it) as _);
         let version = match settings.holds_version {
             true => FIRST_VERSION,
             false => LATEST_VERSION,
         };
+        let (mut node, record) = Node::new(settings, clock, identity, directory, recovered, options, version)?;
+        loop {
+            // This cannot block forever: the disk thread also sends a wake-up if the write fails.
+            let _ = wakes.recv();
+            if node.continue_start(record).map_err(|failure| failure.to_string())? {
+                return Ok(node);
+            }
+        }
+    }
+
+    /// Starts the member from what was `recovered`. It offers to switch the log to `version`. Returns the node with the
+    /// ticket of its start's record, for [`continue_start`](Self::continue_start).
+    pub(crate) fn new(
+        settings: &Settings,
+        clock: Clock,
+        identity: Identity,
+        mut directory: Directory,
+        recovered: Option<Recovered>,
+        options: Options,
+        version: u32,
+    ) -> Result<(Node, Ticket), String> {
+        let (id, path, now) = (identity.id, &settings.data, clock.now());
+        let member = Member::start(
+            id,
+            identity.initial_members.clone(),
+            identity.seed,
+            options,
+            recovered,
+            system::random(),
+            now,
+        );
+        let mut member = member.map_err(|problem| format!("{}: {problem}", path.display()))?;
+        member.set_limits(RequestLimits {
+            time: settings.max_request_time,
+            max_memory: settings.max_memory,
+            stopwatch: system::stopwatch(),
+            outcome_bytes: settings.max_outcome_bytes,
+        });
+        member.keyspace().statistics().set_stopwatch(Stopwatch::new(move || clock.now().since_epoch()));
+        member.observer = directory.marker.take().map(|it| Box::new(it) as _);
         let metadata = std::mem::take(&mut directory.metadata);
         check_options(settings, &member)?;
         if let Some(ids) = identity.check_initial_members(settings, &member, &metadata)? {
-            directory.submit(vec![jobs::set_metadata(INITIAL_MEMBERS, &ids)]);
+            directory.store_metadata([(INITIAL_MEMBERS, ids)].into());
         }
         let (members, log) = (member.consensus().members(), member.consensus().log());
         let own_entry = log.configuration().and_then(|it| it.seats.get(&id)).filter(|_| !members.peers().is_empty());
@@ -151,18 +178,19 @@ impl Node {
         if !settings.members.is_empty() {
             node.peers.await_all();
         }
-        node.peers.record_start(rand::random());
-        let failed = |failure: Failure| failure.to_string();
+        node.peers.record_start(system::random());
         node.store();
-        let ticket = node.storing_peers.expect("every start stores the peers' state");
-        while !node.directory.is_durable(ticket) {
-            // This cannot block forever: the disk thread also sends a wake-up if the write fails.
-            let _ = wakes.recv();
-            node.step().map_err(failed)?;
-            node.store();
-        }
-        node.step().map_err(failed)?;
-        Ok(node)
+        let record = node.storing_peers.expect("every start stores the peers' state");
+        Ok((node, record))
+    }
+
+    /// Takes a step after news from the disk. Returns whether the start's `record` is durable, so that peers may be
+    /// contacted.
+    pub(crate) fn continue_start(&mut self, record: Ticket) -> Result<bool, Failure> {
+        let is_durable = self.directory.is_durable(record);
+        self.step()?;
+        self.store();
+        Ok(is_durable)
     }
 
     /// Returns the time of the monotonic clock.
@@ -245,8 +273,7 @@ impl Node {
         self.member.set_disk_room(room);
         self.member.sync_with_peers(now, &mut self.peers);
         before_work(self);
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH);
-        let wall = wall.unwrap_or_default().as_millis();
+        let wall = system::unix_time().as_millis();
         let clock = self.clock;
         let clock = || clock.now();
         self.member.advance_timed(clock, u64::try_from(wall).unwrap_or(u64::MAX));
@@ -363,8 +390,9 @@ impl Node {
         if std::mem::replace(&mut self.written, written) != written {
             self.peers.note_write();
         }
-        for (number, bytes) in self.peers.take_metadata_to_save(now) {
-            self.storing_peers = Some(self.directory.submit(vec![jobs::set_metadata(number, &bytes)]));
+        let metadata = self.peers.take_metadata_to_save(now);
+        if !metadata.is_empty() {
+            self.storing_peers = Some(self.directory.store_metadata(metadata));
         }
         self.directory.store(&mut self.member, now);
     }

@@ -4,12 +4,10 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
-use std::time::Duration;
 
-use mio::net::TcpStream;
-use rustix::net::sockopt::set_socket_linger;
 use rustls::{ClientConnection, ConnectionCommon, ServerConnection, StreamOwned};
 
+use super::system::{self, TcpStream};
 use crate::buffer;
 
 /// A non-blocking connection. Reads and writes that are not possible now fail with [`ErrorKind::WouldBlock`].
@@ -38,7 +36,7 @@ impl Stream {
     /// Makes the drop of a dead connection discard its unsent bytes, which the system would go on sending for minutes.
     pub fn abort(&mut self) {
         // If this fails, the connection merely ends in the ordinary way.
-        let _ = set_socket_linger(&*self.socket(), Some(Duration::ZERO));
+        let _ = system::reset_on_close(self.socket());
     }
 
     /// Whether the other side has presented a valid certificate.

@@ -15,6 +15,7 @@ use super::delays::{Delays, Event};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::links::Links;
 use crate::server::process::node::Node;
+use crate::server::process::system;
 use crate::server::process::{logging, machine};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
@@ -115,7 +116,7 @@ impl Default for Metrics {
             max_clients: 0,
             input_bytes: 0,
             output_bytes: 0,
-            run_id: rand::random(),
+            run_id: system::random(),
             delays: RefCell::default(),
             peak_bytes: Cell::new(0),
             expired_at_reset: Cell::new(0),

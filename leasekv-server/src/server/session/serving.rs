@@ -12,6 +12,7 @@ use crate::member::{self, Member, Port};
 use crate::redis::database::with_prefix;
 use crate::redis::transaction::{CATCH_UP, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
+use crate::server::process::system;
 use leasekv::consensus::Time;
 
 pub use super::admission::{Admission, must_wait};
@@ -301,7 +302,7 @@ fn watch(
         caller.reply(|reply| reply.ok());
         return Ok(());
     }
-    let number = rand::random::<u64>().to_le_bytes();
+    let number = system::random::<u64>().to_le_bytes();
     let args = [args, &[&number[..]]].concat();
     submit(caller, &WATCH_WRITE, &args, shared, now)?;
     let client = &mut *caller.client;

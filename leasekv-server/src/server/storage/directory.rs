@@ -29,7 +29,7 @@ const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
 
 /// Identifies one submission to the disk thread. Later submissions have higher tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(u64);
+pub struct Ticket(pub(crate) u64);
 
 /// A member's open data directory.
 #[derive(Debug)]
@@ -139,6 +139,12 @@ impl Directory {
         self.submitted.0 += 1;
         self.writer.submit(self.submitted.0, jobs);
         self.submitted
+    }
+
+    /// Passes new values of [`metadata`](Self::metadata) to the disk thread.
+    #[cfg(not(test))]
+    pub(crate) fn store_metadata(&mut self, values: BTreeMap<u8, Vec<u8>>) -> Ticket {
+        self.submit(values.iter().map(|(key, bytes)| jobs::set_metadata(*key, bytes)).collect())
     }
 
     /// Whether all submitted jobs up to and including `ticket` are durable. `submit` returns the tickets.

@@ -111,16 +111,28 @@ impl DiskSpace {
         let watch = move || watch(&watched, &shared);
         let thread = std::thread::Builder::new().name("room".to_owned());
         let thread = thread.spawn(watch).map_err(|error| error.to_string())?;
-        Ok(DiskSpace {
+        Ok(DiskSpace::new(reserve, directory.to_owned(), measured, thread.thread().clone()))
+    }
+
+    fn new(reserve: Reserve, directory: PathBuf, measured: Arc<Measurement>, watcher: Thread) -> DiskSpace {
+        DiskSpace {
             reserve,
-            directory: directory.to_owned(),
+            directory,
             measured,
-            watcher: thread.thread().clone(),
+            watcher,
             queued_bytes: 0,
             snapshot_bytes: 0,
             unstored_bytes: 0,
             is_low: false,
-        })
+        }
+    }
+
+    /// A disk that is never short of space.
+    #[cfg(test)]
+    pub(crate) fn endless() -> DiskSpace {
+        let [free_and_written_bytes, capacity_bytes] = [u64::MAX; 2].map(AtomicU64::new);
+        let measured = Measurement { free_and_written_bytes, capacity_bytes, ..Measurement::default() };
+        DiskSpace::new(Reserve(RESERVE_BYTES), PathBuf::new(), Arc::new(measured), std::thread::current())
     }
 
     /// Checks that nobody has deleted the data files. Writes to a deleted file still succeed, but the data is lost when

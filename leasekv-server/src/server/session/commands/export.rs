@@ -9,16 +9,13 @@
 use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use log::{info, warn};
-use mio::Registry;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::io::Errno;
 use rustix::net::Shutdown;
 
 use super::Caller;
@@ -29,6 +26,7 @@ use crate::server::backup::requests::Export;
 use crate::server::process::machine;
 use crate::server::process::node::Node;
 use crate::server::process::stream::{Output, Stream};
+use crate::server::process::system::{self, Registry};
 use crate::server::session::Shared;
 use crate::server::session::client::Client;
 use crate::server::session::connections::{Connection, Remote};
@@ -155,7 +153,7 @@ pub fn send(connection: Connection, registry: &Registry) {
         }
     };
     let begun = registry.deregister(stream.socket()).and_then(|()| {
-        let socket = stream.socket().as_fd().try_clone_to_owned()?;
+        let socket = system::duplicate_socket(stream.socket())?;
         receivers().push(Receiver { id, from, since, client, socket });
         let thread = std::thread::Builder::new().name("export".to_owned());
         thread.spawn(move || copy(stream))
@@ -201,11 +199,7 @@ impl Bulks {
                 return Err(io::Error::other(format!("it has read nothing for {} s", self.stall_timeout.as_secs())));
             }
             // A socket takes bytes long before it counts as writable, so try again after a while in any case.
-            let wait = Timespec::try_from(self.stall_timeout / 60).map_err(io::Error::other)?;
-            match poll(&mut [PollFd::new(&*self.stream.socket(), PollFlags::OUT)], Some(&wait)) {
-                Ok(_) | Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
+            system::wait_until_writable(self.stream.socket(), self.stall_timeout / 60)?;
         }
         Ok(())
     }
@@ -226,8 +220,6 @@ impl Write for Bulks {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
-
     use super::*;
     use crate::redis::{Keyspace, Protocol, Reply, look_up};
 
@@ -236,12 +228,9 @@ mod tests {
         let (mut keyspace, value) = (Keyspace::new(7), vec![0; 4 << 20]);
         let args: [&[u8]; 3] = [b"SET", b"key", &value];
         keyspace.write(look_up(&args).expect("a command"), &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let socket = TcpStream::connect(listener.local_addr().expect("an address")).expect("it listens");
-        socket.set_nonblocking(true).expect("a socket");
-        rustix::net::sockopt::set_socket_send_buffer_size(&socket, 4_096).expect("a socket");
+        let (socket, _unread) = system::TcpStream::pair();
         let export = Export::begin(&keyspace, 1 << 20).expect("few others are running");
-        let copied = copy(&export, Stream::Plain(mio::net::TcpStream::from_std(socket)), Duration::from_millis(200));
+        let copied = copy(&export, Stream::Plain(socket), Duration::from_millis(200));
         assert!(copied.expect_err("it cannot finish").to_string().contains("it has read nothing"));
     }
 }

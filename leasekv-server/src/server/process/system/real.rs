@@ -1,0 +1,142 @@
+//! The real operating system.
+
+use std::ffi::c_int;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use mio::{Interest, Token};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::ioctl::{Getter, Opcode, ioctl};
+use rustix::net::{AddressFamily, SocketType};
+use rustix::time::{ClockId, clock_gettime};
+
+use super::Pause;
+use crate::redis::Stopwatch;
+
+pub(crate) use crate::server::process::machine::{keep_alive, limit_retransmission};
+pub(crate) use crate::server::process::signals::Signals;
+pub(crate) use crate::server::storage::directory::Directory;
+pub(crate) use mio::event::Event;
+pub(crate) use mio::net::{TcpListener, TcpStream};
+pub(crate) use mio::{Events, Poll, Registry, Waker};
+pub(crate) use rand::random;
+
+/// The backlog passed to `listen`. The operating system may lower it.
+const LISTEN_BACKLOG: i32 = 4_096;
+
+/// Binds a socket to `address` without listening yet. Connections are refused until [`listen`] is called.
+pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let family = match address {
+        SocketAddr::V4(_) => AddressFamily::INET,
+        SocketAddr::V6(_) => AddressFamily::INET6,
+    };
+    let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
+    rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    rustix::io::ioctl_fionbio(&socket, true)?;
+    rustix::net::bind(&socket, &address)?;
+    Ok(TcpListener::from_std(socket.into()))
+}
+
+pub(crate) fn listen(mut listener: TcpListener, poll: &Poll, token: Token) -> io::Result<TcpListener> {
+    rustix::net::listen(&listener, LISTEN_BACKLOG)?;
+    poll.registry().register(&mut listener, token, Interest::READABLE)?;
+    Ok(listener)
+}
+
+/// Another handle of a listener, for another [`Poll`].
+pub(crate) fn duplicate_listener(listener: &TcpListener) -> io::Result<TcpListener> {
+    Ok(TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into()))
+}
+
+/// Another handle of a socket, for another thread.
+pub(crate) fn duplicate_socket(socket: &TcpStream) -> io::Result<OwnedFd> {
+    socket.as_fd().try_clone_to_owned()
+}
+
+/// Makes the drop of a socket reset its connection.
+pub(crate) fn reset_on_close(socket: &TcpStream) -> io::Result<()> {
+    Ok(rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO))?)
+}
+
+/// Blocks until a socket is writable, for `timeout` at most.
+pub(crate) fn wait_until_writable(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
+    let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
+    match poll(&mut [PollFd::new(socket, PollFlags::OUT)], Some(&timeout)) {
+        Ok(_) | Err(Errno::INTR) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The bytes that were written to a TCP socket, and that the other machine has not acknowledged. 0 if the system does
+/// not tell, as only Linux does.
+pub(crate) fn undelivered_bytes(socket: impl AsFd) -> usize {
+    /// The request has another number on other architectures.
+    const IS_KNOWN: bool = cfg!(all(
+        target_os = "linux",
+        any(
+            target_arch = "x86",
+            target_arch = "x86_64",
+            target_arch = "arm",
+            target_arch = "aarch64",
+            target_arch = "riscv64"
+        )
+    ));
+    const SIOCOUTQ: Opcode = 0x5411;
+    // SAFETY: on these systems, the request writes one `int` and has no other effect.
+    #[expect(unsafe_code, reason = "rustix has no function for this request")]
+    let bytes = IS_KNOWN.then(|| unsafe { ioctl(socket, Getter::<SIOCOUTQ, c_int>::new()) });
+    bytes.and_then(|bytes| bytes.ok()?.try_into().ok()).unwrap_or(0)
+}
+
+/// Reads the clock that stands still while the machine is suspended.
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+/// Reads the clock that goes on while the machine is suspended.
+pub(crate) fn time_since_boot() -> Duration {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    const SOURCE: ClockId = ClockId::Boottime;
+    /// On macOS and OpenBSD, this is the clock that counts suspended time.
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    const SOURCE: ClockId = ClockId::Monotonic;
+    Duration::try_from(clock_gettime(SOURCE)).expect("the time since the boot is not negative")
+}
+
+pub(crate) fn unix_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The stopwatch that limits the time of requests.
+pub(crate) fn stopwatch() -> Stopwatch {
+    let started = Instant::now();
+    Stopwatch::new(move || started.elapsed())
+}
+
+/// A thread that calls one function again and again.
+#[derive(Debug)]
+pub(crate) struct Repeater(Thread);
+
+impl Repeater {
+    pub(crate) fn start(name: &str, mut tick: impl FnMut() -> Pause + Send + 'static) -> io::Result<Repeater> {
+        let repeat = move || {
+            loop {
+                match tick() {
+                    Pause::For(pause) => thread::sleep(pause),
+                    Pause::UntilWoken => thread::park(),
+                    Pause::End => return,
+                }
+            }
+        };
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(repeat)?;
+        Ok(Repeater(thread.thread().clone()))
+    }
+
+    pub(crate) fn wake(&self) {
+        self.0.unpark();
+    }
+}

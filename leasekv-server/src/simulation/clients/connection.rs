@@ -1,0 +1,348 @@
+//! The clients' ends of their connections. They send requests in RESP, whole or in pieces, and read promptly or late.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io::{ErrorKind, Read, Write};
+use std::net::Shutdown;
+use std::ops::{Index, IndexMut};
+use std::time::Duration;
+
+use mio::{Interest, Token};
+use rand::RngExt;
+
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::redis::{Kind, find};
+use crate::simulation::cluster::{Cluster, LISTEN_PORT, STANDALONE_PORT};
+use crate::simulation::coverage::Case;
+use crate::simulation::event::Event;
+use crate::simulation::service::Cause;
+use crate::simulation::system::network::address;
+use crate::simulation::system::{Registry, TcpStream, reset_on_close};
+use leasekv::consensus::Term;
+
+/// The longest pause of a lazy client between two pieces, and before it reads.
+const LAZY_PAUSE: Duration = Duration::from_millis(120);
+
+/// The words of a request, beginning with the command's name.
+pub(crate) type Request = Vec<Vec<u8>>;
+
+pub(crate) fn request(words: &[&str]) -> Request {
+    words.iter().map(|word| word.as_bytes().to_vec()).collect()
+}
+
+/// The request whose words are separated by spaces.
+pub(crate) fn words(line: &str) -> Request {
+    line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
+}
+
+/// Whether a reply says that the request was not run here, because of the member's role or state.
+pub(crate) fn is_refusal(reply: &[u8]) -> bool {
+    ["-MOVED", "-CLUSTERDOWN", "-LOADING", "-EXECABORT Transaction discarded because of: CLUSTERDOWN"]
+        .iter()
+        .any(|start| reply.starts_with(start.as_bytes()))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ConnectionId(pub(crate) usize);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Port {
+    Listen,
+    Standalone,
+}
+
+/// Who takes the replies of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// The random client with this number.
+    Client(usize),
+    Twins,
+    /// One of a crowd, which leaves with its first reply.
+    Crowd,
+    /// A test, which looks at them itself.
+    Test,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Manner {
+    Whole,
+    /// In a few pieces, which end anywhere.
+    Split,
+    /// In pieces with long pauses, and without reading until all are sent. Meanwhile the socket takes few replies.
+    Lazy,
+}
+
+/// What is to be expected of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Awaited {
+    Read,
+    /// Anything else that does not block.
+    Write,
+    Blocking,
+}
+
+pub(crate) struct Connection {
+    /// `None` once the connection has ended, or the client has closed it.
+    stream: Option<TcpStream>,
+    pub(crate) owner: Owner,
+    pub(crate) member: usize,
+    pub(crate) port: Port,
+    /// The [life](crate::simulation::machine::Machine::life) of the server.
+    pub(crate) life: u64,
+    pub(crate) opened_at: Duration,
+    /// Whether it was opened before the member's switch to log version 5.
+    pub(crate) is_early: bool,
+    is_readonly: bool,
+    has_subscribed: bool,
+    /// Whether the client has closed its sending side, or does so once all is sent.
+    pub(crate) has_left: bool,
+    /// The pieces to send, each not before its time.
+    unsent: VecDeque<(Duration, VecDeque<u8>)>,
+    reads_at: Duration,
+    input: Vec<u8>,
+    /// The requests without a reply, each with the member's term when it was sent.
+    unanswered: VecDeque<(Awaited, Term)>,
+    /// Since when the next reply has been due, and how long the servers had worked by then.
+    due_since: (Duration, Duration),
+    /// The replies that the owner has not taken.
+    pub(crate) replies: VecDeque<Vec<u8>>,
+    /// The messages of channels.
+    pub(crate) messages: Vec<Vec<u8>>,
+    /// Whether the server has closed or refused it.
+    pub(crate) has_ended: bool,
+    /// Why the server has closed it. `None` if it has not, or has refused it.
+    pub(crate) cause: Option<Cause>,
+}
+
+impl Connection {
+    /// Since when the next reply has been due; `None` if there is no request, or the next one may block.
+    pub(crate) fn waiting_since(&self) -> Option<(Duration, Duration)> {
+        (self.unanswered.front()?.0 != Awaited::Blocking).then_some(self.due_since)
+    }
+
+    /// Whether it cannot go on if a snapshot replaces entries.
+    pub(crate) fn needs_each_entry(&self) -> bool {
+        self.has_subscribed || self.unanswered.iter().any(|(awaited, _)| *awaited != Awaited::Read)
+    }
+
+    /// Whether it needs no leader.
+    pub(crate) fn is_only_reading(&self) -> bool {
+        self.is_readonly && !self.needs_each_entry()
+    }
+
+    fn flush(&mut self, now: Duration) {
+        let Some(stream) = &mut self.stream else {
+            return;
+        };
+        while let Some((_, piece)) = self.unsent.front_mut().filter(|(at, _)| *at <= now) {
+            // A read finds out if the connection is broken.
+            let Ok(count) = stream.write(piece.make_contiguous()) else {
+                return;
+            };
+            piece.drain(..count);
+            self.unsent.pop_front_if(|(_, piece)| piece.is_empty());
+        }
+        if self.has_left && self.unsent.is_empty() {
+            stream.shutdown(Shutdown::Write).expect("it cannot fail");
+        }
+    }
+
+    /// Reads all that has arrived. Returns whether the connection has ended.
+    fn fill(&mut self, buffer: &mut [u8]) -> bool {
+        let Some(stream) = &mut self.stream else {
+            return false;
+        };
+        stream.set_receive_buffer(None);
+        loop {
+            match stream.read(buffer) {
+                Ok(count @ 1..) => self.input.extend_from_slice(&buffer[..count]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
+                Ok(0) | Err(_) => return true,
+            }
+        }
+    }
+}
+
+/// The position behind the reply that begins at `at`; `None` if it is not complete.
+fn end_of_reply(bytes: &[u8], at: usize) -> Option<usize> {
+    let body = at + memchr::memchr(b'\n', bytes.get(at..)?)? + 1;
+    let count = || str::from_utf8(&bytes[at + 1..body - 2]).ok()?.parse::<usize>().ok();
+    let elements = match bytes[at] {
+        b'$' | b'=' => return count().map_or(Some(body), |it| Some(body + it + 2).filter(|end| *end <= bytes.len())),
+        b'*' | b'>' | b'~' => count().unwrap_or(0),
+        b'%' => 2 * count().unwrap_or(0),
+        _ => 0,
+    };
+    (0..elements).try_fold(body, |at, _| end_of_reply(bytes, at))
+}
+
+fn is_message(reply: &[u8]) -> bool {
+    [&b"3\r\n$7\r\nmessage\r\n"[..], b"4\r\n$8\r\npmessage\r\n"].iter().any(|start| reply[1..].starts_with(start))
+}
+
+/// All connections of a run.
+#[derive(Default)]
+pub(crate) struct Connections {
+    all: Vec<Connection>,
+    open: BTreeSet<ConnectionId>,
+    buffer: Vec<u8>,
+}
+
+impl Connections {
+    pub(crate) fn open(&self) -> impl Iterator<Item = &Connection> {
+        self.open.iter().map(|id| &self[*id])
+    }
+
+    pub(crate) fn all(&self) -> &[Connection] {
+        &self.all
+    }
+}
+
+impl Index<ConnectionId> for Connections {
+    type Output = Connection;
+
+    fn index(&self, id: ConnectionId) -> &Connection {
+        &self.all[id.0]
+    }
+}
+
+impl IndexMut<ConnectionId> for Connections {
+    fn index_mut(&mut self, id: ConnectionId) -> &mut Connection {
+        &mut self.all[id.0]
+    }
+}
+
+impl Cluster {
+    pub(crate) fn connect(&mut self, owner: Owner, member: usize, port: Port) -> ConnectionId {
+        let id = ConnectionId(self.connections.all.len());
+        let number = if port == Port::Listen { LISTEN_PORT } else { STANDALONE_PORT };
+        let mut stream = TcpStream::connect(address(member, number)).expect("it fails only later");
+        Registry.register(&mut stream, Token(id.0), Interest::READABLE).expect("it cannot fail");
+        self.connections.open.insert(id);
+        self.connections.all.push(Connection {
+            stream: Some(stream),
+            owner,
+            member,
+            port,
+            life: self.machines[member].life,
+            opened_at: self.now,
+            is_early: self.version(member) < OUTCOME_VERSION,
+            is_readonly: false,
+            has_subscribed: false,
+            has_left: false,
+            unsent: VecDeque::new(),
+            reads_at: Duration::ZERO,
+            input: Vec::new(),
+            unanswered: VecDeque::new(),
+            due_since: Default::default(),
+            replies: VecDeque::new(),
+            messages: Vec::new(),
+            has_ended: false,
+            cause: None,
+        });
+        id
+    }
+
+    pub(crate) fn send(&mut self, id: ConnectionId, requests: &[Request], manner: Manner) {
+        let term = self.term_at(id);
+        let connection = &mut self.connections[id];
+        let was_idle = connection.unanswered.is_empty();
+        let mut bytes = Vec::new();
+        for request in requests {
+            write!(bytes, "*{}\r\n", request.len()).expect("writing to memory cannot fail");
+            for word in request {
+                write!(bytes, "${}\r\n", word.len()).expect("writing to memory cannot fail");
+                bytes.extend_from_slice(word);
+                bytes.extend_from_slice(b"\r\n");
+            }
+            let awaited = match &request[0][..] {
+                b"BLPOP" | b"BLMOVE" | b"BZPOPMIN" | b"XREAD" | b"XREADGROUP" | b"WAIT" => Awaited::Blocking,
+                b"READONLY" => Awaited::Read,
+                name if find(name).is_some_and(|spec| spec.kind == Kind::Read) => Awaited::Read,
+                _ => Awaited::Write,
+            };
+            connection.unanswered.push_back((awaited, term));
+            connection.is_readonly |= request[0] == b"READONLY";
+            connection.has_subscribed |= request[0].ends_with(b"SUBSCRIBE");
+        }
+        let longest_pause = if manner == Manner::Lazy { LAZY_PAUSE } else { Duration::from_millis(1) };
+        let (mut at, mut times) = (self.now, Vec::new());
+        for _ in 0..if manner == Manner::Whole { 0 } else { self.rng.random_range(1..4) } {
+            let rest = bytes.split_off(self.rng.random_range(0..bytes.len()));
+            connection.unsent.push_back((at, std::mem::replace(&mut bytes, rest).into()));
+            at += longest_pause.mul_f64(self.rng.random());
+            times.push(at);
+        }
+        connection.unsent.push_back((at, bytes.into()));
+        if let Some(stream) = connection.stream.as_ref().filter(|_| manner == Manner::Lazy) {
+            stream.set_receive_buffer(Some(self.rng.random_range(1..50)));
+            at += longest_pause.mul_f64(self.rng.random());
+            connection.reads_at = at;
+            times.push(at);
+        }
+        if was_idle {
+            connection.due_since = (at, self.disturbance.work);
+        }
+        connection.flush(self.now);
+        times.into_iter().for_each(|at| self.schedule(at - self.now, Event::Socket(id)));
+    }
+
+    fn term_at(&self, id: ConnectionId) -> Term {
+        self.machines[self.connections[id].member].member().map_or(Term(0), |it| it.consensus().term())
+    }
+
+    /// Sends and reads as far as possible. The owner then finds new replies, or the end.
+    pub(crate) fn exchange(&mut self, id: ConnectionId) {
+        let (term, Connections { all, open, buffer }) = (self.term_at(id), &mut self.connections);
+        let connection = &mut all[id.0];
+        connection.flush(self.now);
+        buffer.resize(64 << 10, 0);
+        let has_ended = connection.reads_at <= self.now && connection.fill(buffer);
+        let (mut at, mut wrong) = (0, None);
+        while let Some(end) = end_of_reply(&connection.input, at) {
+            let reply = connection.input[at..end].to_vec();
+            at = end;
+            if is_message(&reply) {
+                connection.messages.push(reply);
+                continue;
+            }
+            let is_standalone = connection.port == Port::Standalone;
+            match connection.unanswered.pop_front() {
+                Some((Awaited::Write, sent)) if sent < term && is_standalone => {
+                    self.coverage.count(Case::WriteAcrossFailover)
+                }
+                Some(_) => {}
+                None => wrong = Some(reply.clone()),
+            }
+            if is_standalone && !connection.is_early && is_refusal(&reply) {
+                wrong = Some(reply.clone());
+            }
+            connection.due_since = (self.now.max(connection.due_since.0), self.disturbance.work);
+            connection.replies.push_back(reply);
+        }
+        connection.input.drain(..at);
+        if has_ended {
+            (connection.stream, connection.has_ended, connection.input) = (None, true, Vec::new());
+            open.remove(&id);
+        }
+        if let Some(reply) = wrong {
+            self.record_violation(format!("{id:?} gets {:?}", String::from_utf8_lossy(&reply)));
+        }
+    }
+
+    /// Closes the sending side, once all requests are sent.
+    pub(crate) fn half_close(&mut self, id: ConnectionId) {
+        self.connections[id].has_left = true;
+        self.schedule(Duration::ZERO, Event::Socket(id));
+    }
+
+    pub(crate) fn close(&mut self, id: ConnectionId) {
+        self.connections.open.remove(&id);
+        let connection = &mut self.connections[id];
+        (connection.stream, connection.has_left) = (None, true);
+    }
+
+    pub(crate) fn reset(&mut self, id: ConnectionId) {
+        self.connections[id].stream.iter().for_each(|it| reset_on_close(it).expect("it cannot fail"));
+        self.close(id);
+    }
+}

@@ -1,0 +1,185 @@
+//! Runs in which most clients use the standalone port of any member, with the requests that only they send.
+
+use std::collections::BTreeSet;
+use std::env;
+
+use rand::RngExt;
+
+use super::connection::{ConnectionId, Port, request};
+use super::{Client, PendingRequest};
+use crate::member::forwarding::{Availability, Mistake};
+use crate::redis::Keyspace;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::simulation::cluster::Cluster;
+use crate::simulation::coverage::{Case, Coverage};
+use crate::simulation::judge::read;
+use crate::simulation::scenarios::calm_world_of;
+use crate::simulation::world::{Plan, World};
+use crate::simulation::{
+    SECOND, assert_no_violations, find_failures, members_from_env, play, seeds_from_env, short_runs,
+};
+
+/// The clients from this number on use the standalone port.
+pub(crate) const FIRST_CLIENT: usize = 2;
+/// The list to which clients push, and from which they pop with `BLPOP`.
+const QUEUE: &str = "queue";
+
+/// A request that only standalone clients send.
+#[derive(Clone, Debug)]
+pub(crate) enum Expected {
+    /// A read or a write of a counter that only this connection uses. It must have this value afterwards.
+    Count(u32),
+    Enqueue(String),
+    Dequeue,
+}
+
+/// What a standalone client has done.
+#[derive(Default)]
+pub(crate) struct Doings {
+    /// The value of the present connection's counter.
+    pub(crate) count: u32,
+    enqueued: Vec<String>,
+    dequeued: Vec<String>,
+    /// The number of pops whose connection was lost.
+    pub(crate) lost_pops: usize,
+}
+
+/// Adds further requests to the end of a standalone client's pipeline.
+pub(crate) fn add_requests(client: &mut Client, cluster: &mut Cluster, id: ConnectionId) {
+    let connection = &cluster.connections[id];
+    if connection.port != Port::Standalone || cluster.version(connection.member) < OUTCOME_VERSION {
+        return;
+    }
+    let (counter, mut all) = (format!("count{}", id.0), Vec::new());
+    for _ in 0..cluster.rng.random_range(0..4) {
+        let (is_write, words): (_, &[&str]) = match cluster.rng.random_range(0..6) {
+            0 => (true, &["EVAL", "return redis.call('INCR', KEYS[1])", "1", &counter]),
+            1 => (false, &["EVAL_RO", "return redis.call('GET', KEYS[1])", "1", &counter]),
+            2 | 3 => (true, &["INCR", &counter]),
+            _ => (false, &["GET", &counter]),
+        };
+        client.doings.count += u32::from(is_write);
+        all.push((request(words), Expected::Count(client.doings.count)));
+    }
+    match cluster.rng.random_range(0..8) {
+        0 => all.push((request(&["BLPOP", QUEUE, "0.3"]), Expected::Dequeue)),
+        1 => {
+            let element = client.unique_string();
+            all.push((request(&["RPUSH", QUEUE, &element]), Expected::Enqueue(element)));
+        }
+        _ => {}
+    }
+    all.into_iter().for_each(|(request, expected)| client.add(request, PendingRequest::Standalone(expected)));
+}
+
+impl Doings {
+    pub(crate) fn check_reply(&mut self, expected: &Expected, reply: &[u8]) -> Result<(), String> {
+        let text = String::from_utf8_lossy(reply);
+        let last = text.lines().last().unwrap_or_default().trim_start_matches(':');
+        match expected {
+            Expected::Count(count) if last == count.to_string() || *count == 0 && last == "$-1" => {}
+            Expected::Count(count) => return Err(format!("a connection's counter is {text:?} instead of {count}")),
+            Expected::Enqueue(element) => self.enqueued.push(element.clone()),
+            Expected::Dequeue if last == "*-1" => {}
+            Expected::Dequeue => self.dequeued.push(last.to_owned()),
+        }
+        Ok(())
+    }
+}
+
+/// Checks that each element of the queue was delivered at most once, and is missing only if a pop has lost its client.
+pub(crate) fn check_queue(clients: &[Client], keyspace: &Keyspace) -> Result<(), String> {
+    let left = read(keyspace, 0, &request(&["LRANGE", QUEUE, "0", "-1"]));
+    let (left, all) = (String::from_utf8_lossy(&left), || clients.iter().map(|client| &client.doings));
+    let mut seen = BTreeSet::new();
+    for element in all().flat_map(|it| &it.dequeued).map(String::as_str).chain(left.lines().skip(2).step_by(2)) {
+        if !seen.insert(element) {
+            return Err(format!("{element} has been in the queue twice"));
+        }
+    }
+    let missing: Vec<&String> = all().flat_map(|it| &it.enqueued).filter(|it| !seen.contains(it.as_str())).collect();
+    match missing.len() <= all().map(|it| it.lost_pops).sum() {
+        true => Ok(()),
+        false => Err(format!("{missing:?} were popped, but not delivered")),
+    }
+}
+
+pub(crate) fn plan(members: usize, has_changes: bool) -> Plan {
+    Plan { has_standalone: true, ..short_runs::plan(members, has_changes) }
+}
+
+/// Plays the seeds up to `count`, with several sizes of clusters. A tenth are long runs.
+fn play_mix(count: u64) {
+    let long = Plan { has_standalone: true, ..Plan::default() };
+    let plans = [(0..9, plan(3, false)), (9..10, plan(1, true)), (10..13, plan(5, false)), (13..18, plan(3, true))];
+    let mut coverage = Coverage::default();
+    for (twentieths, plan) in plans.into_iter().chain([(18..20, long)]) {
+        coverage.add(&assert_no_violations(count * twentieths.start / 20..count * twentieths.end / 20, &plan));
+    }
+    println!("{coverage:?}");
+    assert!(coverage.has(Case::WriteAcrossFailover) && coverage.has(Case::ClosedBySnapshot));
+}
+
+#[test]
+fn clients_of_any_member_see_only_pauses_under_dense_faults() {
+    play_mix(40);
+}
+
+/// Plays 10,000 runs, or `COUNT=N`. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
+#[test]
+#[ignore = "slow: .ci/long simulation"]
+fn thousands_of_seeds_with_standalone_clients() {
+    match seeds_from_env() {
+        Some(seeds) => _ = assert_no_violations(seeds, &plan(members_from_env(), env::var("CHANGES").is_ok())),
+        None => play_mix(env::var("COUNT").map_or(10_000, |it| it.parse().expect("COUNT=N"))),
+    }
+}
+
+#[test]
+fn mistakes_in_forwarding_are_found() {
+    for mistake in [Mistake::NoFence, Mistake::NoTermCheck, Mistake::ResendAfterSnapshot, Mistake::AcceptGaps] {
+        let found = find_failures(0..2_000, 1, &Plan { forwarding_mistake: Some(mistake), ..plan(3, false) });
+        let (seed, what) = found.first().unwrap_or_else(|| panic!("{mistake:?} was not found"));
+        println!("{mistake:?}, seed {seed}: {what}");
+        assert_eq!(play(*seed, &plan(3, false)), Ok(()), "without {mistake:?}, seed {seed}");
+    }
+}
+
+fn calm_world(seed: u64) -> World {
+    let plan = Plan { has_standalone: true, has_changes: true, keeps_log: true, ..Plan::default() };
+    let mut world = calm_world_of(seed, plan);
+    world.run_for(SECOND);
+    world
+}
+
+#[test]
+fn a_leader_that_is_frozen_for_long_keeps_its_clients() {
+    let closed = |world: &World| {
+        let staying = world.cluster.connections.all().iter().filter(|it| it.port == Port::Standalone && !it.has_left);
+        staying.filter_map(|it| it.cause).collect::<Vec<_>>()
+    };
+    for seed in 0..3 {
+        let mut world = calm_world(seed);
+        let (leader, before) = (world.cluster.leader(), closed(&world));
+        world.cluster.freeze(leader, 12 * SECOND);
+        world.run_for(14 * SECOND);
+        assert_eq!(closed(&world), before);
+        assert!(world.clients.all.iter().all(|client| client.served_at > world.cluster.now - SECOND));
+    }
+}
+
+#[test]
+fn a_member_that_is_cut_off_closes_its_port_and_opens_it_again() {
+    let mut world = calm_world(1);
+    let leader = world.cluster.leader();
+    for index in [(leader + 1) % 3, leader] {
+        world.cluster.cut_off(index);
+        world.run_for(4 * SECOND);
+        assert_eq!(world.availability(index), Some(Availability::Open));
+        world.run_for(5 * SECOND);
+        assert_eq!(world.availability(index), Some(Availability::Closed));
+        world.cluster.heal();
+        world.run_for(3 * SECOND);
+        assert_eq!(world.availability(index), Some(Availability::Open));
+    }
+}

@@ -1,0 +1,400 @@
+//! The simulated cluster: its machines, the clients' connections to them, and the queue of events.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::rngs::Xoshiro256PlusPlus;
+
+use super::clients::connection::{ConnectionId, Connections};
+use super::clients::scripts;
+use super::coverage::{Case, Coverage, LogReader};
+use super::event::Event;
+use super::machine::Machine;
+use super::service::Disturbance;
+use super::system::network::{CLIENT_HOST, LARGE_BUFFER_BYTES, address};
+use super::system::{self, System, with_network};
+use super::world::Plan;
+use crate::member::{Batch, Member, Options};
+use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::server::config::options::GivenOptions;
+use crate::server::config::settings::{Purpose, Settings};
+use leasekv::consensus::{Body, Configuration, Index, Members, RoleName, Term};
+use leasekv::id::Id;
+use leasekv::promises::raft::{CheckResult, RaftChecker, Step};
+
+/// The maximum number of machines in a run, including those of removed members.
+pub(crate) const MAX_MACHINES: usize = 16;
+pub(crate) const LISTEN_PORT: u16 = 7001;
+pub(crate) const STANDALONE_PORT: u16 = 6379;
+
+/// The bytes of the entries that were sent to a member.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    highest: Index,
+    pub(crate) new_bytes: usize,
+    pub(crate) repeated_bytes: usize,
+}
+
+/// The servers in virtual time. Raft's invariants are checked after each step of a member.
+///
+/// A thread can have only one cluster at a time, because it has only one [`System`].
+pub(crate) struct Cluster {
+    pub(crate) now: Duration,
+    pub(crate) rng: Xoshiro256PlusPlus,
+    events: BTreeMap<(Duration, u64), Event>,
+    /// The clients' connections that have an event.
+    ready: VecDeque<ConnectionId>,
+    /// A counter that generates unique IDs for events, keys and partitions.
+    last_number: u64,
+    /// A machine's index is also its member ID.
+    pub(crate) machines: Vec<Machine>,
+    pub(crate) connections: Connections,
+    /// The number of founding members.
+    pub(crate) initial_members: usize,
+    /// The time since which the members' clock for key expiry has been correct; `None` while it may be wrong. The tests
+    /// check expiry times only for keys written since then.
+    ///
+    /// Members learn that clock from timestamps in new log entries. A leader that has seen no such entry since its
+    /// startup uses its own wall clock instead, which the simulation deliberately sets wrong.
+    pub(crate) trusted_since: Option<Duration>,
+    /// The time from which starting members offer the latest version of the log format.
+    pub(crate) upgrades_at: Duration,
+    pub(crate) options: Options,
+    /// The work between two readings of a server's stopwatch.
+    pub(crate) tick: Duration,
+    /// A lower limit for the buffers of links. With it, single messages are lost.
+    pub(crate) link_bytes: Option<usize>,
+    /// The total bytes of snapshot data that members have sent.
+    pub(crate) snapshot_bytes: usize,
+    /// The entries that were sent to each member.
+    pub(crate) traffic: BTreeMap<usize, Traffic>,
+    /// The ID of the latest network partition. Events that would heal an earlier partition are ignored.
+    pub(crate) partition_id: u64,
+    pub(crate) disturbance: Disturbance,
+    pub(crate) plan: Plan,
+    pub(crate) is_calm: bool,
+    /// The number of events handled since simulated time last advanced. Used to detect a livelock.
+    events_this_instant: u32,
+    pub(crate) promises: RaftChecker<Batch>,
+    /// A description of the first failed check, including when it failed.
+    pub(crate) violation: Option<String>,
+    log_reader: LogReader,
+    pub(crate) coverage: Coverage,
+}
+
+impl Cluster {
+    pub(crate) fn new(plan: &Plan, has_large: bool, mut rng: Xoshiro256PlusPlus) -> Cluster {
+        let log_bytes = match has_large {
+            _ if plan.keeps_log => usize::MAX,
+            true => rng.random_range(1 << 20..4 << 20),
+            false => rng.random_range(500..20_000),
+        };
+        let mut options = Options { log_bytes, ..Options::default() };
+        options.consensus.limits.max_append_bytes = rng.random_range(200..5_000);
+        options.consensus.mistake = plan.mistake;
+        if plan.has_scripts && rng.random_bool(0.8) {
+            options.entry_bytes = rng.random_range(64..300);
+            options.max_full_in_flight = rng.random_range(2..=8);
+        }
+        if let Some(lease) = plan.lease {
+            options.consensus.timing.lease = lease;
+            options.shortest_lease = lease;
+        }
+        let tick = Duration::from_micros(plan.ticks_us[rng.random_range(0..plan.ticks_us.len())]);
+        let mut system = System::new(rng.random(), tick);
+        if (plan.has_faults || plan.has_deadlines) && !has_large {
+            system.network.buffer_bytes = [4 << 10, 32 << 10, LARGE_BUFFER_BYTES][rng.random_range(0..3)];
+            system.network.split_probability = [0.0, 0.01, 0.1][rng.random_range(0..3)];
+        }
+        let loses_messages = plan.has_faults && !plan.has_connection_faults && !has_large && rng.random_bool(0.3);
+        system::with(|present| *present = system);
+        Cluster {
+            now: Duration::ZERO,
+            events: BTreeMap::new(),
+            ready: VecDeque::new(),
+            last_number: 0,
+            machines: (0..plan.members)
+                .map(|index| Machine::new(Members::new(id(index), &peers(index, plan.members)), &mut rng))
+                .collect(),
+            connections: Connections::default(),
+            initial_members: plan.members,
+            trusted_since: None,
+            // Most clusters use the latest version of the log format from the beginning.
+            upgrades_at: match rng.random_bool(0.8) || plan.has_changes {
+                true => Duration::ZERO,
+                false if plan.is_short => Duration::from_millis(rng.random_range(0..3_000)),
+                false => Duration::from_millis(rng.random_range(0..8_000)),
+            },
+            options,
+            tick,
+            link_bytes: loses_messages.then_some(50_000),
+            snapshot_bytes: 0,
+            traffic: BTreeMap::new(),
+            partition_id: 0,
+            disturbance: Disturbance::default(),
+            plan: *plan,
+            is_calm: false,
+            events_this_instant: 0,
+            promises: RaftChecker::with_disks(MAX_MACHINES),
+            violation: None,
+            log_reader: LogReader::default(),
+            coverage: Coverage::default(),
+            rng,
+        }
+    }
+
+    /// The settings of a machine's server.
+    pub(crate) fn settings(&self, index: usize) -> Settings {
+        let (listen, standalone) = (address(index, LISTEN_PORT), address(index, STANDALONE_PORT));
+        let file = format!("data = none\ninsecure = yes\nlisten = {listen}\nlisten-standalone = {standalone}");
+        let mut given = GivenOptions::default();
+        given.parse_file("server.conf", file.as_bytes()).expect("these are options");
+        let mut settings = Settings::read(given, |_| None, Purpose::Serve).expect("they are valid");
+        if self.plan.has_scripts || self.plan.has_deadlines {
+            settings.max_request_time = self.tick * scripts::TIME_LIMIT_TICKS;
+        }
+        if self.plan.has_scripts {
+            (settings.max_memory, settings.max_outcome_bytes) = (Some(scripts::MAX_MEMORY), scripts::OUTCOME_BYTES);
+        }
+        settings
+    }
+
+    pub(crate) fn machine(&self, id: Id) -> &Machine {
+        &self.machines[usize::from(id.0)]
+    }
+
+    /// The member of a machine whose server runs.
+    pub(crate) fn member(&self, index: usize) -> &Member {
+        self.machines[index].member().expect("it runs")
+    }
+
+    /// The latest committed membership. Its own ID is `Id::UNKNOWN`, so its `peers()` are all members, not all but one.
+    pub(crate) fn members(&self) -> Members {
+        match self.promises.configuration() {
+            Some(configuration) => configuration.members(Id::UNKNOWN),
+            None => {
+                let initial_members = (0..self.initial_members).map(|index| (id(index), String::new()));
+                Configuration::initial(initial_members, Duration::ZERO).members(Id::UNKNOWN)
+            }
+        }
+    }
+
+    /// The present members that have never lost data.
+    pub(crate) fn sound_members(&self) -> Vec<usize> {
+        let members = self.members();
+        let indices = members.peers().iter().map(|id| usize::from(id.0));
+        indices.filter(|it| !self.machines[*it].has_lost_data).collect()
+    }
+
+    /// Whether the removal of a member is committed.
+    pub(crate) fn is_removed(&self, id: Id) -> bool {
+        self.promises.configuration().is_some_and(|it| it.removed.contains(&id))
+    }
+
+    pub(crate) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(crate) fn schedule(&mut self, delay: Duration, event: Event) {
+        let number = self.next_number();
+        self.events.insert((self.now + delay, number), event);
+    }
+
+    /// Advances the clock to the next event, and returns that event. Returns `None` if no event is due by `end`, or if
+    /// a check has failed.
+    pub(crate) fn next_event(&mut self, end: Duration) -> Option<Event> {
+        while self.violation.is_none() {
+            let (woken, arrival) = with_network(|network| (network.woken.pop(), network.next_arrival()));
+            match woken {
+                Some(CLIENT_HOST) => with_network(|network| {
+                    network.take_events(CLIENT_HOST, |token, _| self.ready.push_back(ConnectionId(token.0)));
+                }),
+                Some(index) => self.wake(index),
+                None if !self.ready.is_empty() => return self.ready.pop_front().map(Event::Socket),
+                None => {
+                    let due = self.events.first_key_value().map_or(Duration::MAX, |((at, _), _)| *at);
+                    if due.min(arrival) > end {
+                        break;
+                    }
+                    self.advance_to(due.min(arrival));
+                    if arrival <= due {
+                        with_network(|network| network.deliver());
+                        continue;
+                    }
+                    let ((_, number), event) = self.events.pop_first().expect("it is due");
+                    match event.process().map(|it| self.machines[it].frozen_until).filter(|until| *until > due) {
+                        Some(until) => _ = self.events.insert((until, number), event),
+                        None => return Some(event),
+                    }
+                }
+            }
+        }
+        self.advance_to(end);
+        None
+    }
+
+    fn advance_to(&mut self, time: Duration) {
+        self.events_this_instant = if time > self.now { 0 } else { self.events_this_instant + 1 };
+        assert!(self.events_this_instant < 10_000, "time stands still at {time:?}");
+        self.now = time;
+        with_network(|network| network.now = time);
+    }
+
+    pub(crate) fn handle_event(&mut self, event: Event) {
+        match event {
+            Event::Turn { index, alarm } if self.machines[index].alarm.1 == alarm => self.run(index),
+            Event::KeepAlive { index, life } if self.machines[index].life == life => self.run_keep_alive(index),
+            Event::Disk { index } if self.machines[index].disk.next_event_at() == self.now => self.on_disk(index),
+            Event::Start { index, life } if self.machines[index].life == life => self.start(index),
+            Event::Heal { partition_id } if self.partition_id == partition_id => self.heal(),
+            Event::SpeedUp => self.speed_up(),
+            Event::Watch => self.watch(),
+            _ => {}
+        }
+    }
+
+    /// Checks a member after a step. `is_sending` says whether it is about to send its messages.
+    pub(crate) fn check_step(&mut self, index: usize, is_sending: bool) {
+        let machine = &self.machines[index];
+        let node = machine.node().expect("it has taken a step");
+        let (member, consensus) = (&node.member, node.member.consensus());
+        let read = self.log_reader.read(member, &mut self.coverage);
+        let mut checked = self.promises.check(&Step {
+            time: self.now,
+            consensus,
+            applied: member.stats().applied,
+            lease_end: consensus.lease_left().map(|left| machine.true_time(consensus.now() + left)),
+        });
+        let is_sending = is_sending && machine.takes_part(self.now);
+        for envelope in consensus.outbox().iter().filter(|_| is_sending) {
+            let (to, message) = (envelope.to, &envelope.message);
+            checked = checked.and_then(|()| self.promises.check_message(consensus, to, message));
+            match &message.body {
+                _ if !node.peers.is_reachable(to) => {}
+                Body::Snapshot(part) => self.snapshot_bytes += part.items.len(),
+                Body::Append(append) => {
+                    let traffic = self.traffic.entry(usize::from(to.0)).or_default();
+                    for (index, entry) in (append.previous.index.0 + 1..).zip(&append.entries) {
+                        match Index(index) > traffic.highest {
+                            true => traffic.new_bytes += entry.size_bound(),
+                            false => traffic.repeated_bytes += entry.size_bound(),
+                        }
+                        traffic.highest = traffic.highest.max(Index(index));
+                    }
+                }
+                _ => {}
+            }
+        }
+        let present = (consensus.role(), member.version(), consensus.leader());
+        self.note_check(checked);
+        read.unwrap_or_else(|what| self.record_violation(what));
+        let before = std::mem::replace(&mut self.machines[index].last_logged, present);
+        if before != present {
+            let (role, version, leader) = present;
+            self.log(|| format!("{index} is {role:?} below {leader:?}, with version {version}"));
+        }
+        let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
+        if leads_anew && !self.machines[index].knows_time {
+            // Suspend the checks of expiry times. This leader has not learned the clock for key expiry from a log entry
+            // since its startup, so it uses its wall clock, which may be wrong.
+            self.trusted_since = None;
+        }
+        self.machines[index].note_step();
+        if present.0 == RoleName::Leader && present.1 == LATEST_VERSION {
+            self.trusted_since.get_or_insert(self.now);
+        }
+    }
+
+    /// Takes note of a turn's end. Between the parts of an outcome, sometimes causes a snapshot or an interruption.
+    pub(crate) fn note_turn(&mut self, index: usize) {
+        self.note_service(index);
+        let density = if self.plan.is_short { 4.0 } else { 1.0 };
+        if !self.plan.has_scripts || !self.member(index).keyspace().has_parts() {
+            return;
+        }
+        // A server takes a snapshot whenever its disk needs one.
+        if self.rng.random_bool(0.002 * density) && self.with_node(index, |it| it.member.keep_snapshot()).is_some() {
+            self.coverage.count(Case::SnapshotBetweenParts);
+        }
+        if self.member(index).is_logging_outcome() && self.plan.has_faults && self.rng.random_bool(0.01 * density) {
+            self.schedule(Duration::ZERO, Event::Interruption { index });
+        }
+    }
+
+    /// Records a violation if a Raft safety check has failed.
+    pub(crate) fn note_check(&mut self, checked: CheckResult) {
+        if let Err(broken) = checked {
+            self.record_violation(broken.to_string());
+        }
+    }
+
+    pub(crate) fn record_violation(&mut self, what: String) {
+        let now = self.now;
+        self.violation.get_or_insert(format!("at {now:?}, {what}"));
+    }
+
+    /// Prints an event with its time, if verbose output is on.
+    pub(crate) fn log(&self, what: impl FnOnce() -> String) {
+        if self.plan.is_verbose {
+            println!("{:>12.3} ms  {}", self.now.as_secs_f64() * 1e3, what());
+        }
+    }
+
+    /// Picks a member for a client to connect to. Prefers one that is running and takes part in Raft, as a real client
+    /// would.
+    pub(crate) fn ready_member(&mut self) -> usize {
+        let size = self.machines.len();
+        let first = self.rng.random_range(0..size);
+        let mut members = (first..first + size).map(|index| index % size);
+        let ready = members.find(|index| self.machines[*index].takes_part(self.now));
+        ready.unwrap_or(first)
+    }
+
+    /// Returns the leader, or a random member if there is none.
+    pub(crate) fn leader(&mut self) -> usize {
+        let leads = |machine: &Machine| machine.member().is_some_and(|member| member.consensus().is_leader());
+        let leader = self.machines.iter().position(leads);
+        leader.unwrap_or(self.any_machine())
+    }
+
+    /// Returns a random machine that is in use.
+    pub(crate) fn any_machine(&mut self) -> usize {
+        let used: Vec<usize> = (0..self.machines.len()).filter(|index| !self.machines[*index].is_off).collect();
+        used[self.rng.random_range(0..used.len())]
+    }
+
+    /// The last entry that a member has applied.
+    pub(crate) fn applied(&self, index: usize) -> Index {
+        self.member(index).stats().applied
+    }
+
+    /// The log version of a member; 0 if it does not run.
+    pub(crate) fn version(&self, index: usize) -> u32 {
+        self.machines[index].member().map_or(0, Member::version)
+    }
+
+    /// Whether a member's data is recent enough to serve reads on `READONLY` connections.
+    pub(crate) fn is_fresh(&self, index: usize) -> bool {
+        self.member(index).is_fresh(self.machines[index].member_time(self.now))
+    }
+
+    /// The term in which a member leads; `None` if it does not.
+    pub(crate) fn leader_term(&self, index: usize) -> Option<Term> {
+        let consensus = self.machines[index].member()?.consensus();
+        consensus.is_leader().then(|| consensus.term())
+    }
+
+    pub(crate) fn leader_count(&self) -> usize {
+        self.machines.iter().filter_map(Machine::member).filter(|member| member.consensus().is_leader()).count()
+    }
+}
+
+pub(crate) fn id(index: usize) -> Id {
+    Id(index as u16)
+}
+
+fn peers(index: usize, size: usize) -> Vec<Id> {
+    (0..size).filter(|peer| *peer != index).map(id).collect()
+}

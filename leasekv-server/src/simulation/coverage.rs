@@ -1,0 +1,126 @@
+//! Counts the rare cases in runs, so that a test can tell whether its runs have met them.
+
+use std::collections::BTreeMap;
+
+use crate::member::Member;
+use crate::member::batch::Record;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use leasekv::consensus::{Index, Term};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Case {
+    TimeLimit,
+    WorkingMemoryLimit,
+    KeyMemoryLimit,
+    OutcomeLimit,
+    RepeatedToken,
+    Evalsha,
+    /// An entry of an older log version has a script's text.
+    ScriptInLog,
+    OutcomeOfSeveralParts,
+    /// A later term has discarded the committed parts of an outcome.
+    DiscardedOutcome,
+    ConfigurationBetweenParts,
+    SnapshotBetweenParts,
+    /// A member has found an unfinished outcome on its disk.
+    RestoredBetweenParts,
+    CrashBetweenParts,
+    ResignationBetweenParts,
+    // The cases from here on need faults of connections.
+    Stall,
+    Reset,
+    /// A handshake has arrived after that of a later connection.
+    OvertakenHandshake,
+    SlowWrites,
+    // These need standalone clients.
+    WriteAcrossFailover,
+    ClosedBySnapshot,
+    /// The keys of twins were compared.
+    TwinsCompared,
+    /// The same, after they had left during a blocking request.
+    TwinsLeftBlocked,
+    /// SIGTERM to a member of a healthy cluster has ended a client's connection.
+    CleanStop,
+    /// Deadlines were checked while each sync took longer than a lease.
+    DeadlineWithoutLease,
+    /// Deadlines were checked while a member was down or cut off.
+    DeadlineWithoutMember,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Coverage(BTreeMap<Case, u64>);
+
+impl Coverage {
+    pub(crate) fn count(&mut self, case: Case) {
+        *self.0.entry(case).or_default() += 1;
+    }
+
+    pub(crate) fn add(&mut self, other: &Coverage) {
+        for (case, count) in &other.0 {
+            *self.0.entry(*case).or_default() += count;
+        }
+    }
+
+    pub(crate) fn has(&self, case: Case) -> bool {
+        self.0.contains_key(&case)
+    }
+
+    /// Asserts that the runs have met all cases of scripts, and those of connections if they had such faults.
+    pub(crate) fn assert_complete(&self, has_connection_faults: bool) {
+        println!("{self:?}");
+        let last = match has_connection_faults {
+            true => Case::SlowWrites,
+            false => Case::ResignationBetweenParts,
+        };
+        let met = self.0.range(..=last).count();
+        assert_eq!(met, last as usize + 1, "a case is missing from {self:?}");
+    }
+}
+
+/// Looks at each committed entry once, when the first member applies it.
+#[derive(Default)]
+pub(crate) struct LogReader {
+    last: Index,
+    version: u32,
+    /// The term of the unfinished outcome, if there is one.
+    unfinished: Option<Term>,
+}
+
+impl LogReader {
+    /// Reads the entries that `member` is the first to apply. Fails if one has what its log version must not have.
+    pub(crate) fn read(&mut self, member: &Member, coverage: &mut Coverage) -> Result<(), String> {
+        while self.last < member.stats().applied {
+            self.last = self.last.next();
+            let Some(entry) = member.consensus().log().entry(self.last) else {
+                self.unfinished = None;
+                continue;
+            };
+            let is_same_term = self.unfinished == Some(entry.term);
+            let Some(batch) = entry.command() else {
+                if is_same_term {
+                    coverage.count(Case::ConfigurationBetweenParts);
+                }
+                continue;
+            };
+            self.version = batch.version().unwrap_or(self.version);
+            let record = batch.part().map(|(record, _)| record);
+            match record {
+                None | Some(Record::Part(0)) if is_same_term => {
+                    return Err(format!("entry {} interrupts an outcome", self.last));
+                }
+                None | Some(Record::Part(0)) if self.unfinished.is_some() => coverage.count(Case::DiscardedOutcome),
+                Some(Record::LastPart(_)) => coverage.count(Case::OutcomeOfSeveralParts),
+                _ => {}
+            }
+            self.unfinished = matches!(record, Some(Record::Part(_))).then_some(entry.term);
+            let has_script = |args: &[&[u8]]| args.iter().take(3).any(|it| it == b"EVAL");
+            if batch.requests().any(|args| has_script(&args)) {
+                if self.version >= OUTCOME_VERSION {
+                    return Err(format!("entry {} has a script", self.last));
+                }
+                coverage.count(Case::ScriptInLog);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! The events in the simulation's queue. The network has its own.
+
+use super::clients::connection::ConnectionId;
+
+/// An event in the simulation. Some carry a number that shows whether they are outdated, and are then ignored. For
+/// example, `life` identifies a process on a machine, which may have ended since.
+pub(crate) enum Event {
+    /// A process goes on. Ignored unless `alarm` identifies the machine's latest such event.
+    Turn {
+        index: usize,
+        alarm: u64,
+    },
+    /// The thread for keep-alives has had its pause.
+    KeepAlive {
+        index: usize,
+        life: u64,
+    },
+    /// A machine's disk is due to act. A working disk completes a sync. After a disk failure, the server restarts.
+    Disk {
+        index: usize,
+    },
+    Start {
+        index: usize,
+        life: u64,
+    },
+    /// A client may be able to send or to read.
+    Socket(ConnectionId),
+    /// It is a client's turn to send requests.
+    ClientTurn {
+        client: usize,
+    },
+    /// The [twins](super::clients::twins) begin, leave or are compared.
+    Twins {
+        number: u64,
+    },
+    /// An operator requests a membership change.
+    OperatorTurn {
+        operator: usize,
+    },
+    /// The [service](super::service) is checked.
+    Watch,
+    /// A random fault occurs.
+    Fault,
+    /// Something disturbs a leader that has logged only some parts of an outcome.
+    Interruption {
+        index: usize,
+    },
+    /// A network partition ends.
+    Heal {
+        partition_id: u64,
+    },
+    /// All ways are fast again.
+    SpeedUp,
+}
+
+impl Event {
+    /// The machine whose process handles this event, so that it waits while that is frozen.
+    pub(crate) fn process(&self) -> Option<usize> {
+        match self {
+            Event::Turn { index, .. } | Event::KeepAlive { index, .. } => Some(*index),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Injects random faults into the simulated test cluster.
+
+use std::time::Duration;
+
+use rand::RngExt;
+
+use super::cluster::{Cluster, MAX_MACHINES, id};
+use super::coverage::Case;
+use super::event::Event;
+use super::link_faults;
+use super::operators::Operators;
+use super::service::RECONNECT_TIME;
+use super::system::network::Speed;
+use super::system::with_network;
+use leasekv::consensus::Change;
+use leasekv::machine::disk::DiskFaults;
+
+/// Durations of a sync in microseconds: on fast disks, on busy ones, and on nearly unusable ones.
+const SYNC_TIMES_US: [u64; 8] = [300, 300, 1_000, 20_000, 80_000, 100_000, 1_000_000, 3_000_000];
+
+/// The faults that runs and scenarios can cause. Each is recorded for the checks of the [service](super::service).
+impl Cluster {
+    /// Puts a machine on the far side of the partition.
+    pub(crate) fn cut_off(&mut self, index: usize) {
+        self.log(|| format!("{index} is cut off"));
+        self.disturb(Duration::ZERO);
+        with_network(|network| network.sides[index] = false);
+    }
+
+    pub(crate) fn reconnect(&mut self, index: usize) {
+        if !with_network(|network| std::mem::replace(&mut network.sides[index], true)) {
+            self.log(|| format!("{index} is connected again"));
+            self.disturb(Duration::ZERO);
+            let duty = &mut self.machines[index].duty;
+            duty.connected_at = duty.connected_at.max(self.now + RECONNECT_TIME);
+        }
+    }
+
+    pub(crate) fn heal(&mut self) {
+        (0..MAX_MACHINES).for_each(|index| self.reconnect(index));
+    }
+
+    /// Resets all connections between a member and the others.
+    pub(crate) fn break_connections(&mut self, index: usize) {
+        self.log(|| format!("the connections of {index} are reset"));
+        self.disturb(Duration::ZERO);
+        with_network(|network| network.reset_links(index));
+    }
+
+    /// Lets a process stand still. Its sockets and its disk go on.
+    pub(crate) fn freeze(&mut self, index: usize, duration: Duration) {
+        self.log(|| format!("{index} stands still for {duration:?}"));
+        self.disturb(Duration::ZERO);
+        let machine = &mut self.machines[index];
+        let before = machine.frozen_until.max(self.now);
+        machine.frozen_until = before.max(self.now + duration);
+        machine.duty.note_freeze(before..machine.frozen_until);
+    }
+
+    pub(crate) fn set_sync(&mut self, index: usize, sync: Duration) {
+        self.machines[index].disk.set_sync_duration(sync);
+        self.note_sync(index, sync);
+    }
+
+    /// Makes a disk fast and reliable again.
+    pub(crate) fn repair_disk(&mut self, index: usize) {
+        self.machines[index].disk.clear_faults();
+        self.note_sync(index, Duration::ZERO);
+    }
+
+    fn note_sync(&mut self, index: usize, sync: Duration) {
+        // A sync that has begun takes its time, with a jitter of a fifth.
+        let before = std::mem::replace(&mut self.machines[index].duty.sync, sync);
+        self.disturb(before * 6 / 5);
+    }
+
+    /// Makes the ways between all machines equally slow.
+    pub(crate) fn limit_bandwidth(&mut self, bytes_a_second: usize) {
+        self.log(|| format!("all links carry {bytes_a_second} bytes a second"));
+        self.disturb(Duration::ZERO);
+        let (speed, count) = (Speed { bytes_a_second, latency: Duration::ZERO }, self.machines.len());
+        let ways = (0..count).flat_map(|from| (0..count).map(move |to| ((from, to), speed)));
+        with_network(|network| network.speeds.extend(ways));
+    }
+
+    pub(crate) fn speed_up(&mut self) {
+        if !with_network(|network| std::mem::take(&mut network.speeds)).is_empty() {
+            self.disturb(Duration::ZERO);
+        }
+    }
+
+    /// Ends all faults but stalls of connections, and starts all members that do not run. In 30 % of the runs, all
+    /// members crash once more first.
+    pub(crate) fn end_faults(&mut self) {
+        self.is_calm = true;
+        self.heal();
+        self.speed_up();
+        with_network(|network| network.handshake_delays.clear());
+        let lose_power = self.rng.random_bool(0.3);
+        self.log(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
+        for index in 0..self.machines.len() {
+            self.repair_disk(index);
+            if self.machines[index].process.as_ref().is_some_and(|it| lose_power || it.is_stopping()) {
+                self.crash(index);
+            }
+        }
+        (0..self.machines.len()).for_each(|index| self.start(index));
+    }
+}
+
+/// Causes a random fault, and schedules the next one.
+pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
+    let index = match cluster.rng.random_bool(0.5) {
+        true => cluster.leader(),
+        false => cluster.any_machine(),
+    };
+    let longest_ms = if cluster.plan.is_short { 600 } else { 1_500 };
+    let for_a_while = Duration::from_millis(cluster.rng.random_range(1..longest_ms));
+    let kinds = if cluster.plan.has_connection_faults { 20 } else { 11 };
+    match cluster.rng.random_range(0..kinds) {
+        0 | 1 => cluster.crash_for(index, for_a_while),
+        2 => {
+            cluster.log(|| "all lose power".to_owned());
+            for index in 0..cluster.machines.len() {
+                cluster.crash_for(index, for_a_while);
+            }
+        }
+        3 => {
+            cluster.partition_id = cluster.next_number();
+            let partition_id = cluster.partition_id;
+            cluster.heal();
+            cluster.cut_off(index);
+            // Each member that joined after the cluster's creation has a 30 % chance of being cut off along with
+            // `index`.
+            for new in cluster.initial_members..cluster.machines.len() {
+                if cluster.rng.random_bool(0.3) {
+                    cluster.cut_off(new);
+                }
+            }
+            cluster.schedule(for_a_while, Event::Heal { partition_id });
+            if cluster.rng.random() {
+                cluster.break_connections(index);
+            }
+        }
+        4 => {
+            cluster.freeze(index, for_a_while);
+        }
+        5 => {
+            let sync = Duration::from_micros(SYNC_TIMES_US[cluster.rng.random_range(0..SYNC_TIMES_US.len())]);
+            let disks = match cluster.rng.random_bool(0.3) {
+                true => 0..cluster.machines.len(),
+                false => index..index + 1,
+            };
+            cluster.log(|| format!("syncs take {sync:?} at {disks:?}"));
+            for index in disks {
+                cluster.set_sync(index, sync);
+            }
+        }
+        6 => {
+            let Cluster { machines, rng, .. } = cluster;
+            machines[index].skew_wall_clock(rng);
+            let ahead_ms = cluster.machines[index].host.wall_clock.ahead_ms;
+            cluster.log(|| format!("{index}'s time of day is {ahead_ms} ms ahead"));
+        }
+        7 => {
+            let share = cluster.rng.random_range(0.0..0.1);
+            cluster.log(|| format!("{index}'s disk fails in {share:.3} of its syncs"));
+            cluster.machines[index].disk.set_faults(DiskFaults { fail: share, full: share, ..DiskFaults::default() });
+        }
+        8 => {
+            // Crash the member and back up its directory. A later fault may restore this backup, which is stale by
+            // then.
+            cluster.crash_for(index, for_a_while);
+            let Cluster { machines, rng, .. } = cluster;
+            let node = &mut machines[index];
+            node.backup = Some((node.disk.copy(rng), node.metadata.clone()));
+            cluster.log(|| format!("somebody copies {index}'s directory"));
+        }
+        9 => replace_directory(cluster, operators, index, for_a_while),
+        10 => cluster.stop(index, Some(for_a_while)),
+        _ => link_faults::inject_fault(cluster, index),
+    }
+    let next = Duration::from_millis(cluster.rng.random_range(50..longest_ms));
+    cluster.schedule(next, Event::Fault);
+}
+
+/// Crashes a leader between the parts of an outcome, or makes it stop or change the configuration. Random faults
+/// rarely hit that moment.
+pub(super) fn interrupt_outcome(cluster: &mut Cluster, index: usize) {
+    let member = cluster.machines[index].member();
+    if member.is_none_or(|it| !it.is_logging_outcome()) {
+        return;
+    }
+    cluster.log(|| format!("{index} is interrupted in an outcome"));
+    match cluster.rng.random_range(0..4) {
+        0 => {
+            cluster.coverage.count(Case::ResignationBetweenParts);
+            let down = Duration::from_millis(cluster.rng.random_range(1..500));
+            cluster.stop(index, Some(down));
+        }
+        1 => {
+            _ = cluster.with_node(index, |node| {
+                let consensus = node.member.consensus_mut();
+                let change = Change::Lease(consensus.lease_duration() - Duration::from_millis(1));
+                let present = consensus.log().configuration();
+                if let Some(Ok(next)) = present.map(|it| it.with_change(&change))
+                    && consensus.may_configure()
+                {
+                    consensus.propose_configuration(next);
+                }
+            })
+        }
+        _ => {
+            let down = Duration::from_millis(cluster.rng.random_range(1..500));
+            cluster.crash_for(index, down);
+        }
+    }
+}
+
+/// Replaces a member's directory by an old copy or an empty directory. Does nothing if half of the members or
+/// more would then have lost data.
+fn replace_directory(cluster: &mut Cluster, operators: &mut Operators, index: usize, for_a_while: Duration) {
+    let members = cluster.members();
+    let others = cluster.machines.iter().enumerate();
+    let others = others.filter(|(other, node)| *other != index && node.has_lost_data);
+    // Skip this fault unless a majority of the voters would still have their data; otherwise the cluster could not
+    // recover. During a membership change, members can disagree on the number of voters, so use the lowest number.
+    let voters = members.voters().iter().map(|id| cluster.machine(*id).voter_count);
+    let voters = voters.fold(members.voters().len(), usize::min);
+    if 2 * (others.count() + 1) >= voters || !members.is_voter(id(index)) {
+        return;
+    }
+    operators.cancel_goals();
+    cluster.crash_for(index, for_a_while);
+    // Restore the backup only if every peer can tell that it is stale. A very recent backup may pass as current,
+    // because the peers' records of this member's progress lag behind.
+    let copy = cluster.machines[index].backup.take();
+    let mut others = members.peers().iter().filter(|other| **other != id(index));
+    let copy = copy.filter(|(_, kept)| others.all(|it| cluster.machine(*it).refuses(id(index), kept)));
+    // Do not restore the backup if this member was ever the only voter. With a backup from that time, the member would
+    // elect itself and serve stale data, and no peer could stop it.
+    let copy = copy.filter(|_| !cluster.machines[index].was_sole_voter);
+    let is_empty = copy.is_none();
+    cluster.log(|| format!("{index}'s directory is replaced; by an empty one: {is_empty}"));
+    let Cluster { machines, rng, .. } = cluster;
+    machines[index].has_lost_data = true;
+    match copy {
+        Some((copy, _)) => machines[index].disk.restore(copy),
+        // Switch this member off for good, because it cannot return under its ID with an empty directory. A server that
+        // was started with `--join` would take a new ID, and a cluster's only founder would found another cluster.
+        None if index >= cluster.initial_members || cluster.initial_members == 1 => cluster.switch_off(index),
+        None => machines[index].disk.wipe(rng),
+    }
+}

@@ -1,0 +1,83 @@
+//! Keys must expire in time after the election of a member that knows the time only from an old entry, or from a snapshot.
+
+use std::time::Duration;
+
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::request;
+use crate::simulation::world::{Plan, World};
+
+const LIFETIME: Duration = Duration::from_secs(60);
+const TOLERANCE: Duration = Duration::from_millis(500);
+
+/// A quiet cluster whose wall clocks agree.
+fn cluster(seed: u64, log_bytes: usize) -> World {
+    let mut world = World::new(seed, &Plan { has_faults: false, has_changes: true, ..Plan::default() });
+    (world.cluster.options.log_bytes, world.cluster.options.entry_bytes) = (log_bytes, 64);
+    world.cluster.machines.iter_mut().for_each(|machine| machine.host.wall_clock.ahead_ms = 0);
+    world.settle_down();
+    world
+}
+
+/// Sets the key, as the test's first request. Returns when it must expire.
+fn set_key(world: &mut World, leader: usize) -> Duration {
+    let client = world.connect(leader);
+    world.send(client, &format!("SET key value PX {}", LIFETIME.as_millis()));
+    world.await_replies(1);
+    world.cluster.now + LIFETIME
+}
+
+/// Replaces the leader, and checks the time that the key has left. Returns the new leader.
+fn fail_over(world: &mut World, leader: usize, spare: usize, end: Duration) -> usize {
+    world.cluster.crash(leader);
+    world.cluster.start(spare);
+    world.run_for(2 * SECOND);
+    let leader = world.cluster.leader();
+    let (client, left) = (world.connect(leader), end - world.cluster.now);
+    world.send(client, "PTTL key");
+    world.run_for(SECOND / 10);
+    let reply = world.replies(client).concat();
+    let told = reply.trim_start_matches(':').trim_end().parse().map(Duration::from_millis);
+    assert!(told.is_ok_and(|told| told.abs_diff(left) < TOLERANCE), "{reply:?}, but {left:?} are left");
+    leader
+}
+
+#[test]
+fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
+    let outcome_of_several_parts = "for i = 1, 50 do redis.call('SET', 'other' .. i, 'value') end";
+    for write in [request(&["SET", "other", "value"]), request(&["EVAL", outcome_of_several_parts, "0"])] {
+        let mut world = cluster(1, usize::MAX);
+        let leader = world.cluster.leader();
+        let (follower, spare, end) = ((leader + 1) % 3, (leader + 2) % 3, set_key(&mut world, leader));
+        let client = world.connect_standalone(leader);
+        world.run_for(SECOND / 10);
+        [follower, spare].into_iter().for_each(|index| world.cluster.crash(index));
+        world.run_for(SECOND / 20);
+        world.send_all(client, &[write]);
+        world.run_for(SECOND * 5 / 2);
+        world.cluster.start(follower);
+        world.await_replies(2);
+        world.run_for(SECOND / 50);
+        assert_eq!(fail_over(&mut world, leader, spare, end), follower);
+    }
+}
+
+#[test]
+fn keys_do_not_expire_early_at_a_member_that_has_only_a_snapshot() {
+    let is_elected = |seed| {
+        let mut world = cluster(seed, 0);
+        let leader = world.cluster.leader();
+        let (follower, spare) = ((leader + 1) % 3, (leader + 2) % 3);
+        world.cluster.crash(follower);
+        let end = set_key(&mut world, leader);
+        world.run_for(SECOND / 10);
+        world.cluster.crash(spare);
+        world.cluster.machines[follower].host.wall_clock.ahead_ms = 3_600_000;
+        world.cluster.start(follower);
+        while world.cluster.machines[follower].duty.snapshot_at.is_none() {
+            world.run_for(SECOND / 100_000);
+            assert!(world.cluster.now < end, "no snapshot comes");
+        }
+        fail_over(&mut world, leader, spare, end) == follower
+    };
+    assert!((0..5).filter(|seed| is_elected(*seed)).count() > 0);
+}

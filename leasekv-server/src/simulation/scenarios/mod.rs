@@ -1,0 +1,24 @@
+//! Tests of single cases, without random faults.
+
+mod changes;
+mod expiry;
+mod failover;
+mod restarts;
+mod slow_disks;
+mod snapshots;
+mod waits;
+mod work;
+
+use std::time::Duration;
+
+use super::SECOND;
+use super::world::{Plan, World};
+
+/// Creates a cluster without random faults, and runs it for a second.
+pub(crate) fn calm_world_of(seed: u64, plan: Plan) -> World {
+    let plan = Plan { has_faults: false, ..plan };
+    let mut world = World::new(seed, &plan);
+    world.run_until(SECOND);
+    assert!(world.clients.written_since(Duration::ZERO) > 0);
+    world
+}

@@ -1,0 +1,161 @@
+//! Restarts, also with lost or outdated directories.
+
+use std::time::Duration;
+
+use super::calm_world_of;
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::cluster::id;
+use crate::simulation::world::{Plan, World};
+use crate::simulation::{SECOND, link_faults};
+
+/// Creates a cluster without random faults, and runs it for a second.
+fn calm_world(members: usize) -> World {
+    calm_world_of(1, Plan { members, ..Plan::default() })
+}
+
+#[test]
+fn an_old_copy_of_a_directory_is_refused() {
+    let mut world = calm_world(3);
+    let old = (world.cluster.leader() + 1) % 3;
+    world.cluster.crash(old);
+    let copy = world.cluster.machines[old].disk.copy(&mut world.cluster.rng);
+    world.cluster.start(old);
+    world.run_for(3 * SECOND);
+    world.cluster.crash(old);
+    world.cluster.machines[old].disk.restore(copy);
+    world.cluster.machines[old].has_lost_data = true;
+    world.cluster.start(old);
+    world.run_for(2 * SECOND);
+    assert!(!world.cluster.machines[old].takes_part(world.cluster.now));
+    // After the leader crashes, two members are left, and one has an outdated disk. Its vote must not count, so no
+    // leader can be elected.
+    let leader = world.cluster.leader();
+    world.cluster.crash(leader);
+    world.run_for(3 * SECOND);
+    assert_eq!(world.cluster.leader_count(), 0);
+}
+
+#[test]
+fn an_old_copy_is_refused_even_if_all_have_lost_power() {
+    for seed in 0..20 {
+        assert_refused_after_power_loss(seed, SECOND / 10);
+        assert_refused_after_power_loss(seed, SECOND);
+    }
+}
+
+/// Asserts that a member restored from an outdated backup is refused, even if all its peers have restarted too.
+///
+/// The test backs up a follower, runs the cluster for the duration `ran`, and then cuts the power to all members. The
+/// follower restarts from the backup.
+fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
+    let mut world = calm_world_of(seed, Plan::default());
+    let old = (world.cluster.leader() + 1) % 3;
+    world.cluster.crash(old);
+    let copy = world.cluster.machines[old].disk.copy(&mut world.cluster.rng);
+    world.cluster.start(old);
+    while !world.cluster.machines[old].takes_part(world.cluster.now) {
+        world.run_for(SECOND / 1_000);
+    }
+    world.run_for(ran);
+    (0..3).for_each(|index| world.cluster.crash(index));
+    world.cluster.machines[old].disk.restore(copy);
+    world.cluster.machines[old].has_lost_data = true;
+    (0..3).for_each(|index| world.cluster.start(index));
+    world.run_for(2 * SECOND);
+    assert!(!world.cluster.machines[old].takes_part(world.cluster.now), "seed {seed}, after {ran:?}");
+}
+
+#[test]
+fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_moment() {
+    for seed in 0..20 {
+        let mut world = calm_world_of(seed, Plan::default());
+        let leader = world.cluster.leader();
+        let follower = (leader + 1) % 3;
+        world.cluster.crash((leader + 2) % 3);
+        world.cluster.set_sync(follower, SECOND / 2);
+        world.run_for(SECOND * 3 / 4);
+        // Stop right after the follower's last disk sync, before its acknowledgement reaches the leader.
+        while world.cluster.machines[follower].disk.next_event_at() < Duration::MAX {
+            world.run_for(SECOND / 100_000);
+        }
+        world.cluster.crash(follower);
+        world.cluster.repair_disk(follower);
+        world.cluster.start(follower);
+        world.run_for(2 * SECOND);
+        let since = world.cluster.now;
+        world.run_for(SECOND);
+        assert!(world.clients.written_since(since) > 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn two_empty_members_beside_one_with_data_elect_nobody() {
+    for leads in [true, false] {
+        let mut world = calm_world(3);
+        let leader = world.cluster.leader();
+        let survivor = match leads {
+            true => leader,
+            false => (leader + 1) % 3,
+        };
+        for index in (0..3).filter(|at| *at != survivor) {
+            world.cluster.crash(index);
+            world.cluster.machines[index].disk.wipe(&mut world.cluster.rng);
+            world.cluster.machines[index].has_lost_data = true;
+            world.cluster.start(index);
+            world.run_for(SECOND);
+        }
+        world.run_for(5 * SECOND);
+        let since = world.cluster.now;
+        world.run_for(5 * SECOND);
+        assert_eq!(world.clients.written_since(since), 0, "the old leader survives: {leads}");
+    }
+}
+
+#[test]
+fn a_restarted_follower_serves_no_keys_before_it_hears_a_leader() {
+    let mut world = calm_world(3);
+    let follower = (world.cluster.leader() + 1) % 3;
+    assert!(world.cluster.is_fresh(follower));
+    (0..3).for_each(|index| world.cluster.crash(index));
+    world.cluster.start(follower);
+    world.run_for(SECOND);
+    assert!(!world.cluster.is_fresh(follower));
+    world.cluster.start((follower + 1) % 3);
+    world.run_for(3 * SECOND);
+    assert!(world.cluster.is_fresh(follower));
+}
+
+#[test]
+fn an_idle_leader_hands_over_to_members_that_have_restarted() {
+    let mut world = calm_world(3);
+    world.clients.is_idle = true;
+    let leader = world.cluster.leader();
+    for index in (0..3).filter(|at| *at != leader) {
+        world.cluster.crash(index);
+        world.cluster.start(index);
+        world.run_for(SECOND / 4);
+    }
+    world.cluster.stop(leader, None);
+    world.run_for(SECOND);
+    assert!(world.cluster.machines[leader].process.is_none());
+    assert_eq!(world.cluster.leader_count(), 1);
+}
+
+#[test]
+fn a_member_that_has_just_started_drops_no_entries_when_another_link_breaks() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let (restarted, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    world.cluster.crash(restarted);
+    world.cluster.start(restarted);
+    world.run_for(SECOND / 4);
+    // The new connection is then made, but not answered.
+    world.cluster.freeze(other, SECOND);
+    while world.cluster.machines[restarted].node().is_some_and(|node| node.peers.is_reachable(id(other))) {
+        link_faults::reset(&mut world.cluster, restarted, other);
+        world.run_for(SECOND / 500);
+    }
+    let client = world.connect(leader);
+    world.send(client, "SET key value");
+    assert!(world.await_replies(1) < SECOND / 20);
+}

@@ -1,0 +1,124 @@
+//! Tests of elections on slow disks. Votes and entries must be synced, so a slower disk means a longer outage. The
+//! tests check that the outage grows only in proportion to the sync time.
+
+use std::time::Duration;
+
+use crate::simulation::SECOND;
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::event::Event;
+use crate::simulation::service::MAX_OUTAGE_SYNCS;
+use crate::simulation::world::{Plan, World};
+use leasekv::consensus::RoleName;
+
+/// Creates a cluster without faults. `syncs` has the duration of a sync for each member, in milliseconds.
+fn cluster(seed: u64, syncs: &[u64]) -> World {
+    let plan = Plan { members: syncs.len(), has_faults: false, ..Plan::default() };
+    let mut world = World::new(seed, &plan);
+    for (index, sync) in syncs.iter().enumerate() {
+        world.cluster.set_sync(index, Duration::from_micros(1_000 * sync + 300));
+    }
+    world
+}
+
+/// Waits until another write is acknowledged.
+pub(crate) fn await_write(world: &mut World) {
+    // Let replies that are already in flight arrive, so that a reply from the previous leader does not end the wait.
+    world.run_until(world.cluster.now + Duration::from_millis(1));
+    let before = world.clients.written_at;
+    while world.clients.written_at == before {
+        world.run_until(world.cluster.now + Duration::from_millis(2));
+        assert_eq!(world.cluster.violation, None);
+        assert!(world.cluster.now < Duration::from_secs(600), "no service");
+    }
+}
+
+/// Asserts that the cluster soon acknowledges a write. `running_sync_ms` holds each running member's sync time, in
+/// milliseconds.
+///
+/// A write needs only a majority, so the slowest disks do not count. With five members, for example, the third fastest
+/// disk determines the time limit.
+fn assert_short_outage(world: &mut World, running_sync_ms: &[u64], what: &str) {
+    let mut syncs = running_sync_ms.to_vec();
+    syncs.sort_unstable();
+    let needed = Duration::from_millis(syncs[world.cluster.machines.len() / 2]);
+    let began = world.cluster.now;
+    await_write(world);
+    let outage = world.cluster.now - began;
+    println!("{syncs:?}, {what}: {outage:?}");
+    let longest = Duration::from_secs(1) + MAX_OUTAGE_SYNCS * needed;
+    assert!(outage <= longest, "{syncs:?}, {what}: {outage:?}");
+}
+
+pub(crate) fn term(world: &mut World) -> u64 {
+    let leader = world.cluster.leader();
+    let member = world.cluster.machines[leader].member();
+    member.expect("it leads").consensus().term().0
+}
+
+/// Checks that the cluster soon accepts writes after startup, after a leader crash, and after a power loss. Also checks
+/// that slow disks alone cause no election.
+fn assert_serves(syncs: &[u64]) {
+    for seed in 0..3 {
+        let mut world = cluster(seed, syncs);
+        assert_short_outage(&mut world, syncs, "start");
+        let before = term(&mut world);
+        world.run_until(world.cluster.now + Duration::from_secs(20));
+        assert_eq!(term(&mut world), before, "{syncs:?}: elected without need");
+
+        let leader = world.cluster.leader();
+        world.cluster.crash(leader);
+        let mut others = syncs.to_vec();
+        others.remove(leader);
+        assert_short_outage(&mut world, &others, "leader's crash");
+
+        for index in 0..syncs.len() {
+            if world.cluster.machines[index].member().is_some() {
+                world.cluster.crash(index);
+            }
+            let life = world.cluster.machines[index].life;
+            world.cluster.schedule(Duration::from_millis(10), Event::Start { index, life });
+        }
+        assert_short_outage(&mut world, syncs, "power loss");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn outages_last_for_some_syncs_however_long_they_take() {
+    for sync in [0, 100, 1_000, 3_000] {
+        assert_serves(&[sync; 3]);
+        assert_serves(&[sync; 5]);
+    }
+}
+
+#[test]
+fn outages_last_no_longer_than_the_disks_of_a_quorum_need() {
+    assert_serves(&[0, 0, 1_000]);
+    assert_serves(&[0, 1_000, 1_000]);
+    assert_serves(&[0, 3_000, 0]);
+    assert_serves(&[100, 1_000, 3_000]);
+    assert_serves(&[0, 0, 0, 3_000, 3_000]);
+    assert_serves(&[0, 0, 3_000, 3_000, 3_000]);
+}
+
+/// After a sync of 3 s, candidates allow for two more. The random factor of their timeout must not double that.
+#[test]
+fn a_split_vote_on_stalled_disks_ends_in_time() {
+    for seed in 0..5 {
+        let mut world = quiet_world(seed, Plan::default());
+        let leader = world.cluster.leader();
+        let others = [1, 2].map(|step| (leader + step) % 3);
+        let candidates = |world: &World| {
+            others.iter().filter(|it| world.cluster.member(**it).consensus().role() == RoleName::Candidate).count()
+        };
+        others.into_iter().for_each(|index| world.cluster.set_sync(index, 3 * SECOND));
+        world.cluster.crash(leader);
+        // The first candidate's requests are lost, so that both stand in the same term.
+        assert_eq!(world.wait_for("a candidate", 10 * SECOND, |it| candidates(it) > 0), Ok(()));
+        world.cluster.cut_off(others[0]);
+        let synced_at = others.map(|it| world.cluster.machines[it].disk.next_event_at());
+        world.run_until(synced_at.into_iter().filter(|at| *at < Duration::MAX).fold(world.cluster.now, Duration::max));
+        let longest = 2 * Duration::from_millis(3_600) + 3 * SECOND;
+        assert_eq!(world.wait_for("a new attempt", longest + 4 * SECOND, |it| candidates(it) == 0), Ok(()));
+    }
+}

@@ -1,0 +1,159 @@
+//! Scenarios in which clients must neither wait nor be dropped without a reason.
+
+use std::time::Duration;
+
+use crate::member::forwarding::Availability;
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::ConnectionId;
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::world::{Plan, World};
+
+/// With its jitter, this is still longer than the longest lease.
+const SLOW_SYNC: Duration = Duration::from_millis(450);
+
+/// The number of entries in a member's log, without those that change the duration of the lease.
+fn entries(world: &World, index: usize) -> usize {
+    world.cluster.member(index).consensus().log().entries().filter(|(_, entry)| entry.command().is_some()).count()
+}
+
+fn slow_down(world: &mut World) {
+    (0..world.cluster.machines.len()).for_each(|index| world.cluster.set_sync(index, SLOW_SYNC));
+}
+
+#[test]
+fn a_read_takes_one_commit_if_no_lease_outlasts_a_sync() {
+    for members in [1, 3] {
+        let mut world = quiet_world(1, Plan { members, ..Plan::default() });
+        slow_down(&mut world);
+        for index in 0..members {
+            world.run_for(SECOND / 2);
+            let (client, leader) = (world.connect_standalone(index), world.cluster.leader());
+            let before = entries(&world, leader);
+            world.send(client, "GET key");
+            let took = world.await_replies(index + 1);
+            assert_eq!(world.replies(client), ["$-1\r\n"]);
+            // A disk may first have to finish another sync.
+            assert!(took < SLOW_SYNC * 5 / 2, "{took:?} at {index} of {members}");
+            world.run_for(SECOND / 10);
+            assert_eq!(entries(&world, leader), before + 1);
+        }
+    }
+}
+
+#[test]
+fn a_leader_that_never_has_a_lease_opens_its_port_and_rests_while_idle() {
+    let mut world = quiet_world(1, Plan::default());
+    (0..3).for_each(|index| world.cluster.crash(index));
+    slow_down(&mut world);
+    (0..3).for_each(|index| world.cluster.start(index));
+    world.run_for(10 * SECOND);
+    let before = entries(&world, 0);
+    world.run_for(10 * SECOND);
+    assert_eq!([0, 1, 2].map(|index| world.availability(index)), [Some(Availability::Open); 3]);
+    let added = entries(&world, 0) - before;
+    // Every five seconds, two entries show that it still leads.
+    assert!(added <= 6, "{added} entries in ten seconds");
+}
+
+#[test]
+fn a_leader_that_is_cut_off_answers_no_read_by_an_earlier_entry() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    // The followers' receipts for this write arrive, but the leader's own disk is slow, and its lease is long over.
+    let (reader, writer) = (world.connect_standalone(leader), world.connect_standalone((leader + 1) % 3));
+    let early = world.connect(leader);
+    world.cluster.crash((leader + 2) % 3);
+    world.run_for(SECOND / 2);
+    world.cluster.set_sync(leader, SECOND * 7 / 4);
+    world.send(early, "SET other 1");
+    world.run_for(SECOND / 10);
+    world.cluster.cut_off(leader);
+    world.cluster.start((leader + 2) % 3);
+    world.send(writer, "SET key new");
+    world.await_replies(1);
+    assert!(world.replies(early).is_empty());
+    world.send(reader, "GET key");
+    world.run_for(7 * SECOND);
+    assert_eq!([&world.replies(writer)[0], &world.replies(early)[0]], ["+OK\r\n"; 2]);
+    assert!(world.replies(reader).iter().all(|reply| reply == "closed"), "{:?}", world.replies(reader));
+}
+
+#[test]
+fn the_only_voter_answers_what_it_has_read_and_ends() {
+    let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
+    world.cluster.set_sync(0, SECOND / 20);
+    let clients: Vec<ConnectionId> = (0..8).flat_map(|_| [world.connect(0), world.connect_standalone(0)]).collect();
+    for (client, line) in clients.iter().zip(["INCR n", "INCR n", "EVAL return(1) 0"].iter().cycle()) {
+        world.send(*client, line);
+    }
+    world.run_for(SECOND / 100);
+    world.cluster.stop(0, None);
+    world.run_for(SECOND / 2);
+    assert!(world.cluster.machines[0].process.is_none());
+    assert!(clients.iter().all(|it| matches!(&world.replies(*it)[..], [reply, _closed] if reply.starts_with(':'))));
+}
+
+#[test]
+fn costly_reads_that_take_long_together_are_all_answered() {
+    let mut world = quiet_world(1, Plan { members: 1, ticks_us: &[250_000], ..Plan::default() });
+    world.run_for(SECOND);
+    let clients: Vec<ConnectionId> = (0..40).map(|_| world.connect_standalone(0)).collect();
+    clients.iter().for_each(|client| world.send(*client, "KEYS *"));
+    assert!(world.await_replies(40) > 15 * SECOND);
+    assert!(clients.iter().all(|client| world.replies(*client) == ["*0\r\n"]));
+}
+
+#[test]
+fn a_restarted_member_refuses_clients_until_it_has_caught_up() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let (client, follower) = (world.connect(leader), (leader + 1) % 3);
+    world.cluster.crash(follower);
+    (0..40).for_each(|number| world.send(client, &format!("SET key{number} {}", "v".repeat(4_000))));
+    world.await_replies(40);
+    world.cluster.limit_bandwidth(20_000);
+    world.cluster.start(follower);
+    let (began, written) = (world.cluster.now, world.cluster.applied(leader));
+    let waited = world.wait_for("the port", 30 * SECOND, |it| it.availability(follower) != Some(Availability::Closed));
+    assert_eq!((waited, world.availability(follower)), (Ok(()), Some(Availability::Open)));
+    assert!(world.cluster.applied(follower) >= written && world.cluster.now > began + 5 * SECOND);
+}
+
+#[test]
+fn workers_at_different_members_get_jobs_in_the_order_of_their_arrival() {
+    let mut world = quiet_world(1, Plan::default());
+    let workers: Vec<ConnectionId> = (0..12).map(|number| world.connect_standalone(number % 3)).collect();
+    // It waits for another type, and must not hold up those behind it.
+    let leader = world.cluster.leader();
+    let stranger = world.connect(leader);
+    world.send(stranger, "BZPOPMIN jobs 0");
+    for worker in &workers {
+        world.send(*worker, "BLPOP urgent jobs 0");
+        world.run_for(SECOND / 50);
+    }
+    let (producer, mut served) = (world.connect_standalone(0), 0);
+    for jobs in ["a", "b", "c d e f", "g", "h i j k l"] {
+        world.send(producer, &format!("RPUSH jobs {jobs}"));
+        world.run_for(SECOND / 2);
+        served += jobs.split(' ').count();
+        let have_job: Vec<bool> = workers.iter().map(|it| !world.replies(*it).is_empty()).collect();
+        assert_eq!(have_job, Vec::from_iter((0..12).map(|number| number < served)), "after {jobs}");
+    }
+}
+
+#[test]
+fn reads_of_a_consumer_group_without_block_outlast_a_failover() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let client = world.connect_standalone((leader + 1) % 3);
+    world.send(client, "XGROUP CREATE events all 0 MKSTREAM");
+    (1..=5).for_each(|number| world.send(client, &format!("XADD events {number}-0 job x")));
+    world.await_replies(6);
+    world.cluster.crash(leader);
+    world.run_for(SECOND / 500);
+    (0..6).for_each(|_| world.send(client, "XREADGROUP GROUP all me COUNT 1 STREAMS events >"));
+    world.await_replies(12);
+    let replies = world.replies(client).split_off(6);
+    assert!((1..=5).all(|number| replies[number - 1].contains(&format!("{number}-0"))), "{replies:?}");
+    assert_eq!(replies[5], "*-1\r\n");
+}

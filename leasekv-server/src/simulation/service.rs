@@ -1,0 +1,310 @@
+//! Judges the service that clients get by the injected faults, because a member's own state would repeat its mistakes.
+//!
+//! A member *owes* service once it and a majority have been up and connected for one second and twelve syncs since the last
+//! fault, not counting the time that the servers have worked. Then:
+//!
+//! - **Deadlines.** Its standalone port is open, each request that does not block ends within as long, and so does an orderly
+//!   stop. This is checked in the runs of [`deadlines`](super::deadlines).
+//! - **Closing.** A server closes a client's connection only for a [`Cause`] that the manual lists. This is checked in all runs.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::SECOND;
+use super::clients::connection::{Connection, ConnectionId, Port};
+use super::cluster::{Cluster, STANDALONE_PORT, id};
+use super::coverage::Case;
+use super::event::Event;
+use super::machine::Machine;
+use super::system::network::address;
+use super::system::with_network;
+use crate::member::forwarding::Availability;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use leasekv::consensus::{Index, Members};
+
+/// The longest allowed outage beyond a second, measured in disk syncs.
+///
+/// A failover syncs four times in a row: to save the candidate's vote, the other votes, the new leader's first entry,
+/// and a client's write. Each of these may first wait for a sync in progress, which makes eight. Four more allow for
+/// one failed election.
+pub(crate) const MAX_OUTAGE_SYNCS: u32 = 12;
+/// The longest sync of a healthy disk.
+pub(crate) const USUAL_SYNC: Duration = Duration::from_millis(1);
+/// How long a member's links may take to open after its start, or after a cut.
+pub(crate) const RECONNECT_TIME: Duration = Duration::from_secs(2);
+/// The manual's times after which a member closes its standalone connections: without a leader, and without a commit.
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server that was asked to stop goes on at most.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// What a member's clock and its steps may take off a timeout.
+const SLACK: Duration = Duration::from_millis(1_100);
+const WATCH_INTERVAL: Duration = Duration::from_millis(20);
+/// Work of this length is a long command's.
+const LONG_WORK: Duration = Duration::from_millis(50);
+
+/// Why a server may close a client's connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The client has closed its sending side.
+    ClientLeft,
+    /// The server was sent SIGTERM. If nothing else happens, its clients get the replies to all writes that take effect.
+    Stop,
+    /// The server has crashed, or was removed.
+    End,
+    /// At `--listen`: the member does not lead, or a fault may have changed the leader.
+    LeaderChange,
+    /// At the standalone port, as are the following: the connection began before the switch to log version 5.
+    OldVersion,
+    Snapshot,
+    /// There was no leader, or no commit, for too long.
+    Outage,
+}
+
+/// What has been done to the whole cluster.
+#[derive(Default)]
+pub(crate) struct Disturbance {
+    /// When the last fault has ended, or will.
+    pub(crate) until: Duration,
+    /// The time that all servers together have worked, and its value at the last fault.
+    pub(crate) work: Duration,
+    work_at_fault: Duration,
+    /// The last fault, if it was SIGTERM to a member of a healthy cluster: `(machine, its life, time)`.
+    clean_stop: Option<(usize, u64, Duration)>,
+}
+
+/// What has been done to a machine, and what it owes.
+#[derive(Default)]
+pub(crate) struct Duty {
+    /// The duration of its syncs, if they are slow.
+    pub(crate) sync: Duration,
+    /// It counts as connected from this time on.
+    pub(crate) connected_at: Duration,
+    /// When its disk has last got the leader's snapshot.
+    pub(crate) snapshot_at: Option<Duration>,
+    /// Since when it has owed service without a break.
+    owed_since: Option<Duration>,
+    /// When it has last owed service, or has started.
+    owed_at: Duration,
+    /// When it was last in touch with a working leader, or started.
+    led_at: Duration,
+    /// Its applied index, and when it got there.
+    applied: (Index, Duration),
+    /// When it has last had an [outage](Cause::Outage).
+    outage_at: Option<Duration>,
+}
+
+impl Duty {
+    /// Of the time in which a member is frozen, only a second counts towards an outage.
+    pub(crate) fn note_freeze(&mut self, time: Range<Duration>) {
+        self.connected_at = self.connected_at.max(time.end + RECONNECT_TIME);
+        self.owed_at += (time.end - time.start).saturating_sub(SECOND);
+    }
+}
+
+impl Cluster {
+    /// Records a fault whose direct effect lasts for `duration`.
+    pub(crate) fn disturb(&mut self, duration: Duration) {
+        self.disturbance.clean_stop = None;
+        self.unsettle(duration);
+    }
+
+    /// Records an event after which the members need time, but which is no new fault.
+    pub(crate) fn unsettle(&mut self, duration: Duration) {
+        self.disturbance.until = self.disturbance.until.max(self.now + duration);
+        self.disturbance.work_at_fault = self.disturbance.work;
+        self.machines.iter_mut().for_each(|machine| machine.duty.owed_since = None);
+    }
+
+    pub(crate) fn note_start(&mut self, index: usize) {
+        self.unsettle(Duration::ZERO);
+        let duty = &mut self.machines[index].duty;
+        (duty.connected_at, duty.owed_at) = (self.now + RECONNECT_TIME, self.now);
+        (duty.led_at, duty.applied) = (self.now, (Index::ZERO, self.now));
+    }
+
+    pub(crate) fn note_stop(&mut self, index: usize) {
+        let members = self.members();
+        let is_well = |it| usize::from(it) != index && self.machines[usize::from(it)].duty.owed_since.is_some();
+        let has_successor = members.is_quorum(|it| is_well(it.0));
+        let is_clean = self.machines[index].duty.owed_since.is_some()
+            && (has_successor || members.voters() == [id(index)])
+            && self.time_limit() + SLACK < SHUTDOWN_TIMEOUT
+            && !self.has_slow_ways();
+        self.disturb(Duration::ZERO);
+        self.disturbance.clean_stop = is_clean.then_some((index, self.machines[index].life, self.now));
+    }
+
+    pub(crate) fn note_work(&mut self, work: Duration) {
+        self.disturbance.work += work;
+        if work >= LONG_WORK {
+            self.disturbance.clean_stop = None;
+        }
+    }
+
+    /// Whether the process to which a connection led was stopped while the cluster was healthy, and nothing has
+    /// happened since.
+    pub(crate) fn was_stopped_cleanly(&self, connection: &Connection) -> bool {
+        let is_its_process = |(index, life, _)| (index, life) == (connection.member, connection.life);
+        connection.cause == Some(Cause::Stop)
+            && !connection.is_early
+            && self.disturbance.clean_stop.is_some_and(is_its_process)
+    }
+
+    /// Whether a member has owed service all the time since `since`.
+    pub(crate) fn is_undisturbed(&self, index: usize, since: Duration) -> bool {
+        self.machines[index].duty.owed_since.is_some_and(|it| it <= since)
+    }
+
+    pub(crate) fn time_limit(&self) -> Duration {
+        SECOND + MAX_OUTAGE_SYNCS * self.machines.iter().map(|it| it.duty.sync).fold(USUAL_SYNC, Duration::max)
+    }
+
+    fn has_slow_ways(&self) -> bool {
+        with_network(|network| !network.speeds.is_empty())
+    }
+
+    /// The time from which a member and a majority have been up and connected; `None` if they are not.
+    fn connected_since(&self, index: usize, members: &Members) -> Option<Duration> {
+        let sides = with_network(|network| network.sides);
+        let since = |other: usize| {
+            let Machine { process, has_lost_data, duty, .. } = &self.machines[other];
+            let is_well = process.as_ref().is_some_and(|it| !it.is_stopping()) && !has_lost_data;
+            (is_well && sides[other] == sides[index] && members.is_peer(id(other))).then_some(duty.connected_at)
+        };
+        let mut voters: Vec<Duration> = members.voters().iter().filter_map(|it| since(usize::from(it.0))).collect();
+        voters.sort_unstable();
+        Some(since(index)?.max(*voters.get(members.voters().len() / 2)?))
+    }
+
+    /// Finds out who owes service, and checks the deadlines.
+    pub(crate) fn watch(&mut self) {
+        self.schedule(WATCH_INTERVAL, Event::Watch);
+        // A slow way to one member costs the others no leader and no commit.
+        let (is_slow, is_unpredictable) = with_network(|network| {
+            let first = network.speeds.keys().next().map(|(_, to)| *to);
+            let mut ways = network.speeds.iter();
+            (first.is_some(), ways.any(|((_, to), speed)| Some(*to) != first || !speed.latency.is_zero()))
+        });
+        if is_unpredictable {
+            return self.disturb(WATCH_INTERVAL);
+        }
+        let Disturbance { until, work, work_at_fault, clean_stop } = self.disturbance;
+        let (now, limit, members) = (self.now, self.time_limit(), self.members());
+        let has_deadlines = self.plan.has_deadlines && !is_slow;
+        for index in 0..self.machines.len() {
+            let Some(since) = self.connected_since(index, &members).map(|it| it.max(until)) else {
+                continue;
+            };
+            let duty = &mut self.machines[index].duty;
+            if duty.owed_since.is_some() || now > since + limit + (work - work_at_fault) {
+                duty.owed_at = now;
+                duty.owed_since.get_or_insert(now);
+                if has_deadlines {
+                    self.check_deadlines(index, limit);
+                }
+            }
+        }
+        if let Some((index, life, at)) = clean_stop.filter(|_| has_deadlines)
+            && self.machines[index].life == life
+            && self.machines[index].member().is_some()
+            && now > at + limit + SLACK
+        {
+            self.record_violation(format!("{index} has not ended after its SIGTERM of {at:?}"));
+        }
+    }
+
+    fn check_deadlines(&mut self, index: usize, limit: Duration) {
+        let waiting = self.connections.open().filter(|it| it.member == index).filter_map(Connection::waiting_since);
+        let mut overdue = waiting.filter(|(at, work)| self.now > *at + limit + (self.disturbance.work - *work));
+        let problem = match overdue.next() {
+            Some((at, _)) => Some(format!("has not answered a request of {at:?}")),
+            None => {
+                let is_open = with_network(|network| network.is_listening(address(index, STANDALONE_PORT)));
+                let is_served = is_open && self.member(index).availability() == Availability::Open;
+                (!is_served).then(|| "does not serve its standalone port".to_owned())
+            }
+        };
+        drop(overdue);
+        if let Some(problem) = problem {
+            let until = self.disturbance.until;
+            self.record_violation(format!(
+                "{index} {problem}; the last fault ended at {until:?}, the limit is {limit:?}"
+            ));
+        }
+        if self.machines.iter().all(|it| it.duty.sync > self.options.consensus.timing.lease) {
+            self.coverage.count(Case::DeadlineWithoutLease);
+        }
+        if (0..self.machines.len()).any(|other| self.connected_since(other, &self.members()).is_none()) {
+            self.coverage.count(Case::DeadlineWithoutMember);
+        }
+    }
+
+    /// Records after a turn whether the member has an outage. The faults must explain it, and so must its own state.
+    pub(crate) fn note_service(&mut self, index: usize) {
+        let (now, Machine { process, duty, .. }) = (self.now, &mut self.machines[index]);
+        let node = process.as_ref().and_then(|it| it.node()).expect("it has taken a turn");
+        let (member, consensus) = (&node.member, node.member.consensus());
+        let is_linked = consensus.leader().is_some_and(|it| it == member.id() || node.peers.is_linked(it));
+        if is_linked
+            && node.peers.reaches_majority()
+            && member.is_fresh(consensus.now())
+            && member.version() >= OUTCOME_VERSION
+        {
+            duty.led_at = now;
+        }
+        if duty.applied.0 != member.stats().applied {
+            duty.applied = (member.stats().applied, now);
+        }
+        let has_lasted = |since: Duration, timeout| now + SLACK >= since + timeout;
+        if has_lasted(duty.owed_at, LEADERLESS_TIMEOUT)
+            && (has_lasted(duty.led_at, LEADERLESS_TIMEOUT) || has_lasted(duty.applied.1, COMMIT_TIMEOUT))
+        {
+            duty.outage_at = Some(now);
+        }
+    }
+
+    /// Finds the causes of the closings that servers have just begun.
+    pub(crate) fn judge_hang_ups(&mut self) {
+        while let Some(token) = with_network(|network| network.hung_up.pop()) {
+            let number = ConnectionId(token.0);
+            let cause = self.cause(&self.connections[number]);
+            self.connections[number].cause = cause;
+            match cause {
+                Some(Cause::Snapshot) => self.coverage.count(Case::ClosedBySnapshot),
+                Some(_) => {}
+                None => {
+                    let Connection { member, port, opened_at, .. } = self.connections[number];
+                    self.record_violation(format!(
+                        "{member} closes {number:?} of {opened_at:?} at {port:?} without a cause"
+                    ));
+                }
+            }
+        }
+    }
+
+    fn cause(&self, connection: &Connection) -> Option<Cause> {
+        let machine = &self.machines[connection.member];
+        let Some(process) = machine.process.as_ref().filter(|_| machine.life == connection.life) else {
+            return Some(Cause::End);
+        };
+        let has_seen = |at: Option<Duration>| at.is_some_and(|at| at >= connection.opened_at);
+        let leads = machine.member().is_some_and(|it| it.consensus().is_leader());
+        let is_standalone = connection.port == Port::Standalone;
+        let causes = [
+            (Cause::End, self.is_removed(id(connection.member))),
+            (Cause::Snapshot, is_standalone && has_seen(machine.duty.snapshot_at) && connection.needs_each_entry()),
+            (Cause::Outage, is_standalone && has_seen(machine.duty.outage_at)),
+            (Cause::Stop, process.is_stopping()),
+            (Cause::OldVersion, is_standalone && connection.is_early),
+            (
+                Cause::LeaderChange,
+                !is_standalone
+                    && !(leads && self.is_undisturbed(connection.member, connection.opened_at))
+                    && !connection.is_only_reading(),
+            ),
+            (Cause::ClientLeft, connection.has_left),
+        ];
+        causes.into_iter().find_map(|(cause, applies)| applies.then_some(cause))
+    }
+}

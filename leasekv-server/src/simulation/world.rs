@@ -1,0 +1,201 @@
+//! A run of the simulation: a cluster, and the clients, operators and faults that act on it.
+
+use std::time::Duration;
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+use super::clients::connection::{ConnectionId, Owner};
+use super::clients::twins::Twins;
+use super::clients::{CLIENTS, Clients};
+use super::cluster::Cluster;
+use super::event::Event;
+use super::faults;
+use super::machine::Machine;
+use super::operators::{OPERATORS, Operators, outlives_removal};
+use crate::member::forwarding;
+use crate::server::process::links::REFUSED_BACKOFF;
+use leasekv::consensus::mistakes::Mistake;
+
+/// The settings of a run.
+#[derive(Clone, Copy)]
+pub(crate) struct Plan {
+    pub(crate) members: usize,
+    pub(crate) mistake: Option<Mistake>,
+    pub(crate) forwarding_mistake: Option<forwarding::Mistake>,
+    /// The duration of the leader's lease. With `None`, it adapts to the commit latency.
+    pub(crate) lease: Option<Duration>,
+    /// Whether there are random faults.
+    pub(crate) has_faults: bool,
+    /// Whether the run may change the cluster's members. If so, the latest log format is allowed from the start. If
+    /// `has_faults` is also set, simulated operators request changes at random.
+    pub(crate) has_changes: bool,
+    /// Whether a wrong reply to a follower read (on a `READONLY` connection) fails the test.
+    pub(crate) checks_follower_reads: bool,
+    /// Whether clients also use keys as distributed locks.
+    pub(crate) has_locks: bool,
+    /// Whether clients also send scripts, and members have low limits and small entries.
+    pub(crate) has_scripts: bool,
+    /// Whether the connections between members are also slow, stall, are reset, or have late handshakes.
+    pub(crate) has_connection_faults: bool,
+    /// Whether most clients use the [standalone](super::clients::standalone) port, and there are [`Twins`].
+    pub(crate) has_standalone: bool,
+    /// Whether this is one of the [`short_runs`](super::short_runs).
+    pub(crate) is_short: bool,
+    /// Whether this is a run with [`deadlines`](super::deadlines).
+    pub(crate) has_deadlines: bool,
+    /// The choices for the work between two readings of a server's stopwatch, in microseconds.
+    pub(crate) ticks_us: &'static [u64],
+    /// Whether logs are never compacted, so that no member needs a snapshot.
+    pub(crate) keeps_log: bool,
+    /// Whether events are printed.
+    pub(crate) is_verbose: bool,
+}
+
+impl Default for Plan {
+    fn default() -> Self {
+        Plan {
+            members: 3,
+            mistake: None,
+            forwarding_mistake: None,
+            lease: None,
+            has_faults: true,
+            has_changes: false,
+            checks_follower_reads: false,
+            has_locks: false,
+            has_scripts: false,
+            has_connection_faults: false,
+            has_standalone: false,
+            is_short: false,
+            has_deadlines: false,
+            ticks_us: &[10, 30],
+            keeps_log: false,
+            is_verbose: false,
+        }
+    }
+}
+
+pub(crate) struct World {
+    pub(crate) cluster: Cluster,
+    pub(crate) clients: Clients,
+    pub(crate) operators: Operators,
+    twins: Twins,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64, plan: &Plan) -> World {
+        forwarding::MISTAKE.set(plan.forwarding_mistake);
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let has_large = rng.random_bool(0.04) && !plan.has_scripts && !plan.has_deadlines;
+        let mut cluster = Cluster::new(plan, has_large, rng);
+        for index in 0..plan.members {
+            cluster.schedule(Duration::ZERO, Event::Start { index, life: 0 });
+        }
+        for client in 0..CLIENTS {
+            let begins = Duration::from_millis(cluster.rng.random_range(0..50));
+            cluster.schedule(begins, Event::ClientTurn { client });
+        }
+        cluster.schedule(Duration::ZERO, Event::Watch);
+        if plan.has_standalone {
+            cluster.schedule(Duration::from_millis(500), Event::Twins { number: 0 });
+        }
+        if plan.has_faults {
+            let first_ms = if plan.is_short { 700 } else { 1_000 };
+            cluster.schedule(Duration::from_millis(first_ms), Event::Fault);
+        }
+        if plan.has_faults && plan.has_changes {
+            for operator in 0..OPERATORS {
+                cluster.schedule(Duration::from_millis(300), Event::OperatorTurn { operator });
+            }
+        }
+        World {
+            cluster,
+            clients: Clients::new(plan, has_large),
+            operators: Operators::default(),
+            twins: Twins::default(),
+        }
+    }
+
+    pub(crate) fn run_until(&mut self, end: Duration) {
+        let cluster = &mut self.cluster;
+        while let Some(event) = cluster.next_event(end) {
+            match event {
+                Event::Socket(id) => exchange(cluster, id, &mut self.clients, &mut self.twins),
+                Event::Twins { number } => {
+                    self.twins.on_event(cluster, number, self.clients.is_idle || self.clients.is_silent)
+                }
+                Event::ClientTurn { .. } if self.clients.is_idle => {}
+                Event::ClientTurn { client } => self.clients.send_requests(cluster, client),
+                Event::OperatorTurn { operator } => self.operators.operate(cluster, operator),
+                Event::Fault | Event::Interruption { .. } if cluster.is_calm => {}
+                Event::Interruption { index } => faults::interrupt_outcome(cluster, index),
+                Event::Fault => faults::inject_fault(cluster, &mut self.operators),
+                _ => cluster.handle_event(event),
+            }
+        }
+    }
+
+    /// Checks that the changes of members are complete. A member that was refused for its lost data learns of its
+    /// removal only with its next attempt to connect.
+    pub(crate) fn finish_changes(&mut self) -> Result<(), String> {
+        if self.operators.is_done(&self.cluster) {
+            let limit = REFUSED_BACKOFF + Duration::from_secs(1);
+            self.wait_for("the end of a refused, removed member", limit, |it| {
+                !(0..it.cluster.machines.len()).any(|index| outlives_removal(&it.cluster, index))
+            })?;
+        }
+        self.operators.finish_changes(&mut self.cluster);
+        Ok(())
+    }
+
+    /// Stops the clients, and runs until all members have applied the same entries, so that they can be compared.
+    pub(crate) fn settle(&mut self) {
+        self.clients.is_idle = true;
+        for _ in 0..100 {
+            self.run_until(self.cluster.now + Duration::from_millis(10));
+            let machines = self.cluster.machines.iter().filter(|it| !it.has_lost_data);
+            let members = machines.filter_map(Machine::member);
+            let applied: Vec<_> = members.map(|member| member.stats().applied).collect();
+            if applied.iter().min() == applied.iter().max() {
+                return;
+            }
+        }
+        let what = "the clients are idle, but a member stays behind".to_owned();
+        self.cluster.record_violation(what);
+    }
+
+    /// Runs until `has_come` holds. Fails at a violation, or if `what` has not come within `limit`.
+    pub(crate) fn wait_for(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        has_come: impl Fn(&World) -> bool,
+    ) -> Result<(), String> {
+        let began = self.cluster.now;
+        while self.cluster.violation.is_none() && !has_come(self) {
+            if self.cluster.now >= began + limit {
+                (self.cluster).record_violation(format!("{limit:?} have passed without {what}"));
+            }
+            self.run_until(self.cluster.now + Duration::from_millis(20));
+        }
+        self.cluster.log(|| format!("the wait for {what} ends"));
+        self.cluster.violation.clone().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn run_for(&mut self, time: Duration) {
+        let end = self.cluster.now + time;
+        self.run_until(end);
+        assert_eq!(self.cluster.violation, None);
+    }
+}
+
+/// Lets a connection send and read, and passes the news to its owner.
+fn exchange(cluster: &mut Cluster, id: ConnectionId, clients: &mut Clients, twins: &mut Twins) {
+    cluster.exchange(id);
+    match cluster.connections[id].owner {
+        Owner::Client(client) => clients.on_news(cluster, client, id),
+        Owner::Twins => twins.on_news(cluster),
+        Owner::Crowd if !cluster.connections[id].replies.is_empty() => cluster.close(id),
+        Owner::Crowd | Owner::Test => {}
+    }
+}
