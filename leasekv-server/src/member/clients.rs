@@ -14,6 +14,7 @@ use super::forwarding::NOBODY;
 use super::group::TriedReplies;
 use super::replies::{ConnectionId, Replies};
 use super::requests::{Packed, Request};
+use super::tracking::Tracking;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::reply::Shape;
 use crate::redis::{Error, Keyspace, LogVersion, Reply};
@@ -78,13 +79,20 @@ pub(super) struct Clients {
     table: Table,
     pub blocked: Blocked,
     pub replies: Replies,
+    pub tracking: Tracking,
     /// See [`Options::max_reply_bytes`](super::Options::max_reply_bytes).
     max_reply_bytes: usize,
 }
 
 impl Clients {
     pub(super) fn new(max_reply_bytes: usize) -> Clients {
-        Clients { table: Table::default(), blocked: Blocked::default(), replies: Replies::default(), max_reply_bytes }
+        Clients {
+            table: Table::default(),
+            blocked: Blocked::default(),
+            replies: Replies::default(),
+            tracking: Tracking::default(),
+            max_reply_bytes,
+        }
     }
 
     pub(super) fn open_standalone(&mut self, connection: ConnectionId) {
@@ -179,10 +187,19 @@ impl Clients {
         mut keyspace: K,
         command: impl FnOnce(&mut K, &mut Reply<'_>),
     ) {
+        if request.interest.is_any() {
+            self.tracking.begin_request(request, &keyspace);
+            self.tracking.deliver(&mut self.replies);
+            request.interest.needs_calls().then(|| keyspace.record_calls());
+        }
         let timer = keyspace.statistics().start(request.spec);
         self.add_reply(request, |reply| command(&mut keyspace, reply));
         request.stop_timer(timer, args, &keyspace);
         self.block_if_empty(request, args, &keyspace);
+        if request.interest.is_any() {
+            self.tracking.end_request(request, args, self.replies.last(), keyspace.take_calls(), &keyspace);
+            self.tracking.deliver(&mut self.replies);
+        }
     }
 
     /// Like [`run`](Self::run), for a request that the leader has run, and whose reply is in the log.

@@ -2,6 +2,7 @@
 
 use super::replies::Replies;
 use super::requests::Request;
+use super::tracking::Tried;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::{Args, Spec, pack, unpack};
@@ -62,6 +63,8 @@ pub(super) struct TriedReplies {
     /// The blocking requests, each with the reply that it gets unless it has to wait. A connection sends nothing behind
     /// such a request, so these can be handled last.
     pub blocking: Vec<(Request, BlockingRequest, Vec<u8>)>,
+    /// The requests that are tracked or monitored.
+    pub observed: Vec<Tried>,
 }
 
 impl Group {

@@ -20,11 +20,13 @@
 //! | `view` | what the driver can ask a member |
 //! | `core` | the state that all components work on: the log, the keys, and who leads |
 //! | `clients` | the connections of both ports, and the routes of their requests |
+//! | `submitted` | a request as the driver passes it |
 //! | `requests` | the direct route: requests that wait for the log or for a leader |
 //! | `group` | the requests that share a log entry |
 //! | [`forwarding`] | serves clients at any member, and across a change of the leader |
 //! | `blocked` | blocking requests that wait for a change of their keys |
 //! | `replies` | replies that the driver has not taken yet |
+//! | `tracking` | tells clients with caches which keys have changed |
 //! | `reads` | decides when a read may run |
 //! | `progress` | measures how long requests have waited for a commit |
 //! | `space` | decides whether writes have room in memory and on the disks |
@@ -68,8 +70,10 @@ mod replies;
 mod requests;
 mod space;
 mod store;
+mod submitted;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tracking;
 mod trying;
 mod view;
 
@@ -79,6 +83,7 @@ use std::time::Duration;
 use ::log::{debug, info};
 
 use self::core::{Core, Leadership};
+use crate::redis::keyspace::observing::Calls;
 use crate::redis::{Command, DiskRoom, Error, Keyspace, LogVersion, RequestLimits, Spec, unpack};
 use batch::unpack_all;
 use clients::{Clients, Route};
@@ -101,6 +106,7 @@ use reads::Reads;
 use requests::{Packed, Requests};
 use space::Space;
 use store::{Store, run_batch, run_writes};
+use tracking::{Interest, Mode};
 
 pub use batch::Batch;
 pub(crate) use blocked::may_wait;
@@ -108,9 +114,10 @@ pub(crate) use clients::Port;
 pub use observer::ApplyObserver;
 pub use options::Options;
 pub use peers::Peers;
+pub(crate) use replies::Delivery;
 pub use replies::{Answer, ConnectionId, Outgoing, SHORT_REPLY_BYTES};
-pub use requests::Request;
 pub use store::{Checkpoint, run_without_replies};
+pub use submitted::Request;
 
 /// Roughly how many bytes of committed requests are applied per iteration of the event loop. The limit keeps a large
 /// backlog from stalling the loop.
@@ -431,6 +438,18 @@ impl Member {
     /// Records that a client has disconnected. Its requests may still take effect.
     pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
         self.clients.remove(connection);
+        self.clients.tracking.set_mode(connection, None, &mut self.core.store.keyspace);
+    }
+
+    /// Begins, changes or ends the tracking of a client. The table of all tracked keys may take `max_bytes`.
+    pub(crate) fn track(&mut self, connection: ConnectionId, mode: Option<Mode>, max_bytes: usize) {
+        self.clients.tracking.max_bytes = max_bytes;
+        self.clients.tracking.set_mode(connection, mode, &mut self.core.store.keyspace);
+    }
+
+    /// Takes the calls of scripts that monitors are to see, each with the port of its client.
+    pub(crate) fn take_calls(&mut self) -> Vec<(Port, Calls)> {
+        std::mem::take(&mut self.clients.tracking.calls)
     }
 
     /// Times out a client's blocking request early, because the client seems to have disconnected.
@@ -443,6 +462,12 @@ impl Member {
     /// Handles a client's request. If it is a blocking one, such as `BLPOP`, the event loop must hold back the
     /// connection's later requests until this one is answered.
     pub fn submit(&mut self, request: Request, args: &[&[u8]]) {
+        self.submit_with(request, Interest::default(), args);
+    }
+
+    /// Like [`submit`](Self::submit), for a request that may be tracked or monitored.
+    pub(crate) fn submit_with(&mut self, request: Request, interest: Interest, args: &[&[u8]]) {
+        let request = request.with(interest);
         // Check who leads before serving the request. A write on the leader can skip the check: the write is only
         // queued here, and `advance` checks before appending it to the log.
         if !(request.is_write() && self.core.is_leading()) {
@@ -467,13 +492,13 @@ impl Member {
                     Route::Direct => self.clients.blocked.popping.extend(keys.map(|key| (key, next))),
                 }
             }
-            self.serve(Request { arrived_at: self.core.consensus.now(), ..request }, &args);
+            self.serve(requests::Request { arrived_at: self.core.consensus.now(), ..request }, &args);
         }
     }
 
     /// Dispatches a request: answers it, queues it for the next log entry, forwards or redirects it to the leader, or
     /// holds it until there is a working leader.
-    fn serve(&mut self, request: Request, args: &[&[u8]]) {
+    fn serve(&mut self, request: requests::Request, args: &[&[u8]]) {
         let (route, is_next_read) = self.clients.route(&request, self.core.version());
         // A leader passes `SCRIPT` on to the other members by a log entry.
         let is_logged = request.spec.command == Command::Script && self.has_trials();
@@ -508,7 +533,7 @@ impl Member {
 
     /// Whether `read` must wait for a pending pop from one of its keys. When a push wakes a blocked client such as a
     /// `BLPOP`, Redis runs the pop at once. So no read may see the state between the push and the pop.
-    fn awaits_pop(&self, route: Route, read: &Request, args: &[&[u8]]) -> bool {
+    fn awaits_pop(&self, route: Route, read: &requests::Request, args: &[&[u8]]) -> bool {
         let (keyspace, popping) = (&self.core.store.keyspace, &self.clients.blocked.popping);
         match route {
             Route::Forwarded => self.forwarding.origin.awaits_pop(read, args, keyspace),
@@ -520,7 +545,7 @@ impl Member {
         }
     }
 
-    fn read(&mut self, request: &Request, args: &[&[u8]]) {
+    fn read(&mut self, request: &requests::Request, args: &[&[u8]]) {
         self.reads.has_readers = true;
         let (keyspace, now_ms) = (&self.core.store.keyspace, self.core.log_ms());
         self.reads.timed(request.spec.is_costly(args), keyspace, || {
@@ -555,6 +580,7 @@ impl Member {
         let has_skipped = self.core.install_snapshot();
         if has_skipped {
             self.clients.blocked.note_changes([None].into_iter());
+            self.clients.tracking.note_snapshot(&mut self.core.store.keyspace, &mut self.clients.replies);
         }
         self.update_leadership();
         self.forwarding.begin_turn(has_skipped, &mut self.core, &mut self.clients);
@@ -578,6 +604,7 @@ impl Member {
         self.update_leadership();
         self.freshness.update(&self.core.consensus, self.core.is_behind());
         self.forwarding.end_turn(&self.core, &mut self.clients, &mut self.requests, &self.freshness, &self.format);
+        self.clients.tracking.end_turn(&mut self.clients.replies);
         self.assert_invariants();
     }
 
@@ -671,18 +698,22 @@ impl Member {
             let entry = self.core.consensus.log().entry(index);
             let entry = entry.expect("committed entries are in the log");
             let id = LogId { term: entry.term, index };
-            let group = self.requests.take_proposed(id, &mut self.clients);
+            let mut group = self.requests.take_proposed(id, &mut self.clients);
             if let Some(batch) = entry.command() {
                 bytes += batch.requests.len();
                 if let Some(observer) = &mut self.observer {
                     observer.before(index, batch);
                 }
                 let (version, now_ms) = (self.version(), self.core.log_ms());
+                if let Some(tried) = group.as_mut().and_then(|group| group.tried.as_mut()) {
+                    self.clients.tracking.begin_outcome(std::mem::take(&mut tried.observed));
+                }
                 let untried = group.as_ref().filter(|group| group.tried.is_none());
                 untried.inspect(|group| self.core.store.run(batch, group, now_ms, &mut self.clients));
                 let (keyspace, clients) = (&mut self.core.store.keyspace, &mut self.clients);
                 let origin = &mut self.forwarding.origin;
                 let intercept = &mut |keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]]| {
+                    clients.tracking.before_write(args, keyspace);
                     origin.intercept(keyspace, spec, args, clients)
                 };
                 match untried {
@@ -699,6 +730,7 @@ impl Member {
                     }
                     None => {}
                 }
+                self.clients.tracking.end_entry(&self.core.store.keyspace, &mut self.clients.replies);
                 self.clients.blocked.note_changes(self.core.store.keyspace.changed_keys());
                 if let Some(observer) = &mut self.observer {
                     observer.after(index);
@@ -783,6 +815,11 @@ impl Member {
     /// Like [`drain_replies`](Self::drain_replies), but with the details of [`Outgoing`].
     pub fn drain_outgoing(&mut self, give: impl FnMut(ConnectionId, Outgoing<'_>)) {
         self.clients.replies.drain(give);
+    }
+
+    /// Like [`drain_outgoing`](Self::drain_outgoing), with the invalidations between the replies.
+    pub(crate) fn drain_deliveries(&mut self, give: impl FnMut(ConnectionId, Delivery<'_>)) {
+        self.clients.replies.drain_all(give);
     }
 
     /// Returns the new changes that must be written to disk, if any. The event loop calls this after each

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use super::tracking::Invalidation;
 use crate::buffer;
 use crate::redis::{Error, Protocol, Reply};
 
@@ -44,6 +45,13 @@ impl Outgoing<'_> {
     }
 }
 
+/// Something for a client. [`Outgoing`] is public and exhaustive, so it cannot gain a variant.
+#[derive(Debug)]
+pub(crate) enum Delivery<'a> {
+    Outcome(Outgoing<'a>),
+    Invalidation(Invalidation),
+}
+
 /// One outcome in [`Replies`]. A number is the length of a reply in the shared buffer.
 #[derive(Clone, Debug)]
 enum Slot {
@@ -51,6 +59,7 @@ enum Slot {
     LongReply(Vec<u8>),
     Redirect(usize),
     Close,
+    Invalidation(Invalidation),
 }
 
 /// The outcomes of requests on several connections, in the order in which they were added.
@@ -116,6 +125,19 @@ impl Replies {
         self.slots.push((to, Slot::Redirect(self.shared.len() - start)));
     }
 
+    pub(super) fn invalidate(&mut self, to: ConnectionId, invalidation: Invalidation) {
+        self.slots.push((to, Slot::Invalidation(invalidation)));
+    }
+
+    /// The reply that was just added; empty if something else was.
+    pub(super) fn last(&self) -> &[u8] {
+        match self.slots.last() {
+            Some(&(_, Slot::Reply(length))) => &self.shared[self.shared.len() - length..],
+            Some((_, Slot::LongReply(reply))) => reply,
+            _ => &[],
+        }
+    }
+
     /// Takes back the most recent reply if `is_withheld` returns `true` for it, and returns whether it has. This lets a
     /// blocking command such as `BLPOP` wait instead of replying nil.
     pub(super) fn withhold(&mut self, is_withheld: impl FnOnce(&[u8]) -> bool) -> bool {
@@ -160,6 +182,15 @@ impl Replies {
 
     /// Drains the buffer: calls `give` for each reply and each instruction to close a connection, oldest first.
     pub(super) fn drain(&mut self, mut give: impl FnMut(ConnectionId, Outgoing<'_>)) {
+        self.drain_all(|to, delivery| {
+            if let Delivery::Outcome(outgoing) = delivery {
+                give(to, outgoing);
+            }
+        });
+    }
+
+    /// Like [`drain`](Self::drain), with the invalidations.
+    pub(super) fn drain_all(&mut self, mut give: impl FnMut(ConnectionId, Delivery<'_>)) {
         let mut rest = &self.shared[..];
         let mut next = |length| rest.split_off(..length).expect("the buffer holds the bytes of every slot");
         for (connection, slot) in self.slots.drain(..) {
@@ -168,8 +199,12 @@ impl Replies {
                 Slot::LongReply(bytes) => Outgoing::Reply(bytes.into()),
                 Slot::Redirect(length) => Outgoing::Redirect(next(length)),
                 Slot::Close => Outgoing::Close,
+                Slot::Invalidation(invalidation) => {
+                    give(connection, Delivery::Invalidation(invalidation));
+                    continue;
+                }
             };
-            give(connection, outgoing);
+            give(connection, Delivery::Outcome(outgoing));
         }
         self.shared.clear();
         self.shared.shrink_to(LONG_REPLY_BYTES);

@@ -24,23 +24,20 @@ use super::group::Group;
 use super::options::Options;
 use super::progress::Progress;
 use super::replies::ConnectionId;
+use super::tracking::Interest;
 use crate::redis::statistics::Timer;
 use crate::redis::{Command, Error, Keyspace, Kind, LogVersion, Protocol, Spec, find, pack};
 use leasekv::consensus::{LogId, Time};
 
-/// A client's request without its arguments.
+/// A [request](super::Request) that was submitted.
 #[derive(Clone, Copy, Debug)]
-pub struct Request {
+pub(super) struct Request {
     pub connection: ConnectionId,
-    /// The protocol version for the reply.
     pub protocol: Protocol,
-    /// Whether the client has sent `READONLY`, and so accepts stale reads from a follower.
     pub is_readonly: bool,
-    /// The requested command, which is always one that reads or writes keys.
     pub spec: &'static Spec,
-    /// When the request arrived. This must never be earlier than the true arrival, or a lease that had already expired
-    /// could look valid for this request.
     pub arrived_at: Time,
+    pub interest: Interest,
 }
 
 impl Request {
@@ -369,6 +366,7 @@ mod tests {
             is_readonly: false,
             spec: find(args(line)[0]).expect("a command"),
             arrived_at: Time::ZERO,
+            interest: Interest::default(),
         }
     }
 

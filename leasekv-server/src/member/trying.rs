@@ -9,6 +9,7 @@ use super::group::{Group, TriedReplies};
 use super::options::WORK_PER_TURN;
 use super::requests::Requests;
 use super::space::Space;
+use super::tracking::Tried;
 use crate::redis::Reply;
 use crate::redis::keyspace::trial::Trial;
 
@@ -37,10 +38,16 @@ pub(super) fn try_group(
         trial.lacks_disk = space.lacks_disk;
         trial.disk_room = disk_room;
         for (request, args) in group.each(&group.writes) {
+            let start = request.interest.is_any().then(|| trial.outcome_bytes());
+            request.interest.needs_calls().then(|| trial.keyspace().record_calls());
             let timer = trial.keyspace().statistics().start(request.spec);
             let run = |reply: &mut Reply| trial.request(request.spec, &args, reply);
             (tried.replies).add(request.connection, request.protocol, run);
             request.stop_timer(timer, &args, trial.keyspace());
+            if let Some(start) = start {
+                let (calls, writes) = (trial.keyspace().take_calls(), start..trial.outcome_bytes());
+                tried.observed.push(Tried::new(*request, &args, tried.replies.last(), calls, writes));
+            }
             if request.spec.may_block()
                 && let Some(wait) = trial.keyspace().blocking_request(request.spec, &args)
             {

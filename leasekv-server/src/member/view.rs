@@ -1,11 +1,13 @@
 //! What the driver can ask a member. Nothing here changes it.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use super::core::Leadership;
 use super::forwarding::Availability;
 use super::goal::Health;
 use super::proposing::has_queued;
+use super::tracking::TrackingStats;
 use super::{Batch, ConnectionId, Member, MemberStats, Peers, Port};
 use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Keyspace, LogVersion, Spec, slot};
@@ -33,6 +35,15 @@ impl Member {
             held: self.requests.held(),
             blocked: self.clients.blocked.len(),
         }
+    }
+
+    pub(crate) fn tracking_stats(&self) -> TrackingStats {
+        self.clients.tracking.stats()
+    }
+
+    /// The setting `tracking-table-max-keys`.
+    pub(crate) fn max_tracked_keys(&self) -> &Cell<usize> {
+        &self.clients.tracking.max_keys
     }
 
     /// Whether this member has memory and time for more requests. While this is `false`, the event loop should not read from

@@ -78,6 +78,13 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     None
 }
 
+/// The length of a request once it is packed.
+pub(crate) fn packed_len(args: &[&[u8]]) -> usize {
+    let mut length = 0;
+    pack_in_pieces(args, |piece| length += piece.len());
+    length
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

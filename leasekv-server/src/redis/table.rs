@@ -165,12 +165,17 @@ pub enum Command {
 pub(crate) enum Tag {
     None,
     Bitop,
+    ClientCaching,
+    ClientGetredir,
+    ClientTracking,
+    ClientTrackinginfo,
     /// HSCAN, SSCAN or ZSCAN.
     CollectionScan,
     /// LMOVE or RPOPLPUSH.
     Lmove,
     MarkPlace,
     MarkReply,
+    Monitor,
     SlowlogLen,
     SlowlogReset,
     Smove,
@@ -179,6 +184,13 @@ pub(crate) enum Tag {
     XinfoConsumers,
     Xpending,
     Xtrim,
+}
+
+impl Tag {
+    /// Whether this is `CLIENT TRACKING` or one of its relatives.
+    pub(crate) fn is_about_tracking(self) -> bool {
+        matches!(self, Tag::ClientCaching | Tag::ClientGetredir | Tag::ClientTracking | Tag::ClientTrackinginfo)
+    }
 }
 
 /// A command's class, which decides where in the server the command is handled.

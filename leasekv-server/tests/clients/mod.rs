@@ -127,6 +127,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         stopped_leader_trial("node", "libraries.js", node_libraries, Cluster::kill),
         balanced_trial("python3", "libraries.py", python_libraries),
         balanced_trial("node", "libraries.js", node_libraries),
+        cache_trial("python3", "caches.py", &python_modules(Command::new("python3"), &["cashews", "redis"])),
+        cache_trial("node", "caches.js", node_clients),
         traefik::trial(),
     ]);
     // The tests of job queue libraries are slow, so start them first.
@@ -217,6 +219,18 @@ fn balanced_trial(program: &'static str, script: &'static str, need: &Need) -> T
         interrupt(&mut command, || members.cluster.kill(members.cluster.leader()));
     };
     need.and(&haproxy::need()).trial(&format!("haproxy/{script}"), test)
+}
+
+/// Like [`stopped_leader_trial`], but the script has only the standalone port of a follower, and the leader is killed.
+fn cache_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
+    let test = move || {
+        let mut members = Members::start();
+        let leader = members.cluster.leader();
+        let mut command = Command::new(program);
+        command.arg(path_of(script)).arg(members.standalone[(leader + 1) % 3].port().to_string());
+        interrupt(&mut command, || members.cluster.kill(leader));
+    };
+    need.trial(script, test)
 }
 
 /// Runs a script until it prints "ready", calls `fault`, and closes the script's stdin. The script must then succeed.

@@ -11,6 +11,7 @@ mod proxy;
 
 mod backup;
 mod blocking;
+mod caches;
 mod channels;
 mod clients;
 mod command_line;
@@ -32,6 +33,7 @@ mod logging;
 mod long_commands;
 mod manual;
 mod members;
+mod monitor;
 mod monitoring;
 mod moving;
 mod notifications;

@@ -21,11 +21,19 @@ from pathlib import Path
 
 TYPES = ["string", "incr", "list", "list-2", "list-3", "hash", "set", "zset", "stream", "stream-cgroups"]
 VALUES = ["bitops", "bitfield", "hyperloglog", "sort"]
-KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "pubsubshard", "scripting"]
+KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "pubsubshard", "scripting", "tracking"]
 SERVER = ["protocol", "quit", "other", "lazyfree", "info-command", "introspection", "introspection-2"]
 MONITORING = ["slowlog", "latency-monitor"]
 UNITS = [f"type/{name}" for name in TYPES] + VALUES + KEYS + SERVER + MONITORING
 OPTIONS = ["--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--tags", "-needs:debug -needs:repl"]
+# Tests that are skipped, with what they need. Their failure would break the connections of the following tests.
+SKIPPED = {
+    "Tracking invalidation message of eviction keys should be before response": "eviction",
+    "RESP3 based basic invalidation with client reply off": "CLIENT REPLY",
+    "RESP2 based basic invalidation with client reply off": "CLIENT REPLY",
+    "RESP3 based basic redirect invalidation with client reply off": "CLIENT REPLY",
+    "RESP3 based basic tracking-redir-broken with client reply off": "CLIENT REPLY",
+}
 HOST = "127.0.0.1"
 WANTED_SHARE = 0.97
 # The timeout in seconds for starting the server, and for each test.
@@ -76,6 +84,8 @@ def parse(unit: str, lines: list[str]) -> Results:
         elif status == "ok":
             running.pop()
             results.passed += 1
+        elif status == "skip" and text in SKIPPED:
+            results.excluded.append((SKIPPED[text], f"{unit}: {text}"))
         elif status == "err" and running:
             name = running.pop()
             if command := missing_command(refusal):
@@ -144,6 +154,7 @@ def run_unit(source: Path, program: Path, unit: str) -> Results:
         recorded.touch()
         command = ["tclsh", "tests/test_helper.tcl", "--host", HOST, "--port", str(port), *OPTIONS]
         command += ["--timeout", str(PATIENCE), "--single", f"unit/{unit}"]
+        command += [word for test in SKIPPED for word in ("--skiptest", test)]
         with started([str(program), "--data", "data", "--listen", f"{HOST}:{port}"], directory) as server:
             wait_until_listening(server, port)
             with started(command, directory) as suite:

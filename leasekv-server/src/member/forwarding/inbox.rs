@@ -10,6 +10,7 @@ use super::questions::Questions;
 use super::{Mistake, makes};
 use crate::member::group::Load;
 use crate::redis::database::split_prefix;
+use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::transaction::{self, SCRIPT_READ};
@@ -53,6 +54,10 @@ pub(in crate::member) struct Inbox {
     had_turn: bool,
     /// The contents of the next [`Message::Durations`](super::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
+    /// This member's ID, while its own origin needs the calls of scripts.
+    pub(super) observed: Option<Id>,
+    /// Those calls, until the end of the turn.
+    pub(super) calls: Vec<(Ticket, Calls)>,
 }
 
 impl Inbox {
@@ -152,7 +157,12 @@ impl Inbox {
                     let (args, rest) = unpack(&parcel.writes[parcel.logged..]).expect("the parcel was checked");
                     let spec = spec_of(&args).expect("the parcel was checked");
                     let started = trial.keyspace().statistics().now();
+                    let is_observed = self.observed == Some(parcel.from);
+                    is_observed.then(|| trial.keyspace().record_calls());
                     trial.forwarded(parcel.next, spec, &args, protocol);
+                    if is_observed {
+                        self.calls.extend(trial.keyspace().take_calls().map(|calls| (parcel.next, calls)));
+                    }
                     let took = trial.keyspace().statistics().now().saturating_sub(started);
                     if !took.is_zero() {
                         self.durations.entry(parcel.from).or_default().push((

@@ -237,6 +237,7 @@ impl Forwarding {
         // A read may have added a barrier.
         self.send_requests(core, clients);
         self.origin.end_turn();
+        self.inbox.observed = self.origin.needs_calls().then(|| core.id());
     }
 
     fn send_requests(&mut self, core: &mut Core, clients: &mut Clients) {
@@ -293,6 +294,7 @@ impl Forwarding {
         for (member, durations) in std::mem::take(&mut self.inbox.durations) {
             self.send(member, Message::Durations(durations), core, clients);
         }
+        self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
         let (now, own, commit) = (core.consensus.now(), core.id(), core.last_committed());
         let has_switched = core.version().has_forwarding();
         let Forwarding { inbox, outbox, informed, .. } = self;

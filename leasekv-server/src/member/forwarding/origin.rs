@@ -13,8 +13,10 @@ use crate::member::blocked::may_wait;
 use crate::member::clients::Clients;
 use crate::member::replies::ConnectionId;
 use crate::member::requests::Request;
+use crate::member::tracking::Interest;
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
+use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::KeyId;
 use crate::redis::marks::{Mark, Ticket};
@@ -44,6 +46,8 @@ struct Pending {
     point: Option<(Index, u64)>,
     /// How long the leader has taken to try the request, if it has told.
     took: Option<Duration>,
+    /// The calls of its scripts, if this member has tried the request and recorded them.
+    calls: Option<Box<Calls>>,
 }
 
 impl Pending {
@@ -85,6 +89,8 @@ pub(in crate::member) struct Origin {
     asked: u64,
     /// The requests with a lower serial number have been queued for more than one turn.
     old_below: u64,
+    /// No request from this serial number on needs the calls of its scripts.
+    observed_below: u64,
     random: SipHasher13,
     /// The number of requests at the front of the queue whose place is being applied.
     placed: u64,
@@ -106,6 +112,7 @@ impl Origin {
             next_serial: first_serial,
             asked: first_serial,
             old_below: first_serial,
+            observed_below: first_serial,
             random,
             placed: 0,
         }
@@ -156,7 +163,10 @@ impl Origin {
     fn pending(&mut self, request: Request, args: Vec<u8>, role: Role) -> Pending {
         self.bytes += args.len();
         self.next_serial += 1;
-        Pending { request, args, role, serial: self.next_serial - 1, point: None, took: None }
+        if request.interest.needs_calls() {
+            self.observed_below = self.next_serial;
+        }
+        Pending { request, args, role, serial: self.next_serial - 1, point: None, took: None, calls: None }
     }
 
     /// Begins a new run if `term` is a later one, and no request of the last run can still commit. That is so once an
@@ -164,6 +174,8 @@ impl Origin {
     pub(super) fn follow_term(&mut self, term: Term, applied_term: Term) {
         self.run.take_if(|run| run.term < term && (run.exposed == 0 || run.term < applied_term));
         if self.run.is_none() {
+            // Another leader will try the requests again.
+            self.queue.iter_mut().for_each(|pending| pending.calls = None);
             self.random.write_u8(1);
             self.run = Some(Run { id: self.random.finish(), term, first: 0, sent: 0, exposed: 0 });
         }
@@ -228,12 +240,27 @@ impl Origin {
 
     /// Records how long the leader has taken to try requests, each named by its run and its number.
     pub(super) fn note_durations(&mut self, durations: &[(u64, u64, Duration)]) {
-        for &(id, number, took) in durations {
-            let position = self.run.filter(|run| run.id == id).and_then(|run| number.checked_sub(run.first));
-            if let Some(pending) = position.and_then(|it| self.queue.get_mut(usize::try_from(it).ok()?)) {
+        for &(run, number, took) in durations {
+            if let Some(pending) = self.queued(Ticket { run, number }) {
                 pending.took = Some(took);
             }
         }
+    }
+
+    /// Whether a request in the queue may need the calls of its scripts.
+    pub(super) fn needs_calls(&self) -> bool {
+        self.queue.front().is_some_and(|first| first.serial < self.observed_below)
+    }
+
+    pub(super) fn note_calls(&mut self, ticket: Ticket, calls: Calls) {
+        if let Some(pending) = self.queued(ticket).filter(|it| it.request.interest.needs_calls()) {
+            pending.calls = Some(Box::new(calls));
+        }
+    }
+
+    fn queued(&mut self, ticket: Ticket) -> Option<&mut Pending> {
+        let position = ticket.number.checked_sub(self.run.filter(|run| run.id == ticket.run)?.first)?;
+        self.queue.get_mut(usize::try_from(position).ok()?)
     }
 
     /// Returns a question if reads have arrived since the last one. With `repeats`, also if that one is unanswered.
@@ -261,7 +288,7 @@ impl Origin {
         {
             if keyspace.read_needs_entry(read.request.spec, &read.args(), at_ms) {
                 if self.queue.back().is_none_or(|last| last.serial < read.serial) {
-                    let request = Request { connection: NOBODY, ..read.request };
+                    let request = Request { connection: NOBODY, interest: Interest::default(), ..read.request };
                     let barrier = self.pending(request, Vec::new(), Role::Barrier);
                     self.queue.push_back(barrier);
                 }
@@ -318,15 +345,24 @@ impl Origin {
             Some(Mark::Place(ticket, count)) if self.is_next(ticket, count, clients) => {
                 self.run_earlier_reads(keyspace, clients);
                 self.placed = count;
+                // The writes up to the next mark are the outcome of one request.
+                if let Some(first) = self.queue.front().filter(|first| count == 0 && first.request.interest.is_any()) {
+                    clients.tracking.begin_request(&first.request, keyspace);
+                }
             }
             Some(Mark::Reply(ticket, bytes)) if self.is_next(ticket, 1, clients) => {
-                let write = self.take_first(keyspace, clients);
+                let mut write = self.take_first(keyspace, clients);
                 if let Some(took) = write.took.filter(|_| write.request.has_client()) {
                     let Request { spec, connection, .. } = write.request;
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
                 }
                 if self.finish(&write, clients) {
                     clients.answer(&write.request, &write.args(), keyspace, bytes);
+                }
+                if write.request.interest.is_any() {
+                    let calls = write.calls.take().map(|calls| *calls);
+                    clients.tracking.end_request(&write.request, &write.args(), bytes, calls, keyspace);
+                    clients.tracking.deliver(&mut clients.replies);
                 }
             }
             Some(_) => {}

@@ -3,6 +3,7 @@
 use std::mem::{swap, take};
 use std::sync::{Arc, Mutex};
 
+use super::observing::CallRecorder;
 use crate::redis::channels::Channels;
 use crate::redis::request_limits::RequestLimits;
 use crate::redis::script::cache::ScriptCache;
@@ -24,12 +25,13 @@ pub(super) struct Local {
     pub(super) expired_before: u64,
     /// Deleted keys and elements whose memory is not freed yet.
     pub(super) garbage: Garbage,
+    pub(super) calls: CallRecorder,
 }
 
 impl Local {
     /// Continues from `before`, the state of a keyspace that has counted `expired_keys`.
     pub(super) fn take_over(&mut self, before: &mut Local, expired_keys: u64) {
-        let Local { limits, script_cache, channels, statistics, expired_before, garbage } = self;
+        let Local { limits, script_cache, channels, statistics, expired_before, garbage, calls: _ } = self;
         swap(limits, &mut before.limits);
         swap(script_cache, &mut before.script_cache);
         swap(channels, &mut before.channels);

@@ -8,6 +8,7 @@
 //! | [`limits`] | the limits for keys, values and replies |
 //! | `storage` | the replicated state, and its snapshots |
 //! | `local` | the state that is this member's own |
+//! | `observing` | records changed keys and the calls of scripts, on request |
 //! | `commands` | what each command does to a database |
 //! | `execution` | runs requests: single commands, transactions, scripts and trials |
 
@@ -15,6 +16,7 @@ pub(super) mod commands;
 mod execution;
 pub mod limits;
 mod local;
+pub(crate) mod observing;
 mod storage;
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use crate::redis::LogVersion;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::reply::{Protocol, Reply};
-use crate::redis::table::{Command, Kind, Spec, find, look_up};
+use crate::redis::table::{Command, Kind, Spec, Tag, find, look_up};
 
 /// The Redis version that is reported to scripts, as a string and as a number.
 const VERSION: (&str, i64) = ("7.0.15", 0x07_000F);
@@ -170,7 +170,9 @@ fn exists_for(host: &Host, spec: &Spec) -> bool {
     use Command::*;
     let is_newer = !spec.predates_trials()
         || matches!(spec.command, LeasekvDump | LeasekvMember | Help | ClientKill | Wait | Waitaof | Slowlog | Latency)
-        || matches!(spec.command, Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub);
+        || matches!(spec.command, Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub)
+        || spec.tag.is_about_tracking()
+        || spec.tag == Tag::Monitor;
     !(is_newer && host.is_frozen())
 }
 

@@ -18,6 +18,8 @@ pub(crate) struct Properties {
     pub(crate) may_write: bool,
     /// The flag `denyoom`.
     pub(crate) may_add: bool,
+    /// The flag `admin`.
+    pub(crate) is_admin: bool,
     /// The flag `noscript`.
     pub(crate) is_barred_from_scripts: bool,
     /// The flag `movablekeys`.
@@ -43,6 +45,7 @@ impl Properties {
         Properties {
             may_write: has(flags, "write"),
             may_add: has(flags, "denyoom"),
+            is_admin: has(flags, "admin"),
             is_barred_from_scripts: has(flags, "noscript"),
             has_movable_keys: has(flags, "movablekeys"),
             is_fast: has(categories, "fast"),
@@ -106,6 +109,7 @@ mod tests {
             for (is_set, text, word) in [
                 (it.may_write, spec.flags, "write"),
                 (it.may_add, spec.flags, "denyoom"),
+                (it.is_admin, spec.flags, "admin"),
                 (it.is_barred_from_scripts, spec.flags, "noscript"),
                 (it.has_movable_keys, spec.flags, "movablekeys"),
                 (it.is_fast, spec.categories, "fast"),

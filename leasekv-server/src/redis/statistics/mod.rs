@@ -21,6 +21,7 @@ use super::specs::SPECS;
 use super::table::{Command, Spec, find, look_up};
 
 pub use histogram::Histogram;
+pub(crate) use slow_log::is_secret;
 pub use slow_log::{Sender, SlowLog};
 
 /// Reading the clock twice would slow down the cheapest commands by a tenth. So after this many calls of such a
@@ -280,7 +281,7 @@ impl Statistics {
 }
 
 /// Replaces a command such as `XINFO` by the subcommand in `args`, which has no prefix.
-pub(super) fn resolved<'s>(spec: &'s Spec, args: &[&[u8]]) -> &'s Spec {
+pub(crate) fn resolved<'s>(spec: &'s Spec, args: &[&[u8]]) -> &'s Spec {
     match spec.command {
         Command::Container | Command::Script => look_up(args).unwrap_or(spec),
         _ => spec,

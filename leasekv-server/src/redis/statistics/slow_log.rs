@@ -128,7 +128,8 @@ fn words(spec: &Spec, args: &[&[u8]]) -> Vec<Vec<u8>> {
     }
 }
 
-fn is_secret(spec: &Spec, args: &[&[u8]], at: usize) -> bool {
+/// Whether the word at position `at` may be a password.
+pub(crate) fn is_secret(spec: &Spec, args: &[&[u8]], at: usize) -> bool {
     let follows =
         |distance: usize, word: &str| at > distance && args[at - distance].eq_ignore_ascii_case(word.as_bytes());
     match spec.command {

@@ -6,9 +6,11 @@ use log::warn;
 
 use super::Server;
 use super::input::must_read_ahead;
-use crate::server::session::commands::wait;
+use crate::member::tracking::Invalidation;
+use crate::server::session::commands::channels::Allowance;
+use crate::server::session::commands::{tracking, wait};
 use crate::server::session::connections::{Connection, Connections, Remote, mark_dirty};
-use crate::server::session::serving;
+use crate::server::session::{Shared, serving};
 use leasekv::consensus::Time;
 
 /// When reply buffers exceed the memory limit, a client that has neither read nor sent anything for this long may be
@@ -54,6 +56,32 @@ impl Server {
         for index in std::mem::take(&mut self.dirty) {
             self.send(index);
         }
+    }
+
+    /// Limits the age of cached values while this member may miss writes. If it is cut off, it closes the connections
+    /// that track or get invalidations, without waiting for their replies. If it is far behind, they must drop all keys.
+    pub(super) fn protect_caches(&mut self, now: Time) {
+        let Shared { node, .. } = &self.shared;
+        let is_cut_off = node.is_cut_off(now);
+        let is_stale = node.member.is_following() && node.member.staleness(now).is_some() && !node.member.is_fresh(now);
+        // After a long turn or a pause of its own, a member gets one tick to catch up.
+        let is_far_behind = std::mem::replace(&mut self.was_stale, is_stale) && is_stale;
+        if !is_cut_off && !is_far_behind {
+            return;
+        }
+        let mut allowance = Allowance::new(&self.shared.connections, &self.shared.settings);
+        for (tracker, receiver) in tracking::trackers(&self.shared) {
+            let connections = &mut self.shared.connections;
+            match is_cut_off {
+                true => {
+                    let open = [tracker, receiver].into_iter().filter(|id| connections.by_id(*id).is_some());
+                    allowance.slow.extend(open.map(Connections::index_of));
+                }
+                false => tracking::deliver(tracker, &Invalidation::All, connections, &mut allowance, &mut self.dirty),
+            }
+        }
+        allowance.slow.into_iter().for_each(|index| self.cut_off(index));
+        self.send_all();
     }
 
     /// Ends the sessions of the clients that have gone while they are blocked in `WAIT`. Nothing behind it runs.

@@ -142,6 +142,8 @@ pub(crate) struct Server {
     waiters: copies::Waiters,
     lingering: Lingering,
     next_tick: Time,
+    /// Whether this member was a follower with outdated keys at the last tick.
+    was_stale: bool,
     /// When to accept the connections that have found no place.
     accept_at: Option<Time>,
     /// The shutdown deadline. `None` until a shutdown is requested.
@@ -230,6 +232,7 @@ impl Server {
         let mut server = Server {
             turn: Turn::default(),
             next_tick: node.now(),
+            was_stale: false,
             accept_at: None,
             poll,
             listener,
@@ -243,7 +246,7 @@ impl Server {
                 settings,
                 node,
                 metrics,
-                connections: Connections::default(),
+                connections: Connections::starting_at(system::random()),
                 is_shutdown_requested: false,
             },
             buffer: vec![0; READ_BYTES],
@@ -483,6 +486,7 @@ impl Server {
         }
         self.next_tick = now + TICK;
         self.shared.metrics.note_tick(&self.shared.connections, now);
+        self.protect_caches(now);
         if self.shared.node.is_cut_off(now) {
             self.disconnect_stranded_clients(now);
         }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use log::{debug, info};
 
 use super::Server;
-use crate::member::{ConnectionId, Outgoing};
+use crate::member::{ConnectionId, Delivery, Outgoing};
 use crate::redis::reply::Shape;
 use crate::server::process::stream::Stream;
 use crate::server::session::Shared;
-use crate::server::session::commands::{export, latency, transactions};
+use crate::server::session::commands::channels::Allowance;
+use crate::server::session::commands::{export, latency, monitor, tracking, transactions};
 use crate::server::session::connections::{Connection, Remote, mark_dirty};
 use crate::server::session::delays::Event;
 
@@ -19,7 +20,7 @@ use crate::server::session::delays::Event;
 const SPARE_LINGERING: usize = 16;
 
 impl Server {
-    /// Copies finished replies to the clients' output buffers.
+    /// Copies finished replies and invalidations to the clients' output buffers.
     ///
     /// `is_replaced` means that this member has just learned who replaced it as the leader. A client that would get
     /// `MOVED` is then disconnected instead, unless it is `READONLY`. See
@@ -32,7 +33,14 @@ impl Server {
         }
         let (statistics, applied) = (Arc::clone(node.member.keyspace().statistics()), node.member.stats().applied);
         let mut longest_write = Duration::ZERO;
-        node.member.drain_outgoing(|to, outgoing| {
+        let mut allowance = Allowance::new(connections, settings);
+        node.member.drain_deliveries(|to, delivery| {
+            let outgoing = match delivery {
+                Delivery::Outcome(outgoing) => outgoing,
+                Delivery::Invalidation(keys) => {
+                    return tracking::deliver(to.0, &keys, connections, &mut allowance, &mut self.dirty);
+                }
+            };
             let Some(connection) = connections.by_id(to.0) else {
                 return;
             };
@@ -76,6 +84,9 @@ impl Server {
         }
         metrics.peak_bytes.set(metrics.peak_bytes.get().max(node.member.keyspace().key_bytes()));
         latency::complete_slow_log(&statistics, connections, None);
+        for index in allowance.slow.into_iter().chain(monitor::end_turn(&mut self.shared, &mut self.dirty)) {
+            self.cut_off(index);
+        }
     }
 
     /// Sends the output of the dirty connections. The replies `QUEUED` wait until their transaction is in the log,

@@ -9,6 +9,7 @@ use super::{STANDALONE, Server};
 use crate::member::forwarding::Availability;
 use crate::server::config::settings::read_standalone_passwords;
 use crate::server::process::system::{Poll, TcpListener, TcpStream, bind, listen};
+use crate::server::session::commands::tracking;
 use crate::server::session::connections::{Remote, mark_dirty};
 
 #[derive(Debug)]
@@ -87,10 +88,11 @@ impl Server {
     }
 
     /// Disconnects the subscribers at both ports, because they may have missed messages. They get no later ones.
+    /// The channel of invalidations does not count: it has just told its subscribers to drop all keys.
     fn end_subscriptions(&mut self) {
         for connection in self.shared.connections.iter_mut() {
             if let Remote::Client(client) = &mut connection.remote
-                && client.subscriptions.count() > 0
+                && client.subscriptions.count() > usize::from(client.subscriptions.channels.contains(tracking::CHANNEL))
             {
                 warn!("closing {}: a snapshot has replaced messages that it may have subscribed to", connection.from);
                 client.subscriptions.unsubscribe_all(connection.id, &self.shared.node.member);

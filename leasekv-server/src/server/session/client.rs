@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use super::commands::channels::Subscriptions;
+use super::commands::tracking::Tracking;
 use super::commands::transactions::Transaction;
 use super::commands::wait::Wait;
 use crate::redis::reply::Shape;
@@ -61,6 +62,12 @@ pub struct Client {
     /// Whether the client treats this server as a Sentinel; `None` until a command has shown it.
     pub is_for_sentinel: Option<bool>,
     pub subscriptions: Subscriptions,
+    /// `None` unless the client has sent `CLIENT TRACKING ON`.
+    pub(crate) tracking: Option<Box<Tracking>>,
+    /// Whether the member has yet to learn of a change of `tracking`.
+    pub(super) has_changed_tracking: bool,
+    /// Whether the client has sent `MONITOR`.
+    pub(super) is_monitor: bool,
     /// The name that the client has given to the connection.
     pub name: String,
     /// The name and the version of the client's library.
@@ -197,6 +204,9 @@ impl Client {
             is_in_wrong_database: false,
             is_for_sentinel: None,
             subscriptions: Subscriptions::default(),
+            tracking: None,
+            has_changed_tracking: false,
+            is_monitor: false,
             name: String::new(),
             library: Default::default(),
             last_command: ("", now),
@@ -253,11 +263,12 @@ impl Client {
         queue + self.backlog.expected_bytes + self.backlog.held_replies.len() - self.backlog.held_offset
     }
 
-    /// The memory used by watched keys, a transaction's queued commands, a blocking request and subscriptions, in
-    /// bytes.
+    /// The memory used by watched keys, a transaction's queued commands, a blocking request, subscriptions and
+    /// prefixes, in bytes.
     pub fn queued_bytes(&self) -> usize {
         self.blocking_bytes().unwrap_or(0)
             + self.subscriptions.bytes
+            + self.tracking.as_ref().map_or(0, |it| it.bytes)
             + self.watches.len()
             + self.transaction.as_ref().map_or(0, |it| it.bytes())
     }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use super::client::Client;
+use super::commands::monitor::Monitors;
 use super::places::Places;
 use crate::server::process::liveness::Incoming;
 use crate::server::process::stream::{Output, Stream};
@@ -11,6 +12,8 @@ use leasekv::id::Id;
 
 /// The number of low bits in `Connection::id` that hold the connection's slot index.
 const INDEX_BITS: u32 = 20;
+/// The largest serial number, which the other bits hold. With it, an ID still fits into a JavaScript number.
+const MAX_SERIAL: u64 = (1 << (f64::MANTISSA_DIGITS - INDEX_BITS)) - 1;
 
 /// An idle connection's output buffer shrinks to this capacity. It is small, because thousands of connections may be
 /// idle.
@@ -19,7 +22,7 @@ const KEPT_BYTES: usize = 4 << 10;
 /// An incoming connection, from a Redis client, another member or an HTTP client.
 #[derive(Debug)]
 pub struct Connection {
-    /// The connection's ID, which this process never reuses. Its low bits are the slot index in [`Connections`].
+    /// The connection's ID, which this process does not reuse within eight billion connections. Its low bits are the slot index in [`Connections`].
     pub id: u64,
     /// The address of the other side.
     pub from: SocketAddr,
@@ -143,13 +146,22 @@ pub struct Connections {
     pub total: u64,
     /// The number of open connections from clients, without those in operators' places.
     pub clients: usize,
+    /// The serial number of the last connection.
+    serial: u64,
     pub(crate) places: Places,
+    pub(crate) monitors: Monitors,
     /// The memory that the buffers of all clients use, as last measured.
     pub buffer_usage: BufferUsage,
 }
 
 impl Connections {
     pub const MAX: usize = 1 << INDEX_BITS;
+
+    /// Lets IDs begin at one of four billion places, so that a client's ID names nobody at another member, or after a
+    /// restart.
+    pub(crate) fn starting_at(random: u32) -> Connections {
+        Connections { serial: random.into(), ..Connections::default() }
+    }
 
     /// The index that the next connection gets.
     pub fn next_index(&self) -> usize {
@@ -165,8 +177,9 @@ impl Connections {
         let index = self.free.pop().unwrap_or(self.slots.len());
         assert!(index < Self::MAX, "too many connections");
         self.total += 1;
+        self.serial = self.serial % MAX_SERIAL + 1;
         let connection = Box::new(Connection {
-            id: self.total << INDEX_BITS | index as u64,
+            id: self.serial << INDEX_BITS | index as u64,
             from,
             since: now,
             stream,
@@ -236,6 +249,7 @@ impl Connections {
         self.buffer_usage.requests -= connection.measured_usage.requests;
         self.buffer_usage.replies -= connection.measured_usage.replies;
         self.places.release(connection.id);
+        self.monitors.remove(connection.id, Self::index_of(connection.id));
         self.free.push(Self::index_of(connection.id));
     }
 

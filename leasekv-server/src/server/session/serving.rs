@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use super::admission::admit;
 use super::client::{Client, NO_ROOM, PendingRequest};
-use super::commands::{self, channels, config, databases, scripts, standalone, transactions};
+use super::commands::{self, channels, config, databases, monitor, scripts, standalone, tracking, transactions};
 use super::connections::{Connection, Remote};
 use super::{Shared, greeting, places};
+use crate::member::tracking::Interest;
 use crate::member::{self, Member, Port};
 use crate::redis::database::with_prefix;
+use crate::redis::table::Tag;
 use crate::redis::transaction::{CATCH_UP, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 use crate::redis::{self, Command, Error, Kind, Limits, Spec, pack};
 use crate::server::process::system;
@@ -65,6 +67,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                 transactions::note_refusal(client, args[0]);
                 shared.statistics().note_rejected(&args, NO_ROOM.text());
                 client.refuse();
+                end_request(client, args[0]);
             }
             Ok(Some(args)) if !client.is_counted && !places::admits(connection.id, client, &args, shared) => {
                 client.reply(output, |reply| reply.encoded(greeting::TOO_MANY));
@@ -96,10 +99,11 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
                     at = start;
                     continue;
                 }
-                match request(caller, &args, shared, now) {
+                match request(caller, &args, &args, shared, now) {
                     Next::Repeat => (at, client.must_drain) = (start, true),
                     next => {
                         shared.metrics.commands += 1;
+                        end_request(client, args[0]);
                         is_closing = next == Next::Close;
                     }
                 }
@@ -125,6 +129,12 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     is_closing |= since.is_some_and(|since| now.since(since) >= patience);
     connection.is_closing |= is_closing;
     at
+}
+
+fn end_request(client: &mut Client, name: &[u8]) {
+    if let Some(tracking) = &mut client.tracking {
+        tracking.note_request(name, client.transaction.is_some());
+    }
 }
 
 /// Estimates the length of the reply to a request; `None` if it is short.
@@ -154,9 +164,10 @@ enum Next {
     Repeat,
 }
 
-fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared, now: Time) -> Next {
+/// Runs `args`, which is the request that the client has `sent`, or a replacement.
+fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], sent: &[&[u8]], shared: &mut Shared, now: Time) -> Next {
     if let Some(text) = scripts::cached_source(args, &caller, shared) {
-        return request(caller, &scripts::with_source(args, &text), shared, now);
+        return request(caller, &scripts::with_source(args, &text), sent, shared, now);
     }
     let client = &mut *caller.client;
     let spec = match redis::look_up(args).and_then(|spec| standalone::check(client, spec, args)) {
@@ -167,6 +178,10 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
         }
     };
     (client.last_command, client.command) = ((spec.name, now), spec.number);
+    if client.is_monitor && spec.kind != Kind::Connection {
+        let error = transactions::abort(client, args[0], monitor::NO_KEYS, &mut shared.node.member, now);
+        return reject(&mut caller, args, &error, shared);
+    }
     if client.transaction.is_some() && !transactions::is_never_queued(spec.command) {
         match transactions::queue(client, spec, args, shared, now) {
             Ok(()) => caller.reply(|reply| reply.simple("QUEUED")),
@@ -187,7 +202,7 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
         (_, Command::Exec) => exec(&mut caller, shared, now),
         (_, Command::Watch) => watch(&mut caller, spec, args, shared, now),
         _ if scripts::is_for_member(spec, &caller, shared) => submit(&mut caller, &SCRIPT_READ, args, shared, now),
-        (_, command) if waiting > 0 && follows_earlier_requests(command, caller.client) => return Next::Repeat,
+        _ if waiting > 0 && follows_earlier_requests(spec, caller.client) => return Next::Repeat,
         _ => match config::new_event_setting(spec, args) {
             Some(letters) => set_events(&mut caller, args, letters, shared, now),
             None => {
@@ -199,6 +214,9 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
     if let Err(error) = submitted {
         caller.reply(|reply| reply.error(&error));
     }
+    if shared.connections.monitors.are_present() {
+        monitor::show_request(&mut caller, spec, sent, shared);
+    }
     // A submitted request is counted with its reply.
     if caller.client.waiting() == waiting {
         shared.statistics().note_reply(spec.number, &std::mem::take(&mut caller.client.error));
@@ -208,12 +226,12 @@ fn request(mut caller: commands::Caller<'_>, args: &[&[u8]], shared: &mut Shared
 
 /// Whether this command about the server or the connection must wait for the connection's earlier reads and writes.
 /// Either it must see their effects, or they and the messages that they publish must not see its own.
-fn follows_earlier_requests(command: Command, client: &Client) -> bool {
+fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
     use Command::{ClientKill, ConfigResetstat, ConfigSet, Hello, Info, Latency, Ping, Reset, Shutdown, Slowlog};
-    match command {
-        ClientKill | ConfigResetstat | ConfigSet | Info | Latency | Shutdown | Slowlog => true,
-        Hello | Ping | Reset => client.subscriptions.count() > 0,
-        _ => channels::changes_subscriptions(command),
+    match spec.command {
+        ClientKill | ConfigResetstat | ConfigSet | Hello | Info | Latency | Reset | Shutdown | Slowlog => true,
+        Ping => client.subscriptions.count() > 0,
+        command => channels::changes_subscriptions(command) || matches!(spec.tag, Tag::ClientTracking | Tag::Monitor),
     }
 }
 
@@ -257,7 +275,7 @@ fn set_events(
 /// Holds a client back until this member has applied all that was committed before now. Returns whether it does.
 fn catch_up(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> bool {
     caller.client.command = CATCH_UP.number;
-    let is_waiting = submit(caller, &CATCH_UP, &[b"exists", b""], shared, now).is_ok();
+    let is_waiting = submit_with(caller, &CATCH_UP, &[b"exists", b""], Interest::default(), shared, now).is_ok();
     (caller.client.must_drain, caller.client.is_catching_up) = (is_waiting, is_waiting);
     is_waiting
 }
@@ -265,7 +283,17 @@ fn catch_up(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -
 /// Runs `EXEC`: submits the transaction's queued commands to the Raft layer as a single request.
 fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
     let mut transaction = transactions::end(caller.client)?;
+    if shared.connections.monitors.are_present()
+        && let Ok((_, request)) = transaction.request(&[])
+    {
+        monitor::show_queued(caller, &request, shared);
+    }
+    // The transaction may change the tracking between two reads. In doubt, a read is tracked.
+    let was_tracked = tracking::interest(caller.client, shared).tracks_reads;
     transaction.answer_own_commands(caller, shared, now);
+    tracking::update_member(caller, shared);
+    let mut interest = tracking::interest(caller.client, shared);
+    interest.tracks_reads |= was_tracked && interest.is_of_tracker;
     let watches = std::mem::take(&mut caller.client.watches);
     let request = transaction.request(&watches);
     let submitted = request.and_then(|(spec, args)| match transaction.count() {
@@ -273,7 +301,7 @@ fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Re
             caller.reply(|reply| reply.array(0));
             Ok(())
         }
-        _ => submit(caller, spec, &args, shared, now),
+        _ => submit_with(caller, spec, &args, interest, shared, now),
     });
     match submitted {
         Ok(()) => {
@@ -343,6 +371,17 @@ fn submit(
     shared: &mut Shared,
     now: Time,
 ) -> Result<(), Error> {
+    submit_with(caller, spec, args, tracking::interest(caller.client, shared), shared, now)
+}
+
+fn submit_with(
+    caller: &mut commands::Caller<'_>,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    interest: Interest,
+    shared: &mut Shared,
+    now: Time,
+) -> Result<(), Error> {
     let client = &mut *caller.client;
     if let Some(error) = refusal(client, spec, args, shared, now) {
         return Err(error);
@@ -382,7 +421,7 @@ fn submit(
         spec,
         arrived_at: now,
     };
-    shared.node.member.submit(request, args);
+    shared.node.member.submit_with(request, interest, args);
     Ok(())
 }
 

@@ -66,6 +66,7 @@ struct Run<'h> {
 
 impl Runner for Run<'_> {
     fn call(&mut self, spec: &'static Spec, args: &[&[u8]], reply: &mut Reply<'_>) {
+        self.host.keyspace().local.calls.note(self.database, args);
         let statistics = &self.host.keyspace().local.statistics;
         self.error.take().inspect(|text| statistics.note_error(text));
         let (timer, start) = (statistics.start(spec), reply.position());

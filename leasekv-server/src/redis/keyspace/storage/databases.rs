@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use super::clock::Clock;
 use super::events::Setting;
 use super::items::Items;
+use crate::redis::keyspace::observing::Changes;
 
 /// An empty database. Reads use it in place of a database that has not been created yet.
 static EMPTY: LazyLock<Items> = LazyLock::new(|| Items::new(0));
@@ -100,6 +101,7 @@ impl Databases {
             _ => self.others.entry(number).or_insert_with(|| {
                 let mut items = Items::new(self.first.seed());
                 (items.clock, items.event_setting) = (self.first.clock, self.first.event_setting);
+                items.activity.changes = self.first.activity.changes.as_ref().map(|_| Changes::default());
                 (0..self.journals).for_each(|_| items.begin_journal());
                 items
             }),

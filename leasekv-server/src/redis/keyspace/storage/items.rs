@@ -14,6 +14,7 @@ use super::item::{Item, Value};
 use super::journal::{Journal, MAX_PATCHES, Patch};
 use super::watched::Watched;
 use crate::redis::errors::Error;
+use crate::redis::keyspace::observing::{Change, Changes};
 use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::statistics::Counter;
 use crate::redis::types::CollectionType;
@@ -73,6 +74,8 @@ pub(in crate::redis::keyspace) struct Activity {
     pub(in crate::redis::keyspace) expired: u64,
     /// The events of the present write that the setting asks for.
     pub(in crate::redis::keyspace) events: Vec<Event>,
+    /// `None` while no client tracks keys.
+    pub(in crate::redis::keyspace) changes: Option<Changes>,
 }
 
 /// All keys of a database, taken out of it.
@@ -218,6 +221,7 @@ impl Items {
         self.notify(Class::New, "new", item.key());
         self.record(position.hash());
         self.watched.note_change(position.hash());
+        self.report(|_| Some(Change::Written(item.key().into())));
         self.note_collection(item.collection().is_some(), position);
         self.bytes += item.bytes();
         if let Some(expiry_ms) = item.expiry_ms() {
@@ -232,7 +236,7 @@ impl Items {
         position: &Position,
         change: impl FnOnce(&mut Item) -> R,
     ) -> R {
-        self.watched.note_change(position.hash());
+        self.note_change(position);
         self.change_unwatched(position, change)
     }
 
@@ -244,13 +248,13 @@ impl Items {
     /// Calls [`Item::overwrite`] on the string at `position`.
     pub(in crate::redis::keyspace) fn overwrite(&mut self, position: &Position, offset: usize, new: &[u8]) -> usize {
         self.record_part(position, offset..offset + new.len());
-        self.watched.note_change(position.hash());
+        self.note_change(position);
         self.change_unrecorded(position, |item| item.overwrite(offset, new))
     }
 
     pub(in crate::redis::keyspace) fn set_expiry_ms(&mut self, position: &Position, expiry_ms: Option<u64>) {
         self.record_part(position, 0..0);
-        self.watched.note_change(position.hash());
+        self.note_change(position);
         self.change_unrecorded(position, |item| item.set_expiry_ms(expiry_ms));
     }
 
@@ -276,7 +280,7 @@ impl Items {
     pub(in crate::redis::keyspace) fn remove(&mut self, position: Position) -> Option<Item> {
         position.is_occupied().then(|| {
             self.record(position.hash());
-            self.watched.note_change(position.hash());
+            self.note_change(&position);
             let item = self.trie.remove(&position);
             self.drop_needless_record(position.hash());
             self.activity.shrinks += 1;
@@ -345,6 +349,29 @@ impl Items {
             _ => garbage::discard(contents),
         }
         self.note_all_changed();
+        self.report(|_| Some(Change::Flushed));
+    }
+
+    /// Notes a change of the item at `position`, for the clients that watch or track its key.
+    #[inline]
+    fn note_change(&mut self, position: &Position) {
+        self.watched.note_change(position.hash());
+        self.report(|items| {
+            let item = items.at(position)?;
+            Some(if items.is_alive(item) { Change::Written } else { Change::Expired }(item.key().into()))
+        });
+    }
+
+    /// Records a change if clients track keys, unless it is a trial's.
+    #[inline]
+    fn report(&mut self, change: impl FnOnce(&Items) -> Option<Change>) {
+        if self.activity.changes.is_some()
+            && self.journals.is_empty()
+            && let Some(change) = change(self)
+            && let Some(changes) = &mut self.activity.changes
+        {
+            changes.add(change);
+        }
     }
 
     fn note_all_changed(&mut self) {
@@ -415,7 +442,7 @@ impl Items {
     /// Ends the last journal, and undoes its changes.
     pub(in crate::redis::keyspace) fn undo_journal(&mut self) {
         // Earlier journals must not record the undoing.
-        let mut journals = take(&mut self.journals);
+        let (mut journals, changes) = (take(&mut self.journals), self.activity.changes.take());
         let journal = journals.pop().expect("a journal is open");
         if let Some(flushed) = journal.flushed {
             (self.trie, self.expiries, self.bytes) = (flushed.trie, flushed.expiries, flushed.bytes);
@@ -438,7 +465,7 @@ impl Items {
         }
         self.watched = journal.watched;
         self.activity.events.clear();
-        self.journals = journals;
+        (self.journals, self.activity.changes) = (journals, changes);
     }
 }
 
@@ -493,7 +520,7 @@ impl Items {
             ))
         })?;
         if changes > 0 {
-            self.watched.note_change(position.hash());
+            self.note_change(&position);
             self.notify(class, event, key);
         }
         if rows == 0 {

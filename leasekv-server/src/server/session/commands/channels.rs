@@ -13,9 +13,10 @@ use crate::member::Member;
 use crate::redis::channels::{ChannelKind, Subscribers, Topic};
 use crate::redis::glob::matches;
 use crate::redis::{Command, Error, Protocol, Reply, Spec};
+use crate::server::config::settings::Settings;
 use crate::server::session::Shared;
 use crate::server::session::client::Client;
-use crate::server::session::connections::{Connections, Remote, mark_dirty};
+use crate::server::session::connections::{Connection, Connections, Remote, mark_dirty};
 use leasekv::id::Id;
 
 /// The maximum number of channels and patterns to which a client can subscribe.
@@ -189,18 +190,51 @@ pub fn announce(before: Id, shared: &Shared) {
     }
 }
 
+/// Decides whether connections have room for messages that they have not asked for one by one.
+#[derive(Debug)]
+pub(crate) struct Allowance {
+    room: usize,
+    used: usize,
+    /// What a connection may hold once all room is used.
+    share: usize,
+    /// The indices of the connections that must be closed, because they have missed a message.
+    pub(crate) slow: BTreeSet<usize>,
+}
+
+impl Allowance {
+    pub(crate) fn new(connections: &Connections, settings: &Settings) -> Allowance {
+        let (room, used) = (settings.max_buffer_bytes, connections.buffer_usage.replies);
+        Allowance { room, used, share: room / connections.clients.max(1), slow: BTreeSet::new() }
+    }
+
+    /// Whether to write a message of `bytes` to a connection. After one refusal, it gets no further message.
+    pub(super) fn admits(&mut self, connection: &Connection, bytes: impl FnOnce() -> usize) -> bool {
+        let index = Connections::index_of(connection.id);
+        if self.slow.contains(&index) {
+            return false;
+        }
+        let bytes = bytes();
+        let unread = connection.output.len() + connection.client().map_or(0, Client::held_bytes) + bytes;
+        if unread > MAX_UNREAD_BYTES || self.used > self.room && unread > self.share {
+            warn!("closing {}: it has {unread} bytes of unread messages", connection.from);
+            self.slow.insert(index);
+            return false;
+        }
+        self.used += bytes;
+        true
+    }
+}
+
 /// Writes newly published messages to the subscribers' connections, and adds the connections' indices to `dirty`.
 /// Returns the connections that must be closed because their unread messages take too much memory, or because they have
 /// missed one.
 pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     let (mut all, connections) = (shared.node.member.keyspace().channels(), &mut shared.connections);
-    let (room, mut used) = (shared.settings.max_buffer_bytes, connections.buffer_usage.replies);
-    let share = room / connections.clients.max(1);
-    let mut slow = BTreeSet::new();
+    let mut allowance = Allowance::new(connections, &shared.settings);
     for (number, reason) in std::mem::take(&mut all.missed) {
         if let Some(connection) = connections.by_id(number) {
             warn!("closing {}: {reason}", connection.from);
-            slow.insert(Connections::index_of(number));
+            allowance.slow.insert(Connections::index_of(number));
         }
     }
     let published = all.messages.len().saturating_sub(std::mem::take(&mut all.announcements));
@@ -211,22 +245,16 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             let Some(connection) = connections.by_id(number) else {
                 continue;
             };
+            // At `--listen`, a Sentinel's channels have only this server's announcements. The standalone port has none.
+            let is_hidden = is_event && connection.is_standalone == is_announcement;
+            if is_hidden
+                || !allowance.admits(connection, || pattern.map_or(0, <[u8]>::len) + channel.len() + text.len())
+            {
+                continue;
+            }
             let Remote::Client(client) = &mut connection.remote else {
                 continue;
             };
-            // At `--listen`, a Sentinel's channels have only this server's announcements. The standalone port has none.
-            if is_event && client.is_standalone == is_announcement {
-                continue;
-            }
-            let bytes = pattern.map_or(0, <[u8]>::len) + channel.len() + text.len();
-            let unread = connection.output.len() + client.held_bytes() + bytes;
-            if unread > MAX_UNREAD_BYTES || used > room && unread > share {
-                if slow.insert(Connections::index_of(number)) {
-                    warn!("closing {}: it has {unread} bytes of unread messages", connection.from);
-                }
-                continue;
-            }
-            used += bytes;
             client.push_message(&mut connection.output, |reply| {
                 reply.push(3 + usize::from(pattern.is_some()));
                 reply.bulk(match (kind, pattern) {
@@ -239,5 +267,5 @@ pub fn deliver(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
             mark_dirty(connection, dirty);
         }
     }
-    slow
+    allowance.slow
 }

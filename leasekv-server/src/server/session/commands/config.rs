@@ -37,7 +37,7 @@ struct Number {
     set: fn(&Shared, i64),
 }
 
-static NUMBERS: [Number; 3] = [
+static NUMBERS: [Number; 4] = [
     Number {
         name: "latency-monitor-threshold",
         min: 0,
@@ -55,6 +55,12 @@ static NUMBERS: [Number; 3] = [
         min: 0,
         get: |shared| shared.statistics().slow_log().max_len() as i64,
         set: |shared, count| shared.statistics().slow_log().set_max_len(count.try_into().unwrap_or(usize::MAX)),
+    },
+    Number {
+        name: "tracking-table-max-keys",
+        min: 0,
+        get: |shared| shared.member().max_tracked_keys().get() as i64,
+        set: |shared, count| shared.member().max_tracked_keys().set(count.try_into().unwrap_or(usize::MAX)),
     },
 ];
 

@@ -88,7 +88,7 @@ fn clients(shared: &Shared, to: &mut Lines) {
     to.add("connected_clients", shared.connections.clients);
     to.add("maxclients", shared.settings.max_clients);
     to.add("blocked_clients", numbers.blocked + in_wait.count());
-    to.add("tracking_clients", 0);
+    to.add("tracking_clients", shared.member().tracking_stats().clients);
     to.add("requests_waiting", numbers.waiting);
     to.add("requests_held", numbers.held);
 }
@@ -147,6 +147,10 @@ fn stats(shared: &Shared, to: &mut Lines) {
     to.add("pubsubshard_channels", channels.by_shard_name.len());
     to.add("latest_fork_usec", 0);
     to.add("total_forks", 0);
+    let tracking = node.member.tracking_stats();
+    to.add("tracking_total_keys", tracking.keys);
+    to.add("tracking_total_items", tracking.items);
+    to.add("tracking_total_prefixes", tracking.prefixes);
     to.add("total_error_replies", statistics.errors.get());
 }
 

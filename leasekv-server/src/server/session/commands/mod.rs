@@ -11,10 +11,12 @@ mod info;
 mod kill;
 pub(crate) mod latency;
 pub(crate) mod members;
+pub(crate) mod monitor;
 mod own;
 pub mod scripts;
 mod sentinel;
 pub(crate) mod standalone;
+pub(crate) mod tracking;
 pub mod transactions;
 pub mod wait;
 
@@ -22,6 +24,7 @@ use std::net::SocketAddr;
 
 use super::Shared;
 use super::client::Client;
+use crate::redis::table::Tag;
 use crate::redis::{self, Command, Error, Protocol, REDIS_VERSION, Reply, Spec};
 use crate::server::process::machine;
 use crate::server::process::stream::Output;
@@ -65,6 +68,10 @@ pub fn run(mut caller: Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Sha
     match answered {
         Ok(()) => {
             shared.is_shutdown_requested |= spec.command == Command::Shutdown;
+            tracking::update_member(&mut caller, shared);
+            if spec.tag == Tag::Monitor || spec.command == Command::Reset {
+                monitor::switch(spec.tag == Tag::Monitor, &mut caller, shared);
+            }
             if matches!(spec.command, Command::Discard | Command::Reset | Command::Unwatch) {
                 let watches = std::mem::take(&mut caller.client.watches);
                 transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now);
@@ -100,6 +107,7 @@ fn answer(
         Command::ClientSetname => return own::set_name(caller, args),
         Command::Readonly => caller.client.is_readonly = true,
         Command::Readwrite => caller.client.is_readonly = false,
+        _ if spec.tag.is_about_tracking() => return tracking::run(caller, spec, args, shared),
         Command::ClientList => return own::list(caller, args, shared, now),
         Command::ClientKill => return kill::run(caller, args, shared, now),
         Command::Wait | Command::Waitaof => return wait::answer(caller, spec, args, shared, now),
@@ -108,7 +116,7 @@ fn answer(
             return Ok(());
         }
         Command::ClientId | Command::ClientGetname | Command::ClientInfo => {
-            own::describe_client(caller, spec.command, now);
+            own::describe_client(caller, spec.command, args, now);
             return Ok(());
         }
         Command::Reset => {
@@ -151,6 +159,7 @@ fn answer(
         Command::Readonly | Command::Readwrite | Command::Asking | Command::Quit | Command::Multi | Command::Discard
         | Command::Unwatch | Command::ClientNoevict | Command::ClientNotouch | Command::ConfigResetstat
         | Command::ConfigSet | Command::FunctionFlush => reply.ok(),
+        _ if spec.tag == Tag::Monitor => reply.ok(),
         // As in Redis, the connection is closed without a reply.
         Command::Shutdown => {}
         Command::Info => reply.verbatim(&info::text(args, mode, is_standalone, shared)),

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::channels::Subscriptions;
-use super::{Caller, REDIS_VERSION, databases, standalone, text};
+use super::{Caller, REDIS_VERSION, databases, standalone, text, tracking};
 use crate::redis::{Command, Error, Protocol};
 use crate::server::session::Shared;
 use crate::server::session::client::Client;
-use crate::server::session::connections::BufferUsage;
+use crate::server::session::connections::{BufferUsage, Connections};
 use leasekv::consensus::Time;
 
 /// The name of the only user.
@@ -117,6 +117,7 @@ pub(super) fn reset(client: &mut Client, shared: &Shared) {
     client.is_in_wrong_database = false;
     client.is_authenticated = shared.settings.client_passwords(client.is_standalone).is_empty();
     client.name.clear();
+    tracking::switch_off(client);
 }
 
 pub(super) fn set_info(caller: &mut Caller<'_>, args: &[&[u8]]) -> Result<(), Error> {
@@ -149,9 +150,9 @@ fn client_name(arg: &[u8]) -> Result<String, Error> {
 }
 
 /// Replies to `CLIENT ID`, `CLIENT GETNAME` or `CLIENT INFO`.
-pub(super) fn describe_client(caller: &mut Caller<'_>, command: Command, now: Time) {
+pub(super) fn describe_client(caller: &mut Caller<'_>, command: Command, args: &[&[u8]], now: Time) {
     let (number, name) = (caller.connection_id, caller.client.name.clone());
-    let own = own_line(caller, now);
+    let own = own_line(caller, args, now);
     caller.reply(|reply| match command {
         Command::ClientId => reply.integer(i64::try_from(number).unwrap_or(i64::MAX)),
         Command::ClientGetname => {
@@ -166,20 +167,20 @@ pub(super) fn list(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared, now
     let is_wanted = filter(&args[2..])?;
     let mut lines = Vec::new();
     if is_wanted(caller.connection_id, caller.client) {
-        lines.push((caller.connection_id, own_line(caller, now)));
+        lines.push((caller.connection_id, own_line(caller, args, now)));
     }
     for it in shared.connections.iter() {
         if let Some(client) = it.client()
             && is_wanted(it.id, client)
             && standalone::may_see(caller.client, client, shared)
         {
-            let line = line(it.id, it.from, it.since, it.measured_usage, client, now);
+            let line = line(it.id, it.from, it.since, it.measured_usage, 0, client, now);
             lines.push((it.id, line));
         }
     }
     for it in super::export::receivers().iter() {
         if is_wanted(it.id, &it.client) && standalone::may_see(caller.client, &it.client, shared) {
-            lines.push((it.id, line(it.id, it.from, it.since, BufferUsage::default(), &it.client, now)));
+            lines.push((it.id, line(it.id, it.from, it.since, BufferUsage::default(), 0, &it.client, now)));
         }
     }
     lines.sort_unstable();
@@ -219,31 +220,53 @@ pub(super) fn client_type(name: &[u8]) -> Result<fn(&Client) -> bool, Error> {
     }
 }
 
-fn own_line(caller: &mut Caller<'_>, now: Time) -> String {
-    let held = BufferUsage { requests: 0, replies: caller.output.len() + caller.client.held_bytes() };
+fn own_line(caller: &mut Caller<'_>, args: &[&[u8]], now: Time) -> String {
+    // As in Redis, the request that is being served counts as input, in its usual encoding.
+    let header_bytes = |number: usize| number.to_string().len() + 3;
+    let encoded: usize = args.iter().map(|arg| header_bytes(arg.len()) + arg.len() + 2).sum();
+    let requests = header_bytes(args.len()) + encoded;
+    let held = BufferUsage { requests, replies: caller.output.len() + caller.client.held_bytes() };
     let (number, from, since) = (caller.connection_id, caller.from, caller.since);
-    line(number, from, since, held, caller.client, now)
+    line(number, from, since, held, args.iter().map(|arg| arg.len()).sum(), caller.client, now)
 }
 
-fn line(connection_id: u64, from: SocketAddr, since: Time, held: BufferUsage, client: &Client, now: Time) -> String {
+fn flags(client: &Client) -> String {
+    let states = [
+        (client.is_monitor, 'O'),
+        (client.subscriptions.count() > 0, 'P'),
+        (client.transaction.is_some(), 'x'),
+        (client.blocking_bytes().is_some() || client.wait.is_some(), 'b'),
+    ];
+    let tracking = client.tracking.iter().flat_map(|it| it.flags());
+    let all = states.into_iter().chain(tracking).chain([(client.is_readonly, 'r')]);
+    let letters: String = all.filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
+    if letters.is_empty() { "N".to_owned() } else { letters }
+}
+
+/// The fields that describe buffers of Redis which do not exist here are 0, and `fd` is the connection's slot.
+fn line(
+    id: u64,
+    from: SocketAddr,
+    since: Time,
+    held: BufferUsage,
+    argument_bytes: usize,
+    client: &Client,
+    now: Time,
+) -> String {
     let (command, last_at) = client.last_command;
     let (age, idle) = (now.since(since).as_secs(), now.since(last_at).as_secs());
     let (channels, patterns) = (&client.subscriptions.channels, &client.subscriptions.patterns);
-    let flags = match client.subscriptions.count() {
-        0 if client.blocking_bytes().is_some() || client.wait.is_some() => "b",
-        0 if client.is_readonly => "r",
-        0 => "N",
-        _ => "P",
-    };
+    let (slot, flags, redirect) = (Connections::index_of(id) + 1, flags(client), tracking::redirect_number(client));
     let protocol = if client.protocol == Protocol::Resp3 { 3 } else { 2 };
     let local = client.local_address.map(|it| it.to_string()).unwrap_or_default();
     let (name, (library, version)) = (&client.name, &client.library);
     let BufferUsage { requests, replies } = held;
-    let queued = client.transaction.as_ref();
-    let queued = queued.map_or(-1, |transaction| transaction.count().cast_signed());
+    let (queued, queued_bytes) =
+        client.transaction.as_ref().map_or((-1, 0), |it| (it.count().cast_signed(), it.bytes()));
     format!(
-        "id={connection_id} addr={from} laddr={local} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub={} multi={queued} \
-         qbuf={requests} omem={replies} tot-mem={} events=r cmd={command} user=default redir=-1 resp={protocol} \
+        "id={id} addr={from} laddr={local} fd={slot} name={name} age={age} idle={idle} flags={flags} db={} sub={} psub={} \
+         ssub={} multi={queued} qbuf={requests} qbuf-free=0 argv-mem={argument_bytes} multi-mem={queued_bytes} rbs=0 rbp=0 \
+         obl=0 oll=0 omem={replies} tot-mem={} events=r cmd={command} user=default redir={redirect} resp={protocol} \
          lib-name={library} lib-ver={version}\n",
         client.database,
         channels.len(),

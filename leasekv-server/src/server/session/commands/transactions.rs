@@ -10,6 +10,7 @@ use super::{Caller, channels, config, databases};
 use crate::member::{self, Member};
 use crate::redis::database::{split_prefix, with_prefix};
 use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::redis::table::Tag;
 use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, SET_EVENTS, watches};
 use crate::redis::{Args, Command, Error, Kind, Protocol, Spec, look_up, pack, unpack};
 use crate::server::process::stream::Output;
@@ -303,7 +304,7 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
             | Command::SentinelFailover
             | Command::LeasekvDump
             | Command::LeasekvMember => Err(NOT_ALLOWED),
-            command if channels::changes_subscriptions(command) => Err(NOT_ALLOWED),
+            command if channels::changes_subscriptions(command) || spec.tag == Tag::Monitor => Err(NOT_ALLOWED),
             // In earlier log versions, a transaction enters the log as it is, and older members could not run it.
             _ if shared.member().has_trials() => Ok(()),
             _ => Err(NOT_ALLOWED),

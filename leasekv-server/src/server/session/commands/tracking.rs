@@ -1,0 +1,285 @@
+//! `CLIENT TRACKING` and its relatives, and the messages to clients with caches. The member decides what to invalidate.
+
+use super::channels::Allowance;
+use super::{Caller, standalone};
+use crate::member::tracking::{Interest, Invalidation, Key, Mode};
+use crate::member::{ConnectionId, Port};
+use crate::redis::number::integer;
+use crate::redis::table::Tag;
+use crate::redis::{Error, Protocol, Reply, Spec};
+use crate::server::session::Shared;
+use crate::server::session::client::Client;
+use crate::server::session::connections::{Connections, Remote, mark_dirty};
+
+/// The channel on which a RESP2 client gets the invalidations that are redirected to it.
+pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
+/// The most prefixes of a client, and the most bytes of each.
+const MAX_PREFIXES: usize = 1_024;
+const MAX_PREFIX_BYTES: usize = 1_024;
+/// The approximate memory of a prefix besides its bytes.
+const PREFIX_OVERHEAD_BYTES: usize = 200;
+
+/// The state of a client that has switched tracking on.
+#[derive(Debug, Default)]
+pub(crate) struct Tracking {
+    mode: Mode,
+    /// The approximate memory of the prefixes.
+    pub(crate) bytes: usize,
+    /// The ID of the connection that gets the invalidations.
+    pub(crate) redirect: Option<u64>,
+    is_redirect_broken: bool,
+    is_opt_in: bool,
+    is_opt_out: bool,
+    /// Whether `CLIENT CACHING` has made an exception for the next request.
+    has_exception: bool,
+}
+
+impl Tracking {
+    fn is_broadcast(&self) -> bool {
+        !self.mode.prefixes.is_empty()
+    }
+
+    /// The letters for `CLIENT LIST`.
+    pub(super) fn flags(&self) -> [(bool, char); 3] {
+        [(true, 't'), (self.is_redirect_broken, 'R'), (self.is_broadcast(), 'B')]
+    }
+
+    /// Ends an exception once its command or transaction is over. `name` is that of the last command.
+    pub(crate) fn note_request(&mut self, name: &[u8], is_in_transaction: bool) {
+        self.has_exception &= is_in_transaction || name.eq_ignore_ascii_case(b"client");
+    }
+}
+
+/// What the member must observe of a client's next request.
+#[inline]
+pub(crate) fn interest(client: &Client, shared: &Shared) -> Interest {
+    let tracks_reads =
+        |it: &Tracking| !it.is_broadcast() && if it.has_exception { !it.is_opt_out } else { !it.is_opt_in };
+    let port = if client.is_standalone { Port::Standalone } else { Port::Listen };
+    Interest {
+        is_of_tracker: client.tracking.is_some(),
+        tracks_reads: client.tracking.as_deref().is_some_and(tracks_reads),
+        shows_calls: shared.connections.monitors.are_present().then_some(port),
+    }
+}
+
+/// Passes a change of the client's tracking on to the member. Commands cannot do that, because they only read `shared`.
+pub(crate) fn update_member(caller: &mut Caller<'_>, shared: &mut Shared) {
+    if std::mem::take(&mut caller.client.has_changed_tracking) {
+        let mode = caller.client.tracking.as_ref().map(|it| it.mode.clone());
+        shared.node.member.track(ConnectionId(caller.connection_id), mode, shared.settings.max_buffer_bytes);
+    }
+}
+
+pub(super) fn switch_off(client: &mut Client) {
+    client.has_changed_tracking |= client.tracking.take().is_some();
+}
+
+/// Runs `CLIENT TRACKING`, `CACHING`, `GETREDIR` or `TRACKINGINFO`.
+pub(super) fn run(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    match spec.tag {
+        Tag::ClientTracking => switch(caller, args, shared)?,
+        Tag::ClientCaching => make_exception(caller.client, args[2])?,
+        _ => {}
+    }
+    let redirect = redirect_number(caller.client);
+    let tracking = caller.client.tracking.take();
+    caller.reply(|reply| match spec.tag {
+        Tag::ClientGetredir => reply.integer(redirect),
+        Tag::ClientTrackinginfo => describe(tracking.as_deref(), redirect, reply),
+        _ => reply.ok(),
+    });
+    caller.client.tracking = tracking;
+    Ok(())
+}
+
+/// The ID to which a client redirects; 0 if there is none, and -1 if it does not track.
+pub(super) fn redirect_number(client: &Client) -> i64 {
+    client.tracking.as_ref().map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed())
+}
+
+fn switch(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(), Error> {
+    let (mut new, mut is_broadcast, mut prefixes) = (Tracking::default(), false, Vec::new());
+    let mut words = args[3..].iter().copied();
+    while let Some(word) = words.next() {
+        match word.to_ascii_lowercase().as_slice() {
+            b"bcast" => is_broadcast = true,
+            b"optin" => new.is_opt_in = true,
+            b"optout" => new.is_opt_out = true,
+            b"noloop" => new.mode.skips_own_writes = true,
+            b"prefix" => prefixes.push(words.next().ok_or(Error::SYNTAX)?),
+            b"redirect" => {
+                let id = words.next().ok_or(Error::SYNTAX)?;
+                if new.redirect.is_some() {
+                    return Err(Error::constant("ERR A client can only redirect to a single other client"));
+                }
+                new.redirect = Some(receiver(id, caller, shared)?);
+            }
+            _ => return Err(Error::SYNTAX),
+        }
+    }
+    if args[2].eq_ignore_ascii_case(b"off") {
+        switch_off(caller.client);
+        return Ok(());
+    }
+    if !args[2].eq_ignore_ascii_case(b"on") {
+        return Err(Error::SYNTAX);
+    }
+    let old = caller.client.tracking.as_deref();
+    let conflicts = [
+        (!is_broadcast && !prefixes.is_empty(), "ERR PREFIX option requires BCAST mode to be enabled"),
+        (
+            old.is_some_and(|old| old.is_broadcast() != is_broadcast),
+            "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling it \
+             with a different mode.",
+        ),
+        (is_broadcast && (new.is_opt_in || new.is_opt_out), "ERR OPTIN and OPTOUT are not compatible with BCAST"),
+        (new.is_opt_in && new.is_opt_out, "ERR You can't specify both OPTIN mode and OPTOUT mode"),
+        (
+            old.is_some_and(|old| old.is_opt_in && new.is_opt_out || old.is_opt_out && new.is_opt_in),
+            "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it \
+             with a different mode.",
+        ),
+    ];
+    if let Some((_, text)) = conflicts.into_iter().find(|(applies, _)| *applies) {
+        return Err(Error::constant(text));
+    }
+    if is_broadcast {
+        new.mode.prefixes = with_prefixes(old.map_or(&[], |old| &old.mode.prefixes), &prefixes)?;
+        new.bytes = new.mode.prefixes.iter().map(|prefix| prefix.len() + PREFIX_OVERHEAD_BYTES).sum();
+    }
+    new.has_exception = old.is_some_and(|old| old.has_exception);
+    (caller.client.tracking, caller.client.has_changed_tracking) = (Some(Box::new(new)), true);
+    Ok(())
+}
+
+/// Checks the argument of `REDIRECT`.
+fn receiver(word: &[u8], caller: &Caller<'_>, shared: &Shared) -> Result<u64, Error> {
+    let id = integer(word).ok_or(Error::NOT_INTEGER)?.cast_unsigned();
+    let other = shared.connections.get(Connections::index_of(id)).filter(|it| it.id == id).and_then(|it| it.client());
+    match id == caller.connection_id || other.is_some_and(|other| standalone::may_see(caller.client, other, shared)) {
+        true => Ok(id),
+        false => Err(Error::constant("ERR The client ID you want redirect to does not exist")),
+    }
+}
+
+/// Returns a client's prefixes with those `added`, sorted. Adding none stands for the empty prefix.
+fn with_prefixes(old: &[Key], added: &[&[u8]]) -> Result<Vec<Key>, Error> {
+    if old.len() + added.len() > MAX_PREFIXES || added.iter().any(|prefix| prefix.len() > MAX_PREFIX_BYTES) {
+        return Err(Error::new(format!(
+            "ERR a client can track up to {MAX_PREFIXES} prefixes of up to {MAX_PREFIX_BYTES} bytes"
+        )));
+    }
+    for (at, prefix) in added.iter().enumerate() {
+        let overlaps = |other: &&[u8]| other.starts_with(prefix) || prefix.starts_with(other);
+        let existing = old.iter().map(|it| &**it).find(overlaps).map(|other| (other, "an existing"));
+        let provided = || added[at + 1..].iter().copied().find(overlaps).map(|other| (other, "another provided"));
+        if let Some((other, which)) = existing.or_else(provided) {
+            let text = "ERR Prefix '%' overlaps with % prefix '%'. Prefixes for a single client must not overlap.";
+            return Err(Error::from_template(text, &[prefix, which.as_bytes(), other]));
+        }
+    }
+    let added = if added.is_empty() { &[&b""[..]] } else { added };
+    let mut all: Vec<Key> = old.iter().cloned().chain(added.iter().map(|prefix| Key::from(*prefix))).collect();
+    all.sort_unstable();
+    all.dedup();
+    Ok(all)
+}
+
+fn make_exception(client: &mut Client, word: &[u8]) -> Result<(), Error> {
+    let tracking = client.tracking.as_mut().ok_or(Error::constant(
+        "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
+    ))?;
+    let (fits, problem) = match word.to_ascii_lowercase().as_slice() {
+        b"yes" => (tracking.is_opt_in, "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."),
+        b"no" => (tracking.is_opt_out, "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."),
+        _ => return Err(Error::SYNTAX),
+    };
+    tracking.has_exception |= fits;
+    fits.then_some(()).ok_or(Error::constant(problem))
+}
+
+fn describe(tracking: Option<&Tracking>, redirect: i64, reply: &mut Reply<'_>) {
+    let off = Tracking::default();
+    let it = tracking.unwrap_or(&off);
+    let flags = [
+        (tracking.is_none(), "off"),
+        (tracking.is_some(), "on"),
+        (it.is_broadcast(), "bcast"),
+        (it.is_opt_in, "optin"),
+        (it.is_opt_in && it.has_exception, "caching-yes"),
+        (it.is_opt_out, "optout"),
+        (it.is_opt_out && it.has_exception, "caching-no"),
+        (it.mode.skips_own_writes, "noloop"),
+        (it.is_redirect_broken, "broken_redirect"),
+    ];
+    let flags = flags.iter().filter(|(is_set, _)| *is_set);
+    reply.map(3);
+    reply.bulk(b"flags");
+    reply.set(flags.clone().count());
+    flags.for_each(|(_, name)| reply.bulk(name.as_bytes()));
+    reply.bulk(b"redirect");
+    reply.integer(redirect);
+    reply.bulk(b"prefixes");
+    reply.array(it.mode.prefixes.len());
+    it.mode.prefixes.iter().for_each(|prefix| reply.bulk(prefix));
+}
+
+/// Writes an invalidation for the client `tracker` to the connection that gets its invalidations.
+///
+/// It never waits behind unanswered requests, which may block: the replies that it invalidates are already written.
+pub(crate) fn deliver(
+    tracker: u64,
+    invalidation: &Invalidation,
+    connections: &mut Connections,
+    allowance: &mut Allowance,
+    dirty: &mut Vec<usize>,
+) {
+    let tracking = connections.by_id(tracker).and_then(|it| it.client()?.tracking.as_deref());
+    let Some(redirect) = tracking.map(|it| it.redirect) else {
+        return;
+    };
+    let lost = redirect.filter(|id| connections.by_id(*id).is_none());
+    let Some(connection) = connections.by_id(redirect.filter(|_| lost.is_none()).unwrap_or(tracker)) else {
+        return;
+    };
+    let Remote::Client(client) = &mut connection.remote else {
+        return;
+    };
+    if let Some(tracking) = &mut client.tracking {
+        tracking.is_redirect_broken |= lost.is_some();
+    }
+    let protocol = client.protocol;
+    let is_subscriber = redirect.is_some() && lost.is_none() && client.subscriptions.count() > 0;
+    let keys = match invalidation {
+        Invalidation::Keys(keys) => Some(keys),
+        Invalidation::All => None,
+    };
+    let bytes = || keys.into_iter().flat_map(|keys| keys.iter()).map(|key| key.len()).sum();
+    if protocol == Protocol::Resp2 && !is_subscriber || !allowance.admits(connection, bytes) {
+        return;
+    }
+    let mut reply = Reply::new(protocol, connection.output.buffer_mut());
+    let head: &[&[u8]] = match protocol {
+        _ if lost.is_some() => &[b"tracking-redir-broken"],
+        Protocol::Resp2 => &[b"message", CHANNEL],
+        Protocol::Resp3 => &[b"invalidate"],
+    };
+    reply.push(head.len() + 1);
+    head.iter().for_each(|word| reply.bulk(word));
+    match (lost, keys) {
+        (Some(id), _) => reply.integer(id.cast_signed()),
+        (None, None) => reply.null(),
+        (None, Some(keys)) => {
+            reply.array(keys.len());
+            keys.iter().for_each(|key| reply.bulk(key));
+        }
+    }
+    mark_dirty(connection, dirty);
+}
+
+/// The IDs of the connections that track, each with the one that gets its invalidations.
+pub(crate) fn trackers(shared: &Shared) -> Vec<(u64, u64)> {
+    let all = shared.connections.iter().take_while(|_| shared.member().tracking_stats().clients > 0);
+    all.filter_map(|it| Some((it.id, it.client()?.tracking.as_ref()?.redirect.unwrap_or(it.id)))).collect()
+}
