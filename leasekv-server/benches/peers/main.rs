@@ -2,10 +2,13 @@
 //!
 //! Usage: `cargo bench --bench peers [-- PART... SECONDS]`
 //!
-//! - PART selects a benchmark. By default, `puts`, `gets`, `pipeline`, `outage` and `memory` run. There is also
-//!   `large`, which fills one server with up to 10 million keys.
+//! - PART selects a benchmark. By default, `puts`, `gets`, `pipeline`, `outage`, `memory` and `standalone` run. There
+//!   is also `large`, which fills one server with up to 10 million keys.
 //! - The PART `requests` compares scripts, job queues and processor time with `valkey-server`, or with Redis if that is
 //!   missing. Its rows also run singly: `job-bytes`, `job-rate`, `mixed`, `long-queues` and `processor`.
+//! - The PART `standalone` compares pipelines and job queues at the standalone port with that Valkey. `tradeoffs`
+//!   measures latency with one connection, failovers, and 5 million keys. Both need `redis-benchmark`, and also measure
+//!   the leasekv-server that the variable `BENCH_RELEASE` names.
 //! - SECONDS is the length of each measurement (default 2).
 //! - The variable `BENCH_SERVER` names another leasekv-server to measure, such as an older release.
 //!
@@ -27,6 +30,7 @@ mod memory;
 mod outage;
 mod requests;
 mod resp;
+mod standalone;
 mod systems;
 mod table;
 
@@ -36,7 +40,8 @@ use load::{Load, Measurement, Until};
 use systems::{Kind, System};
 use table::Table;
 
-const PARTS: [&str; 7] = ["puts", "gets", "pipeline", "outage", "memory", "large", "requests"];
+const PARTS: [&str; 9] =
+    ["puts", "gets", "pipeline", "outage", "memory", "large", "requests", "standalone", "tradeoffs"];
 /// The number of measurements of each system.
 const ROUNDS: usize = 5;
 /// The number of keys in each benchmark, except for the `memory` and `large` benchmarks.
@@ -91,6 +96,12 @@ fn main() {
     tables.push(requests::measure(|part| names("requests") || names(part), duration));
     for table in tables.iter().filter(|table| !table.is_empty()) {
         println!("{table}");
+    }
+    if wants("standalone") {
+        println!("{}", standalone::pipelines(duration));
+    }
+    if names("tradeoffs") {
+        println!("{}", standalone::tradeoffs(duration));
     }
     println!("At the end: {}", load_average());
 }

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_millis(100);
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
 
 /// A function that makes the server with the given index fail.
-type Fault = fn(&mut System, usize);
+pub(crate) type Fault = fn(&mut System, usize);
 
 /// Measures how long writes are unavailable after the leader is killed (`kill -9`) or frozen (`SIGSTOP`).
 pub(crate) fn measure(systems: &mut [System], table: &mut Table) {
@@ -54,7 +54,7 @@ struct Shared {
 }
 
 /// Makes the leader fail. Returns the time from the fault to the first acknowledgement of a put that was sent after it.
-fn outage(system: &mut System, fault: Fault) -> Duration {
+pub(crate) fn outage(system: &mut System, fault: Fault) -> Duration {
     let shared = Shared::default();
     let (kind, addresses) = (system.kind, system.addresses.clone());
     let leader = system.leader();

@@ -2,6 +2,7 @@
 //!
 //! The job queues are in `queues.js`, which needs Node.js, and `bullmq` and `ioredis` in `NODE_PATH`.
 
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -25,11 +26,16 @@ pub(crate) const PARTS: [(&str, Part); 5] = [
 const ROUNDS: usize = 3;
 const CONNECTIONS: usize = 64;
 
+/// Valkey, or Redis if that is missing.
+pub(crate) fn synced_peer() -> Kind {
+    if Kind::ValkeySynced.is_installed() { Kind::ValkeySynced } else { Kind::RedisSynced }
+}
+
 /// Runs the parts that `wants` selects by name.
 pub(crate) fn measure(wants: impl Fn(&str) -> bool, duration: Duration) -> Table {
-    let kinds = match Kind::ValkeySynced.is_installed() {
-        true => &[Kind::Leasekv, Kind::ValkeySynced],
-        false => &[Kind::Leasekv, Kind::RedisSynced],
+    let kinds = match synced_peer() {
+        Kind::ValkeySynced => &[Kind::Leasekv, Kind::ValkeySynced],
+        _ => &[Kind::Leasekv, Kind::RedisSynced],
     };
     let mut table = Table::new(kinds);
     for (_, part) in PARTS.iter().filter(|(name, _)| wants(name)) {
@@ -55,10 +61,13 @@ fn medians<const N: usize>(
 /// Runs a task of `queues.js`. Returns the number of jobs that it has dealt with, and the seconds that it took. Both
 /// are NaN if the task could not run.
 fn run_jobs(system: &System, task: &str, jobs: u32) -> [f64; 2] {
-    let port = system.addresses[system.leader()].port();
+    run_jobs_at(system.addresses[system.leader()], task, jobs)
+}
+
+pub(crate) fn run_jobs_at(address: SocketAddr, task: &str, jobs: u32) -> [f64; 2] {
     let output = Command::new("node")
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/benches/peers/queues.js"))
-        .args([task, &port.to_string(), &jobs.to_string()])
+        .args([task, &address.port().to_string(), &jobs.to_string()])
         .stderr(Stdio::inherit())
         .output();
     let output = output.inspect_err(|error| println!("{task}: cannot run node: {error}"));

@@ -95,6 +95,9 @@ pub(crate) struct System {
     pub(crate) addresses: Vec<SocketAddr>,
     /// The addresses for connections between the servers, if the system needs separate ones.
     peer_addresses: Vec<SocketAddr>,
+    /// The addresses of leasekv's standalone ports; empty if it has none.
+    standalone_addresses: Vec<SocketAddr>,
+    program: String,
     processes: Vec<Child>,
     directory: TempDir,
 }
@@ -102,12 +105,34 @@ pub(crate) struct System {
 impl System {
     /// Starts the servers, and waits until there is a leader.
     pub(crate) fn start(kind: Kind) -> System {
+        System::start_program(kind, kind.program(), Vec::new())
+    }
+
+    /// Starts leasekv from `program`, and waits until each server takes clients at its standalone port.
+    pub(crate) fn start_with_standalone_ports(kind: Kind, program: &str) -> System {
+        let system = System::start_program(kind, program, free_addresses(kind.servers()));
+        let until = Instant::now() + TIMEOUT;
+        while !system.standalone_addresses.iter().all(|address| TcpStream::connect(address).is_ok()) {
+            assert!(Instant::now() < until, "a standalone port of {program} stays closed");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        system
+    }
+
+    /// The addresses at which each server behaves like a single Redis.
+    pub(crate) fn standalone_addresses(&self) -> &[SocketAddr] {
+        if self.standalone_addresses.is_empty() { &self.addresses } else { &self.standalone_addresses }
+    }
+
+    fn start_program(kind: Kind, program: &str, standalone_addresses: Vec<SocketAddr>) -> System {
         // Use Cargo's target directory, because the system's temporary directory may be in memory rather than on disk.
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         let mut system = System {
             kind,
             addresses: free_addresses(kind.servers()),
             peer_addresses: free_addresses(kind.servers()),
+            standalone_addresses,
+            program: program.to_owned(),
             processes: Vec::new(),
             directory: directory.expect("a directory"),
         };
@@ -129,7 +154,7 @@ impl System {
         let id = (position + 1).to_string();
         let data = self.directory.path().join(&id);
         fs::create_dir_all(&data).expect("a directory");
-        let mut command = Command::new(self.kind.program());
+        let mut command = Command::new(&self.program);
         match self.kind {
             Kind::Leasekv | Kind::LeasekvAlone => {
                 command
@@ -137,6 +162,9 @@ impl System {
                     .args(["--peers", &named(&self.addresses, "")])
                     .arg("--data")
                     .arg(&data);
+                if let Some(address) = self.standalone_addresses.get(position) {
+                    command.args(["--listen-standalone", &address.to_string()]);
+                }
             }
             Kind::Etcd => {
                 let (address, peer_address) = (format!("http://{address}"), format!("http://{peer_address}"));

@@ -88,7 +88,7 @@ fn figure(figures: &[(Kind, f64)], wanted: Kind) -> Option<f64> {
 }
 
 /// Formats a number with fewer decimals the larger it is: 1.23, 12.3, 123, 1234.
-fn rounded(figure: f64) -> String {
+pub(crate) fn rounded(figure: f64) -> String {
     match figure {
         100.0.. => format!("{figure:.0}"),
         10.0.. => format!("{figure:.1}"),
