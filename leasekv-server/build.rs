@@ -10,8 +10,8 @@ use std::{env, fs};
 const CHANGES: &[(&str, &str, &str)] = &[
     // The meter itself.
     ("lstate.h", "#include \"lzio.h\"", "@\n#include \"meter.h\""),
-    ("lstate.h", "lu_mem gcdept;", "Meter *meter; @"),
-    ("lstate.c", "g->gcdept = 0;", "@ g->meter = NULL;"),
+    ("lstate.h", "lu_mem gcdept;", "Meter *meter; Spare spare; @"),
+    ("lstate.c", "g->gcdept = 0;", "@ g->meter = NULL; g->spare = (Spare){0};"),
     ("lauxlib.c", "#include \"lauxlib.h\"", "@\n#include \"lstate.h\""),
     ("lbaselib.c", "#include \"lualib.h\"", "@\n#include \"lstate.h\""),
     ("lstrlib.c", "#include \"lualib.h\"", "@\n#include \"lstate.h\""),
@@ -22,7 +22,8 @@ const CHANGES: &[(&str, &str, &str)] = &[
     ("lvm.c", "const Instruction *pc;", "@ Meter *const meter = G(L)->meter;"),
     ("lvm.c", "if ((L->hookmask & (LUA_MASKLINE | LUA_MASKCOUNT)) &&",
         "if (meter && (meter->fuel -= meter->weight) < 0) Protect(meter_poll(L));\n@"),
-    ("lmem.c", "block = (*g->frealloc)(g->ud, block, osize, nsize);", "meter_charge(L, nsize / METER_BYTES); @"),
+    ("lmem.c", "block = (*g->frealloc)(g->ud, block, osize, nsize);",
+        "meter_charge(L, nsize / METER_BYTES); if (g->meter) block = meter_realloc(L, block, osize, nsize); else @"),
     ("llex.c", "void luaX_next (LexState *ls) {", "@ meter_spend(ls->L, 4);"),
     ("lcode.c", "while ((next = getjump(fs, list)) != NO_JUMP)", "while (meter_spend(fs->L, 1), (next = getjump(fs, list)) != NO_JUMP)"),
     ("lauxlib.c", "static void adjuststack (luaL_Buffer *B) {", "@ meter_spend(B->L, LUAL_BUFFERSIZE / METER_BYTES);"),
@@ -39,6 +40,7 @@ const CHANGES: &[(&str, &str, &str)] = &[
     ("lstrlib.c", "= lmemfind(", "@L, "),
     ("lstrlib.c", "init++;   /* 1st char is already checked */", "@ meter_spend(L, 1 + l2 / METER_BYTES);"),
     // Memory.
+    ("lstate.c", "lua_assert(g->totalbytes == sizeof(LG));", "meter_free_spare(L); @"),
     ("lstring.c", "size_t l1;", "@ meter_reserve(L, l, l); meter_charge(L, l / METER_BYTES);"),
     ("lzio.c", "if (n > buff->buffsize) {", "@ meter_reserve(L, n, n);"),
     ("ltable.c", "static void resize (lua_State *L, Table *t, int nasize, int nhsize) {",

@@ -23,6 +23,8 @@
 #define WEIGHT_BYTES 8192
 /* Longer strings are hashed a word at a time. */
 #define SHORT_BYTES 1024
+/* When the spare blocks take more than this, all of them are freed. */
+#define MAX_SPARE_BYTES (128 << 10)
 
 /*
  * Stops the script if it must stop. An error of this kind calls no handler. `pcall` and coroutines do catch it, but the
@@ -78,6 +80,45 @@ void meter_reserve(lua_State *L, size_t bytes, size_t scanned) {
     meter->fuel = -1;
     check_stop(L);
   }
+}
+
+static int may_be_spare(size_t bytes) {
+  return bytes >= sizeof(void *) && bytes <= SPARE_BLOCK_BYTES;
+}
+
+void meter_free_spare(lua_State *L) {
+  Spare *spare = &G(L)->spare;
+  size_t bytes;
+  void *block;
+  for (bytes = 0; bytes <= SPARE_BLOCK_BYTES; bytes++) {
+    while ((block = spare->first[bytes])) {
+      spare->first[bytes] = *(void **)block;
+      G(L)->frealloc(G(L)->ud, block, bytes, 0);
+    }
+  }
+  spare->bytes = 0;
+}
+
+void *meter_realloc(lua_State *L, void *block, size_t old_bytes, size_t new_bytes) {
+  Spare *spare = &G(L)->spare;
+  void *new_block = NULL;
+  if (may_be_spare(new_bytes) && spare->first[new_bytes]) {
+    new_block = spare->first[new_bytes];
+    spare->first[new_bytes] = *(void **)new_block;
+    spare->bytes -= new_bytes;
+    if (block) memcpy(new_block, block, old_bytes < new_bytes ? old_bytes : new_bytes);
+  } else if (new_bytes > 0) {
+    return G(L)->frealloc(G(L)->ud, block, old_bytes, new_bytes);
+  }
+  if (may_be_spare(old_bytes)) {
+    if (spare->bytes > MAX_SPARE_BYTES) meter_free_spare(L);
+    *(void **)block = spare->first[old_bytes];
+    spare->first[old_bytes] = block;
+    spare->bytes += old_bytes;
+  } else if (block) {
+    G(L)->frealloc(G(L)->ud, block, old_bytes, 0);
+  }
+  return new_block;
 }
 
 /* Short strings get the same hash as in Redis, so that `pairs` has the same order. */

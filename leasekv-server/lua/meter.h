@@ -5,7 +5,8 @@
  * - hashes all bytes of a string;
  * - counts its work, also inside the compiler and the libraries, and asks now and then whether it may go on;
  * - refuses allocations that are far beyond its limit, and recursion that could overflow the C stack;
- * - has tables that scripts cannot change.
+ * - has tables that scripts cannot change;
+ * - keeps some small blocks of memory for reuse.
  */
 #ifndef METER_H
 #define METER_H
@@ -34,6 +35,19 @@ typedef struct Meter {
   unsigned char raises;
 } Meter;
 
+/* The largest block that is kept for reuse. */
+#define SPARE_BLOCK_BYTES 512
+
+/*
+ * Freed blocks. The collector frees hundreds at a time, and `malloc` would replace them by blocks from all over the heap,
+ * which are not in the processor's cache.
+ */
+typedef struct Spare {
+  /* A list for each size. A block begins with the address of the next one. */
+  void *first[SPARE_BLOCK_BYTES + 1];
+  size_t bytes;
+} Spare;
+
 #define METER_OUT_OF_MEMORY 1
 /* Allocating, copying or comparing this many bytes is one unit of work. */
 #define METER_BYTES 64
@@ -60,6 +74,9 @@ void meter_overflow(lua_State *L);
 void meter_refuse_write(lua_State *L);
 /* Precedes the allocation of `bytes`, for a value that takes as long to scan as a string of `scanned` bytes. */
 void meter_reserve(lua_State *L, size_t bytes, size_t scanned);
+/* Like the state's allocator, but with spare blocks. */
+void *meter_realloc(lua_State *L, void *block, size_t old_bytes, size_t new_bytes);
+void meter_free_spare(lua_State *L);
 unsigned int meter_hash(const char *text, size_t len);
 
 #endif

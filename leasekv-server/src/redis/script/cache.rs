@@ -12,6 +12,8 @@ use super::sha1;
 const MAX_SCRIPTS: usize = 2_000;
 /// The maximum total size of the cached scripts.
 const MAX_BYTES: usize = 32 << 20;
+/// The number of [hints](ScriptCache::hints).
+const HINTS: usize = 31;
 
 /// A script cache that approximates LRU with two generations. When the newer generation fills half the cache, the older
 /// one is evicted and an empty one is started.
@@ -22,12 +24,20 @@ pub struct ScriptCache {
     /// The total size of the recently used scripts (`new`).
     new_bytes: usize,
     old: HashMap<String, Arc<[u8]>>,
+    /// The SHA-1 of the last text that was added, by the remainder of its length. Comparing two texts is far quicker than
+    /// hashing one.
+    hints: [String; HINTS],
 }
 
 impl ScriptCache {
     /// Caches a script's source, and returns its SHA-1.
     pub fn add(&mut self, text: &[u8]) -> String {
+        let hint = &mut self.hints[text.len() % HINTS];
+        if self.new.get(hint).is_some_and(|known| **known == *text) {
+            return hint.clone();
+        }
         let sha1 = sha1(text);
+        hint.clone_from(&sha1);
         if self.get(&sha1).is_none() {
             self.put(sha1.clone(), text.into());
         }
@@ -77,6 +87,9 @@ mod tests {
         let used = cache.add(b"return 1");
         assert_eq!(used, "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
         let unused = cache.add(b"return 2");
+        for text in [b"return 2", b"return 1", b"return 1"] {
+            assert_eq!(cache.add(text), sha1(text), "texts of the same length are told apart");
+        }
         for number in 0..MAX_SCRIPTS {
             cache.add(format!("return '{number}'").as_bytes());
             assert_eq!(cache.get(&used).as_deref(), Some(&b"return 1"[..]));

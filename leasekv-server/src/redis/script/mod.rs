@@ -94,8 +94,8 @@ pub fn run(
 /// Returns the SHA-1 of a text in hexadecimal digits.
 pub fn sha1(text: &[u8]) -> String {
     let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
-    let digits = digest.as_ref().iter().map(|byte| format!("{byte:02x}"));
-    digits.collect()
+    let digits = digest.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
 }
 
 /// Checks a script, as `SCRIPT LOAD` does.

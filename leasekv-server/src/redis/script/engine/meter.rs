@@ -154,7 +154,8 @@ impl MeteredLua {
         let runner =
             unsafe { std::mem::transmute::<NonNull<dyn Runner + '_>, NonNull<dyn Runner + 'static>>(runner.into()) };
         meter.runner.set(Some(runner));
-        meter.base.set(self.lua.used_memory());
+        // SAFETY: `self` owns the state.
+        meter.base.set(unsafe { meter_used(meter.state.get()) });
         for bytes in [&meter.live, &meter.peak, &meter.held] {
             bytes.set(0);
         }

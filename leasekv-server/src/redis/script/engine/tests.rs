@@ -293,3 +293,25 @@ fn all_bytes_of_a_string_are_hashed() {
 fn a_script_cannot_catch_a_panic() {
     eval("pcall(redis.call, 'dbsize') return 1");
 }
+
+#[test]
+fn reused_memory_keeps_values_apart_and_is_freed_with_the_state() {
+    let script = "local kept = {}
+        for i = 1, 6000 do
+            local row = {}
+            for j = 1, i % 9 do row[j] = string.rep('x', (i * j) % 600) .. i end
+            kept[i % 50] = row
+            for j, text in ipairs(kept[(i - 49) % 50] or {}) do
+                assert(text == string.rep('x', ((i - 49) * j) % 600) .. i - 49)
+            end
+        end
+        kept = nil
+        collectgarbage()
+        return 1";
+    let run = || {
+        assert_eq!(eval(script), ":1");
+        ENGINE.set(None);
+    };
+    run();
+    assert_eq!(allocation_counter::measure(run).bytes_current, 0);
+}
