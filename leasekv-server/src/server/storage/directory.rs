@@ -19,6 +19,10 @@ use leasekv::stored::{codec, jobs};
 /// A snapshot is due when the stored snapshot and log together exceed the keyspace's size by this many bytes, or by 75%
 /// if that is more. A lower value causes more snapshots. A higher one leaves more log to replay at startup.
 const MIN_EXCESS_BYTES: usize = 64 << 20;
+/// For this long after a snapshot has begun, [`BUSY_EXCESS_BYTES`] replaces [`MIN_EXCESS_BYTES`]. Otherwise a small
+/// keyspace under a heavy load would be stored every second.
+const BUSY_INTERVAL: Duration = Duration::from_secs(60);
+const BUSY_EXCESS_BYTES: usize = 256 << 20;
 /// On a nearly full disk, a snapshot is due sooner: when the stored snapshot and log together exceed the keyspace's
 /// size by this many bytes, or by 12.5% if that is more.
 const SHORT_EXCESS_BYTES: usize = 4 << 20;
@@ -53,6 +57,8 @@ pub struct Directory {
     stored_bytes: usize,
     /// The bytes that were logged since the last snapshot began. After a start, all stored bytes count.
     logged_bytes: usize,
+    /// When this process has last begun a snapshot.
+    snapshot_at: Option<Time>,
     pub space: DiskSpace,
     /// Whether the disk is short of space: the next snapshot would leave less free space than the reserve.
     pub is_low_on_space: bool,
@@ -110,6 +116,7 @@ impl Directory {
             in_flight: VecDeque::new(),
             sync_latencies: Vec::new(),
             logged_bytes: bytes,
+            snapshot_at: None,
             space: DiskSpace::watch(path, reserve_bytes)?,
             is_low_on_space: false,
             stored_bytes: bytes,
@@ -172,10 +179,7 @@ impl Directory {
             let ticket = self.submit(jobs);
             self.in_flight.push_back(Submitted { ticket, number: write.number, at: now, bytes });
         }
-        let excess = match self.is_low_on_space {
-            true => SHORT_EXCESS_BYTES.max(keys / 8),
-            false => MIN_EXCESS_BYTES.max(keys / 4 * 3),
-        };
+        let excess = allowed_excess(keys, self.is_low_on_space, self.snapshot_at.map(|at| now.since(at)));
         let budget = self.space.log_budget(keys);
         if (self.stored_bytes > keys + excess || self.logged_bytes > budget)
             && self.space.fits_snapshot(keys)
@@ -188,6 +192,7 @@ impl Directory {
             let ratio = keys.div_ceil(budget / 2);
             let (meta, pieces) = (jobs::snapshot_meta(&snapshot), jobs::pieces(&snapshot));
             self.writer.compact_with_ratio(meta, pieces, ratio);
+            self.snapshot_at = Some(now);
             (self.stored_bytes, self.logged_bytes) = (keys, 0);
         }
     }
@@ -208,6 +213,16 @@ impl Directory {
     }
 }
 
+/// By how much the stored snapshot and log may exceed the keyspace's size before a snapshot is due.
+fn allowed_excess(key_bytes: usize, is_low_on_space: bool, since_snapshot: Option<Duration>) -> usize {
+    let is_busy = since_snapshot.is_some_and(|time| time < BUSY_INTERVAL);
+    match (is_low_on_space, is_busy) {
+        (true, _) => SHORT_EXCESS_BYTES.max(key_bytes / 8),
+        (false, true) => BUSY_EXCESS_BYTES.max(key_bytes / 4 * 3),
+        (false, false) => MIN_EXCESS_BYTES.max(key_bytes / 4 * 3),
+    }
+}
+
 /// Warns if the directory has data of Redis, because its owner probably expects those keys to be loaded.
 fn warn_of_redis_files(directory: &Path) {
     let paths = REDIS_FILES.iter().map(|name| directory.join(name));
@@ -217,5 +232,19 @@ fn warn_of_redis_files(directory: &Path) {
              with a client, and move this out of --data",
             path.display()
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recent_snapshot_delays_the_next_one_only_for_few_keys_and_with_room_on_the_disk() {
+        let (recent, old) = (Some(BUSY_INTERVAL / 2), Some(BUSY_INTERVAL));
+        let mib = |key_mib: usize, is_low, since| allowed_excess(key_mib << 20, is_low, since) >> 20;
+        assert_eq!([None, recent, old].map(|since| mib(30, false, since)), [64, 256, 64]);
+        assert_eq!([None, recent, old].map(|since| mib(30, true, since)), [4; 3]);
+        assert_eq!([None, recent, old].map(|since| mib(1_000, false, since)), [750; 3]);
     }
 }
