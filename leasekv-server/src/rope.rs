@@ -94,6 +94,19 @@ impl<T: Element> Rope<T> {
         self.bytes() + self.len() * ELEMENT_BYTES
     }
 
+    /// Loads the root node into the CPU cache in step 0, and the beginning of its contents in step 1. Returns a
+    /// meaningless number, or `None` after the last step.
+    pub(crate) fn touch_step(&self, step: usize) -> Option<u64> {
+        let root = &self.0.as_ref()?.node;
+        let read = match (step, &**root) {
+            (0, node) => Arc::strong_count(root) ^ node.width(),
+            (1, Node::Leaf(elements)) => elements[0].bytes(),
+            (1, Node::Branch(children)) => children[0].len,
+            _ => return None,
+        };
+        Some(read as u64)
+    }
+
     /// The element at a position; `None` beyond the end.
     pub fn get(&self, at: usize) -> Option<&T> {
         let (leaf, at) = self.leaf(at)?;

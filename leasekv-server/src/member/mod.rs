@@ -85,7 +85,6 @@ use ::log::{debug, info};
 use self::core::{Core, Leadership};
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::{Command, DiskRoom, Error, Keyspace, LogVersion, RequestLimits, Spec, unpack};
-use batch::unpack_all;
 use clients::{Clients, Route};
 use configuring::Configurator;
 use format::Format;
@@ -717,7 +716,7 @@ impl Member {
                     origin.intercept(keyspace, spec, args, clients)
                 };
                 match untried {
-                    Some(group) => run_writes(keyspace, unpack_all(&batch.writes()[group.logged_bytes..]), intercept),
+                    Some(group) => _ = run_writes(keyspace, &batch.writes()[group.logged_bytes..], intercept),
                     None => run_batch(keyspace, batch, intercept),
                 }
                 match group {

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use ::log::info;
 use smallvec::SmallVec;
 
-use super::batch::{Batch, Record, unpack_all};
+use super::batch::{Batch, Record};
 use super::clients::Clients;
 use super::group::Group;
 use crate::redis::database::split_prefix;
+use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::outcome::Part;
-use crate::redis::{Args, Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
+use crate::redis::packed::unpack_with;
+use crate::redis::{Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
 use leasekv::consensus::snapshot::{Restorable, SnapshotState};
 use leasekv::consensus::{Compactor, Consensus, Index};
 use leasekv::stored::codec;
@@ -23,8 +25,6 @@ use leasekv::stored::opening::Recoverable;
 const SHARE_OF_KEYS: usize = 16;
 /// While the keyspace has never been larger than this, its snapshots are not worth freeing early.
 const SMALL_KEYSPACE_BYTES: usize = 128 << 10;
-/// The number of requests whose keys are prefetched together.
-const FETCHED_AT_ONCE: usize = 16;
 
 /// A member's keys after a log entry that asks all members to keep them, so that they can be compared.
 #[derive(Debug)]
@@ -58,12 +58,16 @@ impl Store {
     ///
     /// `group` lists the requests in execution order: the batch's writes, and any reads between them. `now_ms` is the
     /// current time, from which reads compute remaining TTLs.
-    pub(super) fn run(&mut self, batch: &Batch, group: &Group, now_ms: u64, clients: &mut Clients) {
+    pub(super) fn run<'r>(&mut self, batch: &'r Batch, group: &'r Group, now_ms: u64, clients: &mut Clients) {
         set_clock(&mut self.keyspace, batch);
         self.keyspace.parts_mut().clear();
-        let requests = group.each(batch.writes());
-        let requests = requests.map(|(request, args)| (request.spec, args, request));
-        run_each(&mut self.keyspace, requests, |keyspace, spec, args, request| {
+        let mut requests = group.each(batch.writes());
+        let next = |words: &mut Words<'r>| {
+            let (request, args) = requests.next()?;
+            words.extend_from_slice(&args);
+            Some((request.spec, request))
+        };
+        run_each(&mut self.keyspace, next, |keyspace, spec, args, request| {
             clients.run(request, args, keyspace, |keyspace, reply| match spec.kind {
                 Kind::Write => keyspace.write(spec, args, reply),
                 Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
@@ -135,7 +139,7 @@ pub(super) fn run_batch(keyspace: &mut Keyspace, batch: &Batch, intercept: &mut 
     set_clock(keyspace, batch);
     let mut parts = std::mem::take(keyspace.parts_mut());
     match batch.part() {
-        None => run_writes(keyspace, unpack_all(batch.writes()), intercept),
+        None => _ = run_writes(keyspace, batch.writes(), intercept),
         Some((Record::Part(0), first)) => keyspace.parts_mut().push(first),
         Some((Record::Part(earlier), part)) if earlier == parts.len() as u64 => {
             parts.push(part);
@@ -155,31 +159,32 @@ fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>, intercept: &mut impl Int
     let mut pending = Vec::new();
     for part in parts {
         pending.extend_from_slice(part.bytes());
-        let mut rest = &pending[..];
-        let whole = std::iter::from_fn(|| {
-            let (args, after) = unpack(rest).ok()?;
-            rest = after;
-            Some(args)
-        });
-        run_writes(keyspace, whole, intercept);
-        let used = pending.len() - rest.len();
+        let used = run_writes(keyspace, &pending, intercept);
         pending.drain(..used);
     }
 }
 
-pub(super) fn run_writes<'r>(
-    keyspace: &mut Keyspace,
-    writes: impl Iterator<Item = Args<'r>>,
-    intercept: &mut impl Interceptor,
-) {
-    let requests = writes.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args, ())));
+/// Runs the complete requests at the beginning of `writes`, and returns their length.
+pub(super) fn run_writes<'r>(keyspace: &mut Keyspace, writes: &'r [u8], intercept: &mut impl Interceptor) -> usize {
+    let mut rest = writes;
+    let next = |words: &mut Words<'r>| {
+        let start = words.len();
+        loop {
+            rest = unpack_with(rest, |word| words.push(word))?;
+            if let Some(spec) = find_write(split_prefix(&words[start..]).1[0]) {
+                return Some((spec, ()));
+            }
+            words.truncate(start);
+        }
+    };
     let mut discarded = Vec::new();
-    run_each(keyspace, requests, |keyspace, spec, args, ()| {
+    run_each(keyspace, next, |keyspace, spec, args, ()| {
         if !intercept(keyspace, spec, args) {
             discarded.clear();
             keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
         }
     });
+    writes.len() - rest.len()
 }
 
 /// Advances the clock by which keys expire to the batch's timestamp. The batch may also carry a new version of the log
@@ -190,29 +195,33 @@ fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
     keyspace.set_clock(clock);
 }
 
-/// Calls `run` for each request, in order. Prefetches the keys of several requests at a time, so that their cache
-/// misses overlap.
+/// The words of several requests, one after the other.
+type Words<'r> = SmallVec<[&'r [u8]; 4 * PREFETCHED_REQUESTS]>;
+
+/// Calls `run` for each request, in order. `next` appends the words of a request, and returns its command. Prefetches
+/// the keys of several requests at a time, so that their cache misses overlap.
 fn run_each<'r, W>(
     keyspace: &mut Keyspace,
-    mut requests: impl Iterator<Item = (&'static Spec, Args<'r>, W)>,
-    mut run: impl FnMut(&mut Keyspace, &'static Spec, &Args<'r>, W),
+    mut next: impl FnMut(&mut Words<'r>) -> Option<(&'static Spec, W)>,
+    mut run: impl FnMut(&mut Keyspace, &'static Spec, &[&'r [u8]], &W),
 ) {
+    let (mut words, mut some) = (Words::new(), SmallVec::<[_; PREFETCHED_REQUESTS]>::new());
     loop {
-        let some: SmallVec<[_; FETCHED_AT_ONCE]> = requests.by_ref().take(FETCHED_AT_ONCE).collect();
-        if some.is_empty() {
+        while some.len() < PREFETCHED_REQUESTS
+            && let start = words.len()
+            && let Some((spec, waiting)) = next(&mut words)
+        {
+            some.push((spec, start..words.len(), waiting));
+        }
+        keyspace.prefetch_requests(some.iter().map(|(spec, range, _)| (*spec, &words[range.clone()])));
+        for (spec, range, waiting) in &some {
+            run(keyspace, spec, &words[range.clone()], waiting);
+        }
+        if some.len() < PREFETCHED_REQUESTS {
             return;
         }
-        // Assume that all requests use the first one's database, as they usually do. A wrong guess only wastes a
-        // prefetch.
-        let (database, _) = split_prefix(&some[0].1);
-        let keys = some.iter().filter_map(|(spec, args, _)| {
-            let (_, args) = split_prefix(args);
-            spec.keys(args).next()
-        });
-        keyspace.prefetch(database, keys);
-        for (spec, args, waiting) in some {
-            run(keyspace, spec, &args, waiting);
-        }
+        some.clear();
+        words.clear();
     }
 }
 

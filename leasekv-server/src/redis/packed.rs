@@ -40,19 +40,25 @@ pub fn unpack(bytes: &[u8]) -> Result<(Args<'_>, &[u8]), String> {
 }
 
 fn read(bytes: &[u8]) -> Option<(Args<'_>, &[u8])> {
-    let (count, mut rest) = length(bytes)?;
     // Reject an impossible count before allocating: each argument needs at least one byte of input.
-    if count == 0 || count > rest.len() {
-        return None;
-    }
+    let (count, _) = length(bytes).filter(|(count, rest)| *count <= rest.len())?;
     let mut args = Args::with_capacity(count);
+    let rest = unpack_with(bytes, |arg| args.push(arg))?;
+    Some((args, rest))
+}
+
+/// Like [`unpack`], but passes the words to `take`, which saves moving an [`Args`]. Returns `None` if the request is not
+/// complete; `take` may then have got some of its words.
+#[inline]
+pub(crate) fn unpack_with<'a>(bytes: &'a [u8], mut take: impl FnMut(&'a [u8])) -> Option<&'a [u8]> {
+    let (count, mut rest) = length(bytes).filter(|(count, rest)| (1..=rest.len()).contains(count))?;
     for _ in 0..count {
         let (bytes, after) = length(rest)?;
         let (arg, after) = after.split_at_checked(bytes)?;
-        args.push(arg);
+        take(arg);
         rest = after;
     }
-    Some((args, rest))
+    Some(rest)
 }
 
 /// Appends an encoded length. Each byte has seven bits of it, the lowest first. The highest bit is set in all bytes
@@ -67,6 +73,7 @@ fn put_length(mut length: usize, to: &mut impl Extend<u8>) {
 
 /// Decodes a length, and returns it with the remaining bytes. Returns `None` if the length is incomplete or has more
 /// than 32 bits.
+#[inline]
 fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut length = 0_usize;
     for (position, &byte) in bytes.iter().enumerate().take(5) {

@@ -16,6 +16,8 @@ const MAX_LINE_BYTES: usize = 64 * 1024;
 const UNAUTHENTICATED_LIMITS: (usize, usize) = (10, 16 * 1024);
 /// After each request, the parser's list of arguments is shrunk to this capacity.
 const MAX_KEPT_CAPACITY: usize = 256;
+/// The most arguments of a request that [`peek`] returns. This bounds its time.
+const MAX_PEEKED_ARGS: usize = 32;
 
 /// The limits for requests. If a request exceeds one, the parser returns an error, and the connection must be closed.
 #[derive(Clone, Copy, Debug)]
@@ -174,6 +176,30 @@ impl Parser {
     }
 }
 
+/// Takes a short, complete request from the beginning of `input`, for a look ahead. It has at least one word. This checks
+/// less than a [`Parser`], so the request must not be run.
+pub(crate) fn peek<'a>(input: &mut &'a [u8]) -> Option<Args<'a>> {
+    let number = |kind: u8, bytes: &'a [u8]| {
+        let (digits, mut number) = (bytes.strip_prefix(&[kind])?, 0);
+        for (position, byte) in digits.iter().enumerate().take(9) {
+            if !byte.is_ascii_digit() {
+                return Some((number, digits.get(position + 2..)?));
+            }
+            number = number * 10 + usize::from(byte - b'0');
+        }
+        None
+    };
+    let (count, mut rest) = number(b'*', input).filter(|(count, _)| (1..=MAX_PEEKED_ARGS).contains(count))?;
+    let mut args = Args::with_capacity(count);
+    for _ in 0..count {
+        let (length, after) = number(b'$', rest)?;
+        rest = after.get(length + 2..)?;
+        args.push(&after[..length]);
+    }
+    *input = rest;
+    Some(args)
+}
+
 fn protocol_error(what: &str) -> Error {
     Error::new(format!("ERR Protocol error: {what}"))
 }
@@ -254,6 +280,23 @@ mod tests {
                 ]
             );
         }
+    }
+
+    #[test]
+    fn a_look_ahead_finds_only_whole_requests_and_survives_any_damage() {
+        let stream = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n*2\r\n$10\r\n0123456789\r\n$0\r\n\r\n*0\r\n";
+        let peeked = |mut rest: &[u8]| -> Vec<Vec<Vec<u8>>> {
+            std::iter::from_fn(|| peek(&mut rest)).map(|args| args.iter().map(|arg| arg.to_vec()).collect()).collect()
+        };
+        for end in 0..stream.len() {
+            assert_eq!(peeked(&stream[..end]), requests(&stream[..end], 1, &Limits::default()).0);
+            for byte in *b"09-*$\r\xff" {
+                let mut damaged = *stream;
+                damaged[end] = byte;
+                assert!(peeked(&damaged).iter().all(|args| !args.is_empty()));
+            }
+        }
+        assert!(peeked(b"*1\r\n$99999999999999999999999\r\n").is_empty());
     }
 
     /// The parser must resume where it stopped. If it reparsed the request for each new piece, this test would take

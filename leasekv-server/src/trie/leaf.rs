@@ -129,8 +129,11 @@ impl<T: Item> Leaf<T> {
 
     /// Warms the CPU cache for a lookup of `hash`. Pass the result to `black_box`, or the read may be optimized away.
     pub(super) fn touch_near(&self, hash: u64, used_bits: u32) -> u64 {
-        let entry = self.slots.get(self.guess(hash, used_bits));
-        entry.map_or(0, |entry| entry.hash)
+        let (guess, last) = (self.guess(hash, used_bits), self.len().saturating_sub(1));
+        // The guess is often off by a few entries. A write also needs the reference count.
+        let near = [guess.saturating_sub(2), guess, last.min(guess + 2)];
+        let read = near.map(|at| self.slots.get(at).map_or(0, |entry| entry.hash));
+        read[0] ^ read[1] ^ read[2] ^ Arc::strong_count(&self.slots) as u64
     }
 
     /// Loads the leaf's reference count into the CPU cache, to speed up a later clone or drop. It reads the first

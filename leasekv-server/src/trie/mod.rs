@@ -18,6 +18,8 @@ mod tests;
 use std::hint::black_box;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use leaf::Leaf;
 
 /// An element of the trie. Each element contains its own key.
@@ -31,6 +33,12 @@ pub trait Item: Clone + Default {
     /// Cloning many items is several times faster if this is first called on all of them. The CPU can overlap the cache
     /// misses of plain reads, but not those of atomic increments.
     fn touch(&self) -> u64;
+
+    /// Loads what a command will need of the item into the CPU cache, in steps from 0 on. Each step should follow only
+    /// pointers that earlier ones have loaded. Returns a meaningless number, or `None` after the last step.
+    fn touch_step(&self, step: usize) -> Option<u64> {
+        (step == 0).then(|| self.touch())
+    }
 }
 
 /// The number of hash bits per level, for the top [`WIDE_LEVELS`] levels. A wide fan-out keeps the trie shallow.
@@ -45,6 +53,8 @@ const MAX_LEVELS: u32 = WIDE_LEVELS + (u64::BITS - WIDE_LEVELS * WIDE_BITS) / BI
 const MAX_LEAF: usize = 128;
 /// If a branch has this number of items or fewer, it is replaced by a leaf.
 const MIN_BRANCH: usize = MAX_LEAF / 2;
+/// The number of lookups that [`Trie::prefetch`] makes side by side.
+const PREFETCHED_AT_ONCE: usize = 32;
 
 /// An ordered map that can be copied in constant time. See the module's documentation.
 #[derive(Clone, Debug, Default)]
@@ -114,16 +124,37 @@ impl<T: Item> Trie<T> {
 
     /// Prefetches the items with these hashes into the CPU cache. A lookup mostly waits for cache misses. Fetching many
     /// items together lets those waits overlap.
-    pub fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
-        let leaves: Vec<(u64, Found<T>)> = hashes.map(|hash| (hash, self.leaf(hash))).collect();
-        let read = leaves.iter().map(|(hash, found)| found.leaf.touch_near(*hash, used_bits(found.level)));
-        let read = read.fold(0, |all, read| all ^ read);
-        let items = leaves.iter().map(|(hash, found)| {
-            let first = found.leaf.lower_bound(*hash, used_bits(found.level));
-            let entry = found.leaf.entries().get(first);
-            entry.map_or(0, |entry| entry.item.touch())
+    pub fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
+        loop {
+            let some: SmallVec<[u64; PREFETCHED_AT_ONCE]> = hashes.by_ref().take(PREFETCHED_AT_ONCE).collect();
+            if some.len() > 1 {
+                self.prefetch_together(&some);
+            }
+            if some.len() < PREFETCHED_AT_ONCE {
+                return;
+            }
+        }
+    }
+
+    /// Takes each step for all hashes before the next one. The loops are short, and rarely branch on what they are waiting
+    /// for, so that the processor can run ahead.
+    fn prefetch_together(&self, hashes: &[u64]) {
+        let leaves: SmallVec<[Found<T>; PREFETCHED_AT_ONCE]> = hashes.iter().map(|hash| self.leaf(*hash)).collect();
+        let mut read = 0;
+        for (hash, found) in hashes.iter().zip(&leaves) {
+            read ^= found.leaf.touch_near(*hash, used_bits(found.level));
+        }
+        let items = hashes.iter().zip(&leaves).filter_map(|(hash, found)| {
+            let entry = found.leaf.entries().get(found.leaf.lower_bound(*hash, used_bits(found.level)))?;
+            (entry.hash == *hash).then_some(&entry.item)
         });
-        black_box(items.fold(read, |all, read| all ^ read));
+        let items: SmallVec<[&T; PREFETCHED_AT_ONCE]> = items.collect();
+        for step in 0.. {
+            let touched = items.iter().filter_map(|item| item.touch_step(step));
+            let Some(more) = touched.reduce(|all, read| all ^ read) else { break };
+            read ^= more;
+        }
+        black_box(read);
     }
 
     pub fn find(&self, hash: u64, key: &[u8]) -> Position {

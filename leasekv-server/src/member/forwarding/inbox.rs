@@ -8,8 +8,10 @@ use ::log::warn;
 use super::message::{Item, Parcel};
 use super::questions::Questions;
 use super::{Mistake, makes};
+use crate::member::batch::unpack_all;
 use crate::member::group::Load;
 use crate::redis::database::split_prefix;
+use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::keyspace::trial::Trial;
 use crate::redis::marks::{Mark, Ticket};
@@ -149,8 +151,15 @@ impl Inbox {
         is_enough: impl Fn(&Trial<'_>) -> bool,
     ) {
         self.had_turn = count > 0;
+        let mut tried_in_parcel = 0;
         while count > 0 {
             let parcel = self.parcels.front_mut().expect("the parcels were counted");
+            if tried_in_parcel % PREFETCHED_REQUESTS == 0 {
+                let next = unpack_all(&parcel.writes[parcel.logged..]).take(PREFETCHED_REQUESTS);
+                let next = next.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args)));
+                trial.keyspace().prefetch_requests(next);
+            }
+            tried_in_parcel += 1;
             match parcel.items.pop_front().expect("a queued parcel has a request").protocol() {
                 None => trial.mark(Mark::Place(parcel.next, 1)),
                 Some(protocol) => {
@@ -178,7 +187,7 @@ impl Inbox {
             if parcel.items.is_empty() {
                 self.bytes -= parcel.load.bytes;
                 self.parcels.pop_front();
-                count -= 1;
+                (count, tried_in_parcel) = (count - 1, 0);
             }
             if is_enough(trial) {
                 return;

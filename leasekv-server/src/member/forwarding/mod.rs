@@ -242,12 +242,13 @@ impl Forwarding {
 
     fn send_requests(&mut self, core: &mut Core, clients: &mut Clients) {
         if !self.is_in_use(clients) || !core.version().has_forwarding() {
-            return;
+            return self.origin.free_spare_buffers();
         }
         let (now, term) = (core.consensus.now(), core.consensus.term());
         let mut is_probe_due = self.probe_at <= now;
         if is_probe_due {
             self.probe_at = now + PROBE_INTERVAL;
+            self.origin.free_spare_buffers();
         }
         let Some(leader) = core.consensus.leader() else {
             if self.origin.len() > 0 {

@@ -17,12 +17,17 @@ use crate::member::tracking::Interest;
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
-use crate::redis::keyspace::padding_bytes;
 use crate::redis::keyspace::waiting::KeyId;
+use crate::redis::keyspace::{PREFETCHED_REQUESTS, padding_bytes};
 use crate::redis::marks::{Mark, Ticket};
-use crate::redis::{Args, Command, Keyspace, Protocol, Reply, Spec, pack, unpack};
+use crate::redis::packed::unpack_with;
+use crate::redis::{Args, Command, Keyspace, Protocol, Reply, Spec, pack};
 use leasekv::consensus::{Index, Term, Time};
 use leasekv::id::Id;
+
+/// The most buffers of answered requests that are kept for new ones, and the largest capacity of each.
+const MAX_SPARE_BUFFERS: usize = 4_096;
+const MAX_SPARE_BYTES: usize = 512;
 
 /// What happens at a request's place in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +56,11 @@ struct Pending {
 }
 
 impl Pending {
+    #[inline]
     fn args(&self) -> Args<'_> {
-        unpack(&self.args).expect("this process packed the request").0
+        let mut args = Args::new();
+        unpack_with(&self.args, |arg| args.push(arg)).expect("this process packed the request");
+        args
     }
 }
 
@@ -82,6 +90,8 @@ pub(in crate::member) struct Origin {
     /// The keys from which woken requests in the queue will pop, each with the last such request's serial number.
     popping: BTreeMap<KeyId, u64>,
     bytes: usize,
+    /// Empty buffers for [`Pending::args`]. The allocator is slow if a thousand small ones are freed together.
+    spare: Vec<Vec<u8>>,
     /// Serial numbers begin at random, so that an answer for an earlier process fits no question of this one.
     first_serial: u64,
     next_serial: u64,
@@ -108,6 +118,7 @@ impl Origin {
             costly: VecDeque::new(),
             popping: BTreeMap::new(),
             bytes: 0,
+            spare: Vec::new(),
             first_serial,
             next_serial: first_serial,
             asked: first_serial,
@@ -151,7 +162,8 @@ impl Origin {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
         let needs_place = role == Role::Write || self.awaits_pop(&request, args, keyspace);
         let is_queued = clients.add_forwarded(request.connection, needs_place);
-        let mut packed = Vec::with_capacity(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
+        let mut packed = self.spare.pop().unwrap_or_default();
+        packed.reserve_exact(args.iter().map(|arg| arg.len() + 2).sum::<usize>() + 4);
         pack(args, &mut packed);
         let pending = self.pending(request, packed, role);
         match is_queued {
@@ -214,6 +226,18 @@ impl Origin {
         }
         run.exposed = run.exposed.max(run.sent);
         Some(Parcel { term, run: run.id, first, items, writes })
+    }
+
+    pub(super) fn free_spare_buffers(&mut self) {
+        self.spare = Vec::new();
+    }
+
+    /// Keeps the buffer of a request that is finished.
+    fn recycle(&mut self, Pending { mut args, .. }: Pending) {
+        if args.capacity() <= MAX_SPARE_BYTES && self.spare.len() < MAX_SPARE_BUFFERS {
+            args.clear();
+            self.spare.push(args);
+        }
     }
 
     /// Ends a turn of the event loop.
@@ -282,10 +306,16 @@ impl Origin {
 
     /// Runs the reads whose point has been applied. One that would miss the expiry of a key waits for a new entry.
     pub(super) fn run_reads(&mut self, applied: Index, keyspace: &Keyspace, clients: &mut Clients) {
+        let mut count = 0;
         while let Some(read) = self.reads.front()
             && let Some((index, at_ms)) = read.point
             && index <= applied
         {
+            if count % PREFETCHED_REQUESTS == 0 {
+                let next = self.reads.iter().take(PREFETCHED_REQUESTS).take_while(|next| next.point.is_some());
+                keyspace.prefetch_requests(next.map(|next| (next.request.spec, next.args())));
+            }
+            count += 1;
             if keyspace.read_needs_entry(read.request.spec, &read.args(), at_ms) {
                 if self.queue.back().is_none_or(|last| last.serial < read.serial) {
                     let request = Request { connection: NOBODY, interest: Interest::default(), ..read.request };
@@ -314,7 +344,10 @@ impl Origin {
         let is_costly = read.request.spec.is_costly(&read.args());
         match is_costly {
             true => self.costly.push_back(read),
-            false => self.read(&read, keyspace, clients),
+            false => {
+                self.read(&read, keyspace, clients);
+                self.recycle(read);
+            }
         }
     }
 
@@ -364,6 +397,7 @@ impl Origin {
                     clients.tracking.end_request(&write.request, &write.args(), bytes, calls, keyspace);
                     clients.tracking.deliver(&mut clients.replies);
                 }
+                self.recycle(write);
             }
             Some(_) => {}
             None if self.placed == 0 => return false,
@@ -374,6 +408,7 @@ impl Origin {
                 clients.run(&write.request, args, &mut *keyspace, |keyspace, reply| {
                     run_write(keyspace, spec, args, reply)
                 });
+                self.recycle(write);
             }
         }
         while self.placed > 0 && self.queue.front().is_some_and(|next| next.role != Role::Write) {

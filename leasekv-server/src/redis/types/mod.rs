@@ -16,7 +16,7 @@ mod text;
 
 use crate::rope::{ELEMENT_BYTES, Rope};
 pub(super) use stream::Stream;
-pub(super) use table::{Field, Hash, ScoredMember, Set, Slot, SortedSet, Table};
+pub(super) use table::{Field, Hash, SavedField, ScoredMember, Set, Slot, SortedSet, Table};
 pub(super) use text::Text;
 
 pub(super) type List = Rope<Text>;
@@ -86,6 +86,17 @@ impl Collection {
             Collection::Set(set) => set.len(),
             Collection::SortedSet(set) => set.len(),
             Collection::Stream(stream) => stream.row_count(),
+        }
+    }
+
+    /// Calls [`Rope::touch_step`] for the tree with which most commands begin.
+    pub(super) fn touch_step(&self, step: usize) -> Option<u64> {
+        match self {
+            Collection::List(list) => list.touch_step(step),
+            Collection::Hash(hash) => hash.fields.slots().touch_step(step),
+            Collection::Set(set) => set.slots().touch_step(step),
+            Collection::SortedSet(set) => set.scores().slots().touch_step(step),
+            Collection::Stream(_) => None,
         }
     }
 

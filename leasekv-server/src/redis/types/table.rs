@@ -130,6 +130,28 @@ impl Hash {
         self.next_number = self.next_number.saturating_add(is_new.into());
         is_new
     }
+
+    pub(crate) fn save_field(&self, name: &[u8]) -> SavedField {
+        SavedField { name: Text::new(name), field: self.fields.get(name).cloned(), next_number: self.next_number }
+    }
+
+    /// Undoes the changes of a field. Saved fields must be restored in reverse order.
+    pub(crate) fn restore_field(&mut self, saved: SavedField) {
+        self.next_number = saved.next_number;
+        match saved.field {
+            Some(field) => _ = self.fields.update(saved.name, |_| Some(field)),
+            None => _ = self.fields.remove(&saved.name),
+        }
+    }
+}
+
+/// What a field of a hash was like before it was set.
+#[derive(Debug)]
+pub(crate) struct SavedField {
+    name: Text,
+    /// `None` if it did not exist.
+    field: Option<Field>,
+    next_number: u64,
 }
 
 /// A Redis sorted set. A score is never NaN.

@@ -7,6 +7,7 @@
 //! | [`greeting`] | distinguishes clients from other members |
 //! | [`client`] | the state of a client's connection |
 //! | `admission` | decides whether a client's next request runs, and tells why it waits |
+//! | `look_ahead` | prefetches the keys of a pipeline |
 //! | [`serving`] | parses a client's requests, and passes them on |
 //! | [`commands`] | commands about connections, the server and the cluster |
 //! | [`delays`] | the events that have taken long |
@@ -20,6 +21,7 @@ pub mod connections;
 pub mod delays;
 pub mod greeting;
 pub mod http;
+mod look_ahead;
 pub mod metrics;
 pub(crate) mod places;
 pub mod serving;

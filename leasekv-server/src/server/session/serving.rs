@@ -7,7 +7,7 @@ use super::admission::admit;
 use super::client::{Client, NO_ROOM, PendingRequest};
 use super::commands::{self, channels, config, databases, monitor, scripts, standalone, tracking, transactions};
 use super::connections::{Connection, Remote};
-use super::{Shared, greeting, places};
+use super::{Shared, greeting, look_ahead, places};
 use crate::member::tracking::Interest;
 use crate::member::{self, Member, Port};
 use crate::redis::database::with_prefix;
@@ -45,7 +45,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     };
     // Move the parser out of `client`, so that `client` can be modified while parsed arguments borrow the parser.
     let mut parser = std::mem::take(&mut client.parser);
-    let mut at = 0;
+    let (mut at, mut prefetched) = (0, 0);
     let (mut is_closing, mut has_caught_up) = (false, false);
     while at < bytes.len() && !is_closing {
         let own_bytes = output.held_bytes() + client.held_bytes();
@@ -53,6 +53,9 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         if admission == Admission::Wait {
             connection.is_paused = true;
             break;
+        }
+        if at >= prefetched && client.is_authenticated {
+            prefetched = at + look_ahead::prefetch(&bytes[at..], client.database, shared.keyspace());
         }
         has_caught_up |= client.waiting() == 0 && std::mem::take(&mut client.is_catching_up);
         let limits = Limits {

@@ -45,7 +45,7 @@ fn set_fields(items: &mut Items, args: &[&[u8]], reply: &mut Reply, replies_ok: 
     let (pairs, []) = args[2..].as_chunks() else {
         return Err(Error::wrong_arity_of(args));
     };
-    items.edit(args[1], "hset", |hash: &mut Hash| {
+    items.edit_fields(args[1], "hset", pairs.iter().map(|[name, _]| *name), |hash| {
         let added = pairs.iter().filter(|[name, value]| hash.set(name, value)).count();
         match replies_ok {
             true => reply.ok(),
@@ -57,7 +57,7 @@ fn set_fields(items: &mut Items, args: &[&[u8]], reply: &mut Reply, replies_ok: 
 }
 
 pub(crate) fn hsetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.edit(args[1], "hset", |hash: &mut Hash| {
+    reply.count(items.edit_fields(args[1], "hset", [args[2]].into_iter(), |hash| {
         Ok((hash.get(args[2]).is_none() && hash.set(args[2], args[3])).into())
     })?);
     Ok(())
@@ -72,7 +72,7 @@ pub(crate) fn hdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let by = integer(args[3])?;
-    items.edit(args[1], "hincrby", |hash: &mut Hash| {
+    items.edit_fields(args[1], "hincrby", [args[2]].into_iter(), |hash| {
         let old = integer_or(hash.get(args[2]).unwrap_or(b"0"), "ERR hash value is not an integer")?;
         let sum = old.checked_add(by).ok_or(Error::constant("ERR increment or decrement would overflow"))?;
         hash.set(args[2], itoa::Buffer::new().format(sum).as_bytes());
@@ -89,7 +89,7 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
         }
     };
     decimal::sum(b"0", args[3]).map_err(reworded(decimal::TOO_LARGE, "ERR value is NaN or Infinity"))?;
-    items.edit(args[1], "hincrbyfloat", |hash: &mut Hash| {
+    items.edit_fields(args[1], "hincrbyfloat", [args[2]].into_iter(), |hash| {
         let sum = decimal::sum(hash.get(args[2]).unwrap_or(b"0"), args[3]);
         let sum = sum.map_err(reworded(decimal::INVALID, "ERR hash value is not a float"))?;
         hash.set(args[2], sum.as_bytes());

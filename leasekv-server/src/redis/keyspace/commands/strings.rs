@@ -11,6 +11,9 @@ use crate::redis::number::integer;
 use crate::redis::reply::Reply;
 use crate::trie::Position;
 
+/// The number of keys that MGET prefetches at a time.
+const PREFETCHED_KEYS: usize = 32;
+
 /// Returns a key's string value, or `None` if the key does not exist. Fails with `WRONGTYPE` for any other type.
 pub(super) fn string(item: Option<&Item>) -> Result<Option<&[u8]>, Error> {
     match item.map(Item::value) {
@@ -28,7 +31,7 @@ pub(super) fn put(
     [key, value]: [&[u8]; 2],
     expiry_ms: Option<u64>,
 ) {
-    items.put(position, Item::string(key, value, expiry_ms));
+    items.put_string(position, [key, value], expiry_ms);
     items.notify(Class::String, event, key);
 }
 
@@ -69,9 +72,12 @@ pub(crate) fn range<'a>(items: &'a Items, args: &[&[u8]]) -> Result<&'a [u8], Er
 pub(crate) fn mget(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let start = reply.position();
     reply.array(args.len() - 1);
-    for key in &args[1..] {
-        reply.bulk_or_null(string(items.get(key)).unwrap_or(None));
-        check_reply(start, reply)?;
+    for keys in args[1..].chunks(PREFETCHED_KEYS) {
+        items.prefetch(keys.iter().copied());
+        for key in keys {
+            reply.bulk_or_null(string(items.get(key)).unwrap_or(None));
+            check_reply(start, reply)?;
+        }
     }
     Ok(())
 }
@@ -389,8 +395,7 @@ fn add(items: &mut Items, key: &[u8], by: i64, reply: &mut Reply) -> Outcome {
     let value = value.checked_add(by);
     let value = value.ok_or(Error::constant("ERR increment or decrement would overflow"))?;
     let expiry_ms = old.and_then(Item::expiry_ms);
-    let text = itoa::Buffer::new().format(value).to_owned();
-    put(items, &position, "incrby", [key, text.as_bytes()], expiry_ms);
+    put(items, &position, "incrby", [key, itoa::Buffer::new().format(value).as_bytes()], expiry_ms);
     reply.integer(value);
     Ok(())
 }

@@ -10,11 +10,13 @@
 //! | [`waiting`] | the keys and timeouts of blocking requests |
 //! | `sizes` | estimates of the length of values and replies, and statistics |
 //! | `counting` | counts hits, misses and expired keys |
+//! | `prefetch` | loads the keys of the next requests into the processor's cache |
 
 mod counting;
 mod dispatch;
 mod old_scripts;
 pub mod outcome;
+pub(super) mod prefetch;
 mod scripts;
 mod sizes;
 mod transactions;

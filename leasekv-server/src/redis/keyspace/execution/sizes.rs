@@ -79,6 +79,9 @@ impl Keyspace {
         // Estimate the total size of the values that the request accesses. `elements` limits how many elements of each
         // collection are included.
         let values = |elements: Option<usize>| {
+            if spec.command == Command::Mget {
+                items.prefetch(spec.keys(args));
+            }
             let found = spec.keys(args).filter_map(|key| items.at(&items.locate(key)));
             let bytes = found.map(|item| match item.collection().map(Collection::row_count) {
                 Some(rows) => MAX_VALUE_BYTES.min(item.bytes() / rows * rows.min(elements.unwrap_or(rows))),

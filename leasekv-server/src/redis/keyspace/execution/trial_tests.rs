@@ -1,5 +1,8 @@
 //! Tests of requests at the edge of a limit, as a leader runs them.
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
 use super::outcome::PART_BYTES;
 use super::trial::Trial;
 use crate::redis::database::split_prefix;
@@ -220,4 +223,94 @@ fn a_woken_client_pops_from_the_key_that_was_filled_first() {
         let reply = submit(&mut keyspace, &unpack(&retried).expect("a request").0);
         assert!(reply.starts_with(popped), "{blocked}: {reply}");
     }
+}
+
+fn snapshot(keyspace: &Keyspace) -> Vec<u8> {
+    keyspace.freeze().encode_chunk(0, usize::MAX).0
+}
+
+/// A write that may change a value in place, or replace what such writes have changed.
+fn random_write(random: &mut StdRng) -> String {
+    let lines = [
+        "set K 1#",
+        "set K 2# px 10#",
+        "incr K",
+        "hset K f# #",
+        "hset K f# # f# # g# #",
+        "hset K f# LONG",
+        "hsetnx K f# #",
+        "hincrby K f# 1",
+        "hincrbyfloat K g# 0.5",
+        "hdel K f#",
+        "pexpire K 10#",
+        "del K",
+        "rename K k#",
+    ];
+    let line = if random.random_ratio(1, 100) { "flushdb" } else { lines[random.random_range(0..lines.len())] };
+    let line = line.replace("LONG", &"x".repeat(100)).replace('K', "k#");
+    line.chars().map(|it| if it == '#' { random.random_range('0'..'3') } else { it }).collect()
+}
+
+#[test]
+fn changes_in_place_are_undone_and_do_not_reach_a_snapshot() {
+    let mut random = StdRng::seed_from_u64(1);
+    let (mut keyspace, mut plain) =
+        (limited(RequestLimits { outcome_bytes: 2_000, ..Default::default() }), Keyspace::latest(1));
+    let too_long = format!("set long {}", "x".repeat(2_000));
+    for _ in 0..300 {
+        let (before, frozen) = (snapshot(&keyspace), random.random_bool(0.3).then(|| keyspace.freeze()));
+        let mut transactions = Vec::new();
+        for _ in 0..3 {
+            let lines: Vec<String> = (0..3).map(|_| random_write(&mut random)).collect();
+            let mut lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+            if random.random_bool(0.3) {
+                lines.push(&too_long);
+            } else {
+                for args in lines.iter().map(|line| words(line)) {
+                    plain.write(spec_of(&args), &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+                }
+            }
+            transactions.push(packed(&lines));
+        }
+        let run = |trial: &mut Trial<'_>| {
+            for commands in &transactions {
+                trial.request(&EXEC_WRITES, &[b"exec", commands], &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+            }
+            assert_eq!(snapshot(trial.keyspace()), snapshot(&plain));
+        };
+        keyspace.trial(keyspace.clock(), PART_BYTES, run);
+        assert_eq!(snapshot(&keyspace), before);
+        commit(&mut keyspace, run);
+        assert_eq!((snapshot(&keyspace), keyspace.key_bytes()), (snapshot(&plain), plain.key_bytes()));
+        assert!(frozen.is_none_or(|frozen| frozen.encode_chunk(0, usize::MAX).0 == before));
+    }
+}
+
+#[test]
+fn prefetching_takes_keys_of_all_types_and_invalid_requests() {
+    let mut keyspace = Keyspace::latest(1);
+    let fill = "for i = 1, 200 do
+        redis.call('set', 'a' .. i, string.rep('x', (i - 1) * 25)) redis.call('hset', 'b' .. i, 'f', i)
+        redis.call('rpush', 'c' .. i % 2, i) redis.call('sadd', 'd' .. i, i) redis.call('zadd', 'e' .. i, i, i)
+        redis.call('xadd', 'f' .. i, '1', 'f', i) end";
+    eval(&mut keyspace, fill);
+    assert!(keyspace.gains_from_prefetching(0) && !keyspace.gains_from_prefetching(1));
+    let before = snapshot(&keyspace);
+    let keys: Vec<String> =
+        (0..200).flat_map(|number| ('a'..='g').map(move |kind| format!("{kind}{number}"))).collect();
+    keyspace.prefetch(0, keys.iter().map(String::as_bytes));
+    for spec in crate::redis::table::all() {
+        for rest in ["a1 b1 c1 d1 e1", "2 9 streams f1 0", "t sort a1 store", "t xread", "t eval x 9"] {
+            let args = [&[spec.name.as_bytes()], &words(rest)[..]].concat();
+            keyspace.prefetch_requests((1..=args.len()).map(|count| (spec, &args[..count])));
+        }
+    }
+    keyspace.trial(keyspace.clock(), PART_BYTES, |trial| {
+        let args: [&[u8]; 3] = [b"eval", &fill.replace("'f', i", "'f', -i").replace("'1'", "'2'").into_bytes(), b"0"];
+        trial.request(spec_of(&args), &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+        assert_ne!(snapshot(trial.keyspace()), before);
+    });
+    assert_eq!(snapshot(&keyspace), before);
+    let reply = run(&mut keyspace, &format!("mget {}a2", "g1 ".repeat(32)));
+    assert_eq!(reply, format!("*33 {}$25 {}", "$-1 ".repeat(32), "x".repeat(25)));
 }

@@ -21,6 +21,9 @@ const OVERHEAD_BYTES: usize = 60;
 /// Do not compute this with `size_of`, which can differ between builds. Item sizes count towards a Lua script's work
 /// limit, and all members must abort a script at the same point.
 const LARGE_BYTES: usize = 80;
+const CACHE_LINE_BYTES: usize = 64;
+/// So much of a string is prefetched. The processor foresees the rest by itself.
+const PREFETCHED_BYTES: usize = 512;
 
 /// A key with its value and expiry time.
 #[derive(Clone, Debug)]
@@ -89,6 +92,23 @@ impl Item {
             rest = after;
         }
         Item::Packed(bytes)
+    }
+
+    /// Replaces the value by a string, and sets the expiry time. Reuses the memory if it fits exactly and is not shared.
+    pub(super) fn set_string(&mut self, value: &[u8], expiry_ms: Option<u64>) {
+        if let Item::Packed(bytes) = self
+            && let (old_expiry_ms, _, old) = Item::unpacked(bytes)
+            && (old.len(), old_expiry_ms.is_some()) == (value.len(), expiry_ms.is_some())
+            && let Some(bytes) = Arc::get_mut(bytes)
+        {
+            let (start, old) = bytes.split_at_mut(bytes.len() - value.len());
+            old.copy_from_slice(value);
+            if let Some(expiry_ms) = expiry_ms {
+                start[size_of::<u32>()..][..size_of::<u64>()].copy_from_slice(&expiry_ms.to_le_bytes());
+            }
+            return;
+        }
+        *self = Item::string(self.key(), value, expiry_ms);
     }
 
     pub(super) fn from_collection(key: &[u8], collection: Collection, expiry_ms: Option<u64>) -> Item {
@@ -264,6 +284,23 @@ impl trie::Item for Item {
             Item::Large(large) => large.key.len() as u64,
         }
     }
+
+    #[inline]
+    fn touch_step(&self, step: usize) -> Option<u64> {
+        let first = |bytes: &[u8]| bytes.first().map_or(0, |byte| u64::from(*byte));
+        match (self, step) {
+            (Item::Packed(bytes), 0) => Some(Arc::strong_count(bytes) as u64 ^ first(bytes)),
+            (Item::Packed(bytes), 1) => {
+                let bytes = &bytes[..bytes.len().min(PREFETCHED_BYTES)];
+                let lines = bytes.chunks(CACHE_LINE_BYTES).map(first);
+                Some(lines.fold(u64::from(*bytes.last()?), |all, read| all ^ read))
+            }
+            (Item::Packed(_), _) => None,
+            (Item::Large(large), 0) => Some((Arc::strong_count(large) ^ large.key.len()) as u64 ^ large.serial),
+            (Item::Large(large), 1) => Some(first(&large.key) ^ self.bytes() as u64),
+            (Item::Large(_), _) => self.collection()?.touch_step(step - 2),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -284,6 +321,28 @@ mod tests {
                 assert!(matches!(frozen.value(), Value::String(old) if old == value));
                 assert_eq!(frozen.expiry_ms(), expiry_ms);
             }
+        }
+    }
+
+    #[test]
+    fn a_string_is_replaced_in_place_only_if_nothing_shares_it() {
+        let contents = |item: &Item| match item.value() {
+            Value::String(value) => (item.key().to_vec(), value.to_vec(), item.expiry_ms()),
+            Value::Collection(_) => panic!("not a string"),
+        };
+        let long = [b'v'; 5000];
+        let values: [&[u8]; 5] = [b"", b"old", b"new", b"eight more.", &long];
+        let all = || values.into_iter().flat_map(|value| [None, Some(7), Some(9)].map(|expiry_ms| (value, expiry_ms)));
+        for ((old, old_ms), (new, new_ms)) in all().flat_map(|old| all().map(move |new| (old, new))) {
+            let (mut alone, copy) = (Item::string(b"key", old, old_ms), Item::string(b"key", old, old_ms));
+            let mut shared = copy.clone();
+            let counted = allocation_counter::measure(|| alone.set_string(new, new_ms));
+            shared.set_string(new, new_ms);
+            let fits = old.len() == new.len() && old != long && old_ms.is_some() == new_ms.is_some();
+            assert_eq!(counted.count_total == 0, fits);
+            assert_eq!(contents(&alone), (b"key".to_vec(), new.to_vec(), new_ms));
+            assert_eq!(contents(&shared), contents(&alone));
+            assert_eq!(contents(&copy), (b"key".to_vec(), old.to_vec(), old_ms));
         }
     }
 

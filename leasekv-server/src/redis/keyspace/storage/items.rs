@@ -11,13 +11,13 @@ use siphasher::sip::SipHasher13;
 use super::clock::Clock;
 use super::events::{Class, Event, Setting};
 use super::item::{Item, Value};
-use super::journal::{Journal, MAX_PATCHES, Patch};
+use super::journal::{Journal, MAX_PATCHES, OldPart, Patch};
 use super::watched::Watched;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::observing::{Change, Changes};
 use crate::redis::script::budget::BYTES_PER_STEP;
 use crate::redis::statistics::Counter;
-use crate::redis::types::CollectionType;
+use crate::redis::types::{CollectionType, Hash};
 use crate::rope::garbage::{self, Waste};
 use crate::trie::{Position, Trie};
 
@@ -28,6 +28,12 @@ const HASH_BITS: u32 = 48;
 const EXPIRIES_FREED_PER_STEP: usize = 128;
 /// If a log entry changes more collections than this, all keys count as changed.
 const MAX_CHANGED: usize = 1 << 14;
+
+/// A database with fewer keys probably stays in the processor's cache.
+const MIN_PREFETCHED_LEN: usize = 1_000;
+/// A write to more fields of a hash, or to fields with longer names or values, records the whole hash in the journal.
+const MAX_PATCHED_FIELDS: usize = 8;
+const MAX_PATCHED_FIELD_BYTES: usize = 64;
 
 /// The average expiry time is estimated from this many of the earliest times, and as many of the latest.
 const AVERAGE_SAMPLES: usize = 50_000;
@@ -163,7 +169,17 @@ impl Items {
 
     /// Warms the CPU cache for looking up these keys: see [`Trie::prefetch`].
     pub(in crate::redis::keyspace) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        self.trie.prefetch(keys.map(|key| self.hash(key)));
+        self.prefetch_hashes(keys.map(|key| self.hash(key)));
+    }
+
+    pub(in crate::redis::keyspace) fn prefetch_hashes(&self, hashes: impl Iterator<Item = u64>) {
+        if self.gains_from_prefetching() {
+            self.trie.prefetch(hashes);
+        }
+    }
+
+    pub(in crate::redis::keyspace) fn gains_from_prefetching(&self) -> bool {
+        self.len() >= MIN_PREFETCHED_LEN
     }
 
     /// Iterates over the items from a SCAN cursor onwards. Yields each item with the cursor that points to it.
@@ -230,6 +246,19 @@ impl Items {
         self.trie.insert(position, item);
     }
 
+    /// Like [`put`](Self::put) for a string, but may reuse the memory of the old one.
+    pub(in crate::redis::keyspace) fn put_string(
+        &mut self,
+        position: &Position,
+        [key, value]: [&[u8]; 2],
+        expiry_ms: Option<u64>,
+    ) {
+        match position.is_occupied() {
+            true => self.change(position, |item| item.set_string(value, expiry_ms)),
+            false => self.put(position, Item::string(key, value, expiry_ms)),
+        }
+    }
+
     /// Calls `change` on the item at `position`. Keeps watches, the memory total and the expiry index up to date.
     pub(in crate::redis::keyspace) fn change<R>(
         &mut self,
@@ -237,10 +266,6 @@ impl Items {
         change: impl FnOnce(&mut Item) -> R,
     ) -> R {
         self.note_change(position);
-        self.change_unwatched(position, change)
-    }
-
-    fn change_unwatched<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
         self.record(position.hash());
         self.change_unrecorded(position, change)
     }
@@ -426,7 +451,26 @@ impl Items {
             let (len, expiry_ms) = (value.len(), item.expiry_ms());
             let offset = part.start.min(len);
             let bytes = value[offset..part.end.min(len)].into();
-            return journal.patches.push(Patch { hash, offset, bytes, len, expiry_ms });
+            return journal.patches.push(Patch { hash, old: OldPart::String { offset, bytes, len, expiry_ms } });
+        }
+        self.record(hash);
+    }
+
+    /// Like [`record`](Self::record), before only the fields `names` of a hash are set.
+    fn record_fields<'n>(&mut self, position: &Position, names: impl ExactSizeIterator<Item = &'n [u8]> + Clone) {
+        let hash = position.hash();
+        if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none())
+            && names.len() <= MAX_PATCHED_FIELDS
+            && let Some(Ok(fields)) = self.trie.get(position).map(typed::<Hash>)
+            && names
+                .clone()
+                .all(|name| name.len().max(fields.get(name).map_or(0, <[u8]>::len)) <= MAX_PATCHED_FIELD_BYTES)
+            && journal.patches.len() < MAX_PATCHES
+            && !journal.items.contains_key(&hash)
+            && self.trie.with_hash(hash).count() == 1
+        {
+            let patches = names.map(|name| Patch { hash, old: OldPart::Field(fields.save_field(name)) });
+            return journal.patches.extend(patches);
         }
         self.record(hash);
     }
@@ -457,11 +501,7 @@ impl Items {
         }
         for patch in journal.patches.into_iter().rev() {
             let position = self.trie.find_by(patch.hash, |_| true).expect("all later changes are undone");
-            self.change(&position, |item| {
-                item.overwrite(patch.offset, &patch.bytes);
-                item.truncate(patch.len);
-                item.set_expiry_ms(patch.expiry_ms);
-            });
+            self.change(&position, |item| patch.old.restore(item));
         }
         self.watched = journal.watched;
         self.activity.events.clear();
@@ -502,6 +542,27 @@ impl Items {
         event: &'static str,
         change: impl FnOnce(&mut T) -> Result<usize, Error>,
     ) -> Result<usize, Error> {
+        self.edit_recording(key, event, |items, position| items.record(position.hash()), change)
+    }
+
+    /// Like [`edit`](Self::edit), for a `change` that only sets some of the fields `names` of a hash.
+    pub(in crate::redis::keyspace) fn edit_fields<'n>(
+        &mut self,
+        key: &[u8],
+        event: &'static str,
+        names: impl ExactSizeIterator<Item = &'n [u8]> + Clone,
+        change: impl FnOnce(&mut Hash) -> Result<usize, Error>,
+    ) -> Result<usize, Error> {
+        self.edit_recording(key, event, |items, position| items.record_fields(position, names), change)
+    }
+
+    fn edit_recording<T: CollectionType>(
+        &mut self,
+        key: &[u8],
+        event: &'static str,
+        record: impl FnOnce(&mut Items, &Position),
+        change: impl FnOnce(&mut T) -> Result<usize, Error>,
+    ) -> Result<usize, Error> {
         let position = self.locate_for_write(key);
         if !position.is_occupied() {
             let mut new = T::default();
@@ -511,7 +572,8 @@ impl Items {
             }
             return Ok(changes);
         }
-        let (changes, rows, class) = self.change_unwatched(&position, |item| {
+        record(self, &position);
+        let (changes, rows, class) = self.change_unrecorded(&position, |item| {
             let collection = item.collection_mut().ok_or(Error::WRONG_TYPE)?;
             Ok((
                 change(T::downcast_mut(collection).ok_or(Error::WRONG_TYPE)?)?,

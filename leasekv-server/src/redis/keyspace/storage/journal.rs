@@ -9,8 +9,9 @@ use smallvec::SmallVec;
 use super::item::Item;
 use super::items::Contents;
 use super::watched::Watched;
+use crate::redis::types::{CollectionType, Hash, SavedField};
 
-/// With this many patches, a journal keeps whole strings instead. A patch is larger than the words that cause it, and no
+/// With this many patches, a journal keeps whole items instead. A patch is larger than the words that cause it, and no
 /// other limit counts it.
 pub(super) const MAX_PATCHES: usize = 1 << 14;
 
@@ -20,7 +21,7 @@ pub(super) const MAX_PATCHES: usize = 1 << 14;
 pub(super) struct Journal {
     /// For each hash under which a key has changed, all items that had this hash.
     pub(super) items: HashMap<u64, SmallVec<[Item; 1]>, BuildHasherDefault<FxHasher>>,
-    /// Small changes of large strings, in order. They happened before any change of their hash in `items`.
+    /// Small changes of large strings and of hashes, in order. They happened before any change of their hash in `items`.
     pub(super) patches: Vec<Patch>,
     /// What the first FLUSHDB or FLUSHALL has removed. Later changes need no record, because putting this back undoes
     /// them all.
@@ -28,17 +29,41 @@ pub(super) struct Journal {
     pub(super) watched: Watched,
 }
 
-/// What a part of a large string was like. Keeping the whole item instead would make its change copy the string.
+/// What a part of an item was like. Keeping the whole item instead would make its change copy it.
 #[derive(Debug)]
 pub(super) struct Patch {
     /// The hash of the key. No other key has it.
     pub(super) hash: u64,
-    /// Where `bytes` belong. It is at most `len`.
-    pub(super) offset: usize,
-    pub(super) bytes: SmallVec<[u8; 16]>,
-    /// The length of the whole string.
-    pub(super) len: usize,
-    pub(super) expiry_ms: Option<u64>,
+    pub(super) old: OldPart,
+}
+
+#[derive(Debug)]
+pub(super) enum OldPart {
+    String {
+        /// Where `bytes` belong. It is at most `len`.
+        offset: usize,
+        bytes: SmallVec<[u8; 16]>,
+        /// The length of the whole string.
+        len: usize,
+        expiry_ms: Option<u64>,
+    },
+    Field(SavedField),
+}
+
+impl OldPart {
+    pub(super) fn restore(self, item: &mut Item) {
+        match self {
+            OldPart::String { offset, bytes, len, expiry_ms } => {
+                item.overwrite(offset, &bytes);
+                item.truncate(len);
+                item.set_expiry_ms(expiry_ms);
+            }
+            OldPart::Field(saved) => {
+                let hash = item.collection_mut().and_then(Hash::downcast_mut);
+                hash.expect("all later changes are undone").restore_field(saved);
+            }
+        }
+    }
 }
 
 impl Journal {
