@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use log::warn;
 
-use super::Server;
 use super::input::must_read_ahead;
+use super::{Server, TICK};
 use crate::member::tracking::Invalidation;
 use crate::server::session::commands::channels::Allowance;
 use crate::server::session::commands::{tracking, wait};
@@ -64,9 +64,10 @@ impl Server {
         let Shared { node, .. } = &self.shared;
         let is_cut_off = node.is_cut_off(now);
         let is_stale = node.member.is_following() && node.member.staleness(now).is_some() && !node.member.is_fresh(now);
-        // After a long turn or a pause of its own, a member gets one tick to catch up.
-        let is_far_behind = std::mem::replace(&mut self.was_stale, is_stale) && is_stale;
-        if !is_cut_off && !is_far_behind {
+        let was_at_risk = std::mem::replace(&mut self.are_caches_at_risk, is_cut_off || is_stale);
+        // After a long turn or a pause of its own, a member gets one tick to open its links again and catch up.
+        let has_paused = now.since(self.next_tick) >= TICK;
+        if !self.are_caches_at_risk || has_paused && !was_at_risk {
             return;
         }
         let mut allowance = Allowance::new(&self.shared.connections, &self.shared.settings);

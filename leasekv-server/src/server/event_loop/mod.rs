@@ -142,8 +142,8 @@ pub(crate) struct Server {
     waiters: copies::Waiters,
     lingering: Lingering,
     next_tick: Time,
-    /// Whether this member was a follower with outdated keys at the last tick.
-    was_stale: bool,
+    /// Whether this member was cut off or far behind at the last tick.
+    are_caches_at_risk: bool,
     /// When to accept the connections that have found no place.
     accept_at: Option<Time>,
     /// The shutdown deadline. `None` until a shutdown is requested.
@@ -232,7 +232,7 @@ impl Server {
         let mut server = Server {
             turn: Turn::default(),
             next_tick: node.now(),
-            was_stale: false,
+            are_caches_at_risk: false,
             accept_at: None,
             poll,
             listener,
@@ -484,9 +484,9 @@ impl Server {
         if now < self.next_tick {
             return;
         }
+        self.protect_caches(now);
         self.next_tick = now + TICK;
         self.shared.metrics.note_tick(&self.shared.connections, now);
-        self.protect_caches(now);
         if self.shared.node.is_cut_off(now) {
             self.disconnect_stranded_clients(now);
         }
