@@ -16,6 +16,9 @@ const ROUNDING_MS: u64 = 1;
 /// wall-clock time to the log at once, without waiting for a client's write.
 const JUMP_MS: u64 = 1_000;
 
+/// Two members' clocks differ by at most one part in this many.
+const DRIFT_PARTS: u32 = 500;
+
 /// A clock's reading, and the monotonic time at which it was taken.
 #[derive(Clone, Copy, Debug, Default)]
 struct Reading {
@@ -29,6 +32,12 @@ impl Reading {
         let passed = now.since(self.at).as_millis();
         self.ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
+
+    /// The least that another member's clock shows at `now`, if it has shown this reading by then.
+    fn least_ms_at(self, now: Time) -> u64 {
+        let passed = now.since(self.at);
+        self.ms_at(self.at + (passed - passed / DRIFT_PARTS))
+    }
 }
 
 /// A member's estimate of the cluster-wide time that decides when keys expire. Each log entry carries a timestamp.
@@ -41,6 +50,8 @@ pub(super) struct LogTime {
     /// The starting point for estimating the cluster-wide time: usually the latest entry's timestamp and arrival time.
     /// `None` on a follower that has applied no new entry since it started.
     anchor: Option<Reading>,
+    /// The term of the entry from which `anchor` comes, if it has the leader's monotonic time.
+    anchor_term: Option<Term>,
     /// This machine's wall-clock time.
     wall_clock: Reading,
     /// The term in which this member leads; `None` if it does not lead.
@@ -98,9 +109,15 @@ impl LogTime {
     /// From now on, estimates the cluster-wide time as the timestamp of `entry` (in `clock`) plus the time since the
     /// entry arrived (`held_since`). If the entry was restored from disk, its age is unknown, so the estimate uses the
     /// wall clock instead.
+    ///
+    /// The entry may have waited for seconds, on a stalled link or for a frozen process. An earlier one from the same
+    /// leader then tells the time better.
     fn anchor_at(&mut self, clock: Clock, entry: LogId, held_since: Time) {
+        let earlier = self.anchor.filter(|it| self.anchor_term == Some(entry.term) && it.at <= held_since);
+        let ms = earlier.map_or(0, |it| it.least_ms_at(held_since)).max(clock.ms());
         self.clock = clock;
-        self.anchor = (entry > self.restored).then_some(Reading { ms: clock.ms(), at: held_since });
+        self.anchor = (entry > self.restored).then_some(Reading { ms, at: held_since });
+        self.anchor_term = self.anchor.and(clock.log_version().has_own_clock().then_some(entry.term));
     }
 
     /// Builds a timestamped log entry from `writes`. If needed, the entry starts with records that:
@@ -177,7 +194,7 @@ impl LogTime {
                 }
             }
             let ms = self.ms_at(now);
-            self.anchor = Some(Reading { ms, at: now });
+            (self.anchor, self.anchor_term) = (Some(Reading { ms, at: now }), None);
         }
     }
 

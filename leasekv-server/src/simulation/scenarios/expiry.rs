@@ -62,6 +62,23 @@ fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
 }
 
 #[test]
+fn keys_expire_in_time_after_an_entry_has_waited_for_a_frozen_member() {
+    let mut world = cluster(1, usize::MAX);
+    let leader = world.cluster.leader();
+    let (follower, spare, end) = ((leader + 1) % 3, (leader + 2) % 3, set_key(&mut world, leader));
+    world.run_for(SECOND / 5);
+    world.cluster.crash(spare);
+    world.run_for(SECOND / 5);
+    world.cluster.freeze(follower, 4 * SECOND);
+    let client = world.connect(leader);
+    world.send(client, "SET other value");
+    world.run_for(SECOND / 10);
+    world.cluster.freeze(leader, 10 * SECOND);
+    world.run_for(4 * SECOND);
+    assert_eq!(fail_over(&mut world, leader, spare, end), follower);
+}
+
+#[test]
 fn keys_do_not_expire_early_at_a_member_that_has_only_a_snapshot() {
     let is_elected = |seed| {
         let mut world = cluster(seed, 0);
