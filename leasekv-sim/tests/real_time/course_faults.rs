@@ -1,5 +1,6 @@
 //! Short runs with the faults of the course's tests: lost messages, kills and partitions.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
@@ -34,6 +35,11 @@ fn config(changes: &Value) -> Value {
 
 /// Runs the simulator on `config(changes)`. Returns the results and the clients' history.
 fn run(changes: &Value) -> (Value, Vec<Value>) {
+    let (result, history, _) = run_with_trace(changes);
+    (result, history)
+}
+
+fn run_with_trace(changes: &Value) -> (Value, Vec<Value>, Vec<Value>) {
     let directory = tempfile::tempdir().expect("a directory");
     let file = |name: &str| directory.path().join(name);
     fs::write(file("config.json"), config(changes).to_string()).expect("a file");
@@ -59,10 +65,10 @@ fn run(changes: &Value) -> (Value, Vec<Value>) {
         let lines = text.lines().map(serde_json::from_str);
         lines.map(|line| line.expect("JSON")).collect()
     };
-    let history = lines("history.jsonl");
-    check_trace(&lines("trace.jsonl"), &result, &history);
+    let (history, trace) = (lines("history.jsonl"), lines("trace.jsonl"));
+    check_trace(&trace, &result, &history);
     assert!(!text.contains("@leasekv-state"), "{text}");
-    (result, history)
+    (result, history, trace)
 }
 
 /// Checks that the trace agrees with the results and the history, and that it contains state reports from every
@@ -113,14 +119,34 @@ fn with_a_fifth_of_the_messages_lost_every_request_is_answered() {
     assert_eq!(count_ok(&history), 200);
 }
 
+/// The longest time that a request took to be answered before `end_ns`.
+fn slowest_answer_ns(history: &[Value], end_ns: u64) -> u64 {
+    let (mut sent, mut slowest) = (BTreeMap::new(), 0);
+    for event in history {
+        let time = event["time_ns"].as_u64().expect("a time");
+        let sent_at = *sent.entry(event["request"].as_u64()).or_insert(time);
+        if event["event"] == "ok" && time <= end_ns {
+            slowest = slowest.max(time - sent_at);
+        }
+    }
+    slowest
+}
+
 #[test]
 fn a_killed_leader_is_replaced() {
-    let (result, history) = run(&json!({"events": [{"type": "kill_leader", "time": 2}]}));
+    let (result, history, trace) = run_with_trace(&json!({"events": [{"type": "kill_leader", "time": 2}]}));
     let outages = result["outages_ms"].as_array().expect("a list");
     assert_eq!(outages.len(), 1, "{result:#}");
-    // A request is `doomed` if it reached the leader just as the leader was killed. Apart from those, at most 2 of the
-    // 200 requests may be lost, in flight between replicas.
-    let doomed = result["doomed"].as_u64().expect("a number") as usize;
+    // A request is doomed if it reached the leader too shortly before the kill to be answered. How short that is depends on
+    // the machine, so the earlier answers tell it. Apart from those, at most 2 of the 200 requests may be lost, in flight
+    // between replicas.
+    let kill = trace.iter().find(|line| line["event"] == "fault" && line["kind"] == "kill").expect("a kill");
+    let killed_ns = kill["time_ns"].as_u64().expect("a time");
+    let too_late_ns = killed_ns - slowest_answer_ns(&history, killed_ns);
+    let is_doomed = |attempt: &&Value| {
+        attempt["to"] == kill["replica"] && attempt["time_s"].as_f64().is_some_and(|it| it * 1e9 >= too_late_ns as f64)
+    };
+    let doomed = result["unanswered_attempts"].as_array().into_iter().flatten().filter(is_doomed).count();
     assert!(count_ok(&history) + doomed >= 198, "{result:#}");
 }
 
