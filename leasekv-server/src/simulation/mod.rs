@@ -184,7 +184,7 @@ fn thousands_of_seeds() {
     play_all(5, 0..2_000);
 }
 
-/// Prints the events of a run, and with `RUST_LOG=info` the servers' logs:
+/// Prints the events of a run, and with `RUST_LOG=info` the servers' logs. `debug` adds the clients' traffic.
 /// `SEED=N MEMBERS=3 cargo test --lib one_seed -- --ignored --nocapture`.
 ///
 /// - `LEASE_MS=N` sets the lease duration. The tests with injected bugs use 1500.

@@ -40,7 +40,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a member's clock and its steps may take off a timeout.
 const SLACK: Duration = Duration::from_millis(1_100);
 const WATCH_INTERVAL: Duration = Duration::from_millis(20);
-/// Work of this length is a long command's.
+/// Work of this length ends an entry, so that the requests behind it wait for a commit. That counts as work, too.
 const LONG_WORK: Duration = Duration::from_millis(50);
 
 /// Why a server may close a client's connection.
@@ -138,6 +138,7 @@ impl Cluster {
     pub(crate) fn note_work(&mut self, work: Duration) {
         self.disturbance.work += work;
         if work >= LONG_WORK {
+            self.disturbance.work += 2 * self.longest_sync();
             self.disturbance.clean_stop = None;
         }
     }
@@ -157,7 +158,11 @@ impl Cluster {
     }
 
     pub(crate) fn time_limit(&self) -> Duration {
-        SECOND + MAX_OUTAGE_SYNCS * self.machines.iter().map(|it| it.duty.sync).fold(USUAL_SYNC, Duration::max)
+        SECOND + MAX_OUTAGE_SYNCS * self.longest_sync()
+    }
+
+    fn longest_sync(&self) -> Duration {
+        self.machines.iter().map(|it| it.duty.sync).fold(USUAL_SYNC, Duration::max)
     }
 
     fn has_slow_ways(&self) -> bool {
@@ -215,17 +220,18 @@ impl Cluster {
     }
 
     fn check_deadlines(&mut self, index: usize, limit: Duration) {
-        let waiting = self.connections.open().filter(|it| it.member == index).filter_map(Connection::waiting_since);
-        let mut overdue = waiting.filter(|(at, work)| self.now > *at + limit + (self.disturbance.work - *work));
-        let problem = match overdue.next() {
-            Some((at, _)) => Some(format!("has not answered a request of {at:?}")),
+        let overdue = self.connections.open_ids().find_map(|id| {
+            let (at, work) = self.connections[id].waiting_since().filter(|_| self.connections[id].member == index)?;
+            (self.now > at + limit + (self.disturbance.work - work)).then_some((id, at))
+        });
+        let problem = match overdue {
+            Some((id, at)) => Some(format!("has not answered a request of {at:?} on {id:?}")),
             None => {
                 let is_open = with_network(|network| network.is_listening(address(index, STANDALONE_PORT)));
                 let is_served = is_open && self.member(index).availability() == Availability::Open;
                 (!is_served).then(|| "does not serve its standalone port".to_owned())
             }
         };
-        drop(overdue);
         if let Some(problem) = problem {
             let until = self.disturbance.until;
             self.record_violation(format!(
@@ -291,18 +297,18 @@ impl Cluster {
         let has_seen = |at: Option<Duration>| at.is_some_and(|at| at >= connection.opened_at);
         let leads = machine.member().is_some_and(|it| it.consensus().is_leader());
         let is_standalone = connection.port == Port::Standalone;
+        let is_undisturbed = self.is_undisturbed(connection.member, connection.opened_at);
+        let may_lose_leader = match connection.is_readonly {
+            true => connection.is_waiting() && !is_undisturbed,
+            false => !(leads && is_undisturbed),
+        };
         let causes = [
             (Cause::End, self.is_removed(id(connection.member))),
             (Cause::Snapshot, is_standalone && has_seen(machine.duty.snapshot_at) && connection.needs_each_entry()),
             (Cause::Outage, is_standalone && has_seen(machine.duty.outage_at)),
             (Cause::Stop, process.is_stopping()),
             (Cause::OldVersion, is_standalone && connection.is_early),
-            (
-                Cause::LeaderChange,
-                !is_standalone
-                    && !(leads && self.is_undisturbed(connection.member, connection.opened_at))
-                    && !connection.is_only_reading(),
-            ),
+            (Cause::LeaderChange, !is_standalone && may_lose_leader),
             (Cause::ClientLeft, connection.has_left),
         ];
         causes.into_iter().find_map(|(cause, applies)| applies.then_some(cause))

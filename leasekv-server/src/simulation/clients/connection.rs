@@ -91,7 +91,7 @@ pub(crate) struct Connection {
     pub(crate) opened_at: Duration,
     /// Whether it was opened before the member's switch to log version 5.
     pub(crate) is_early: bool,
-    is_readonly: bool,
+    pub(crate) is_readonly: bool,
     has_subscribed: bool,
     /// Whether the client has closed its sending side, or does so once all is sent.
     pub(crate) has_left: bool,
@@ -124,9 +124,8 @@ impl Connection {
         self.has_subscribed || self.unanswered.iter().any(|(awaited, _)| *awaited != Awaited::Read)
     }
 
-    /// Whether it needs no leader.
-    pub(crate) fn is_only_reading(&self) -> bool {
-        self.is_readonly && !self.needs_each_entry()
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.unanswered.is_empty()
     }
 
     fn flush(&mut self, now: Duration) {
@@ -188,8 +187,12 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
+    pub(crate) fn open_ids(&self) -> impl Iterator<Item = ConnectionId> {
+        self.open.iter().copied()
+    }
+
     pub(crate) fn open(&self) -> impl Iterator<Item = &Connection> {
-        self.open.iter().map(|id| &self[*id])
+        self.open_ids().map(|id| &self[id])
     }
 
     pub(crate) fn all(&self) -> &[Connection] {
@@ -264,6 +267,12 @@ impl Cluster {
             connection.is_readonly |= request[0] == b"READONLY";
             connection.has_subscribed |= request[0].ends_with(b"SUBSCRIBE");
         }
+        let (member, port) = (connection.member, connection.port);
+        self.log_traffic(|| {
+            let names: Vec<_> = requests.iter().map(|it| String::from_utf8_lossy(&it[0])).collect();
+            format!("{id:?} sends {} to {member}, {port:?}, {manner:?}", names.join(" "))
+        });
+        let connection = &mut self.connections[id];
         let longest_pause = if manner == Manner::Lazy { LAZY_PAUSE } else { Duration::from_millis(1) };
         let (mut at, mut times) = (self.now, Vec::new());
         for _ in 0..if manner == Manner::Whole { 0 } else { self.rng.random_range(1..4) } {
@@ -286,6 +295,12 @@ impl Cluster {
         times.into_iter().for_each(|at| self.schedule(at - self.now, Event::Socket(id)));
     }
 
+    fn log_traffic(&self, what: impl FnOnce() -> String) {
+        if log::log_enabled!(log::Level::Debug) {
+            self.log(what);
+        }
+    }
+
     fn term_at(&self, id: ConnectionId) -> Term {
         self.machines[self.connections[id].member].member().map_or(Term(0), |it| it.consensus().term())
     }
@@ -297,7 +312,7 @@ impl Cluster {
         connection.flush(self.now);
         buffer.resize(64 << 10, 0);
         let has_ended = connection.reads_at <= self.now && connection.fill(buffer);
-        let (mut at, mut wrong) = (0, None);
+        let (mut at, mut wrong, taken) = (0, None, connection.replies.len());
         while let Some(end) = end_of_reply(&connection.input, at) {
             let reply = connection.input[at..end].to_vec();
             at = end;
@@ -323,6 +338,9 @@ impl Cluster {
         if has_ended {
             (connection.stream, connection.has_ended, connection.input) = (None, true, Vec::new());
             open.remove(&id);
+        }
+        for reply in self.connections[id].replies.range(taken..) {
+            self.log_traffic(|| format!("{id:?} gets {}", reply[..reply.len().min(60)].escape_ascii()));
         }
         if let Some(reply) = wrong {
             self.record_violation(format!("{id:?} gets {:?}", String::from_utf8_lossy(&reply)));

@@ -113,12 +113,14 @@ fn a_split_vote_on_stalled_disks_ends_in_time() {
         };
         others.into_iter().for_each(|index| world.cluster.set_sync(index, 3 * SECOND));
         world.cluster.crash(leader);
-        // The first candidate's requests are lost, so that both stand in the same term.
+        // The first candidate's requests are lost, so that it gets no vote.
         assert_eq!(world.wait_for("a candidate", 10 * SECOND, |it| candidates(it) > 0), Ok(()));
         world.cluster.cut_off(others[0]);
-        let synced_at = others.map(|it| world.cluster.machines[it].disk.next_event_at());
-        world.run_until(synced_at.into_iter().filter(|at| *at < Duration::MAX).fold(world.cluster.now, Duration::max));
-        let longest = 2 * Duration::from_millis(3_600) + 3 * SECOND;
-        assert_eq!(world.wait_for("a new attempt", longest + 4 * SECOND, |it| candidates(it) == 0), Ok(()));
+        let is_candidate = |world: &World, index| world.cluster.member(index).consensus().role() == RoleName::Candidate;
+        let first = others.into_iter().find(|index| is_candidate(&world, *index)).expect("there is one");
+        let is_synced = |world: &World| world.cluster.machines[first].disk.next_event_at() == Duration::MAX;
+        assert_eq!(world.wait_for("the vote's sync", 12 * SECOND, is_synced), Ok(()));
+        let two_syncs = 2 * Duration::from_millis(3_600);
+        assert_eq!(world.wait_for("a new attempt", two_syncs + SECOND / 4, |it| !is_candidate(it, first)), Ok(()));
     }
 }
