@@ -90,7 +90,7 @@ pub(in crate::member) struct Origin {
     /// The keys from which woken requests in the queue will pop, each with the last such request's serial number.
     popping: BTreeMap<KeyId, u64>,
     bytes: usize,
-    /// Empty buffers for [`Pending::args`]. The allocator is slow if a thousand small ones are freed together.
+    /// Empty buffers for the words of requests. The allocator is slow if a thousand small ones are freed together.
     spare: Vec<Vec<u8>>,
     /// Serial numbers begin at random, so that an answer for an earlier process fits no question of this one.
     first_serial: u64,
