@@ -39,6 +39,10 @@ pub(crate) enum Case {
     TwinsCompared,
     /// The same, after they had left during a blocking request.
     TwinsLeftBlocked,
+    /// A cached value was compared with the keys.
+    Cached,
+    /// The same, in a later term than it was read in.
+    CachedAcrossFailover,
     /// SIGTERM to a member of a healthy cluster has ended a client's connection.
     CleanStop,
     /// Deadlines were checked while each sync took longer than a lease.

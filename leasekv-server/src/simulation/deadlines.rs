@@ -131,7 +131,7 @@ pub(super) fn plan(members: usize) -> Plan {
         has_changes: true,
         ..Plan::default()
     };
-    Plan { ticks_us: &[10, 1_000, 5_000], ..plan }
+    Plan { has_caches: true, ticks_us: &[10, 1_000, 5_000], ..plan }
 }
 
 /// Plays the seeds up to `count`, with one, three and five members.

@@ -33,6 +33,10 @@ pub(crate) enum Event {
     Twins {
         number: u64,
     },
+    /// It is the turn of a client with a [cache](super::clients::caches).
+    CacheTurn {
+        number: usize,
+    },
     /// An operator requests a membership change.
     OperatorTurn {
         operator: usize,

@@ -59,6 +59,9 @@ fn play(seed: u64, plan: &Plan) -> Result<(), String> {
 fn play_and_count(seed: u64, plan: &Plan) -> Result<(Coverage, u64), String> {
     let play = || {
         let mut world = World::new(seed, plan);
+        if plan.has_caches && !plan.has_standalone {
+            return clients::caches::play(&mut world).map(|()| (world.cluster.coverage, 0));
+        }
         match plan.is_short {
             _ if plan.has_deadlines => deadlines::play(&mut world)?,
             true => short_runs::play(&mut world)?,
@@ -193,6 +196,7 @@ fn thousands_of_seeds() {
 /// - `CHANGES=1` adds membership changes.
 /// - `DENSE=1` plays a short run with dense faults, scripts and faults of connections.
 /// - `STANDALONE=1` makes most clients use the standalone port.
+/// - `CACHES=1` plays a short run in which all clients have caches.
 /// - `DEADLINES=1` plays a run with lasting faults, in which requests must end in time.
 #[test]
 #[ignore = "for a person who looks for the reason of a failure"]
@@ -211,6 +215,10 @@ fn one_seed() {
         plan = Plan { is_verbose: true, ..short_runs::plan(plan.members, plan.has_changes) };
     }
     plan.has_standalone = env::var("STANDALONE").is_ok();
+    plan.has_caches = plan.has_standalone && plan.is_short;
+    if env::var("CACHES").is_ok() {
+        plan = Plan { is_verbose: true, ..clients::caches::plan(plan.members, plan.has_changes) };
+    }
     if env::var("DEADLINES").is_ok() {
         plan = Plan { is_verbose: true, ..deadlines::plan(plan.members) };
     }

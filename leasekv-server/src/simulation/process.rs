@@ -74,6 +74,10 @@ impl Process {
         }
     }
 
+    pub(crate) fn is_between_turns(&self) -> bool {
+        matches!(self.stage, Stage::Serving(_, Part::Input))
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         self.stop.is_some() || matches!(self.stage, Stage::Ending { .. })
     }

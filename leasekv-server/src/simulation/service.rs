@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::SECOND;
-use super::clients::connection::{Connection, ConnectionId, Port};
+use super::clients::connection::{Connection, ConnectionId, Owner, Port};
 use super::cluster::{Cluster, STANDALONE_PORT, id};
 use super::coverage::Case;
 use super::event::Event;
@@ -54,6 +54,8 @@ pub(crate) enum Cause {
     End,
     /// At `--listen`: the member does not lead, or a fault may have changed the leader.
     LeaderChange,
+    /// The client has a cache, and a fault may have cut the member off.
+    CutOff,
     /// At the standalone port, as are the following: the connection began before the switch to log version 5.
     OldVersion,
     Snapshot,
@@ -309,6 +311,7 @@ impl Cluster {
             (Cause::Stop, process.is_stopping()),
             (Cause::OldVersion, is_standalone && connection.is_early),
             (Cause::LeaderChange, !is_standalone && may_lose_leader),
+            (Cause::CutOff, matches!(connection.owner, Owner::Cache(_)) && !is_undisturbed),
             (Cause::ClientLeft, connection.has_left),
         ];
         causes.into_iter().find_map(|(cause, applies)| applies.then_some(cause))

@@ -5,14 +5,15 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+use super::clients::caches::{CACHES, Cache};
 use super::clients::connection::{ConnectionId, Owner};
 use super::clients::twins::Twins;
 use super::clients::{CLIENTS, Clients};
 use super::cluster::Cluster;
 use super::event::Event;
-use super::faults;
 use super::machine::Machine;
 use super::operators::{OPERATORS, Operators, outlives_removal};
+use super::{SECOND, faults};
 use crate::member::forwarding;
 use crate::server::process::links::REFUSED_BACKOFF;
 use leasekv::consensus::mistakes::Mistake;
@@ -40,6 +41,8 @@ pub(crate) struct Plan {
     pub(crate) has_connection_faults: bool,
     /// Whether most clients use the [standalone](super::clients::standalone) port, and there are [`Twins`].
     pub(crate) has_standalone: bool,
+    /// Whether there are clients with [`caches`](super::clients::caches). Without `has_standalone`, there are no others.
+    pub(crate) has_caches: bool,
     /// Whether this is one of the [`short_runs`](super::short_runs).
     pub(crate) is_short: bool,
     /// Whether this is a run with [`deadlines`](super::deadlines).
@@ -66,6 +69,7 @@ impl Default for Plan {
             has_scripts: false,
             has_connection_faults: false,
             has_standalone: false,
+            has_caches: false,
             is_short: false,
             has_deadlines: false,
             ticks_us: &[10, 30],
@@ -80,6 +84,7 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) operators: Operators,
     twins: Twins,
+    caches: [Cache; CACHES],
 }
 
 impl World {
@@ -96,6 +101,9 @@ impl World {
             cluster.schedule(begins, Event::ClientTurn { client });
         }
         cluster.schedule(Duration::ZERO, Event::Watch);
+        for number in (0..CACHES).filter(|_| plan.has_caches) {
+            cluster.schedule(Duration::from_millis(300), Event::CacheTurn { number });
+        }
         if plan.has_standalone {
             cluster.schedule(Duration::from_millis(500), Event::Twins { number: 0 });
         }
@@ -113,6 +121,7 @@ impl World {
             clients: Clients::new(plan, has_large),
             operators: Operators::default(),
             twins: Twins::default(),
+            caches: Default::default(),
         }
     }
 
@@ -120,7 +129,12 @@ impl World {
         let cluster = &mut self.cluster;
         while let Some(event) = cluster.next_event(end) {
             match event {
-                Event::Socket(id) => exchange(cluster, id, &mut self.clients, &mut self.twins),
+                Event::Socket(id) => exchange(cluster, id, &mut self.clients, &mut self.twins, &mut self.caches),
+                Event::CacheTurn { number } if self.clients.is_silent => {
+                    cluster.schedule(SECOND, Event::CacheTurn { number })
+                }
+                Event::CacheTurn { .. } if self.clients.is_idle && cluster.plan.has_standalone => {}
+                Event::CacheTurn { number } => self.caches[number].take_turn(cluster, number),
                 Event::Twins { number } => {
                     self.twins.on_event(cluster, number, self.clients.is_idle || self.clients.is_silent)
                 }
@@ -190,11 +204,12 @@ impl World {
 }
 
 /// Lets a connection send and read, and passes the news to its owner.
-fn exchange(cluster: &mut Cluster, id: ConnectionId, clients: &mut Clients, twins: &mut Twins) {
+fn exchange(cluster: &mut Cluster, id: ConnectionId, clients: &mut Clients, twins: &mut Twins, caches: &mut [Cache]) {
     cluster.exchange(id);
     match cluster.connections[id].owner {
         Owner::Client(client) => clients.on_news(cluster, client, id),
         Owner::Twins => twins.on_news(cluster),
+        Owner::Cache(number) => caches[number].on_news(cluster, id),
         Owner::Crowd if !cluster.connections[id].replies.is_empty() => cluster.close(id),
         Owner::Crowd | Owner::Test => {}
     }

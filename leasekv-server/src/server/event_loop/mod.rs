@@ -6,8 +6,8 @@
 //! A slow socket never stalls the loop, because output is buffered. Disk writes are queued for a separate thread, so a
 //! slow disk stalls the loop only when that queue is full.
 //!
-//! An iteration is called a *turn*, and has three parts: [`Server::read_input`], [`Server::step`] and
-//! [`Server::send_output`]. The simulation calls the same three.
+//! An iteration is called a *turn*, and has three parts: `read_input`, `step` and
+//! `send_output`. The simulation calls the same three.
 //!
 //! A costly command makes its turn long. [`keep_alive`] then keeps in touch with the
 //! other members, and the time does not count against those who were not heard meanwhile.

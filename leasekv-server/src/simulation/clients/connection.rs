@@ -14,6 +14,7 @@ use crate::redis::{Kind, find};
 use crate::simulation::cluster::{Cluster, LISTEN_PORT, STANDALONE_PORT};
 use crate::simulation::coverage::Case;
 use crate::simulation::event::Event;
+use crate::simulation::process::Process;
 use crate::simulation::service::Cause;
 use crate::simulation::system::network::address;
 use crate::simulation::system::{Registry, TcpStream, reset_on_close};
@@ -56,6 +57,8 @@ pub(crate) enum Owner {
     /// The random client with this number.
     Client(usize),
     Twins,
+    /// The client with the cache of this number.
+    Cache(usize),
     /// One of a crowd, which leaves with its first reply.
     Crowd,
     /// A test, which looks at them itself.
@@ -103,7 +106,7 @@ pub(crate) struct Connection {
     unanswered: VecDeque<(Awaited, Term)>,
     /// Since when the next reply has been due, and how long the servers had worked by then.
     due_since: (Duration, Duration),
-    /// The replies that the owner has not taken.
+    /// The replies and invalidations that the owner has not taken.
     pub(crate) replies: VecDeque<Vec<u8>>,
     /// The messages of channels.
     pub(crate) messages: Vec<Vec<u8>>,
@@ -176,6 +179,10 @@ fn end_of_reply(bytes: &[u8], at: usize) -> Option<usize> {
 
 fn is_message(reply: &[u8]) -> bool {
     [&b"3\r\n$7\r\nmessage\r\n"[..], b"4\r\n$8\r\npmessage\r\n"].iter().any(|start| reply[1..].starts_with(start))
+}
+
+pub(crate) fn is_invalidation(reply: &[u8]) -> bool {
+    reply.starts_with(b">2\r\n$10\r\ninvalidate\r\n")
 }
 
 /// All connections of a run.
@@ -301,7 +308,7 @@ impl Cluster {
         }
     }
 
-    fn term_at(&self, id: ConnectionId) -> Term {
+    pub(crate) fn term_at(&self, id: ConnectionId) -> Term {
         self.machines[self.connections[id].member].member().map_or(Term(0), |it| it.consensus().term())
     }
 
@@ -318,6 +325,10 @@ impl Cluster {
             at = end;
             if is_message(&reply) {
                 connection.messages.push(reply);
+                continue;
+            }
+            if is_invalidation(&reply) {
+                connection.replies.push_back(reply);
                 continue;
             }
             let is_standalone = connection.port == Port::Standalone;
@@ -345,6 +356,16 @@ impl Cluster {
         if let Some(reply) = wrong {
             self.record_violation(format!("{id:?} gets {:?}", String::from_utf8_lossy(&reply)));
         }
+    }
+
+    /// Whether a connection's server is between two turns, and all that it has sent has been read.
+    pub(crate) fn has_got_all(&self, id: ConnectionId) -> bool {
+        let Connection { stream, member, life, cause, .. } = &self.connections[id];
+        let machine = &self.machines[*member];
+        machine.life == *life
+            && cause.is_none()
+            && machine.process.as_ref().is_some_and(Process::is_between_turns)
+            && stream.as_ref().is_some_and(TcpStream::has_got_all)
     }
 
     /// Closes the sending side, once all requests are sent.

@@ -6,9 +6,11 @@
 //! | this one | the random clients, with their registers, lists and transactions |
 //! | `once_keys`, `locks`, `scripts`, `standalone` | their further requests, and the checks of those |
 //! | `twins` | compares pipelines with single requests |
+//! | `caches` | clients that cache values until they are invalidated |
 //! | `direct` | the connections of scenarios |
 //! | `connection` | a client's socket, and RESP |
 
+pub(super) mod caches;
 pub(super) mod connection;
 pub(super) mod direct;
 pub(super) mod locks;

@@ -105,7 +105,7 @@ pub(crate) fn check_queue(clients: &[Client], keyspace: &Keyspace) -> Result<(),
 }
 
 pub(crate) fn plan(members: usize, has_changes: bool) -> Plan {
-    Plan { has_standalone: true, ..short_runs::plan(members, has_changes) }
+    Plan { has_standalone: true, has_caches: true, ..short_runs::plan(members, has_changes) }
 }
 
 /// Plays the seeds up to `count`, with several sizes of clusters. A tenth are long runs.

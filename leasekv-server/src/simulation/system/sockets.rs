@@ -60,6 +60,11 @@ impl TcpStream {
         Ok(())
     }
 
+    /// Whether all that the other end has sent has been read.
+    pub(in crate::simulation) fn has_got_all(&self) -> bool {
+        self.peek(&mut [0]).is_err() && with_network(|network| network.undelivered_bytes(self.0.other_end())) == 0
+    }
+
     /// Sets the size of the buffer for input; with `None`, to the usual one.
     pub(in crate::simulation) fn set_receive_buffer(&self, bytes: Option<usize>) {
         with_network(|network| network.set_receive_buffer(self.0, bytes));
