@@ -85,6 +85,9 @@ fn play_and_count(seed: u64, plan: &Plan) -> Result<(Coverage, u64), String> {
 fn play_long(world: &mut World, plan: &Plan) -> Result<(), String> {
     world.run_until(Duration::from_secs(6));
     world.cluster.end_faults();
+    world.run_until(Duration::from_secs(8));
+    // The rest only waits for the slowest repairs.
+    world.clients.longest_pause = short_runs::BUSY_PAUSE;
     world.run_until(Duration::from_secs(14));
     if plan.has_changes {
         world.finish_changes()?;
