@@ -54,9 +54,14 @@ fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
         world.run_for(SECOND / 20);
         world.send_all(client, &[write]);
         world.run_for(SECOND * 5 / 2);
+        // The leader is to fail before a commit makes it log anything else.
+        world.cluster.set_sync(follower, SECOND / 10);
         world.cluster.start(follower);
-        world.await_replies(2);
-        world.run_for(SECOND / 50);
+        let waited = world.wait_for("the last entry", 2 * SECOND, |it| {
+            let [own, other] = [leader, follower].map(|index| it.cluster.member(index).consensus().log().last());
+            own == other && !it.cluster.member(leader).is_logging_outcome()
+        });
+        assert_eq!(waited, Ok(()));
         assert_eq!(fail_over(&mut world, leader, spare, end), follower);
     }
 }
