@@ -226,6 +226,9 @@ impl Forwarding {
 
     /// The part of a turn between applying and proposing.
     pub(super) fn advance(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
+        // The leader must know of a subscription before it tries a later request of the same client that publishes.
+        let peers = if core.version().has_forwarding() { core.consensus.members().peers() } else { &[] };
+        self.informed.inform(core.consensus.now(), peers, &mut core.store.keyspace.channels(), &mut self.outbox);
         self.update_inbox(core);
         self.send_requests(core, clients);
         self.answer_questions(core, clients, reads);
@@ -297,10 +300,7 @@ impl Forwarding {
         }
         self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
         let (now, own, commit) = (core.consensus.now(), core.id(), core.last_committed());
-        let has_switched = core.version().has_forwarding();
-        let Forwarding { inbox, outbox, informed, .. } = self;
-        let peers = if has_switched { core.consensus.members().peers() } else { &[] };
-        informed.inform(now, peers, &mut core.store.keyspace.channels(), outbox);
+        let Forwarding { inbox, outbox, .. } = self;
         let listeners = inbox.announce(commit.index, now).filter(|member| *member != own);
         outbox.extend(listeners.map(|member| (member, Message::Committed(commit))));
         for news in clients.blocked.claims.news.drain(..) {

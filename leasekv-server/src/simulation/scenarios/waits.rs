@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::member::forwarding::Availability;
 use crate::simulation::SECOND;
-use crate::simulation::clients::connection::ConnectionId;
+use crate::simulation::clients::connection::{ConnectionId, words};
 use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::world::{Plan, World};
 
@@ -156,4 +156,16 @@ fn reads_of_a_consumer_group_without_block_outlast_a_failover() {
     let replies = world.replies(client).split_off(6);
     assert!((1..=5).all(|number| replies[number - 1].contains(&format!("{number}-0"))), "{replies:?}");
     assert_eq!(replies[5], "*-1\r\n");
+}
+
+#[test]
+fn a_transaction_at_a_follower_counts_the_subscription_before_it() {
+    for seed in 0..10 {
+        let mut world = quiet_world(seed, Plan::default());
+        let follower = (world.cluster.leader() + 1) % 3;
+        let client = world.connect_standalone(follower);
+        world.send_all(client, &["HELLO 3", "SUBSCRIBE news", "MULTI", "PUBLISH news x", "EXEC"].map(words));
+        world.await_replies(5);
+        assert_eq!(world.replies(client)[4], "*1\r\n:1\r\n", "seed {seed}");
+    }
 }
