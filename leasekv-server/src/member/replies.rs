@@ -11,6 +11,8 @@ use crate::redis::{Error, Protocol, Reply};
 pub const SHORT_REPLY_BYTES: usize = 16 << 10;
 /// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
 const LONG_REPLY_BYTES: usize = 1 << 20;
+/// The capacity that stays after a burst of replies or invalidations.
+const KEPT_SLOTS: usize = 1 << 16;
 
 /// The ID of a client connection. IDs are never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -208,6 +210,7 @@ impl Replies {
         }
         self.shared.clear();
         self.shared.shrink_to(LONG_REPLY_BYTES);
+        self.slots.shrink_to(KEPT_SLOTS);
         self.long_bytes = 0;
         self.flooded.clear();
     }

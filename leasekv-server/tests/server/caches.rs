@@ -304,3 +304,28 @@ fn tracking_needs_no_new_log_version() {
     submit(writer, "DEL first");
     assert_eq!(pushes(cache), [invalidation(&["first"])]);
 }
+
+#[test]
+fn reads_between_the_writes_and_the_settings_of_a_transaction_are_tracked() {
+    let cluster = Cluster::with_data(1, &[]);
+    for lines in [
+        "CLIENT TRACKING ON NOLOOP | MULTI | SET key 1 | GET key | COPY key other | EXEC",
+        "MULTI | CLIENT TRACKING ON OPTOUT | GET key | CLIENT CACHING NO | GET other | EXEC",
+    ] {
+        let mut client = cluster.client(0);
+        exchange(&mut client, &format!("HELLO 3 | {lines}"));
+        submit(&mut cluster.client(0), "SET key 2");
+        assert_eq!(pushes(&mut client), [invalidation(&["key"])], "{lines}");
+    }
+}
+
+#[test]
+fn unread_replies_do_not_count_as_unread_invalidations() {
+    let cluster = Cluster::with_data(1, &[]);
+    let (mut client, mut writer) = (tracker(cluster.client(0), ""), cluster.client(0));
+    submit(&mut writer, "SETRANGE key 1000000 x");
+    client.send(&[request(&["GET", "key"]).repeat(60), request(&["DEL", "key"])].concat()).expect("it is open");
+    wait_until("the key is deleted", || (submit(&mut writer, "EXISTS key") == Value::Integer(0)).then_some(()));
+    let arrived: Vec<Value> = (0..62).map(|_| next(&mut client)).collect();
+    assert_eq!(arrived.iter().filter(|it| is_invalidation(it)).count(), 1);
+}

@@ -47,12 +47,24 @@ fn lines_have_no_passwords_and_no_raw_bytes() {
     monitor.read().expect("it is open");
     let line = monitor.read().expect("it is open").text();
     assert!(line.ends_with(&format!(r#" [7 {address}] "GET" "\"\\'\r\n\t\a\b\x00\x7f\xc3\xa9""#)), "{line}");
-    for line in ["HELLO 2 AUTH me secret", "CONFIG SET requirepass secret", "MULTI", "AUTH secret", "EXEC", "ECHO end"]
-    {
+    for line in [
+        "HELLO 2 AUTH me secret",
+        "CONFIG SET requirepass secret",
+        "ONCE t AUTH secret",
+        "MULTI",
+        "AUTH secret",
+        "EXEC",
+        "ECHO end",
+    ] {
         client.submit(&line.split(' ').collect::<Vec<_>>());
     }
-    let expected =
-        [r#""HELLO" "" "AUTH" "(redacted)" "(redacted)""#, r#""MULTI""#, r#""AUTH" "(redacted)""#, r#""EXEC""#];
+    let expected = [
+        r#""HELLO" "" "AUTH" "(redacted)" "(redacted)""#,
+        r#""ONCE" "t" "AUTH" "(redacted)""#,
+        r#""MULTI""#,
+        r#""AUTH" "(redacted)""#,
+        r#""EXEC""#,
+    ];
     assert_eq!(lines(&mut monitor), expected.map(|words| format!("[ ] {words}")));
 }
 

@@ -217,8 +217,11 @@ impl Tracking {
             && has_run
             && let Some(mode) = self.modes.get(&connection)
         {
-            let footprint = Footprint::of(request.spec, args, calls.as_ref(), |key| changed.contains_key(key));
-            if !mode.skips_own_writes {
+            let mut footprint = Footprint::of(request.spec, args, calls.as_ref(), |key| changed.contains_key(key));
+            if mode.skips_own_writes {
+                // The change may have come before the read, and the client is not told of it.
+                footprint.read.extend(footprint.overwritten);
+            } else {
                 let untold = footprint.overwritten.into_iter().filter(|key| changed.get(&**key) == Some(&false));
                 self.due.extend(untold.map(|key| (connection, Invalidation::Keys([key].into()))));
                 if footprint.is_incomplete && !changed.is_empty() {

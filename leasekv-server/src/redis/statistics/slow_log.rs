@@ -7,7 +7,7 @@ use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::number::integer;
 use crate::redis::reply::Reply;
-use crate::redis::table::{Command, Spec, Tag};
+use crate::redis::table::{Command, Kind, Spec, Tag, find};
 use crate::redis::transaction::commands;
 
 /// An entry has at most this many words of a request, and this many bytes of each word, as in Redis.
@@ -134,6 +134,8 @@ pub(crate) fn is_secret(spec: &Spec, args: &[&[u8]], at: usize) -> bool {
         |distance: usize, word: &str| at > distance && args[at - distance].eq_ignore_ascii_case(word.as_bytes());
     match spec.command {
         Command::Auth => at > 0,
+        // What `ONCE` refuses may be anything.
+        Command::Once => at > 2 && find(args[2]).is_none_or(|it| it.kind != Kind::Write || it.command == Command::Once),
         Command::Hello => follows(1, "auth") || follows(2, "auth"),
         Command::ConfigSet => SECRET_SETTINGS.iter().any(|name| follows(1, name)),
         _ => false,

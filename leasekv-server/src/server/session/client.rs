@@ -68,6 +68,8 @@ pub struct Client {
     pub(super) has_changed_tracking: bool,
     /// Whether the client has sent `MONITOR`.
     pub(super) is_monitor: bool,
+    /// An upper bound on the invalidations in its output, in bytes.
+    pub(super) invalidation_bytes: usize,
     /// The name that the client has given to the connection.
     pub name: String,
     /// The name and the version of the client's library.
@@ -207,6 +209,7 @@ impl Client {
             tracking: None,
             has_changed_tracking: false,
             is_monitor: false,
+            invalidation_bytes: 0,
             name: String::new(),
             library: Default::default(),
             last_command: ("", now),

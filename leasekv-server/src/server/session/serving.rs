@@ -294,9 +294,10 @@ fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Re
     // The transaction may change the tracking between two reads. In doubt, a read is tracked.
     let was_tracked = tracking::interest(caller.client, shared).tracks_reads;
     transaction.answer_own_commands(caller, shared, now);
+    let may_be_tracked = was_tracked || caller.client.has_changed_tracking;
     tracking::update_member(caller, shared);
     let mut interest = tracking::interest(caller.client, shared);
-    interest.tracks_reads |= was_tracked && interest.is_of_tracker;
+    interest.tracks_reads |= may_be_tracked && interest.is_of_tracker;
     let watches = std::mem::take(&mut caller.client.watches);
     let request = transaction.request(&watches);
     let submitted = request.and_then(|(spec, args)| match transaction.count() {

@@ -214,7 +214,14 @@ impl Allowance {
             return false;
         }
         let bytes = bytes();
-        let unread = connection.output.len() + connection.client().map_or(0, Client::held_bytes) + bytes;
+        let unread = bytes
+            + match connection.client() {
+                // The replies of a client that only tracks have their own limits.
+                Some(client) if client.subscriptions.count() == 0 && !client.is_monitor => {
+                    client.invalidation_bytes.min(connection.output.len())
+                }
+                client => connection.output.len() + client.map_or(0, Client::held_bytes),
+            };
         if unread > MAX_UNREAD_BYTES || self.used > self.room && unread > self.share {
             warn!("closing {}: it has {unread} bytes of unread messages", connection.from);
             self.slow.insert(index);

@@ -259,6 +259,7 @@ pub(crate) fn deliver(
     if protocol == Protocol::Resp2 && !is_subscriber || !allowance.admits(connection, bytes) {
         return;
     }
+    let before = connection.output.len();
     let mut reply = Reply::new(protocol, connection.output.buffer_mut());
     let head: &[&[u8]] = match protocol {
         _ if lost.is_some() => &[b"tracking-redir-broken"],
@@ -274,6 +275,9 @@ pub(crate) fn deliver(
             reply.array(keys.len());
             keys.iter().for_each(|key| reply.bulk(key));
         }
+    }
+    if let Remote::Client(client) = &mut connection.remote {
+        client.invalidation_bytes = client.invalidation_bytes.min(before) + connection.output.len() - before;
     }
     mark_dirty(connection, dirty);
 }
