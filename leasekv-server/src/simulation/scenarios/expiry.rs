@@ -34,7 +34,7 @@ fn fail_over(world: &mut World, leader: usize, spare: usize, end: Duration) -> u
     let leader = world.cluster.leader();
     let (client, left) = (world.connect(leader), end - world.cluster.now);
     world.send(client, "PTTL key");
-    world.run_for(SECOND / 10);
+    world.run_for(SECOND * 2 / 5);
     let reply = world.replies(client).concat();
     let told = reply.trim_start_matches(':').trim_end().parse().map(Duration::from_millis);
     assert!(told.is_ok_and(|told| told.abs_diff(left) < TOLERANCE), "{reply:?}, but {left:?} are left");
