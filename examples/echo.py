@@ -2,7 +2,7 @@
 """A minimal replica in Python. It answers clients from its own memory and replicates nothing, so every test fails.
 
 It shows what the bench expects of a program: the command line, one UDP socket, and JSON messages with `src`, `dst`,
-`leader` and `type`. docs/protocol.md describes them.
+`leader` and `type`. docs/bench/protocol.md describes them.
 """
 
 import json

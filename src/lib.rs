@@ -23,7 +23,7 @@
 //! | [`machine`] | a clock and a disk in virtual time, for tests | no |
 //! | [`promises`] | the cluster's invariants, checked after each step of a test | no |
 //!
-//! `docs/architecture.md` follows a put and an election through the code.
+//! `docs/code/architecture.md` follows a put and an election through the code.
 
 pub mod consensus;
 pub mod course;

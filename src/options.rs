@@ -55,7 +55,7 @@ pub fn warnings(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// The group of an option. `docs/options.md` lists the groups in this order.
+/// The group of an option. `docs/bench/replica.md` lists the groups in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Group {
     /// Options that set timeouts and intervals.
@@ -340,7 +340,7 @@ mod tests {
                 "the option replies no longer has any effect",
             ]
         );
-        let page = include_str!("../docs/options.md");
+        let page = include_str!("../docs/server/updating.md");
         for (name, today) in OBSOLETE_NAMES {
             assert!(page.contains(&format!("`{name}`")), "{name}");
             let is_known = |name| Options::default().slots().iter().any(|it| it.1 == name);
@@ -417,14 +417,15 @@ mod tests {
 
     #[test]
     fn the_page_of_options_lists_each_in_its_group_with_its_default() {
-        let page = include_str!("../docs/options.md");
+        let page = include_str!("../docs/bench/replica.md");
+        let (_, section) = page.split_once("\n## Options\n").expect("the section");
         let mut group = None;
         let mut listed = Vec::new();
-        for line in page.lines() {
+        for line in section.lines() {
             match line {
-                "## Timing" => group = Some(Group::Timing),
-                "## Limits" => group = Some(Group::Limits),
-                "## Tuning" => group = Some(Group::Tuning),
+                "### Timing" => group = Some(Group::Timing),
+                "### Limits of sizes" => group = Some(Group::Limits),
+                "### Tuning" => group = Some(Group::Tuning),
                 _ => {}
             }
             if let Some(row) = line.strip_prefix("| `") {

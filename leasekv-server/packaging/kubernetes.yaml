@@ -1,4 +1,4 @@
-# A cluster of three members. See docs/kubernetes.md. This has not been run on Kubernetes.
+# A cluster of three members. See docs/server/kubernetes.md. This has not been run on Kubernetes.
 # It needs the image of the Dockerfile, and a secret `leasekv` with the keys `members` and `applications`.
 
 # Gives each member a name. Members must find each other before they are ready.
@@ -97,7 +97,7 @@ spec:
             - --listen-standalone=0.0.0.0:6379
             - --http=0.0.0.0:7080
             - --data=/data
-            # Change these two together with the memory in `resources`: see docs/production.md.
+            # Change these two together with the memory in `resources`: see docs/server/production.md.
             - --max-memory=256mb
             - --max-buffers=64mb
           env:

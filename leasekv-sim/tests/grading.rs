@@ -1,5 +1,5 @@
-//! Tests of grading with replicas in Python. Most run the script `run_autograder` from `docs/instructors.md`, with a
-//! temporary directory for `/autograder`, and one short test for `all`.
+//! Tests of grading with replicas in Python. Most run the script `run_autograder` from `docs/bench/instructors.md`,
+//! with a temporary directory for `/autograder`, and one short test for `all`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -64,7 +64,7 @@ impl Autograder {
     }
 
     fn grade(&self) -> Value {
-        let page = include_str!("../../docs/instructors.md");
+        let page = include_str!("../../docs/bench/instructors.md");
         let script = page.split("`run_autograder`:\n\n```sh\n").nth(1).and_then(|rest| rest.split("```").next());
         let script = script.expect("the page has the script");
         assert!(script.contains("3700kvstore all "), "{script}");

@@ -36,7 +36,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             commands_in_the_pages_write_into_target_only,
             links_lead_to_files_and_the_readme_to_every_page,
             files_that_the_pages_name_exist,
-            options_in_the_page_of_the_replica_are_in_the_page_of_options,
+            options_to_tune_are_in_the_list_of_options,
             readme_is_short,
         ]
     ));
@@ -104,12 +104,13 @@ fn links_lead_to_files_and_the_readme_to_every_page() {
             assert!(exists, "{}: there is no {link}", page.display());
         }
     }
-    let readme = read(&Path::new(ROOT).join("README.md"));
-    let linked: Vec<&str> = links(&readme).collect();
-    for page in pages() {
-        let name = page.strip_prefix(ROOT).expect("a page is below the root");
+    // The README of a folder lists the pages beside it, and the project's lists those of the folders.
+    let readme = Path::new(ROOT).join("README.md");
+    for page in pages().into_iter().filter(|page| *page != readme) {
+        let index = if page.ends_with("README.md") { readme.clone() } else { page.with_file_name("README.md") };
+        let name = page.strip_prefix(index.parent().expect("a directory")).expect("a page is below its README");
         let name = name.to_str().expect("a name in plain letters");
-        assert!(name == "README.md" || linked.contains(&name), "README.md has no link to {name}");
+        assert!(links(&read(&index)).any(|link| link == name), "{} has no link to {name}", index.display());
     }
 }
 
@@ -141,16 +142,16 @@ fn files_that_the_pages_name_exist() {
     }
 }
 
-/// All options in `docs/replica.md` must also be in `docs/options.md`, which another test compares with the code.
-fn options_in_the_page_of_the_replica_are_in_the_page_of_options() {
-    let all = read(&Path::new(ROOT).join("docs/options.md"));
-    let page = read(&Path::new(ROOT).join("docs/replica.md"));
-    let rows = page.lines().filter(|line| line.starts_with("| `"));
+/// The advice on tuning must name only options from the full list, which another test compares with the code.
+fn options_to_tune_are_in_the_list_of_options() {
+    let page = read(&Path::new(ROOT).join("docs/bench/replica.md"));
+    let (advice, all) = page.split_once("\n## Options\n").expect("the section");
+    let rows = advice.lines().filter(|line| line.starts_with("| `"));
     let names: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
-    assert!(names.len() >= 5, "docs/replica.md has a table of options");
+    assert!(names.len() >= 5, "docs/bench/replica.md has a table of options");
     for name in names {
         let row = format!("| `{name}` |");
-        assert!(all.contains(&row), "docs/replica.md: there is no option `{name}`");
+        assert!(all.contains(&row), "docs/bench/replica.md: there is no option `{name}`");
     }
 }
 
@@ -393,12 +394,8 @@ fn pages() -> Vec<PathBuf> {
     let root = Path::new(ROOT);
     let mut pages: Vec<PathBuf> =
         ["README.md", "NOTES.md", "CONTRIBUTING.md"].iter().map(|name| root.join(name)).collect();
-    let directory = fs::read_dir(root.join("docs")).expect("docs/");
-    pages.extend(
-        directory
-            .map(|entry| entry.expect("an entry").path())
-            .filter(|path| path.extension().is_some_and(|end| end == "md")),
-    );
+    collect(&root.join("docs"), &mut pages);
+    pages.retain(|path| path.extension().is_some_and(|end| end == "md"));
     pages.sort();
     pages
 }

@@ -1,4 +1,4 @@
-//! Checks that the reference tables in `docs/` list exactly the simulator's options, config keys, events and results.
+//! Checks that the reference tables in `docs/bench` list exactly the bench's options, config keys, events and results.
 //!
 //! The tests get these lists from the simulator itself. For example, if a config has an unknown key, the error message
 //! names all known keys.
@@ -110,10 +110,10 @@ fn protocol_page_lists_the_keys_of_each_message() {
         types.insert(kind.to_owned());
         let rows = rows("protocol.md", "## Messages");
         let row = rows.iter().find(|row| row.len() == 4 && row[2] == format!("`{kind}`"));
-        let row = row.unwrap_or_else(|| panic!("docs/protocol.md has no `{kind}`"));
+        let row = row.unwrap_or_else(|| panic!("docs/bench/protocol.md has no `{kind}`"));
         let further = quoted(&row[3]);
         for key in keys(&line["data"]) {
-            assert!(keys_of_all.contains(&key), "docs/protocol.md: `{key}`");
+            assert!(keys_of_all.contains(&key), "docs/bench/protocol.md: `{key}`");
             let is_general = ["src", "dst", "leader", "type"].contains(&key.as_str());
             assert!(is_general || further.contains(&key), "`{kind}`: `{key}`");
         }
@@ -149,7 +149,7 @@ fn trace_page_describes_each_key_and_kind() {
         let described: Names = quoted(section).into_iter().flat_map(words).collect();
         let missing: Vec<_> =
             names.iter().filter(|name| !described.contains(*name) && !general.contains(*name)).collect();
-        assert!(missing.is_empty(), "docs/trace.md, `{event}`: {missing:?}");
+        assert!(missing.is_empty(), "docs/bench/trace.md, `{event}`: {missing:?}");
     }
 }
 
@@ -199,7 +199,7 @@ fn keys(object: &Value) -> Names {
 }
 
 fn page(name: &str) -> String {
-    fs::read_to_string(Path::new(ROOT).join("docs").join(name)).expect("the page")
+    fs::read_to_string(Path::new(ROOT).join("docs/bench").join(name)).expect("the page")
 }
 
 /// Returns the table rows in the section `heading` of the docs page `name`, split into cells. Skips header rows.
@@ -207,7 +207,7 @@ fn rows(name: &str, heading: &str) -> Vec<Vec<String>> {
     let page = page(name);
     let section = page.lines().skip_while(|line| *line != heading).skip(1);
     let section: Vec<&str> = section.take_while(|line| !line.starts_with('#')).collect();
-    assert!(!section.is_empty(), "docs/{name} has no `{heading}`");
+    assert!(!section.is_empty(), "docs/bench/{name} has no `{heading}`");
     let is_row = |at: &usize| {
         let next = section.get(at + 1).unwrap_or(&"");
         section[*at].starts_with("| ") && !section[*at].starts_with("| ---") && !next.starts_with("| ---")

@@ -1,4 +1,4 @@
-//! Runs HAProxy with the configuration in `docs/haproxy.md`, and tests what that page promises.
+//! Runs HAProxy with the configuration in `docs/server/production.md`, and tests what that page promises.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::needs::{Need, slow};
 
-const PAGE: &str = include_str!("../../../docs/haproxy.md");
+const PAGE: &str = include_str!("../../../docs/server/production.md");
 
 pub(crate) fn need() -> Need {
     Need::probe("haproxy", program().arg("-v"))

@@ -27,7 +27,7 @@ use crate::needs::{Need, slow};
 const JOBS: usize = 10;
 
 /// A job queue library, and how it is expected to behave when a worker loses its connection. Some libraries lose or
-/// repeat jobs; `docs/clients.md` explains why.
+/// repeat jobs; `docs/server/clients.md` explains why.
 #[derive(Clone, Copy)]
 struct Library {
     package: &'static str,

@@ -134,7 +134,7 @@ pub(crate) fn sources_that_lack_keys_are_refused() {
 
     send(&mut shard.client(), "CLUSTER ADDSLOTSRANGE 8001 16383");
     wait_until("the cluster works", || (shard.client().submit(&["SET", "a", "b"]) == Value::ok()).then_some(()));
-    let manual = include_str!("../../../docs/migrating.md");
+    let manual = include_str!("../../../docs/server/migrating.md");
     send(&mut shard.client(), manual.lines().find(|line| line.starts_with("ACL SETUSER mover")).expect("a user"));
     let url = format!("redis://mover:PASSWORD@{}", shard.address);
     run(&mut import(&url, target.address(0)), 0, &["imported 1 key;"]);

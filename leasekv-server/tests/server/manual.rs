@@ -13,8 +13,8 @@ use crate::dumping::{PROGRAM, run_with_input};
 use crate::operator::run_with_status;
 use crate::pods::Pods;
 
-const BACKUP_PAGE: &str = include_str!("../../../docs/backup.md");
-const KUBERNETES_PAGE: &str = include_str!("../../../docs/kubernetes.md");
+const BACKUP_PAGE: &str = include_str!("../../../docs/server/backup.md");
+const KUBERNETES_PAGE: &str = include_str!("../../../docs/server/kubernetes.md");
 const MANIFEST: &str = include_str!("../../packaging/kubernetes.yaml");
 const DOCKERFILE: &str = include_str!("../../packaging/Dockerfile");
 const CONFIG: &str = "/etc/leasekv/server.conf";

@@ -1,4 +1,4 @@
-//! Tests of the procedures in docs/members.md that replace, add and remove members.
+//! Tests of the procedures in docs/server/members.md that replace, add and remove members.
 
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -8,7 +8,7 @@ use leasekv_server::redis::table;
 use leasekv_server::server::config::options::{GivenOptions, SERVER_OPTIONS};
 use leasekv_server::server::config::settings::{Purpose, Settings};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/server/commands.md");
 const TABLE_HEADER: &str = "| group | commands |\n| --- | --- |\n";
 
 #[test]
@@ -56,12 +56,12 @@ fn format_size(bytes: usize) -> String {
     }
 }
 
-/// Returns the description of an option in `docs/server.md`. The option must have exactly one row there.
+/// Returns the description of an option in `docs/server/running.md`. The option must have exactly one row there.
 fn description(option: &str) -> String {
-    let page = read("docs/server.md");
+    let page = read("docs/server/running.md");
     let rows = page.lines().filter_map(|it| it.strip_prefix("| ")?.split_once(" | "));
     let rows: Vec<_> = rows.filter(|it| it.0.split(['`', ' ']).any(|it| it == format!("--{option}"))).collect();
-    assert_eq!(rows.len(), 1, "docs/server.md: the rows of --{option}");
+    assert_eq!(rows.len(), 1, "docs/server/running.md: the rows of --{option}");
     rows[0].1.to_owned()
 }
 
@@ -78,7 +78,7 @@ fn the_page_lists_all_options_with_their_defaults() {
         ("max-buffers", format_size(defaults.max_buffer_bytes)),
     ] {
         let is_stated = described[option].contains(&format!("({default})"));
-        assert!(is_stated, "docs/server.md: --{option} defaults to {default}");
+        assert!(is_stated, "docs/server/running.md: --{option} defaults to {default}");
     }
 }
 
@@ -89,7 +89,7 @@ fn the_page_lists_all_commands_for_members() {
     let help = String::from_utf8_lossy(&help.stdout);
     let usages = help.lines().filter_map(|it| it.split_once("leasekv-server member "));
     let offered: Vec<_> = usages.filter_map(|(_, usage)| usage.strip_suffix(" [OPTIONS]")).collect();
-    let page = read("docs/members.md");
+    let page = read("docs/server/members.md");
     let listed = page.lines().filter_map(|it| Some(it.strip_prefix("| `")?.split_once("` |")?.0));
     assert!(offered.contains(&"list"), "{help}");
     assert_eq!(listed.collect::<Vec<_>>(), offered);
@@ -106,16 +106,16 @@ fn constant(module: &str, name: &str) -> usize {
     factors.split('*').map(number).product::<usize>() << number(shift)
 }
 
-/// The documented limits, as `[page in docs/, expected phrase, source module, constant]`. In the phrase, `#` stands for
-/// the constant's value.
+/// The documented limits, as `[page in docs/server, expected phrase, source module, constant]`. In the phrase, `#`
+/// stands for the constant's value.
 #[rustfmt::skip]
 const LIMITS: &[[&str; 4]] = &[
     ["commands", "at most # members", "redis/keyspace/commands/tables", "MAX_REPEATED"],
     ["commands", "subscribe to # names", "server/session/commands/channels", "MAX_NAMES"],
     ["commands", "names of up to #", "server/session/commands/channels", "MAX_NAME_BYTES"],
     ["commands", "has # of unread messages", "server/session/commands/channels", "MAX_UNREAD_BYTES"],
-    ["server", "stopped after # steps", "redis/script/frozen/budget", "MAX_STEPS"],
-    ["server", "for instructions, up to #", "redis/script/frozen/budget", "MAX_CREDIT"],
+    ["updating", "stopped after # steps", "redis/script/frozen/budget", "MAX_STEPS"],
+    ["updating", "for instructions, up to #", "redis/script/frozen/budget", "MAX_CREDIT"],
     ["commands", "can have # levels of tables", "redis/script/replies", "MAX_DEPTH"],
     ["commands", "JSON and MessagePack #.", "redis/script/msgpack", "MAX_UNPACKED_DEPTH"],
     ["guarantees", "the last # tokens", "redis/keyspace/storage/tokens", "MAX_TOKENS"],
@@ -134,8 +134,8 @@ const LIMITS: &[[&str; 4]] = &[
     ["monitoring", "At most # entries", "redis/statistics/slow_log", "MAX_ENTRIES"],
     ["monitoring", "last # slow seconds", "server/session/delays", "MAX_SAMPLES"],
     ["locks", "at most # tokens", "redis/keyspace/storage/tokens", "MAX_TOKENS"],
-    ["server", "(#, or an eighth", "server/storage/disk_space", "RESERVE_BYTES"],
-    ["server", "pauses while # of writes", "../../src/disk/writer", "MAX_WAITING_BYTES"],
+    ["running", "(#, or an eighth", "server/storage/disk_space", "RESERVE_BYTES"],
+    ["running", "pauses while # of writes", "../../src/disk/writer", "MAX_WAITING_BYTES"],
     ["disk", "While # of batches", "../../src/disk/writer", "MAX_WAITING_BYTES"],
     ["disk", "one frame, up to #", "../../src/disk/writer", "MAX_GROUP_COMMIT_BYTES"],
     ["members", "up to # members", "../../src/consensus/members", "MAX_MEMBERS"],
@@ -147,8 +147,8 @@ fn the_pages_state_the_real_limits() {
     for [page, phrase, module, name] in LIMITS {
         let format = if name.ends_with("BYTES") { format_size } else { format_count };
         let phrase = phrase.replace('#', &format(constant(module, name)));
-        let text = read(&format!("docs/{page}.md"));
+        let text = read(&format!("docs/server/{page}.md"));
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(text.contains(&phrase), "docs/{page}.md must say: {phrase}");
+        assert!(text.contains(&phrase), "docs/server/{page}.md must say: {phrase}");
     }
 }

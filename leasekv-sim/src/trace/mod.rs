@@ -1,6 +1,6 @@
 //! Traces: a run as a file of JSON lines, one for each message, fault and change of a replica's state.
 //!
-//! `docs/trace.md` describes the format.
+//! `docs/bench/trace.md` describes the format.
 //!
 //! | file | contents |
 //! | --- | --- |

@@ -186,13 +186,13 @@ fn has_browser() -> bool {
     is_required || Browser::is_installed()
 }
 
-/// `docs/protocol.md` builds a replica in three steps. For each step's program, this is the kind of cause with which
-/// its run must fail; `None` if it must pass.
+/// `docs/bench/protocol.md` builds a replica in three steps. For each step's program, this is the kind of cause with
+/// which its run must fail; `None` if it must pass.
 const TUTORIAL_STEPS: [Option<&str>; 3] = [Some("no_answers"), Some("early_answer"), None];
 
-/// Runs a program from `docs/protocol.md`, and checks its result.
+/// Runs a program from `docs/bench/protocol.md`, and checks its result.
 fn check_tutorial_step(step: usize, outcome: &Option<&str>) {
-    let page = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("docs/protocol.md");
+    let page = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("docs/bench/protocol.md");
     let page = fs::read_to_string(page).expect("the page");
     let programs = page.split("```python\n").skip(1);
     let programs: Vec<&str> = programs.filter_map(|it| it.split("```").next()).collect();

@@ -1,7 +1,7 @@
 //! A model check of the protocol. The crate stateright tries every order of deliveries, losses, duplicates, requests
 //! and timeouts, within limits. It runs the production code, and checks the cluster's invariants after every step.
 //!
-//! `docs/model-check.md` describes the scenarios, their limits and results, and how to read a counterexample.
+//! `docs/code/model-check.md` describes the scenarios, their limits and results, and how to read a counterexample.
 //!
 //! `cargo test` runs the small checks. `.ci/long models` runs the large ones, which take an hour.
 
@@ -28,15 +28,15 @@ use stateright::{Checker, HasDiscoveries, Model};
 const MAX_STATES: usize = 40_000_000;
 
 struct SearchResult {
-    /// The search's state counts and depth, formatted for the Markdown table in `docs/model-check.md`.
+    /// The search's state counts and depth, formatted for the Markdown table in `docs/code/model-check.md`.
     cells: String,
     is_complete: bool,
     broken: Option<Broken>,
 }
 
 /// Searches all states within the limits. Fails if a guarantee is violated, an expected event never occurs, the search
-/// is incomplete, or its counts in `docs/model-check.md` are out of date. For a violation, it prints the steps that
-/// lead there.
+/// is incomplete, or its counts in `docs/code/model-check.md` are out of date. For a violation, it prints the steps
+/// that lead there.
 fn check(name: &str, bounded: BoundedModel) {
     let found = search(name, &bounded, 1, Duration::from_secs(600));
     if let Some(broken) = found.broken {
@@ -49,10 +49,10 @@ fn check(name: &str, bounded: BoundedModel) {
     assert_on_page(name, &found.cells);
 }
 
-/// Fails unless a table in `docs/model-check.md` has these cells. Commas in the page are ignored.
+/// Fails unless a table in `docs/code/model-check.md` has these cells. Commas in the page are ignored.
 fn assert_on_page(name: &str, cells: &str) {
-    let page = include_str!("../../../docs/model-check.md").replace(',', "");
-    assert!(page.contains(cells), "{name}: update its row in docs/model-check.md to {cells}");
+    let page = include_str!("../../../docs/code/model-check.md").replace(',', "");
+    assert!(page.contains(cells), "{name}: update its row in docs/code/model-check.md to {cells}");
 }
 
 /// Like [`check`], but for large searches, which may end before they are complete.

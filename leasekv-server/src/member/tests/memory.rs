@@ -21,8 +21,8 @@ use leasekv::id::Id;
 const SEED: u64 = 7;
 const IDLE_TIME: Duration = Duration::from_secs(10);
 const MAX_MEMORY: usize = 1 << 20;
-/// The sum in `docs/production.md`, without its minimum sizes: twice the keys, which take up to three times what is
-/// counted for them, three times for one request, and the rest for the log.
+/// The sum in `docs/server/production.md`, without its minimum sizes: twice the keys, which take up to three times what
+/// is counted for them, three times for one request, and the rest for the log.
 const MAX_PEAK: i64 = 12 * MAX_MEMORY as i64;
 /// What a member without keys and entries may hold: buffers, and the interpreter for scripts.
 const FIXED_BYTES: i64 = 512 << 10;

@@ -1,5 +1,5 @@
-//! Clients that take locks with fencing numbers, as `docs/locks.md` explains to users. Sometimes a client writes after
-//! its lock has expired. That write must fail if another client has taken the lock in the meantime.
+//! Clients that take locks with fencing numbers, as `docs/server/locks.md` explains to users. Sometimes a client writes
+//! after its lock has expired. That write must fail if another client has taken the lock in the meantime.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ if redis.call('GET', KEYS[1]) == ARGV[1] then
 end
 return 0
 ";
-/// A fenced write, as in `docs/locks.md`. If `ARGV[1]` is still the lock's latest fencing number, the script appends
-/// `ARGV[2]` to the list `KEYS[2]`. Otherwise it returns 0.
+/// A fenced write, as in `docs/server/locks.md`. If `ARGV[1]` is still the lock's latest fencing number, the script
+/// appends `ARGV[2]` to the list `KEYS[2]`. Otherwise it returns 0.
 const WRITE: &str = "\
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then
   return 0
@@ -248,7 +248,7 @@ fn writes_of_earlier_holders_are_refused() {
 
 #[test]
 fn the_page_for_users_has_the_same_scripts() {
-    let page = include_str!("../../../../docs/locks.md");
+    let page = include_str!("../../../../docs/server/locks.md");
     for script in [ACQUIRE, RELEASE] {
         assert!(page.contains(script), "{script}");
     }

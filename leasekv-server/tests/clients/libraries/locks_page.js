@@ -1,11 +1,11 @@
-// The JavaScript code of `docs/locks.md`, with the test's cluster.
+// The JavaScript code of `docs/server/locks.md`, with the test's cluster.
 
 const assert = require("node:assert");
 const fs = require("node:fs");
 const path = require("node:path");
 const { connection } = require("../members");
 
-const page = fs.readFileSync(path.join(__dirname, "../../../../docs/locks.md"), "utf8");
+const page = fs.readFileSync(path.join(__dirname, "../../../../docs/server/locks.md"), "utf8");
 const [, code] = page.match(/```js\n(.*?)```/s);
 const url = /"redis:.*"/;
 assert.match(code, url);

@@ -1,4 +1,4 @@
-"""Runs the Python example from `docs/locks.md` against the test cluster."""
+"""Runs the Python example from `docs/server/locks.md` against the test cluster."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,7 @@ from typing import Any
 
 from members import connect
 
-page = (Path(__file__).resolve().parents[4] / "docs/locks.md").read_text()
+page = (Path(__file__).resolve().parents[4] / "docs/server/locks.md").read_text()
 (code,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
 before, after = code.split('redis.Redis.from_url("redis://10.0.0.1:6379")')
 code = f"{before}connect(){after}"

@@ -1,0 +1,75 @@
+#!/usr/bin/env python3
+"""Makes the pictures of the report in this folder again. Needs `chromium`.
+
+Usage: make.py [BENCH]. BENCH is a `leasekv-sim` that is already built; by default, `./run` builds one.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[2]
+PARTITIONS = "advanced-4 --seed 7"
+# For each picture: the run, and the JavaScript that does on its page what a reader would do.
+PICTURES = {
+    "clean": ("simple-1 --seed 1", ""),
+    "partition": (PARTITIONS, ""),
+    "kill": (
+        PARTITIONS,
+        "[...document.querySelectorAll('.event')].find((it) => it.textContent.includes('Kills')).click()",
+    ),
+    "request": (
+        PARTITIONS,
+        "document.querySelector('#search').value = '#190'; document.querySelector('#follow').click()",
+    ),
+    "violation": ("extra/beyond-bound --seed 0", ""),
+    "sweep": ("crash-3 --seeds 12", "document.querySelector('figure summary').click()"),
+}
+
+
+def draw(bench: str, run: str, page: Path) -> None:
+    """Writes the report of a run, which may have failed."""
+    command: list[str | Path] = [bench, "-r", "leasekv", *run.split(), "--virtual", "--report", page]
+    environment = {**os.environ, "LEASEKV_COMMAND": "./run"}
+    environment.pop("LEASEKV_OPTIONS", None)
+    environment.pop("RUST_LOG", None)
+    status = subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, check=False).returncode
+    if status not in (0, 1):
+        sys.exit(f"make.py: the bench ended with status {status} for {run}")
+
+
+def photograph(page: Path, action: str, picture: Path) -> None:
+    with page.open("a", encoding="utf-8") as file:
+        file.write(f"<script>addEventListener('load', () => setTimeout(() => {{ {action} }}, 500))</script>")
+    options = [
+        "--headless",
+        "--no-sandbox",
+        "--disable-gpu",
+        "--disable-background-networking",
+        "--disable-component-update",
+        "--hide-scrollbars",
+        "--window-size=1280,800",
+        "--virtual-time-budget=3000",
+        f"--user-data-dir={page.parent / 'profile'}",
+        f"--screenshot={picture}",
+    ]
+    subprocess.run(["chromium", *options, page.as_uri()], capture_output=True, check=True, timeout=120)
+
+
+def main() -> None:
+    bench = os.path.abspath(sys.argv[1]) if len(sys.argv) > 1 else "./run"
+    with tempfile.TemporaryDirectory() as directory:
+        for name, (run, action) in PICTURES.items():
+            page, picture = Path(directory, f"{name}.html"), HERE / f"report-{name}.png"
+            draw(bench, run, page)
+            photograph(page, action, picture)
+            print(picture.relative_to(ROOT))
+
+
+if __name__ == "__main__":
+    main()
