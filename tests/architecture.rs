@@ -137,8 +137,8 @@ fn the_modules_of_the_server_form_no_circle() {
     }
 }
 
-/// The tables "The way of …" in `docs/architecture.md` name source files, each followed by some of its functions.
-/// Checks that those files really define these functions.
+/// The tables "The way of …" in `docs/code/architecture.md` name source files, each followed by some of its
+/// functions. Checks that those files really define these functions.
 #[test]
 fn the_tour_names_real_files_and_functions() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -146,7 +146,7 @@ fn the_tour_names_real_files_and_functions() {
     for package in ["src", "leasekv-server/src"] {
         collect_files(&root.join(package), &mut sources);
     }
-    let page = include_str!("../docs/architecture.md");
+    let page = include_str!("../docs/code/architecture.md");
     let (_, tour) = page.split_once("## The way of a put").expect("the start");
     let (tour, _) = tour.split_once("## Departures").expect("the end");
     let places = tour.lines().filter_map(|row| row.split('|').nth(1));
