@@ -8,8 +8,11 @@ use super::requests::Requests;
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
-/// The retry interval for a leadership transfer. The successor is usually elected within this time.
+/// The retry interval for a leadership transfer. On fast disks, the successor is usually elected within this time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
+/// A successor that was asked gets the time of this many commits more, to store its vote. A retry logs another entry, which
+/// the successor would lack, so that it would get no votes.
+const COMMITS_TO_WAIT: u32 = 3;
 /// How long a leader that was asked to hand over to any voter does so again whenever it is elected itself.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -133,7 +136,10 @@ impl Succession {
             if let Some(Handover::Transfer { has_asked, .. }) = &mut self.handover {
                 *has_asked |= is_asking;
             }
-            self.due_at = now + RETRY_INTERVAL;
+            let log = core.consensus.log();
+            let last_commit =
+                log.held_since(log.last_index()).filter(|_| is_asking).map_or(Duration::ZERO, |at| now.since(at));
+            self.due_at = now + RETRY_INTERVAL + COMMITS_TO_WAIT * last_commit;
         }
     }
 

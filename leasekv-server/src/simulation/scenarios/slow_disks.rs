@@ -124,3 +124,16 @@ fn a_split_vote_on_stalled_disks_ends_in_time() {
         assert_eq!(world.wait_for("a new attempt", two_syncs + SECOND / 4, |it| !is_candidate(it, first)), Ok(()));
     }
 }
+
+#[test]
+fn a_hand_over_on_slow_disks_takes_one_election() {
+    for seed in 0..5 {
+        let mut world = quiet_world(seed, Plan::default());
+        (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(150)));
+        let (leader, before) = (world.cluster.leader(), term(&mut world));
+        world.cluster.stop(leader, None);
+        world.run_for(2 * SECOND);
+        assert!(world.cluster.machines[leader].process.is_none(), "seed {seed}");
+        assert_eq!((world.cluster.leader_count(), term(&mut world)), (1, before + 1), "seed {seed}");
+    }
+}
