@@ -93,8 +93,8 @@ pub(super) struct Proposer {
     pub needs_entry: bool,
     /// The number of a checkpoint that this leader has to log.
     checkpoint_wanted: Option<u64>,
-    /// Whether a link has opened since the last turn.
-    has_new_link: bool,
+    /// Whether a link has opened since the last turn, or the leadership has changed.
+    may_send_old_entries: bool,
 }
 
 impl Proposer {
@@ -106,11 +106,12 @@ impl Proposer {
     }
 
     pub(super) fn note_link_opened(&mut self) {
-        self.has_new_link = true;
+        self.may_send_old_entries = true;
     }
 
     pub(super) fn note_leadership_changed(&mut self) {
         (self.needs_entry, self.checkpoint_wanted) = (false, None);
+        self.may_send_old_entries = true;
     }
 
     pub(super) fn next_step(
@@ -198,7 +199,7 @@ impl Proposer {
 
     /// Appends an entry with the current time if old ones are being sent. The log ended at `last` before this turn's steps.
     pub(super) fn end_turn(&mut self, last: Index, core: &mut Core, requests: &mut Requests) {
-        let is_sending = std::mem::take(&mut self.has_new_link) || core.consensus.log().last_index() > last;
+        let is_sending = std::mem::take(&mut self.may_send_old_entries) || core.consensus.log().last_index() > last;
         if is_sending && must_follow_old_entries(core, requests) {
             let batch = core.log_time.stamp(core.consensus.now(), LogVersion::FIRST, None, &[]);
             let id = core.consensus.propose(batch).expect("this member leads");

@@ -41,6 +41,31 @@ fn fail_over(world: &mut World, leader: usize, spare: usize, end: Duration) -> u
     leader
 }
 
+/// Starts a follower, and runs until it has the leader's log, but no commit has made the leader log anything else.
+fn catch_up(world: &mut World, follower: usize, leader: usize) {
+    world.cluster.set_sync(follower, SECOND / 10);
+    world.cluster.start(follower);
+    let waited = world.wait_for("the last entry", 3 * SECOND, |it| {
+        let [own, other] = [leader, follower].map(|index| it.cluster.member(index).consensus().log().last());
+        own == other && !it.cluster.member(leader).is_logging_outcome()
+    });
+    assert_eq!(waited, Ok(()));
+}
+
+#[test]
+fn keys_expire_in_time_after_an_entry_has_waited_for_an_election() {
+    let mut world = cluster(1, usize::MAX);
+    let first = world.cluster.leader();
+    let (second, third) = ((first + 1) % 3, (first + 2) % 3);
+    world.cluster.crash(third);
+    let end = set_key(&mut world, first);
+    world.run_for(SECOND / 5);
+    world.cluster.crash(first);
+    world.run_for(3 * SECOND);
+    catch_up(&mut world, third, second);
+    assert_eq!(fail_over(&mut world, second, first, end), third);
+}
+
 #[test]
 fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
     let outcome_of_several_parts = "for i = 1, 50 do redis.call('SET', 'other' .. i, 'value') end";
@@ -54,14 +79,7 @@ fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
         world.run_for(SECOND / 20);
         world.send_all(client, &[write]);
         world.run_for(SECOND * 5 / 2);
-        // The leader is to fail before a commit makes it log anything else.
-        world.cluster.set_sync(follower, SECOND / 10);
-        world.cluster.start(follower);
-        let waited = world.wait_for("the last entry", 2 * SECOND, |it| {
-            let [own, other] = [leader, follower].map(|index| it.cluster.member(index).consensus().log().last());
-            own == other && !it.cluster.member(leader).is_logging_outcome()
-        });
-        assert_eq!(waited, Ok(()));
+        catch_up(&mut world, follower, leader);
         assert_eq!(fail_over(&mut world, leader, spare, end), follower);
     }
 }
