@@ -292,11 +292,14 @@ impl<'a> Reply<'a> {
         self.to.truncate(end);
     }
 
-    /// Writes a reply that was encoded earlier, converting it to this encoder's protocol version.
+    /// Writes a reply that was encoded earlier, converting it to this encoder's protocol version. It may come from a
+    /// snapshot, so this stops at anything malformed.
     pub(super) fn replay(&mut self, mut reply: &[u8]) {
-        while let Some(end) = memchr::memchr(b'\r', reply) {
-            let (kind, line) = (reply[0], &reply[1..end]);
-            reply = &reply[end + 2..];
+        while let Some(end) = memchr::memchr(b'\r', reply)
+            && let Some(([kind, line @ .., _, _], rest)) = reply.split_at_checked(end + 2)
+        {
+            let kind = *kind;
+            reply = rest;
             let count = || integer(line).map_or(0, |count| count as usize);
             match kind {
                 b'_' => self.null(),
@@ -311,11 +314,13 @@ impl<'a> Reply<'a> {
                 b'%' => self.map(count()),
                 b'~' => self.set(count()),
                 b'$' | b'=' => {
-                    let text = &reply[..count()];
-                    reply = &reply[count() + 2..];
+                    let Some(([text @ .., _, _], rest)) = reply.split_at_checked(count().saturating_add(2)) else {
+                        return;
+                    };
+                    reply = rest;
                     // A verbatim string begins with a four-byte prefix, such as `txt:`.
                     match kind {
-                        b'=' => self.verbatim_as(&text[..3], &text[4..]),
+                        b'=' if text.len() >= 4 => self.verbatim_as(&text[..3], &text[4..]),
                         _ => self.bulk(text),
                     }
                 }
@@ -338,6 +343,15 @@ impl<'a> Reply<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_malformed_stored_reply_ends_without_a_panic() {
+        for stored in ["\r\n", ":1\r", "$5\r\nab", "$-1\r\n", "=1\r\na\r\n"] {
+            let mut bytes = Vec::new();
+            Reply::new(Protocol::Resp2, &mut bytes).replay(format!("+OK\r\n{stored}").as_bytes());
+            assert!(bytes.starts_with(b"+OK\r\n"), "{stored:?}");
+        }
+    }
 
     #[test]
     fn each_protocol_has_its_own_types() {
