@@ -146,6 +146,7 @@ fn play_mix(count: u64) {
         Case::DeadlineWithoutLease,
         Case::DeadlineWithoutMember,
         Case::CleanStop,
+        Case::ClosedBySnapshot,
         Case::TwinsCompared,
         Case::TwinsLeftBlocked,
     ];

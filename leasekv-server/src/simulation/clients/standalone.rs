@@ -117,7 +117,7 @@ fn play_mix(count: u64) {
         coverage.add(&assert_no_violations(count * twentieths.start / 20..count * twentieths.end / 20, &plan));
     }
     println!("{coverage:?}");
-    assert!(coverage.has(Case::WriteAcrossFailover) && coverage.has(Case::ClosedBySnapshot));
+    assert!(coverage.has(Case::WriteAcrossFailover));
 }
 
 #[test]
