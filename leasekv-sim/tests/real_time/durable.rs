@@ -45,7 +45,14 @@ fn what_is_acknowledged_survives_two_hundred_kills() {
     survives(200);
 }
 
+/// A run proves something only if the cluster has acknowledged puts between the kills. On an overloaded machine it may
+/// acknowledge few, and then another run follows. Every run is checked.
 fn survives(kills: usize) {
+    assert!((0..3).any(|_| acknowledged_in_a_run(kills) > 10 * kills), "too few puts were acknowledged");
+}
+
+/// Checks a run, and returns the number of its acknowledged puts.
+fn acknowledged_in_a_run(kills: usize) -> usize {
     let seed: u32 = rand::random();
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed.into());
     let (events, lifetime) = events(kills, &mut rng);
@@ -63,8 +70,6 @@ fn survives(kills: usize) {
     let mut operations = history.operations;
     let is_put = |it: &&Operation| it.kind == Kind::Put && it.returned_ns.is_some();
     let acknowledged = operations.iter().filter(is_put).count();
-    // The test proves something only if the cluster has acknowledged puts between the kills.
-    assert!(acknowledged > 10 * kills, "{acknowledged}; {context}");
     let all = directory.path().join("replicas").join(format!("kills.seed-{seed}"));
     let keys = read_once_more(&all, &mut operations);
     match check(&operations) {
@@ -83,6 +88,7 @@ fn survives(kills: usize) {
         outages.get(outages.len() / 2).unwrap_or(&0.0),
         outages.last().unwrap_or(&0.0),
     );
+    acknowledged
 }
 
 /// Returns a schedule that kills replicas at random times, and the schedule's length in seconds.
