@@ -43,6 +43,8 @@ pub struct Client {
     /// Since when all of the client's reads and writes have been redirected to the leader; `None` if the last one was
     /// not.
     pub redirected_since: Option<Time>,
+    /// When a read has last suggested that more of a pipeline follows.
+    pub(super) pipelined_at: Option<Time>,
     /// The commands since `MULTI`; `None` outside a transaction.
     pub transaction: Option<Box<Transaction>>,
     /// The client's active `WATCH` requests, serialized for inclusion in its next
@@ -197,6 +199,7 @@ impl Client {
             is_readonly: false,
             needs_leader: false,
             redirected_since: None,
+            pipelined_at: None,
             transaction: None,
             watches: Vec::new(),
             database: 0,

@@ -127,7 +127,10 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
     // Disconnect a client that keeps ignoring `MOVED`. Do so after the loop, so that every request in its pipeline
     // still gets a reply.
     let since = client.redirected_since;
-    let is_amid_pipeline = at < bytes.len() || bytes.len() >= LONG_READ_BYTES;
+    if at < bytes.len() || bytes.len() >= LONG_READ_BYTES {
+        client.pipelined_at = Some(now);
+    }
+    let is_amid_pipeline = client.pipelined_at.is_some_and(|at| now.since(at) < REDIRECTED_FOR);
     let patience = if is_amid_pipeline { 10 * REDIRECTED_FOR } else { REDIRECTED_FOR };
     is_closing |= since.is_some_and(|since| now.since(since) >= patience);
     connection.is_closing |= is_closing;
