@@ -6,6 +6,7 @@ use crate::member::forwarding::Availability;
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{ConnectionId, words};
 use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 
 /// With its jitter, this is still longer than the longest lease.
@@ -160,10 +161,12 @@ fn reads_of_a_consumer_group_without_block_outlast_a_failover() {
 
 #[test]
 fn a_transaction_at_a_follower_counts_the_subscription_before_it() {
-    for seed in 0..10 {
+    for seed in 0..30 {
         let mut world = quiet_world(seed, Plan::default());
         let follower = (world.cluster.leader() + 1) % 3;
         let client = world.connect_standalone(follower);
+        // The leader may then take a turn between two messages.
+        with_network(|network| network.split_probability = 0.9);
         world.send_all(client, &["HELLO 3", "SUBSCRIBE news", "MULTI", "PUBLISH news x", "EXEC"].map(words));
         world.await_replies(5);
         assert_eq!(world.replies(client)[4], "*1\r\n:1\r\n", "seed {seed}");
