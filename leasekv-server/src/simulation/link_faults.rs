@@ -5,6 +5,8 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
+use super::clients::connection::request;
+use super::clients::direct::quiet_world;
 use super::cluster::{Cluster, id};
 use super::coverage::Case;
 use super::scenarios::calm_world_of;
@@ -226,6 +228,35 @@ fn stalled_connections_are_opened_again_within_seconds() {
         let waited = world.wait_for("working links", 6 * SECOND, |it| is_whole(&it.cluster));
         assert_eq!(waited, Ok(()), "seed {seed}");
     }
+}
+
+/// Plays a leader that runs `scripts` endless scripts, one in each turn. Returns the world and that leader.
+fn busy_leader(ticks_us: &'static [u64], scripts: usize) -> (World, usize) {
+    let mut world = quiet_world(1, Plan { has_scripts: true, ticks_us, ..Plan::default() });
+    let leader = world.cluster.leader();
+    for _ in 0..scripts {
+        let client = world.connect_standalone(leader);
+        world.send_all(client, &[request(&["EVAL", "while true do end", "0"])]);
+    }
+    world.run_for(SECOND / 5);
+    (world, leader)
+}
+
+#[test]
+fn a_stalled_connection_to_a_member_that_is_busy_again_and_again_is_replaced() {
+    let (mut world, leader) = busy_leader(&[5_000], 40);
+    let follower = (leader + 1) % 3;
+    stall(&mut world.cluster, follower, leader);
+    assert_eq!(world.wait_for("working links", 7 * SECOND, |it| is_whole(&it.cluster)), Ok(()));
+}
+
+#[test]
+fn the_connections_to_a_member_stay_during_its_long_commands() {
+    let (mut world, leader) = busy_leader(&[50_000], 5);
+    let link = || with_network(|network| network.link((leader + 1) % 3, leader));
+    let before = link();
+    world.await_replies(5);
+    assert!(before.is_some() && link() == before && world.cluster.now > 20 * SECOND);
 }
 
 #[test]

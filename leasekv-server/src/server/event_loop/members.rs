@@ -46,8 +46,10 @@ impl Server {
         while let Some(frame) = frames::next_frame(bytes, &mut at)? {
             has_ping |= matches!(frame, Frame::Ping);
             has_answer |= frame.is_answer();
-            if matches!(frame, Frame::Busy) {
-                lock(&self.links).note_busy(from, now);
+            match frame {
+                Frame::Busy => lock(&self.links).note_busy(from, now),
+                Frame::Ping => lock(&self.links).note_ping(from),
+                _ => {}
             }
             self.shared.node.receive(now, from, frame);
         }

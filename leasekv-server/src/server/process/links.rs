@@ -305,8 +305,17 @@ impl Links {
         for link in self.links.iter_mut().filter(|link| link.to == to) {
             match &mut link.state {
                 State::Opening(_, attempt) if attempt.is_connected => attempt.since = now,
-                State::Open(_, liveness, _) => liveness.note_answer(now),
+                State::Open(_, liveness, _) => liveness.note_busy(now),
                 _ => {}
+            }
+        }
+    }
+
+    /// Records that member `to` has pinged on its own link, and so has ended a turn.
+    pub(crate) fn note_ping(&mut self, to: Id) {
+        for link in self.links.iter_mut().filter(|link| link.to == to) {
+            if let State::Open(_, liveness, _) = &mut link.state {
+                liveness.note_peer_ping();
             }
         }
     }

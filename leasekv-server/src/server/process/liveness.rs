@@ -19,6 +19,8 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const ACK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long an incoming connection may be silent. The opening side normally gives up first.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this many long turns without an answer, a peer's being busy is no excuse. It reads its links in each turn.
+const MAX_EXCUSED_TURNS: u8 = 3;
 /// An older release answers only whole messages. This much time is allowed for each of their bytes.
 const TIME_PER_BYTE: Duration = Duration::from_micros(1);
 
@@ -32,11 +34,22 @@ pub struct Outgoing {
     awaiting_since: Option<Time>,
     /// The additional time that an older release gets, for the longest message so far.
     allowance: Duration,
+    /// Whether the peer has said that it is busy, and has not pinged since.
+    is_peer_busy: bool,
+    /// The long turns that the peer has ended without answering.
+    excused_turns: u8,
 }
 
 impl Outgoing {
     pub fn new(takes_pings: bool, now: Time) -> Outgoing {
-        Outgoing { takes_pings, ping_at: now, awaiting_since: None, allowance: Duration::ZERO }
+        Outgoing {
+            takes_pings,
+            ping_at: now,
+            awaiting_since: None,
+            allowance: Duration::ZERO,
+            is_peer_busy: false,
+            excused_turns: 0,
+        }
     }
 
     /// Whether a ping is due. If so, schedules the next one.
@@ -59,9 +72,24 @@ impl Outgoing {
         }
     }
 
-    /// Records a sign that the peer gets this link's bytes, or is too busy to read them.
+    /// Records that the peer is too busy to read, and so cannot answer.
+    pub(super) fn note_busy(&mut self, now: Time) {
+        self.is_peer_busy = true;
+        if self.excused_turns < MAX_EXCUSED_TURNS {
+            self.awaiting_since = self.awaiting_since.map(|_| now);
+        }
+    }
+
+    /// Records a ping on the peer's own link, which it sends only at the end of a turn.
+    pub(super) fn note_peer_ping(&mut self) {
+        if std::mem::take(&mut self.is_peer_busy) && self.awaiting_since.is_some() {
+            self.excused_turns = self.excused_turns.saturating_add(1);
+        }
+    }
+
+    /// Records a sign that the peer gets this link's bytes.
     pub fn note_answer(&mut self, now: Time) {
-        self.awaiting_since = None;
+        (self.awaiting_since, self.excused_turns) = (None, 0);
         if !self.takes_pings {
             self.ping_at = now + PING_INTERVAL;
         }
