@@ -232,7 +232,7 @@ impl Cluster {
             }
         });
         *busy_until = self.now + work;
-        self.note_work(work);
+        self.note_work(index, work);
         if part == Part::Output {
             self.store(index);
             self.note_turn(index);

@@ -90,7 +90,7 @@ pub(crate) struct Duty {
     owed_at: Duration,
     /// When it was last in touch with a working leader, or started.
     led_at: Duration,
-    /// Its applied index, and when it got there.
+    /// Its applied index, and when it got there. The time of its long commands since then is added: that is no outage.
     applied: (Index, Duration),
     /// When it has last had an [outage](Cause::Outage).
     outage_at: Option<Duration>,
@@ -137,9 +137,10 @@ impl Cluster {
         self.disturbance.clean_stop = is_clean.then_some((index, self.machines[index].life, self.now));
     }
 
-    pub(crate) fn note_work(&mut self, work: Duration) {
+    pub(crate) fn note_work(&mut self, index: usize, work: Duration) {
         self.disturbance.work += work;
         if work >= LONG_WORK {
+            self.machines[index].duty.applied.1 += work;
             self.disturbance.work += 2 * self.longest_sync();
             self.disturbance.clean_stop = None;
         }
