@@ -159,7 +159,7 @@ fn play_mix(count: u64) {
 
 #[test]
 fn requests_end_in_time_during_faults() {
-    play_mix(20);
+    play_mix(30);
 }
 
 /// Plays 10,000 runs, or `COUNT=N`. To choose others, set `SEEDS=A..B` and `MEMBERS=N`.
