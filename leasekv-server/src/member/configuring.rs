@@ -8,7 +8,7 @@ use ::log::info;
 use super::commit_latency::CommitLatency;
 use super::core::Core;
 use super::format::Format;
-use super::goal::{Goal, GoalError, Health, Step};
+use super::goal::{Goal, GoalError, HANDING_OVER, Health, Step};
 use super::handover::Succession;
 use super::peers::Peers;
 use super::proposing::Proposer;
@@ -69,7 +69,7 @@ impl Configurator {
             Ok(Step::Reached(id)) => Ok(id),
             Ok(Step::Configure(next)) if next.removed.contains(&core.id()) => {
                 succession.begin_removal(self.handover_timeout(core), core.consensus.now());
-                waiting("the leader hands over to another member")
+                waiting(HANDING_OVER)
             }
             Ok(Step::Configure(next)) => {
                 core.consensus.propose_configuration(next);

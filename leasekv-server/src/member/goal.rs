@@ -6,6 +6,9 @@
 use leasekv::consensus::{Change, Configuration};
 use leasekv::id::Id;
 
+/// The reason to wait that a leader gives if the goal removes it. The operator's command recognizes this text.
+pub(crate) const HANDING_OVER: &str = "the leader hands over to another member";
+
 /// A requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
 
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
@@ -56,6 +57,16 @@ fn a_follower_and_the_leader_are_replaced_while_they_run() {
         cluster.assert_leaves(old);
         cluster.assert_works();
     }
+}
+
+/// A client in cluster mode may know no other member, so it must be redirected before the process ends.
+#[test]
+fn a_leader_stays_for_a_second_before_it_is_removed() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let (leader, start) = (cluster.leader(), Instant::now());
+    cluster.run_member(&format!("remove {}", leader + 1));
+    assert!(start.elapsed() >= Duration::from_secs(1), "it was removed after {:?}", start.elapsed());
+    cluster.assert_leaves(leader);
 }
 
 /// Starts `leasekv-server member` with the arguments in `line`. Returns the running process once it reports that it

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use log::{info, warn};
 
+use crate::member::goal::HANDING_OVER;
 use crate::server::config::settings::{Settings, read_address, read_id};
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::COMMAND;
@@ -16,6 +17,9 @@ use leasekv::disk::{self, Directory, DirectoryOwner};
 
 /// The pause before a membership request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
+/// The pause between a leader's hand-over and its removal. Meanwhile it redirects its clients, which may know no other
+/// present member.
+const REDIRECTING: Duration = Duration::from_secs(1);
 /// The longest wait for a connection or a reply, after which another member is tried.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a new member keeps trying to join the cluster.
@@ -165,6 +169,7 @@ impl<'s> Cluster<'s> {
             let server = Server::resolve_and_connect(&address, self.settings, TIMEOUT);
             // If a retry is needed, send it to another member: the one at `address` may be cut off from the majority.
             self.addresses.rotate_left(1);
+            let mut pause = PAUSE;
             match server.and_then(|mut server| server.request(&request)) {
                 Ok(text) => {
                     self.prefer(&address);
@@ -184,7 +189,12 @@ impl<'s> Cluster<'s> {
                     failures = 0;
                     match ErrorReply::parse(&error) {
                         ErrorReply::Moved(leader) => self.prefer(leader),
-                        ErrorReply::TryAgain(waiting) => waiting.clone_into(&mut reason),
+                        ErrorReply::TryAgain(waiting) => {
+                            if waiting.starts_with(HANDING_OVER) {
+                                pause = REDIRECTING;
+                            }
+                            waiting.clone_into(&mut reason);
+                        }
                         _ => return Err(explained(&error, &address)),
                     }
                 }
@@ -196,7 +206,7 @@ impl<'s> Cluster<'s> {
                 report(&reason);
                 reported = (Instant::now(), reason.clone());
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(pause.min(self.until.saturating_duration_since(Instant::now())));
         }
     }
 
