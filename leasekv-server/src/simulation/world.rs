@@ -9,7 +9,7 @@ use super::clients::caches::{CACHES, Cache};
 use super::clients::connection::{ConnectionId, Owner};
 use super::clients::twins::Twins;
 use super::clients::{CLIENTS, Clients};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, id};
 use super::event::Event;
 use super::machine::Machine;
 use super::operators::{OPERATORS, Operators, outlives_removal};
@@ -156,6 +156,12 @@ impl World {
             let limit = REFUSED_BACKOFF + Duration::from_secs(1);
             self.wait_for("the end of a refused, removed member", limit, |it| {
                 !(0..it.cluster.machines.len()).any(|index| outlives_removal(&it.cluster, index))
+            })?;
+            // After its last turn, a process has five seconds to deliver its replies.
+            self.wait_for("the exit of a removed member", Duration::from_secs(6), |it| {
+                let lingers = |machine: &Machine| machine.process.is_some() && machine.node().is_none();
+                let mut machines = it.cluster.machines.iter().enumerate();
+                !machines.any(|(index, machine)| it.cluster.is_removed(id(index)) && lingers(machine))
             })?;
         }
         self.operators.finish_changes(&mut self.cluster);
