@@ -24,7 +24,13 @@ impl Cluster {
     pub(crate) fn cut_off(&mut self, index: usize) {
         self.log(|| format!("{index} is cut off"));
         self.disturb(Duration::ZERO);
+        let sides = with_network(|network| network.sides);
         with_network(|network| network.sides[index] = false);
+        // Those that are cut off reach each other. So this heals a cut between this member and the earlier ones.
+        if sides[index] && sides[..self.machines.len()].contains(&false) {
+            let duty = &mut self.machines[index].duty;
+            duty.connected_at = duty.connected_at.max(self.now + RECONNECT_TIME);
+        }
     }
 
     pub(crate) fn reconnect(&mut self, index: usize) {
