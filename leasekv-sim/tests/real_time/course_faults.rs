@@ -1,10 +1,26 @@
 //! Short runs with the faults of the course's tests: lost messages, kills and partitions.
+//!
+//! Each scenario is played with processes at the course's highest rate of requests, and in virtual time at 2.4 times
+//! that rate. At the higher rate, so many puts share an append that the number of messages is close to the course's
+//! minimum. In real time it would sometimes fall below, because the size of the bursts depends on the machine.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
+
+/// How many times as long a scenario takes in real time: 200 requests in 12 s are the course's 500 in 30 s.
+const REAL_TIME_STRETCH: f64 = 2.4;
+/// The number of seeds for each scenario in virtual time.
+const VIRTUAL_SEEDS: u32 = 10;
+
+/// What the simulator has written about a run.
+struct Run {
+    result: Value,
+    history: Vec<Value>,
+    trace: Vec<Value>,
+}
 
 /// Returns the config for a 5 s run with 200 requests, half of them puts. Keys in `changes` are added or overridden.
 fn config(changes: &Value) -> Value {
@@ -33,17 +49,32 @@ fn config(changes: &Value) -> Value {
     config
 }
 
-/// Runs the simulator on `config(changes)`. Returns the results and the clients' history.
-fn run(changes: &Value) -> (Value, Vec<Value>) {
-    let (result, history, _) = run_with_trace(changes);
-    (result, history)
+/// Returns `config` with the same requests and events, spread over [`REAL_TIME_STRETCH`] times the lifetime.
+fn stretched(mut config: Value) -> Value {
+    let stretch = |seconds: &mut Value| *seconds = json!(seconds.as_f64().expect("seconds") * REAL_TIME_STRETCH);
+    stretch(&mut config["lifetime"]);
+    for event in config.get_mut("events").and_then(Value::as_array_mut).into_iter().flatten() {
+        stretch(&mut event["time"]);
+    }
+    config
 }
 
-fn run_with_trace(changes: &Value) -> (Value, Vec<Value>, Vec<Value>) {
+/// Plays `config(changes)` in virtual time, and then in real time.
+fn runs(changes: &Value) -> Vec<Run> {
+    let config = config(changes);
+    let in_virtual_time = |seed: u32| run(&config, &["--virtual", "--seed", &seed.to_string()]);
+    let mut runs: Vec<Run> = (0..VIRTUAL_SEEDS).map(in_virtual_time).collect();
+    runs.push(run(&stretched(config), &["--seed", "1"]));
+    runs
+}
+
+/// Runs the simulator, and checks what must hold in every scenario.
+fn run(config: &Value, arguments: &[&str]) -> Run {
     let directory = tempfile::tempdir().expect("a directory");
     let file = |name: &str| directory.path().join(name);
-    fs::write(file("config.json"), config(changes).to_string()).expect("a file");
+    fs::write(file("config.json"), config.to_string()).expect("a file");
     let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+        .args(arguments)
         .arg("--json")
         .arg(file("run.json"))
         .arg("--history")
@@ -68,7 +99,7 @@ fn run_with_trace(changes: &Value) -> (Value, Vec<Value>, Vec<Value>) {
     let (history, trace) = (lines("history.jsonl"), lines("trace.jsonl"));
     check_trace(&trace, &result, &history);
     assert!(!text.contains("@leasekv-state"), "{text}");
-    (result, history, trace)
+    Run { result, history, trace }
 }
 
 /// Checks that the trace agrees with the results and the history, and that it contains state reports from every
@@ -104,19 +135,21 @@ fn count_ok(history: &[Value]) -> usize {
 
 #[test]
 fn without_faults_every_request_is_answered() {
-    let (result, history) = run(&json!({}));
-    assert_eq!(result["unanswered"], 0);
-    assert_eq!(result["metrics"]["failures"], 0);
-    assert_eq!(result["metrics"]["duplicates"], 0);
-    assert_eq!(count_ok(&history), 200);
+    for Run { result, history, .. } in runs(&json!({})) {
+        assert_eq!(result["unanswered"], 0, "{result:#}");
+        assert_eq!(result["metrics"]["failures"], 0);
+        assert_eq!(result["metrics"]["duplicates"], 0);
+        assert_eq!(count_ok(&history), 200, "{result:#}");
+    }
 }
 
 #[test]
 #[ignore = "slow"]
 fn with_a_fifth_of_the_messages_lost_every_request_is_answered() {
-    let (result, history) = run(&json!({"drops": 0.2}));
-    assert_eq!(result["unanswered"], 0);
-    assert_eq!(count_ok(&history), 200);
+    for Run { result, history, .. } in runs(&json!({"drops": 0.2})) {
+        assert_eq!(result["unanswered"], 0, "{result:#}");
+        assert_eq!(count_ok(&history), 200, "{result:#}");
+    }
 }
 
 /// The longest time that a request took to be answered before `end_ns`.
@@ -134,20 +167,22 @@ fn slowest_answer_ns(history: &[Value], end_ns: u64) -> u64 {
 
 #[test]
 fn a_killed_leader_is_replaced() {
-    let (result, history, trace) = run_with_trace(&json!({"events": [{"type": "kill_leader", "time": 2}]}));
-    let outages = result["outages_ms"].as_array().expect("a list");
-    assert_eq!(outages.len(), 1, "{result:#}");
-    // A request is doomed if it reached the leader too shortly before the kill to be answered. How short that is depends on
-    // the machine, so the earlier answers tell it. Apart from those, at most 2 of the 200 requests may be lost, in flight
-    // between replicas.
-    let kill = trace.iter().find(|line| line["event"] == "fault" && line["kind"] == "kill").expect("a kill");
-    let killed_ns = kill["time_ns"].as_u64().expect("a time");
-    let too_late_ns = killed_ns - slowest_answer_ns(&history, killed_ns);
-    let is_doomed = |attempt: &&Value| {
-        attempt["to"] == kill["replica"] && attempt["time_s"].as_f64().is_some_and(|it| it * 1e9 >= too_late_ns as f64)
-    };
-    let doomed = result["unanswered_attempts"].as_array().into_iter().flatten().filter(is_doomed).count();
-    assert!(count_ok(&history) + doomed >= 198, "{result:#}");
+    for Run { result, history, trace } in runs(&json!({"events": [{"type": "kill_leader", "time": 2}]})) {
+        let outages = result["outages_ms"].as_array().expect("a list");
+        assert_eq!(outages.len(), 1, "{result:#}");
+        // A request is doomed if it reached the leader too shortly before the kill to be answered. How short that is
+        // depends on the machine, so the earlier answers tell it. Apart from those, at most 2 of the 200 requests may
+        // be lost, in flight between replicas.
+        let kill = trace.iter().find(|line| line["event"] == "fault" && line["kind"] == "kill").expect("a kill");
+        let killed_ns = kill["time_ns"].as_u64().expect("a time");
+        let too_late_ns = killed_ns - slowest_answer_ns(&history, killed_ns);
+        let is_doomed = |attempt: &&Value| {
+            attempt["to"] == kill["replica"]
+                && attempt["time_s"].as_f64().is_some_and(|it| it * 1e9 >= too_late_ns as f64)
+        };
+        let doomed = result["unanswered_attempts"].as_array().into_iter().flatten().filter(is_doomed).count();
+        assert!(count_ok(&history) + doomed >= 198, "{result:#}");
+    }
 }
 
 #[test]
@@ -161,9 +196,10 @@ fn killed_followers_are_not_missed() {
     // `end_wait` is long because some answers come late. Unlike in textbook Raft, a follower may be in charge of
     // answering a put. If that follower is killed, the leader sends the answer only after a timeout.
     let changes = json!({"events": events, "drops": 0.05, "start_wait": 6, "end_wait": 6});
-    let (result, history) = run(&changes);
-    assert_eq!(result["unanswered"], 0);
-    assert_eq!(count_ok(&history), 200);
+    for Run { result, history, .. } in runs(&changes) {
+        assert_eq!(result["unanswered"], 0, "{result:#}");
+        assert_eq!(count_ok(&history), 200, "{result:#}");
+    }
 }
 
 #[test]
@@ -172,6 +208,7 @@ fn partitions_delay_but_lose_nothing() {
         {"type": "part_hard", "time": 1}, {"type": "part_end", "time": 2.5},
         {"type": "part_easy", "time": 3}, {"type": "part_end", "time": 4.5}
     ]);
-    let (_, history) = run(&json!({"events": events, "drops": 0.05}));
-    assert_eq!(count_ok(&history), 200);
+    for Run { result, history, .. } in runs(&json!({"events": events, "drops": 0.05})) {
+        assert_eq!(count_ok(&history), 200, "{result:#}");
+    }
 }
