@@ -218,6 +218,11 @@ impl Jobs {
         added.filter(|job| !self.runs.contains_key(job)).collect()
     }
 
+    /// A number that grows when a job is acknowledged, and when it runs for the first time.
+    fn progress(&self) -> usize {
+        self.added.len() + self.runs.len()
+    }
+
     fn repeats(&self) -> usize {
         self.runs.values().map(|runs| runs - 1).sum()
     }
@@ -304,15 +309,26 @@ impl Queue {
 
     /// Waits until the jobs satisfy the condition `holds`. Restarts a worker that exits, if that is expected for this
     /// library. Any other exit of the worker or the producer fails the test.
+    ///
+    /// The timeout starts again whenever the jobs make progress, because their rate depends on the machine.
     fn wait(&mut self, what: &str, holds: impl Fn(&Jobs) -> bool) -> Jobs {
-        wait_until(what, || {
-            assert!(!self.producer.has_ended(), "the producer has ended");
-            if self.worker.as_mut().is_some_and(Process::has_ended) {
-                assert!(self.library.restart == Restart::IfEnded, "the worker has ended");
-                self.start_worker();
+        let mut progress = 0;
+        loop {
+            let (jobs, is_done) = wait_until(what, || {
+                assert!(!self.producer.has_ended(), "the producer has ended");
+                if self.worker.as_mut().is_some_and(Process::has_ended) {
+                    assert!(self.library.restart == Restart::IfEnded, "the worker has ended");
+                    self.start_worker();
+                }
+                let jobs = Jobs::parse(&self.read("stdout"));
+                let is_done = holds(&jobs);
+                (is_done || jobs.progress() > progress).then_some((jobs, is_done))
+            });
+            if is_done {
+                return jobs;
             }
-            Some(Jobs::parse(&self.read("stdout"))).filter(&holds)
-        })
+            progress = jobs.progress();
+        }
     }
 
     fn read(&self, name: &str) -> String {
