@@ -1,9 +1,14 @@
-//! Hands the leadership to another member: for a shutdown, for the leader's removal, or at an operator's request.
+//! Hands the leadership to another member: for a shutdown, for the leader's removal, because its disk hangs, or at an
+//! operator's request.
 
 use std::time::Duration;
 
+use ::log::warn;
+
 use super::core::Core;
 use super::goal::GoalError;
+use super::peers::Peers;
+use super::peers::handshake::DiskState;
 use super::requests::Requests;
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
@@ -15,6 +20,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(30);
 const COMMITS_TO_WAIT: u32 = 3;
 /// How long a leader that was asked to hand over to any voter does so again whenever it is elected itself.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The least time between two hand-overs because of the disk. Each one that fails is a pause for clients.
+const BROKEN_DISK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why this member gives up the leadership. While it does, new writes wait for the next leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +63,8 @@ pub(super) struct Succession {
     /// During a hand-over, the time of the next attempt to transfer the leadership.
     due_at: Time,
     failover: Option<Failover>,
+    /// When this member has last begun to hand over because of its disk; `None` while the disk works.
+    left_disk_at: Option<Time>,
 }
 
 impl Succession {
@@ -93,6 +102,21 @@ impl Succession {
             self.begin(Handover::Transfer { ends_at: now + timeout, to, has_asked: false }, now);
             let until = self.failover.map_or(now + FAILOVER_TIMEOUT, |it| it.until);
             self.failover = to.is_none().then_some(Failover { term: core.consensus.term(), until });
+        }
+    }
+
+    /// Hands over if this leader's disk does not work, as soon as the others can do without it.
+    pub(super) fn leave_broken_disk(&mut self, peers: &Peers, timeout: Duration, core: &Core) {
+        let now = core.consensus.now();
+        if peers.disk(core.id()) == DiskState::Works {
+            self.left_disk_at = None;
+        } else if self.left_disk_at.is_none_or(|at| now.since(at) >= BROKEN_DISK_INTERVAL)
+            && self.check_transfer(core).is_ok()
+            && peers.are_others_a_majority()
+        {
+            warn!("handing over the leadership because of this member's disk");
+            self.left_disk_at = Some(now);
+            self.begin_transfer(None, timeout, core);
         }
     }
 

@@ -343,6 +343,7 @@ impl Member {
         if peers.take_failover_request() == Some(self.core.consensus.term().0) {
             self.begin_transfer(None);
         }
+        self.succession.leave_broken_disk(peers, self.configurator.handover_timeout(&self.core), &self.core);
         self.space.lacks_disk = peers.lacks_disk_space();
         self.allow_version(peers.version());
         self.core.consensus.allow_bootstrap(peers.may_bootstrap(now));

@@ -80,3 +80,11 @@ pub struct StatusUpdate {
     #[serde(skip)]
     pub failover_term: Option<u64>,
 }
+
+/// Whether a member's disk makes its writes durable. On the wire, this follows a [`StatusUpdate`], unless the disk works.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum DiskState {
+    #[default]
+    Works,
+    Hangs,
+}

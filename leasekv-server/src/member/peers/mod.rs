@@ -60,7 +60,7 @@ use serde::de::DeserializeOwned;
 use super::Batch;
 use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::FIRST_VERSION;
-use handshake::{Handshake, HandshakeResponse, LogEnd, Refusal, Status, StatusUpdate};
+use handshake::{DiskState, Handshake, HandshakeResponse, LogEnd, Refusal, Status, StatusUpdate};
 use history::{History, VersionStamp};
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::consensus::{Consensus, Index, Members, Time};
@@ -86,6 +86,7 @@ pub struct Peers {
     history: History,
     /// The status that this member reports to its peers: whether it has a log, and whether its disk is nearly full.
     state: Status,
+    disk: DiskState,
     /// This member's last log index and current term.
     log: LogEnd,
     /// The membership according to this member's log.
@@ -138,6 +139,8 @@ struct Peer {
     displaced: Option<Process>,
     /// The peer's last known status. Inferred from Raft messages if the peer's release is too old to report a status.
     state: Option<Status>,
+    /// What the peer has last said about its disk. Releases up to 0.3.0 say nothing.
+    disk: DiskState,
     /// The last known version stamp of the peer's data directory. If the peer reconnects with an older stamp, it has
     /// lost data.
     stamp: Option<VersionStamp>,
@@ -249,6 +252,7 @@ impl Peers {
             version,
             history,
             state: Status::default(),
+            disk: DiskState::Works,
             log: LogEnd::default(),
             members: members.clone(),
             removed: BTreeSet::new(),
@@ -393,6 +397,31 @@ impl Peers {
         self.state = state;
     }
 
+    /// Sets the state of this member's disk, which the next status update reports.
+    pub(crate) fn set_disk(&mut self, disk: DiskState) {
+        if std::mem::replace(&mut self.disk, disk) != disk {
+            self.last_sent_status = None;
+        }
+    }
+
+    /// Records the state of a peer's disk, which has come with a status update.
+    pub(crate) fn note_disk(&mut self, from: Id, disk: DiskState) {
+        self.peer(from).disk = disk;
+    }
+
+    /// The state of the disk of any member, this one included.
+    pub(crate) fn disk(&self, id: Id) -> DiskState {
+        match id == self.members.own_id() {
+            true => self.disk,
+            false => self.peers.get(&id).map_or(DiskState::Works, |peer| peer.disk),
+        }
+    }
+
+    /// Whether the other voters could go on without this member: a majority is linked to it, and has working disks.
+    pub(crate) fn are_others_a_majority(&self) -> bool {
+        self.members.is_quorum(|id| self.is_linked(id) && self.disk(id) == DiskState::Works)
+    }
+
     /// Records this member's last log index and current term.
     pub fn set_log(&mut self, log: LogEnd) {
         self.log = log;
@@ -448,7 +477,7 @@ impl Peers {
         }
         let before = std::mem::replace(&mut peer.process, process);
         peer.displaced = was_connected.then_some(before);
-        peer.state = handshake.map(|it| it.state);
+        (peer.state, peer.disk) = (handshake.map(|it| it.state), DiskState::Works);
         let origin = handshake.and_then(|it| it.history.origin());
         if origin.is_some() && origin != peer.origin {
             // An accepted peer has another directory only if it was emptied before there was a log.

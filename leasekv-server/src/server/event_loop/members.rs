@@ -43,7 +43,7 @@ impl Server {
             self.disconnect(from, "the member has opened a new connection", is_old);
         }
         let (mut at, mut has_ping, mut has_answer) = (0, false, false);
-        while let Some(frame) = frames::next_frame(bytes, &mut at)? {
+        while let Some((frame, supplement)) = frames::next_with_supplement(bytes, &mut at)? {
             has_ping |= matches!(frame, Frame::Ping);
             has_answer |= frame.is_answer();
             match frame {
@@ -51,7 +51,7 @@ impl Server {
                 Frame::Ping => lock(&self.links).note_ping(from),
                 _ => {}
             }
-            self.shared.node.receive(now, from, frame);
+            self.shared.node.receive_with(now, from, frame, supplement);
         }
         if at < bytes.len() {
             self.shared.node.member.note_receiving(now, from);

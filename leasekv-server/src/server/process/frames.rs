@@ -17,7 +17,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::member::peers::handshake::{Handshake, HandshakeResponse, StatusUpdate};
+use crate::member::peers::handshake::{DiskState, Handshake, HandshakeResponse, StatusUpdate};
 use crate::member::{Batch, forwarding};
 use crate::server::config::settings::read_address;
 use leasekv::consensus::{Body, Message};
@@ -93,6 +93,14 @@ impl Frame {
     }
 }
 
+/// What a frame has behind its [`Frame`], which is public and exhaustive. Releases up to 0.3.0 ignore it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Supplement {
+    None,
+    /// Every status update has this.
+    Disk(DiskState),
+}
+
 /// Writes the beginning of a connection: [`MAGIC`], the version, and the first frame.
 pub fn write_opening(hello: &Hello<'_>, handshake: &Handshake, to: &mut Vec<u8>) {
     to.extend_from_slice(&MAGIC);
@@ -143,10 +151,17 @@ pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
 
 /// Writes a frame with a status update.
 pub fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
+    write_status_with(update, DiskState::Works, to);
+}
+
+pub(crate) fn write_status_with(update: &StatusUpdate, disk: DiskState, to: &mut Vec<u8>) {
     let start = to.len();
     write(to, |to| {
         encode(update, to);
-        if let Some(term) = &update.failover_term {
+        if disk != DiskState::Works {
+            // Term 0 has no leader, so it asks nobody to hand over.
+            encode(&(update.failover_term.unwrap_or(0), disk), to);
+        } else if let Some(term) = &update.failover_term {
             encode(term, to);
         }
     });
@@ -210,18 +225,25 @@ pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> 
 ///
 /// If the frame is longer than [`MAX_BYTES`] or invalid.
 pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
+    Ok(next_with_supplement(bytes, at)?.map(|(frame, _)| frame))
+}
+
+pub(crate) fn next_with_supplement(bytes: &[u8], at: &mut usize) -> Result<Option<(Frame, Supplement)>, String> {
     let flags = bytes.get(*at + 3).map_or(0, |byte| u32::from(*byte) << 24);
     let Some(frame) = next(bytes, at, MAX_BYTES)? else {
         return Ok(None);
     };
-    Ok(Some(match flags & STATUS_FLAG != 0 {
+    let mut supplement = Supplement::None;
+    let frame = match flags & STATUS_FLAG != 0 {
         _ if flags & FORWARDED_FLAG != 0 => Frame::Forwarded(take(frame)?.0),
         true if frame.is_empty() => Frame::Ping,
         false if frame.is_empty() => Frame::Busy,
         true => {
             let (update, rest) = take(frame)?;
-            let failover_term = take_if_any(rest)?;
-            Frame::StatusUpdate(StatusUpdate { failover_term, ..update })
+            let (term, rest) = if rest.is_empty() { (0, rest) } else { take(rest)? };
+            // A state that a later release may add must not break the connection.
+            supplement = Supplement::Disk(take(rest).map_or(DiskState::Works, |(disk, _)| disk));
+            Frame::StatusUpdate(StatusUpdate { failover_term: (term > 0).then_some(term), ..update })
         }
         false => {
             let (mut message, rest): (Message<Batch>, _) = take(frame)?;
@@ -230,7 +252,8 @@ pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String>
             }
             Frame::Message(message)
         }
-    }))
+    };
+    Ok(Some((frame, supplement)))
 }
 
 fn write(to: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
@@ -365,6 +388,17 @@ mod tests {
         assert_eq!(frame, Ok(Some(Frame::StatusUpdate(notice))));
         assert_eq!(next_frame(&bytes, &mut at), Ok(Some(Frame::Forwarded(question))));
         assert_eq!(at, bytes.len());
+    }
+
+    #[test]
+    fn the_state_of_a_disk_follows_a_status_update() {
+        for (failover_term, disk) in [(None, DiskState::Works), (None, DiskState::Hangs), (Some(3), DiskState::Hangs)] {
+            let (update, mut bytes) =
+                (StatusUpdate { moment: None, state: Status::default(), failover_term }, Vec::new());
+            write_status_with(&update, disk, &mut bytes);
+            let read = next_with_supplement(&bytes, &mut 0);
+            assert_eq!(read, Ok(Some((Frame::StatusUpdate(update), Supplement::Disk(disk)))));
+        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ use super::stream::{Output, Stream};
 use super::system::{self, Registry, TcpStream, Waker};
 use super::tls::Tls;
 use crate::member::peers::LinkState as Contact;
-use crate::member::peers::handshake::StatusUpdate;
+use crate::member::peers::handshake::{DiskState, StatusUpdate};
 use crate::member::{Batch, Peers};
 use crate::server::config::settings::Settings;
 use crate::server::storage::identity::Identity;
@@ -355,9 +355,13 @@ impl Links {
 
     /// Sends a status update to the other members. Skips members whose release is too old to understand it.
     pub fn broadcast_status(&mut self, update: &StatusUpdate) {
+        self.broadcast_status_with(update, DiskState::Works);
+    }
+
+    pub(crate) fn broadcast_status_with(&mut self, update: &StatusUpdate, disk: DiskState) {
         let links = self.links.iter_mut();
         for link in links.filter(|link| link.takes_status_updates && link.has_room(self.max_waiting_bytes)) {
-            frames::write_status(update, link.output.buffer_mut());
+            frames::write_status_with(update, disk, link.output.buffer_mut());
         }
     }
 

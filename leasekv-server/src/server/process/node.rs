@@ -9,13 +9,13 @@ use log::{info, warn};
 
 use super::checkpoints::Checkpoints;
 use super::clock::Clock;
-use super::frames::{self, Frame};
+use super::frames::{self, Frame, Supplement};
 use super::keep_alive::lock;
 use super::links::Links;
-use super::problem::Problem;
+use super::problem::{DISK_HANGS_AFTER, Problem, Unready};
 use super::system::{self, Directory};
 use crate::member::peers::INITIAL_MEMBERS;
-use crate::member::peers::handshake::Status;
+use crate::member::peers::handshake::{DiskState, Status};
 use crate::member::{Batch, Member, Options, Peers, Recovered};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
@@ -56,8 +56,10 @@ pub struct Node {
     has_led: bool,
     /// The last time that this member knew of a working leader, one that could reach a majority.
     working_leader_at: Option<Time>,
-    /// The reason why this member is not ready to serve clients, as last logged. `None` if it is ready.
+    /// The member's problem at the end of the last step.
     problem: Option<Problem>,
+    /// The reason why this member is not ready, as last logged. `None` if it is ready.
+    logged: Option<Unready>,
     /// Whether this member has been ready since it started.
     was_ready: bool,
     /// Whether this member may be ready without a vote.
@@ -66,6 +68,8 @@ pub struct Node {
     written: (Term, Option<Id>, LogId),
     /// The pending disk write, if any, that saves the persistent part of `self.peers`.
     storing_peers: Option<Ticket>,
+    /// When the disk has last completed a write of Raft, or had none to do.
+    disk_current_at: Time,
     /// Until this time, stale keys are put down to the member's own long turns.
     catches_up_until: Time,
     /// Whether the keys were fresh, or the member was catching up, when the present turn began.
@@ -167,10 +171,12 @@ impl Node {
             has_led,
             working_leader_at: None,
             problem: None,
+            logged: None,
             was_ready: false,
             may_be_learner: settings.is_learner,
             written: Default::default(),
             storing_peers: None,
+            disk_current_at: now,
             catches_up_until: Time::ZERO,
             was_current: false,
             frame: Vec::new(),
@@ -253,7 +259,10 @@ impl Node {
         let now = self.now();
         if let Some(number) = self.directory.durable(now)? {
             self.member.note_durable(now, number);
+            self.disk_current_at = now;
         }
+        let hangs = self.sync_wait(now) >= DISK_HANGS_AFTER;
+        self.peers.set_disk(if hangs { DiskState::Hangs } else { DiskState::Works });
         let ticket = self.storing_peers;
         if ticket.is_some_and(|ticket| self.directory.is_durable(ticket)) {
             self.storing_peers = None;
@@ -290,6 +299,14 @@ impl Node {
         Ok(())
     }
 
+    /// For how long writes have waited without the disk completing one; zero if none waits.
+    pub(crate) fn sync_wait(&self, now: Time) -> Duration {
+        match self.directory.unsynced() {
+            0 => Duration::ZERO,
+            _ => now.since(self.disk_current_at),
+        }
+    }
+
     /// Whether this member has joined its cluster, but has received nothing yet, and so knows no other member.
     pub fn awaits_first_entry(&self) -> bool {
         let consensus = self.member.consensus();
@@ -306,6 +323,14 @@ impl Node {
 
     /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
     pub fn receive(&mut self, now: Time, from: Id, frame: Frame) {
+        self.receive_with(now, from, frame, Supplement::None);
+    }
+
+    pub(crate) fn receive_with(&mut self, now: Time, from: Id, frame: Frame, supplement: Supplement) {
+        match supplement {
+            Supplement::None => {}
+            Supplement::Disk(disk) => self.peers.note_disk(from, disk),
+        }
         match frame {
             Frame::StatusUpdate(notice) => self.peers.receive_status(now, from, notice),
             Frame::Ping => {}
@@ -333,7 +358,7 @@ impl Node {
         // Send the status update before any vote. It tells the peers how recent this data directory is. If an older
         // backup is restored later, they can refuse it: it lacks the vote, and would let this member vote twice.
         if let Some(notice) = self.peers.take_status_update(now) {
-            (*lock(links)).borrow_mut().broadcast_status(&notice);
+            (*lock(links)).borrow_mut().broadcast_status_with(&notice, self.peers.disk(self.identity.id));
         }
         let takes_part = self.peers.takes_part(now);
         let mut send = |to: Id, write: &dyn Fn(&mut Vec<u8>)| {
@@ -394,6 +419,9 @@ impl Node {
         if !metadata.is_empty() {
             self.storing_peers = Some(self.directory.store_metadata(metadata));
         }
+        if self.directory.unsynced() == 0 {
+            self.disk_current_at = now;
+        }
         self.directory.store(&mut self.member, now);
     }
 
@@ -445,9 +473,17 @@ impl Node {
         self.has_working_leader() || self.working_leader_at.is_some_and(is_recent)
     }
 
-    /// The reason why this member cannot serve up-to-date keys, as a message for the operator. `None` if it can.
+    /// The reason why this member is not ready, as a message for the operator. `None` if it is ready.
     pub fn problem(&self) -> Option<String> {
-        self.present_problem().map(|problem| problem.to_string())
+        self.unready(self.present_problem()).map(|reason| reason.to_string())
+    }
+
+    /// Causes come before the `problem` that may follow from them.
+    fn unready(&self, problem: Option<Problem>) -> Option<Unready> {
+        match self.peers.disk(self.identity.id) {
+            DiskState::Hangs => Some(Unready::DiskHangs),
+            DiskState::Works => problem.map(Unready::Problem),
+        }
     }
 
     fn present_problem(&self) -> Option<Problem> {
@@ -496,17 +532,16 @@ impl Node {
 
     /// Logs a line if this member's readiness to serve clients has changed.
     fn note_problem(&mut self) {
-        let problem = self.present_problem();
-        self.was_ready |= problem.is_none();
-        if problem == self.problem {
-            return;
-        }
-        match problem {
-            Some(problem @ (Problem::Joining | Problem::Learner)) => info!("not ready: {problem}"),
-            Some(problem) => warn!("not ready: {problem}"),
+        self.problem = self.present_problem();
+        let unready = self.unready(self.problem);
+        self.was_ready |= unready.is_none();
+        match unready {
+            _ if unready == self.logged => {}
+            Some(Unready::Problem(problem @ (Problem::Joining | Problem::Learner))) => info!("not ready: {problem}"),
+            Some(reason) => warn!("not ready: {reason}"),
             None => info!("ready: member {} leads", self.last_leader),
         }
-        self.problem = problem;
+        self.logged = unready;
     }
 
     /// Waits for pending disk writes before the process exits. Leaks the keyspace on purpose, because freeing it could

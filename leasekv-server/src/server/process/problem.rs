@@ -1,9 +1,34 @@
 //! The reasons why a member cannot serve up-to-date keys.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::member::peers;
 use leasekv::id::Id;
+
+/// A disk *hangs* once writes have waited for this long, and it has completed none of them.
+pub(crate) const DISK_HANGS_AFTER: Duration = Duration::from_secs(5);
+
+/// The reason why `/ready` says no. New reasons go here, because [`Problem`] is public and exhaustive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unready {
+    Problem(Problem),
+    /// This member may serve clients, but its copy counts for no majority.
+    DiskHangs,
+}
+
+impl fmt::Display for Unready {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unready::Problem(problem) => problem.fmt(f),
+            Unready::DiskHangs => write!(
+                f,
+                "the disk hangs: it has completed no write for {} s or more, so this member counts for no majority. Stop no other member until this has ended",
+                DISK_HANGS_AFTER.as_secs()
+            ),
+        }
+    }
+}
 
 /// The reason why a member cannot serve up-to-date keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -268,6 +268,7 @@ impl Metrics {
             ("requests_waiting", "Requests that wait for the log", numbers.waiting as f64),
             ("requests_held", "Requests that wait for a leader", numbers.held as f64),
             ("writes_unsynced", "Writes that were passed to the disk and are not durable yet", node.directory.unsynced() as f64),
+            ("sync_wait_seconds", "The time for which writes have waited without the disk completing one", node.sync_wait(node.now()).as_secs_f64()),
             ("links", "Open connections to other members", open as f64),
             ("link_bytes", "Bytes that wait to be sent to members", waiting_for_members as f64),
             ("clients", "Clients that are connected", connections.clients as f64),

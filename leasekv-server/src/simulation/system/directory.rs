@@ -29,6 +29,7 @@ pub struct Directory {
     durable: Ticket,
     /// The number of the newest durable write of Raft, until the member has heard of it.
     durable_write: Option<u64>,
+    unsynced: usize,
 }
 
 impl Directory {
@@ -43,6 +44,7 @@ impl Directory {
             submitted: Ticket(0),
             durable: Ticket(0),
             durable_write: None,
+            unsynced: 0,
         }
     }
 
@@ -59,6 +61,7 @@ impl Directory {
         if let Some(write) = member.take_write() {
             let commit = codec::write_index(member.consensus().log().commit_index());
             self.queued.extend([DiskOp::RaiseFormat(member.disk_format()), DiskOp::Write(write, commit)]);
+            self.unsynced += 1;
         }
     }
 
@@ -70,7 +73,7 @@ impl Directory {
 
     pub(in crate::simulation) fn note_synced(&mut self, op: &DiskOp<Batch>) {
         match op {
-            DiskOp::Write(write, _) => self.durable_write = Some(write.number),
+            DiskOp::Write(write, _) => (self.durable_write, self.unsynced) = (Some(write.number), self.unsynced - 1),
             DiskOp::Metadata(_) => self.durable.0 += 1,
             DiskOp::Snapshot(_) | DiskOp::RaiseFormat(_) => {}
         }
@@ -93,6 +96,6 @@ impl Directory {
     }
 
     pub(crate) fn unsynced(&self) -> usize {
-        0
+        self.unsynced
     }
 }

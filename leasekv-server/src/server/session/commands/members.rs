@@ -23,6 +23,7 @@ use std::net::SocketAddr;
 
 use super::Caller;
 use crate::member::goal::{Goal, GoalError, Health};
+use crate::member::peers::handshake::DiskState;
 use crate::redis::Error;
 use crate::server::config::settings::{Settings, is_local, read_address, read_addresses, read_id};
 use crate::server::process::checkpoints::Question;
@@ -277,11 +278,13 @@ fn list(node: &Node) -> String {
             false => "learner",
         };
         let has_all = |(other, index)| other == id && index >= consensus.log().commit_index();
+        let is_in_touch = id == member.id() || node.peers.is_linked(id);
         let state = match member.health(id, &node.peers) {
+            _ if is_in_touch && node.peers.disk(id) == DiskState::Hangs => "disk hangs",
             Health::Lost => "unreachable",
             _ if id == member.id() && is_cut_off => "cut off",
             _ if !consensus.is_leader() || is_cut_off => "no leader",
-            _ if id != member.id() && !node.peers.is_linked(id) => "unreachable",
+            _ if !is_in_touch => "unreachable",
             Health::Behind if !consensus.match_indices().any(has_all) => "catching up",
             Health::Behind | Health::Current => "up to date",
         };
