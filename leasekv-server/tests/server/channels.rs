@@ -1,7 +1,9 @@
 //! Tests of which messages a subscriber gets.
 
+use rustix::process::Signal;
+
 use crate::client::{Client, Value};
-use crate::cluster::{Cluster, STANDALONE};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 /// The words of a reply or a message, with spaces between them.
 fn words(value: &Value) -> String {
@@ -60,4 +62,43 @@ fn applications_reach_neither_sentinel_clients_nor_operators() {
     assert!(other.is_closed());
     assert_eq!(pipeline(&mut sentinel_client, "PUNSUBSCRIBE, CLIENT KILL USER default"), "punsubscribe * 0, 1");
     assert!(application.is_closed());
+}
+
+#[test]
+fn a_snapshot_closes_subscribers_whatever_they_wait_for() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let subscribe = |mut client: Client, first: &str, last: &str| {
+        client.submit(&["HELLO", "3"]);
+        pipeline(&mut client, first);
+        client.send(format!("{last}\r\n").as_bytes()).expect("it is open");
+        client
+    };
+    let application = || cluster.standalone_client(follower);
+    let subscribers = [
+        subscribe(application(), "SUBSCRIBE news", "BLPOP jobs 0"),
+        subscribe(application(), "PSUBSCRIBE n*", "BZPOPMIN ranks 0\r\nSET behind 1"),
+        subscribe(application(), "SSUBSCRIBE news", "XREAD BLOCK 0 STREAMS events $"),
+        subscribe(application(), "SUBSCRIBE news", "WAIT 9 0"),
+        subscribe(application(), "SUBSCRIBE news", "MULTI"),
+        subscribe(cluster.client(follower), "READONLY, SUBSCRIBE news", "XREAD BLOCK 0 STREAMS events $"),
+    ];
+    let mut observer = cluster.client(follower);
+    wait_until("they are blocked", || {
+        let info = observer.submit(&["INFO", "clients"]).text();
+        let count = info.lines().find_map(|line| line.strip_prefix("blocked_clients:")?.parse::<usize>().ok());
+        (count >= Some(4)).then_some(())
+    });
+    cluster.signal(follower, Signal::STOP);
+    let (mut client, value) = (cluster.standalone_client(leader), "x".repeat(1 << 20));
+    (0..64).for_each(|_| assert_eq!(client.submit(&["SET", "key", &value]), Value::ok()));
+    cluster.signal(follower, Signal::CONT);
+    for (number, mut subscriber) in subscribers.into_iter().enumerate() {
+        // The last three may get a reply first.
+        let is_closed = subscriber.is_closed() || number >= 3 && subscriber.read().is_ok() && subscriber.is_closed();
+        assert!(is_closed, "subscriber {number}");
+    }
+    client.submit(&["RPUSH", "jobs", "job"]);
+    assert_eq!(pipeline(&mut application(), "LLEN jobs, EXISTS behind"), "1, 0");
 }

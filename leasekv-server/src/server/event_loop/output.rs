@@ -7,6 +7,7 @@ use std::time::Duration;
 use log::{debug, info};
 
 use super::Server;
+use super::input::unblock_if_closed;
 use crate::member::{ConnectionId, Delivery, Outgoing};
 use crate::redis::reply::Shape;
 use crate::server::process::stream::Stream;
@@ -145,6 +146,10 @@ impl Server {
                 true => export::send(*connection, self.poll.registry()),
                 false => self.linger(connection.stream),
             };
+        }
+        // A blocked request would keep a closing connection open for ever. The shutdown closes it by itself.
+        if !self.shared.is_shutdown_requested {
+            unblock_if_closed(&connection, &mut self.shared.node);
         }
         self.shared.connections.put_back(connection);
     }
