@@ -135,6 +135,10 @@ fn check_backup(file: &str) -> ExitCode {
 /// Checks the options, including `--skip-entry` in `found`.
 fn read_settings(given: GivenOptions, found: &BTreeMap<&str, String>, purpose: Purpose) -> Result<Settings, String> {
     let mut settings = Settings::read(given, |name| std::env::var_os(name), purpose)?;
+    // A server has these in its log.
+    for warning in settings.password_warnings().filter(|_| purpose != Purpose::Serve) {
+        let _ = writeln!(std::io::stderr(), "leasekv-server: {warning}");
+    }
     if let Some(indices) = found.get(SKIP_ENTRY.name) {
         if purpose != Purpose::Dump {
             return Err("--skip-entry works only with --dump and `member recover`".to_owned());

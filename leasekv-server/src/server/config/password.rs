@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use subtle::ConstantTimeEq;
 
-use super::settings::{PASSWORD_VARIABLE, read_secret};
+use super::settings::{PASSWORD_VARIABLE, check_readable_again, read_secret};
 
 /// The environment variable that may contain the second password.
 const SECOND_VARIABLE: &str = "LEASEKV_SECOND_PASSWORD";
@@ -19,21 +19,24 @@ pub struct Password {
     /// Another password that is accepted, but never sent.
     second: Option<String>,
     second_file: Option<PathBuf>,
+    /// What is probably a mistake in either password.
+    warnings: Vec<String>,
 }
 
 impl Password {
-    /// Checks a password's length. `origin` names it in the error message.
-    pub(super) fn new(origin: &str, text: &str) -> Result<Password, String> {
-        match text.is_empty() || text.len() > 512 {
-            true => Err(format!("{origin}: expected a password of 1 to 512 bytes")),
-            false => Ok(Password { text: text.to_owned(), file: None, second: None, second_file: None }),
+    /// Checks a password that begins in `line` of `origin`, which names a file or a variable in messages.
+    pub(super) fn new(origin: &str, line: usize, text: &str) -> Result<Password, String> {
+        if text.is_empty() || text.len() > 512 {
+            return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
         }
+        let warnings = white_space_warning(origin, line, text).into_iter().collect();
+        Ok(Password { text: text.to_owned(), file: None, second: None, second_file: None, warnings })
     }
 
     /// Reads the password of `--listen`. All lines of the text are one password.
     pub(super) fn read(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Password>, String> {
         let secret = read_secret(("--password-file", file), (PASSWORD_VARIABLE, variable))?;
-        let password = secret.map(|(origin, text)| Password::new(&origin, text.trim_end_matches(['\r', '\n'])));
+        let password = secret.map(|(origin, text)| Password::new(&origin, 1, text.trim_end_matches(['\r', '\n'])));
         Ok(password.transpose()?.map(|it| Password { file: file.map(Path::to_owned), ..it }))
     }
 
@@ -48,10 +51,16 @@ impl Password {
             return Ok(first);
         };
         let text = text.trim_end_matches(['\r', '\n']);
-        let second = (!text.trim().is_empty()).then(|| Password::new(&origin, text)).transpose()?.map(|it| it.text);
+        let second = (!text.trim().is_empty()).then(|| Password::new(&origin, 1, text)).transpose()?;
+        let (second, warnings) = second.map(|it| (Some(it.text), it.warnings)).unwrap_or_default();
         match first {
             None if second.is_some() => Err(format!("{origin} needs --password-file FILE or {PASSWORD_VARIABLE}")),
-            first => Ok(first.map(|it| Password { second, second_file: file.map(Path::to_owned), ..it })),
+            first => Ok(first.map(|it| Password {
+                second,
+                second_file: file.map(Path::to_owned),
+                warnings: [it.warnings, warnings].concat(),
+                ..it
+            })),
         }
     }
 
@@ -60,12 +69,13 @@ impl Password {
         if self.file.is_none() && self.second_file.is_none() {
             return Ok(None);
         }
-        // Opening a pipe again would block.
-        if let Some(file) = [&self.file, &self.second_file].into_iter().flatten().find(|it| !it.is_file()) {
-            return Err(format!("{file:?} is not a regular file"));
-        }
+        check_readable_again([&self.file, &self.second_file].into_iter().flatten())?;
         let first = Password::read(self.file.as_deref(), Some(self.text.clone().into()))?;
         Password::with_second(first, self.second_file.as_deref(), |_| self.second.clone().map(OsString::from))
+    }
+
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = &str> {
+        self.warnings.iter().map(String::as_str)
     }
 
     /// The number of passwords that are accepted.
@@ -85,8 +95,53 @@ impl Password {
     }
 }
 
+/// Splits a text at LF, CR LF and CR.
+pub(super) fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'))
+}
+
+/// Names the first line of a password with white space that an editor does not show. The password begins in
+/// `first_line` of `origin`.
+pub(crate) fn white_space_warning(origin: &str, first_line: usize, password: &str) -> Option<String> {
+    lines(password).zip(first_line..).find_map(|(line, number)| {
+        let flaw = if line.trim().is_empty() {
+            "is blank"
+        } else if line.ends_with(char::is_whitespace) {
+            "ends with white space"
+        } else if line.starts_with(char::is_whitespace) {
+            "begins with white space"
+        } else {
+            return None;
+        };
+        Some(format!("{origin}: line {number} {flaw}, which counts as part of the password"))
+    })
+}
+
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Password(…)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn white_space_stays_in_a_password_and_gets_a_warning() {
+        for (text, flaw) in [
+            ("two words\r\n\n", None),
+            ("two\r\nlines", None),
+            ("secret \n", Some("line 1 ends with white space")),
+            ("secret\u{a0}\r\n", Some("line 1 ends with white space")),
+            ("two\r\n\tlines", Some("line 2 begins with white space")),
+            ("secret\r \n", Some("line 2 is blank")),
+            ("\nsecret", Some("line 1 is blank")),
+        ] {
+            let password = Password::read(None, Some(text.into())).expect(text).expect("it is set");
+            assert_eq!(password.text(), text.trim_end_matches(['\r', '\n']));
+            let expected = flaw.map(|it| format!("LEASEKV_PASSWORD: {it}, which counts as part of the password"));
+            assert_eq!(password.warnings, Vec::from_iter(expected), "{text:?}");
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::options::GivenOptions;
+use super::password;
 use crate::redis::RequestLimits;
 use leasekv::consensus::Index;
 use leasekv::consensus::configuration::MAX_ADDRESS_BYTES;
@@ -298,6 +299,11 @@ impl Settings {
         })
     }
 
+    /// What is probably a mistake in the passwords, such as a space at the end of a line.
+    pub fn password_warnings(&self) -> impl Iterator<Item = &str> {
+        self.password.iter().chain(&self.standalone_passwords).flat_map(Password::warnings)
+    }
+
     /// The passwords of which a client must send one. Empty if it needs none.
     pub fn client_passwords(&self, is_standalone: bool) -> &[Password] {
         match is_standalone && !self.standalone_passwords.is_empty() {
@@ -452,6 +458,14 @@ pub(super) fn read_secret(
     }))
 }
 
+/// Refuses pipes and devices, which give their contents only once, and may block.
+pub(crate) fn check_readable_again<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> Result<(), String> {
+    match files.into_iter().find(|file| file.metadata().is_ok_and(|it| !it.is_file())) {
+        Some(file) => Err(format!("{file:?} is not a regular file")),
+        None => Ok(()),
+    }
+}
+
 /// Reads the passwords for the standalone port: one per line. Blank lines are ignored.
 ///
 /// # Errors
@@ -462,9 +476,9 @@ pub fn read_standalone_passwords(file: Option<&Path>, variable: Option<OsString>
     let Some((origin, text)) = secret else {
         return Ok(Vec::new());
     };
-    let lines: Vec<&str> = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty()).collect();
+    let lines: Vec<_> = password::lines(&text).zip(1..).filter(|(line, _)| !line.trim().is_empty()).collect();
     match lines.len() {
-        1 | 2 => lines.into_iter().map(|line| Password::new(&origin, line)).collect(),
+        1 | 2 => lines.into_iter().map(|(line, number)| Password::new(&origin, number, line)).collect(),
         count => Err(format!("{origin}: expected one or two passwords, one per line, but found {count}")),
     }
 }

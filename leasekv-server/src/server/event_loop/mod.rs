@@ -24,6 +24,7 @@
 //! | `lingering` | keeps closed connections until their last replies have arrived |
 //! | `copies` | answers `WAIT` and `WAITAOF` |
 //! | `clients` | resumes paused clients, and disconnects clients |
+//! | `reloading` | reads files again after SIGHUP |
 
 mod clients;
 mod copies;
@@ -32,6 +33,7 @@ mod lingering;
 mod listening;
 mod members;
 mod output;
+mod reloading;
 mod standalone;
 mod waiting;
 
@@ -63,6 +65,7 @@ use leasekv::consensus::Time;
 use leasekv::disk::Failure;
 use leasekv::id::Id;
 use lingering::Lingering;
+use reloading::{Group, Reloader};
 use waiting::EarlySignals;
 
 pub(crate) use lingering::Ending;
@@ -101,6 +104,7 @@ pub enum Problem {
 /// If the server cannot start, or its disk fails.
 pub fn serve(settings: Settings) -> Result<(), Problem> {
     let signals = EarlySignals::catch().map_err(|error| Problem::Unusable(error.to_string()))?;
+    settings.password_warnings().for_each(|warning| warn!("{warning}"));
     let Some(mut server) = Server::open(settings, &signals).map_err(Problem::Unusable)? else {
         info!("ending");
         return Ok(());
@@ -127,6 +131,7 @@ pub(crate) struct Server {
     standalone: Option<standalone::Port>,
     signals: Signals,
     tls: Option<Tls>,
+    reloaders: [Reloader; Group::ALL.len()],
     pub(crate) links: Arc<Mutex<Links>>,
     keep_alive: KeepAlive,
     pub(crate) shared: Shared,
@@ -176,7 +181,10 @@ impl Server {
         if let Some(bytes) = machine::memory_limit() {
             settings.fit_buffers_into(bytes);
         }
-        let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
+        let tls = waiting::read_tls(&settings, early)?;
+        if early.wants_stop() {
+            return Ok(None);
+        }
         let ports = Ports::bind(&mut settings)?;
         let has_joined = identity::exists(&settings);
         if !settings.join.is_empty() && !has_joined {
@@ -240,6 +248,7 @@ impl Server {
             standalone,
             signals,
             tls,
+            reloaders: Group::ALL.map(Reloader::new),
             links,
             keep_alive,
             shared: Shared {
@@ -288,7 +297,8 @@ impl Server {
             self.accept_at,
         ];
         let next = deadlines.into_iter().flatten().fold(self.next_tick, Time::min);
-        next.since(now).min(self.lingering.pause().unwrap_or(Duration::MAX))
+        let pauses = self.reloaders.iter().filter_map(Reloader::pause).chain(self.lingering.pause());
+        pauses.fold(next.since(now), Duration::min)
     }
 
     /// Begins a turn: waits up to `pause` for events, and reads once from each connection that has data.
@@ -364,6 +374,7 @@ impl Server {
             self.disconnect_silent_members(polled_at);
         }
         self.do_housekeeping();
+        self.advance_reloads();
         if self.accept_at.is_some_and(|at| at <= self.shared.node.now()) {
             self.accept_all();
         }
@@ -442,38 +453,7 @@ impl Server {
     fn obey(&mut self, requested: Requested) {
         self.shared.is_shutdown_requested |= requested.shutdown;
         if requested.reload {
-            self.reload();
-            self.reload_password();
-            self.reload_standalone_passwords();
-        }
-    }
-
-    /// Reads the TLS certificates and keys again.
-    fn reload(&self) {
-        let (Some(tls), Some(files)) = (&self.tls, &self.shared.settings.tls) else {
-            return info!("SIGHUP: there are no TLS files to reload");
-        };
-        match tls.reload_for(files, &Usage::of(&self.shared.node)) {
-            Ok(()) => info!("SIGHUP: reloaded the TLS files for new connections"),
-            Err(problem) => {
-                warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}")
-            }
-        }
-    }
-
-    /// Reads the files with the passwords of `--listen` again, if there are any.
-    fn reload_password(&mut self) {
-        let Some(password) = &mut self.shared.settings.password else {
-            return;
-        };
-        match password.read_again() {
-            Ok(None) => {}
-            Ok(Some(new)) => {
-                info!("SIGHUP: passwords for --listen: {}", new.count());
-                lock(&self.links).set_password(new.text(), self.shared.node.now());
-                *password = new;
-            }
-            Err(problem) => warn!("SIGHUP: keeping the previous passwords: {problem}"),
+            self.request_reload();
         }
     }
 

@@ -7,7 +7,6 @@ use log::{info, warn};
 
 use super::{STANDALONE, Server};
 use crate::member::forwarding::Availability;
-use crate::server::config::settings::read_standalone_passwords;
 use crate::server::process::system::{Poll, TcpListener, TcpStream, bind, listen};
 use crate::server::session::commands::tracking;
 use crate::server::session::connections::{Remote, mark_dirty};
@@ -99,21 +98,6 @@ impl Server {
                 connection.is_closing = true;
                 mark_dirty(connection, &mut self.dirty);
             }
-        }
-    }
-
-    /// Reads the file with the port's passwords again, if there is one.
-    pub(super) fn reload_standalone_passwords(&mut self) {
-        let settings = &mut self.shared.settings;
-        let Some(file) = &settings.standalone_password_file else {
-            return;
-        };
-        match read_standalone_passwords(Some(file), None) {
-            Ok(passwords) => {
-                info!("SIGHUP: passwords for --listen-standalone: {}", passwords.len());
-                settings.standalone_passwords = passwords;
-            }
-            Err(problem) => warn!("SIGHUP: keeping the previous passwords: {problem}"),
         }
     }
 }

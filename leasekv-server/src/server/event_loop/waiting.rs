@@ -15,6 +15,7 @@ use mio::{Interest, Token};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
+use super::reloading::{Contents, Group, Reloader};
 use super::{FIRST_CONNECTION, HTTP, LISTENER};
 use crate::redis::{Limits, Parser};
 use crate::server::config::settings::Settings;
@@ -60,6 +61,22 @@ impl EarlySignals {
     }
 }
 
+/// Reads the TLS files, if there are any. Returns `None` if a stop is requested first: a pipe may never get a writer.
+pub(super) fn read_tls(settings: &Settings, signals: &EarlySignals) -> Result<Option<Tls>, String> {
+    let Some(files) = settings.tls.clone() else {
+        return Ok(None);
+    };
+    let reader = std::thread::Builder::new().name("tls".to_owned()).spawn(move || Tls::read(&files));
+    let reader = reader.map_err(|error| error.to_string())?;
+    while !reader.is_finished() {
+        if signals.wants_stop() {
+            return Ok(None);
+        }
+        std::thread::sleep(TICK);
+    }
+    reader.join().expect("reading does not panic").map(Some)
+}
+
 /// With `--members` and an empty directory, waits until the server has founded or joined a cluster, and creates the
 /// directory. Returns earlier if a stop is requested.
 ///
@@ -76,7 +93,10 @@ pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> 
         return Ok(());
     }
     identity::check_empty(settings)?;
-    let tls = settings.tls.as_ref().map(Tls::read).transpose()?;
+    let tls = read_tls(settings, signals)?;
+    if signals.wants_stop() {
+        return Ok(());
+    }
     if let (Some(tls), Some(address)) = (&tls, &settings.advertise) {
         tls.check_joiner(address)?;
     }
@@ -155,19 +175,19 @@ impl WaitingRoom<'_> {
         let ((sender, reasons), own) = (mpsc::sync_channel(1), self.settings.clone());
         let asker = std::thread::Builder::new().name("members".to_owned()).spawn(move || ask(&own, &sender));
         let asker = asker.map_err(|error| error.to_string())?;
-        let mut has_reloaded = false;
+        let (mut reloader, mut settings, mut has_reloaded) = (Reloader::new(Group::Tls), self.settings.clone(), false);
         while !asker.is_finished() {
             if signals.wants_stop() {
                 return Ok(None);
             }
             if signals.reload.swap(false, Ordering::SeqCst) {
                 has_reloaded = true;
-                if let (Some(tls), Some(files)) = (&self.tls, &self.settings.tls)
-                    && let Err(problem) = tls.reload(files)
-                {
-                    warn!("SIGHUP: cannot reload the TLS files, keeping the previous ones: {problem}");
-                }
+                reloader.request();
             }
+            reloader.advance(&mut settings, |contents, _| match (&self.tls, contents) {
+                (Some(tls), Contents::Tls(new)) => tls.adopt(new, None),
+                _ => Ok(()),
+            });
             if let Some(reason) = reasons.try_recv().ok().filter(|it| *it != self.reason) {
                 warn!("not ready: {reason}");
                 self.reason = reason;

@@ -165,8 +165,7 @@ impl Tls {
     ///
     /// As for [`read`](Self::read). The previous certificates and keys then stay in use.
     pub fn reload(&self, files: &TlsFiles) -> Result<(), String> {
-        *self.configs() = Configs::read(files)?;
-        Ok(())
+        self.adopt(Tls::read(files)?, None)
     }
 
     /// Like [`reload`](Self::reload), but first checks the certificate as [`check_member`](Self::check_member) does.
@@ -175,9 +174,17 @@ impl Tls {
     ///
     /// Also if the server has peers, and these would certainly refuse the certificate.
     pub fn reload_for(&self, files: &TlsFiles, usage: &Usage<'_>) -> Result<(), String> {
-        let configs = Configs::read(files)?;
-        configs.check(usage.address, |flaw| usage.has_peers && flaw.is_certain())?;
-        *self.configs() = configs;
+        self.adopt(Tls::read(files)?, Some(usage))
+    }
+
+    /// The part of a reload that reads no file. `new` must not be a clone of this handle.
+    #[expect(clippy::needless_pass_by_value, reason = "`new` is left with the previous certificates")]
+    pub(crate) fn adopt(&self, new: Tls, usage: Option<&Usage<'_>>) -> Result<(), String> {
+        let mut new = new.configs();
+        if let Some(usage) = usage {
+            new.check(usage.address, |flaw| usage.has_peers && flaw.is_certain())?;
+        }
+        std::mem::swap(&mut *self.configs(), &mut *new);
         Ok(())
     }
 

@@ -84,6 +84,8 @@ pub struct Metrics {
     pub rejected_connections: u64,
     /// The value of `--max-clients`, as far as the system allows it.
     pub(crate) max_clients: usize,
+    /// Whether the last reload of any file has failed, or hangs.
+    pub(crate) has_reload_failed: bool,
     /// The bytes of the clients' requests, and of the replies and messages to them.
     pub input_bytes: u64,
     pub output_bytes: u64,
@@ -114,6 +116,7 @@ impl Default for Metrics {
             commands: 0,
             rejected_connections: 0,
             max_clients: 0,
+            has_reload_failed: false,
             input_bytes: 0,
             output_bytes: 0,
             run_id: system::random(),
@@ -284,6 +287,7 @@ impl Metrics {
             ("disk_needed_bytes", "The free disk space below which the disk counts as low on space", space.needed_bytes() as f64),
             ("disk_short", "1 if the disk is low on space", f64::from(u8::from(node.directory.is_low_on_space))),
             ("certificate_expiry_seconds", "The time until the certificate in use or one of its issuers expires; infinite without TLS", expires_at - machine::unix_time().as_secs() as f64),
+            ("reload_failed", "1 if the last SIGHUP could not read or use a file", f64::from(u8::from(self.has_reload_failed))),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),
             ("voter", "1 if this member has a vote", f64::from(u8::from(consensus.members().is_voter(member.id())))),
             ("voters", "Members that have a vote", voters as f64),
