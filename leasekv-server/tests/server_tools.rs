@@ -10,19 +10,23 @@ mod harness {
     pub(crate) mod certificates;
     pub(crate) mod client;
     pub(crate) mod cluster;
+    pub(crate) mod operator;
     pub(crate) mod proxy;
+    pub(crate) mod stalls;
 }
 
+mod alerts;
 mod clients;
 mod full_disks;
 mod import;
 mod redis;
 
-use harness::{addresses, certificates, client, cluster, proxy};
+use harness::{addresses, certificates, client, cluster, proxy, stalls};
 
 fn main() {
     needs::run([
         ("full_disks", full_disks::trials()),
+        ("alerts", alerts::trials()),
         ("clients", clients::trials()),
         ("import", import::trials()),
         ("redis", redis::trials()),
