@@ -16,6 +16,7 @@ use crate::operator::run_with_status;
 const FIRST_RELEASE: &str = "3f83848";
 const SECOND_RELEASE: &str = "e7062f87";
 const THIRD_RELEASE: &str = "3568a1e6";
+const FOURTH_RELEASE: &str = "f858be60";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 5";
@@ -214,10 +215,10 @@ fn update_with_a_rollback(cluster: &mut Cluster) {
     (0..3).for_each(|position| restart_on_binary(cluster, position, None));
 }
 
-/// Updates all members, goes back, and updates them again. In each mix of releases, each member leads once, and all
-/// have the same keys.
-fn update_in_the_same_format(cluster: &mut Cluster) {
-    for release in [None, Some(THIRD_RELEASE), None] {
+/// Updates all members, goes back to the `earlier` release, and updates them again. In each mix of releases, each
+/// member leads once, and all have the same keys.
+fn update_in_the_same_format(cluster: &mut Cluster, earlier: &str) {
+    for release in [None, Some(earlier), None] {
         for position in 0..3 {
             restart_on_binary(cluster, position, release);
             for id in 1..=3 {
@@ -241,7 +242,15 @@ fn an_update_from_the_second_release_loses_nothing() {
 fn an_update_from_the_third_release_loses_nothing() {
     let cluster = old_cluster(THIRD_RELEASE);
     (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
-    update_under_scripts_and_transactions(cluster, update_in_the_same_format);
+    update_under_scripts_and_transactions(cluster, |it| update_in_the_same_format(it, THIRD_RELEASE));
+}
+
+#[test]
+#[ignore = "builds the fourth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_fourth_release_loses_nothing() {
+    let cluster = old_cluster(FOURTH_RELEASE);
+    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    update_under_scripts_and_transactions(cluster, |it| update_in_the_same_format(it, FOURTH_RELEASE));
 }
 
 #[test]
