@@ -1,4 +1,4 @@
-# A cluster of three members. See docs/server/kubernetes.md. This has not been run on Kubernetes.
+# A cluster of three members. See docs/server/kubernetes.md. Its containers have not been run on Kubernetes.
 # It needs the image of the Dockerfile, and a secret `leasekv` with the keys `members` and `applications`.
 
 # Gives each member a name. Members must find each other before they are ready.
@@ -59,6 +59,12 @@ spec:
   replicas: 3
   # No member is ready before the others run.
   podManagementPolicy: Parallel
+  # A change of this file restarts no pod: follow "Update" in docs/server/kubernetes.md. A rolling update of parallel
+  # pods would stop one member while another is not ready.
+  updateStrategy:
+    type: OnDelete
+    # Removes the default from a StatefulSet that exists already.
+    rollingUpdate: null
   selector:
     matchLabels:
       app.kubernetes.io/name: leasekv
