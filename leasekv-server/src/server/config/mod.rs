@@ -11,6 +11,6 @@
 pub mod command_line;
 pub mod manuals;
 pub mod options;
-mod password;
+pub(crate) mod password;
 mod released;
 pub mod settings;

@@ -141,7 +141,7 @@ mod tests {
             let password = Password::read(None, Some(text.into())).expect(text).expect("it is set");
             assert_eq!(password.text(), text.trim_end_matches(['\r', '\n']));
             let expected = flaw.map(|it| format!("LEASEKV_PASSWORD: {it}, which counts as part of the password"));
-            assert_eq!(password.warnings, Vec::from_iter(expected), "{text:?}");
+            assert_eq!(password.warnings, expected.as_slice(), "{text:?}");
         }
     }
 }
