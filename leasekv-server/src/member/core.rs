@@ -86,7 +86,7 @@ impl Core {
         let has_skipped = self.store.applied != applied;
         if has_skipped {
             self.progress.note(self.consensus.now());
-            self.log_time.note_snapshot(self.consensus.now(), self.store.keyspace.clock());
+            self.log_time.note_snapshot(&self.consensus, self.store.keyspace.clock());
         }
         has_skipped
     }

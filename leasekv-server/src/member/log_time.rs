@@ -1,10 +1,17 @@
 //! Estimates the cluster-wide time that decides when keys expire.
 //!
-//! The leader puts a timestamp into each log entry. Between entries, a member extrapolates with its own clocks.
+//! The leader puts a timestamp into each log entry. For another member, the time is the last entry's timestamp plus the
+//! time since that entry has arrived. This is late by the entry's delay, and never early: a member cannot tell a delayed
+//! entry from its own clock having gained, so any rule that is less late can end a lock too soon.
+//!
+//! A member that has restarted does not know the age of its entries. Until it gets a new one, it takes the lowest of
+//! its own time of day and its peers' [reports](TimeReport).
 
 use std::collections::BTreeMap;
 
 use super::batch::{Batch, Record};
+use super::peers::Peers;
+use super::peers::handshake::TimeReport;
 use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::Clock;
 use leasekv::consensus::{Consensus, Index, LogId, Term, Time};
@@ -15,9 +22,6 @@ const ROUNDING_MS: u64 = 1;
 /// A wall-clock adjustment larger than this counts as a jump. If any key has a TTL, the leader writes its new
 /// wall-clock time to the log at once, without waiting for a client's write.
 const JUMP_MS: u64 = 1_000;
-
-/// Two members' clocks differ by at most one part in this many.
-const DRIFT_PARTS: u32 = 500;
 
 /// A clock's reading, and the monotonic time at which it was taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,12 +36,16 @@ impl Reading {
         let passed = now.since(self.at).as_millis();
         self.ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
+}
 
-    /// The least that another member's clock shows at `now`, if it has shown this reading by then.
-    fn least_ms_at(self, now: Time) -> u64 {
-        let passed = now.since(self.at);
-        self.ms_at(self.at + (passed - passed / DRIFT_PARTS))
-    }
+/// The entry from which a member counts the time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Anchor {
+    term: Term,
+    /// The entry's timestamp, and when it arrived.
+    reading: Reading,
+    /// Whether the entry was read from disk. It then counts as having arrived at the start, but may be much older.
+    is_restored: bool,
 }
 
 /// A member's estimate of the cluster-wide time that decides when keys expire. Each log entry carries a timestamp.
@@ -47,15 +55,14 @@ pub(super) struct LogTime {
     /// The clock by which keys expire, which only log entries advance. Its value as of the last applied entry; on a
     /// leader, as of the last appended entry.
     clock: Clock,
-    /// The starting point for estimating the cluster-wide time: usually the latest entry's timestamp and arrival time.
-    /// `None` on a follower that has applied no new entry since it started.
-    anchor: Option<Reading>,
-    /// The term of the entry from which `anchor` comes, if it has the leader's monotonic time.
-    anchor_term: Option<Term>,
+    /// The last applied entry that has a timestamp, or the snapshot that covers it.
+    anchor: Anchor,
+    /// The term in which this member leads, and the time from which it counts; `None` if it does not lead.
+    leading: Option<(Term, Reading)>,
     /// This machine's wall-clock time.
     wall_clock: Reading,
-    /// The term in which this member leads; `None` if it does not lead.
-    term: Option<Term>,
+    /// The peers' reports, and when they arrived. They are kept up to date only while `anchor` is restored.
+    reports: Vec<(TimeReport, Time)>,
     /// The last log entry that this member restored from disk at startup.
     restored: LogId,
     /// For each peer, the last log index that it may have reloaded from disk in a restart. A peer cannot learn the time
@@ -68,8 +75,11 @@ pub(super) struct LogTime {
 }
 
 impl LogTime {
-    pub(super) fn new(consensus: &Consensus<Batch>, new_cluster_id: u64) -> LogTime {
-        LogTime { restored: consensus.log().last(), new_cluster_id, ..LogTime::default() }
+    /// `clock` is that of the keys, which the log's base has left.
+    pub(super) fn new(consensus: &Consensus<Batch>, clock: Clock, new_cluster_id: u64) -> LogTime {
+        let reading = Reading { ms: clock.ms(), at: consensus.now() };
+        let anchor = Anchor { term: consensus.log().base().term, reading, is_restored: true };
+        LogTime { anchor, restored: consensus.log().last(), new_cluster_id, ..LogTime::default() }
     }
 
     /// The current version of the log format. A leader switches to a new version when it appends the upgrade entry, a
@@ -80,11 +90,40 @@ impl LogTime {
 
     /// Estimates the cluster-wide time at `now`, in milliseconds. This time decides when keys expire.
     pub(super) fn ms_at(&self, now: Time) -> u64 {
-        let wall_ms = self.wall_clock.ms_at(now);
-        match self.anchor {
-            _ if !self.version().has_own_clock() => wall_ms,
-            Some(log) => log.ms_at(now).max(self.clock.ms()),
-            None => self.clock.to_log_ms(wall_ms).max(self.clock.ms()),
+        match self.leading {
+            _ if !self.version().has_own_clock() => self.wall_clock.ms_at(now),
+            Some((_, reading)) => reading.ms_at(now).max(self.clock.ms()),
+            None => self.count_from(self.anchor, now),
+        }
+    }
+
+    fn count_from(&self, anchor: Anchor, now: Time) -> u64 {
+        let least_ms = anchor.reading.ms_at(now);
+        if !anchor.is_restored {
+            return least_ms;
+        }
+        let by_time_of_day = |reading: Reading| self.clock.to_log_ms(reading.ms_at(now));
+        let reported = self.reports.iter().map(|&(report, at)| match report {
+            TimeReport::Counted { term, ms } if term == anchor.term.0 => Reading { ms, at }.ms_at(now),
+            // Each leader may be late by its own amount, so a count from another term could be ahead.
+            TimeReport::Counted { .. } => least_ms,
+            TimeReport::TimeOfDay { unix_ms } => by_time_of_day(Reading { ms: unix_ms, at }),
+        });
+        reported.fold(by_time_of_day(self.wall_clock), u64::min).max(least_ms)
+    }
+
+    /// What this member can tell a peer about the time. `clock` is the keys' clock as of the index `applied`.
+    pub(super) fn report(&self, now: Time, consensus: &Consensus<Batch>, applied: Index, clock: Clock) -> TimeReport {
+        let (clock, anchor) = self.at_end_of_log(consensus, applied, clock);
+        match anchor.is_restored || !clock.log_version().has_own_clock() {
+            true => TimeReport::TimeOfDay { unix_ms: self.wall_clock.ms_at(now) },
+            false => TimeReport::Counted { term: anchor.term.0, ms: anchor.reading.ms_at(now) },
+        }
+    }
+
+    pub(super) fn note_reports(&mut self, peers: &Peers) {
+        if self.anchor.is_restored {
+            self.reports = peers.time_reports().collect();
         }
     }
 
@@ -106,18 +145,24 @@ impl LogTime {
         self.version().has_own_clock() && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
     }
 
-    /// From now on, estimates the cluster-wide time as the timestamp of `entry` (in `clock`) plus the time since the
-    /// entry arrived (`held_since`). If the entry was restored from disk, its age is unknown, so the estimate uses the
-    /// wall clock instead.
-    ///
-    /// The entry may have waited for seconds, on a stalled link or for a frozen process. An earlier one from the same
-    /// leader then tells the time better.
-    fn anchor_at(&mut self, clock: Clock, entry: LogId, held_since: Time) {
-        let earlier = self.anchor.filter(|it| self.anchor_term == Some(entry.term) && it.at <= held_since);
-        let ms = earlier.map_or(0, |it| it.least_ms_at(held_since)).max(clock.ms());
-        self.clock = clock;
-        self.anchor = (entry > self.restored).then_some(Reading { ms, at: held_since });
-        self.anchor_term = self.anchor.and(clock.log_version().has_own_clock().then_some(entry.term));
+    /// `clock` includes the timestamp of `entry`.
+    fn anchor_at(&self, entry: LogId, clock: Clock, consensus: &Consensus<Batch>) -> Anchor {
+        let at = consensus.log().held_since(entry.index).expect("the entry is in the log");
+        Anchor { term: entry.term, reading: Reading { ms: clock.ms(), at }, is_restored: entry <= self.restored }
+    }
+
+    /// The clock and the anchor as they would be if all entries were applied.
+    fn at_end_of_log(&self, consensus: &Consensus<Batch>, applied: Index, mut clock: Clock) -> (Clock, Anchor) {
+        let mut anchor = self.anchor;
+        // Entries that a snapshot has just replaced are skipped.
+        let first = applied.max(consensus.log().base().index).next();
+        for (index, entry) in (first.0..).map(Index).zip(consensus.log().entries_from(first)) {
+            if let Some(batch) = entry.command() {
+                batch.update_clock(&mut clock);
+                anchor = self.anchor_at(LogId { term: entry.term, index }, clock, consensus);
+            }
+        }
+        (clock, anchor)
     }
 
     /// Builds a timestamped log entry from `writes`. If needed, the entry starts with records that:
@@ -131,7 +176,7 @@ impl LogTime {
         if version > self.version() {
             self.clock.advance_to(self.ms_at(now));
             self.clock.upgrade_to(version.number());
-            self.anchor = Some(Reading { ms: self.clock.ms(), at: now });
+            self.leading = self.leading.map(|(term, _)| (term, Reading { ms: self.clock.ms(), at: now }));
             Record::Version(version.number()).pack(&mut requests);
             if version.has_cluster_id() && self.clock.cluster_id().is_none() {
                 Record::ClusterId(self.new_cluster_id).pack(&mut requests);
@@ -172,44 +217,30 @@ impl LogTime {
     pub(super) fn update(&mut self, consensus: &Consensus<Batch>, applied: Index, clock: Clock, wall_ms: u64) {
         let now = consensus.now();
         self.wall_clock = Reading { ms: wall_ms, at: now };
-        let term = consensus.is_leader().then(|| consensus.term());
-        if term.is_some() && self.term == term {
+        if consensus.is_leader() && self.leading.is_some_and(|(term, _)| term == consensus.term()) {
             return;
         }
-        self.term = term;
-        self.clock = clock;
-        if term.is_some() {
-            let log = consensus.log();
+        (self.leading, self.clock) = (None, clock);
+        if consensus.is_leader() {
             let peers = consensus.members().peers().iter();
-            self.restored_by_peers = peers.map(|peer| (*peer, log.last_index())).collect();
-            let mut index = applied;
-            for entry in log.entries_from(index.next()) {
-                index = index.next();
-                let id = LogId { term: entry.term, index };
-                if let Some(batch) = entry.command() {
-                    let mut clock = self.clock;
-                    batch.update_clock(&mut clock);
-                    let held_since = log.held_since(index);
-                    self.anchor_at(clock, id, held_since.expect("the entry is in the log"));
-                }
-            }
-            let ms = self.ms_at(now);
-            (self.anchor, self.anchor_term) = (Some(Reading { ms, at: now }), None);
+            self.restored_by_peers = peers.map(|peer| (*peer, consensus.log().last_index())).collect();
+            let anchor;
+            (self.clock, anchor) = self.at_end_of_log(consensus, applied, clock);
+            self.leading = Some((consensus.term(), Reading { ms: self.count_from(anchor, now), at: now }));
         }
     }
 
-    /// Records that the leader's snapshot, which has `clock`, was installed. A member that has seen no entry yet counts
-    /// from there, because its wall clock could make keys expire early.
-    pub(super) fn note_snapshot(&mut self, now: Time, clock: Clock) {
-        self.anchor.get_or_insert(Reading { ms: clock.ms(), at: now });
+    /// Records that the leader's snapshot, which has `clock`, was just installed.
+    pub(super) fn note_snapshot(&mut self, consensus: &Consensus<Batch>, clock: Clock) {
+        let reading = Reading { ms: clock.ms(), at: consensus.now() };
+        self.anchor = Anchor { term: consensus.log().base().term, reading, is_restored: false };
     }
 
-    /// Updates a follower's estimate of the cluster-wide time from the timestamp of `entry`, which was just applied.
-    /// Does nothing on a leader, which is the source of the timestamps.
+    /// Records that `entry` was just applied, and has left the keys with `clock`.
     pub(super) fn note_applied(&mut self, consensus: &Consensus<Batch>, entry: LogId, clock: Clock) {
-        if self.term.is_none() {
-            let held_since = consensus.log().held_since(entry.index);
-            self.anchor_at(clock, entry, held_since.unwrap_or(consensus.now()));
+        self.anchor = self.anchor_at(entry, clock, consensus);
+        if self.leading.is_none() {
+            self.clock = clock;
         }
     }
 }

@@ -215,7 +215,7 @@ impl Member {
         let voters = consensus.members();
         let may_be_behind = !voters.is_voter(id) || consensus.has_log() && !voters.is_sole_voter();
         let store = Store::new(keyspace, consensus.log().base().index);
-        let (log_time, format) = (LogTime::new(&consensus, seed), Format::new(&consensus));
+        let (log_time, format) = (LogTime::new(&consensus, store.keyspace.clock(), seed), Format::new(&consensus));
         Ok(Member {
             clients: Clients::new(options.max_reply_bytes),
             core: Core {
@@ -344,6 +344,7 @@ impl Member {
             self.begin_transfer(None);
         }
         self.succession.leave_broken_disk(peers, self.configurator.handover_timeout(&self.core), &self.core);
+        self.core.log_time.note_reports(peers);
         self.space.lacks_disk = peers.lacks_disk_space();
         self.allow_version(peers.version());
         self.core.consensus.allow_bootstrap(peers.may_bootstrap(now));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::core::Leadership;
 use super::forwarding::Availability;
 use super::goal::Health;
+use super::peers::handshake::TimeReport;
 use super::proposing::has_queued;
 use super::tracking::TrackingStats;
 use super::{Batch, ConnectionId, Member, MemberStats, Peers, Port};
@@ -157,6 +158,11 @@ impl Member {
     /// Whether this member's keys are recent enough for `READONLY` connections.
     pub fn is_fresh(&self, now: Time) -> bool {
         self.freshness.is_fresh(&self.core.consensus, now)
+    }
+
+    /// What this member tells a peer that connects about the time by which keys expire.
+    pub(crate) fn time_report(&self, now: Time) -> TimeReport {
+        self.core.log_time.report(now, &self.core.consensus, self.core.store.applied, self.keyspace().clock())
     }
 
     /// Whether the log has a version in which the leader tries requests before it logs them.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use super::SECOND;
 use super::clients::connection::{ConnectionId, Connections};
 use super::clients::scripts;
 use super::coverage::{Case, Coverage, LogReader};
@@ -14,9 +15,9 @@ use super::machine::Machine;
 use super::service::Disturbance;
 use super::system::network::{CLIENT_HOST, LARGE_BUFFER_BYTES, address};
 use super::system::{self, System, with_network};
+use super::timekeeping::Expiry;
 use super::world::Plan;
 use crate::member::{Batch, Member, Options};
-use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::config::options::GivenOptions;
 use crate::server::config::settings::{Purpose, Settings};
 use leasekv::consensus::{Body, Configuration, Index, Members, RoleName, Term};
@@ -52,12 +53,7 @@ pub(crate) struct Cluster {
     pub(crate) connections: Connections,
     /// The number of founding members.
     pub(crate) initial_members: usize,
-    /// The time since which the members' clock for key expiry has been correct; `None` while it may be wrong. The tests
-    /// check expiry times only for keys written since then.
-    ///
-    /// Members learn that clock from timestamps in new log entries. A leader that has seen no such entry since its
-    /// startup uses its own wall clock instead, which the simulation deliberately sets wrong.
-    pub(crate) trusted_since: Option<Duration>,
+    pub(crate) expiry: Expiry,
     /// The time from which starting members offer the latest version of the log format.
     pub(crate) upgrades_at: Duration,
     pub(crate) options: Options,
@@ -119,7 +115,7 @@ impl Cluster {
                 .collect(),
             connections: Connections::default(),
             initial_members: plan.members,
-            trusted_since: None,
+            expiry: Expiry::default(),
             // Most clusters use the latest version of the log format from the beginning.
             upgrades_at: match rng.random_bool(0.8) || plan.has_changes {
                 true => Duration::ZERO,
@@ -249,6 +245,8 @@ impl Cluster {
             Event::Disk { index } if self.machines[index].disk.next_event_at() == self.now => self.on_disk(index),
             Event::Start { index, life } if self.machines[index].life == life => self.start(index),
             Event::Heal { partition_id } if self.partition_id == partition_id => self.heal(),
+            Event::CorrectRate { index } => self.correct_rate(index),
+            Event::Disqualify { index, life } if self.machines[index].life == life => self.crash_for(index, SECOND / 20),
             Event::SpeedUp => self.speed_up(),
             Event::Watch => self.watch(),
             _ => {}
@@ -295,16 +293,8 @@ impl Cluster {
             let (role, version, leader) = present;
             self.log(|| format!("{index} is {role:?} below {leader:?}, with version {version}"));
         }
-        let leads_anew = present.0 == RoleName::Leader && before.0 != RoleName::Leader;
-        if leads_anew && !self.machines[index].knows_time {
-            // Suspend the checks of expiry times. This leader has not learned the clock for key expiry from a log entry
-            // since its startup, so it uses its wall clock, which may be wrong.
-            self.trusted_since = None;
-        }
         self.machines[index].note_step();
-        if present.0 == RoleName::Leader && present.1 == LATEST_VERSION {
-            self.trusted_since.get_or_insert(self.now);
-        }
+        self.check_timekeeping(index, present.0 == RoleName::Leader && before.0 != RoleName::Leader);
     }
 
     /// Takes note of a turn's end. Between the parts of an outcome, sometimes causes a snapshot or an interruption.

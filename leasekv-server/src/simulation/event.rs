@@ -53,6 +53,15 @@ pub(crate) enum Event {
     Heal {
         partition_id: u64,
     },
+    /// A machine's monotonic clock gets its usual rate again.
+    CorrectRate {
+        index: usize,
+    },
+    /// A member crashes, because it would be elected with a [wrong rate](super::timekeeping).
+    Disqualify {
+        index: usize,
+        life: u64,
+    },
     /// All ways are fast again.
     SpeedUp,
 }

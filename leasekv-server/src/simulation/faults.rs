@@ -162,6 +162,10 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
                 cluster.set_sync(index, sync);
             }
         }
+        6 if cluster.rng.random() => {
+            let (follower, permille) = (cluster.any_machine(), [917, 1_083, 1_083][cluster.rng.random_range(0..3)]);
+            cluster.slew_clock(follower, permille, for_a_while);
+        }
         6 => {
             let Cluster { machines, rng, .. } = cluster;
             machines[index].skew_wall_clock(rng);

@@ -7,6 +7,7 @@ use super::clients::connection::{ConnectionId, Request, request};
 use super::clients::once_keys::KeyRead;
 use super::clients::{PAIR, Pushed, WATCHED_LIST, WriteOutcome, locks, standalone};
 use super::cluster::id;
+use super::timekeeping::Expiry;
 use super::world::World;
 use crate::member::Member;
 use crate::redis::database::with_prefix;
@@ -68,8 +69,8 @@ fn check_once_keys(world: &World) -> Result<(), String> {
     for (position, once_key) in world.clients.once_keys.iter().enumerate() {
         let reply = read(keyspace, 0, &once_key.read_request());
         let look = KeyRead { position, sent_at: world.cluster.now, is_readonly: false };
-        // Pass `None` to skip checking that the key expires on time. The clients checked expiry during the run.
-        once_key.clone().check(look, &reply, world.cluster.now, None)?;
+        // Skip checking that the key expires on time. The clients checked expiry during the run.
+        once_key.clone().check(look, &reply, world.cluster.now, &Expiry::default())?;
     }
     Ok(())
 }

@@ -8,11 +8,12 @@ use rand::rngs::Xoshiro256PlusPlus;
 use super::process::Process;
 use super::service::Duty;
 use super::system::Host;
+use super::timekeeping::Timekeeping;
 use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Peers};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use crate::server::process::node::Node;
-use leasekv::consensus::{Index, Members, RoleName, Time};
+use leasekv::consensus::{Members, RoleName, Time};
 use leasekv::id::Id;
 use leasekv::machine::clock::{Clock, TRUE_RATE_PPB, TimeOfDay};
 use leasekv::machine::disk::{Disk, DiskFaults, DiskOp, OldCopy};
@@ -46,11 +47,7 @@ pub(crate) struct Machine {
     pub(crate) voter_count: usize,
     /// Whether the member has ever been the only voter.
     pub(crate) was_sole_voter: bool,
-    /// The last log index that the member found on disk at startup.
-    pub(crate) restored_index: Index,
-    /// Whether the member knows the cluster-wide time that is used for key expiry. Log entries carry this time, so a
-    /// restarted member learns it from the first new entry.
-    pub(crate) knows_time: bool,
+    pub(crate) timekeeping: Timekeeping,
     /// The member's role, log format version and leader, as last printed.
     pub(crate) last_logged: (RoleName, u32, Option<Id>),
 }
@@ -58,7 +55,7 @@ pub(crate) struct Machine {
 impl Machine {
     pub(crate) fn new(initial_members: Members, rng: &mut Xoshiro256PlusPlus) -> Machine {
         let rates = TRUE_RATE_PPB - DRIFT_PPB..=TRUE_RATE_PPB + DRIFT_PPB;
-        let start = Duration::from_millis(rng.random_range(0..10_000));
+        let start = Duration::from_millis(rng.random_range(100_000..110_000));
         Machine {
             host: Host {
                 index: usize::from(initial_members.own_id().0),
@@ -78,8 +75,7 @@ impl Machine {
             backup: None,
             voter_count: 0,
             was_sole_voter: false,
-            restored_index: Index::ZERO,
-            knows_time: false,
+            timekeeping: Timekeeping::default(),
             last_logged: (RoleName::Follower, 0, None),
         }
     }
@@ -161,8 +157,7 @@ impl Machine {
         answer.is_some_and(|answer| answer.refusal.is_some())
     }
 
-    /// Records how many voters the member sees, and whether it has seen a new log entry since its start. The timestamp
-    /// in such an entry tells the member which time to use for key expiry.
+    /// Records how many voters the member sees.
     pub(crate) fn note_step(&mut self) {
         let Some(node) = self.process.as_ref().and_then(Process::node) else {
             return;
@@ -172,7 +167,6 @@ impl Machine {
         let committed = log.configuration_at(log.commit_index()).map_or(usize::MAX, |it| it.voters().count());
         self.voter_count = members.voters().len().min(committed);
         self.was_sole_voter |= members.is_sole_voter();
-        self.knows_time |= log.last_index() > self.restored_index && consensus.leader().is_some();
     }
 }
 

@@ -15,6 +15,7 @@
 //! | `clients`, `operators` | those who use the cluster; the clients check their replies |
 //! | `faults`, `link_faults` | what goes wrong |
 //! | `service`, `judge` | the checks of deadlines and closings, and those at the end of a run |
+//! | `timekeeping` | wrong rates of clocks, and when keys must expire on time |
 //! | `coverage` | counts the rare cases that runs have met |
 //! | `short_runs`, `deadlines` | runs with dense faults, and with lasting ones |
 //! | `scenarios` | tests of single cases |
@@ -34,6 +35,7 @@ mod scenarios;
 mod service;
 mod short_runs;
 pub(crate) mod system;
+mod timekeeping;
 mod world;
 
 use std::env;

@@ -128,7 +128,8 @@ impl Cluster {
             self.promises.note_state_lost(id(index));
         }
         let checked = restored.map_or(Ok(()), |restored| self.promises.restarted(member.consensus(), &restored));
-        (machine.metadata, machine.restored_index) = (metadata, member.consensus().log().last_index());
+        machine.metadata = metadata;
+        machine.timekeeping.note_start(now, member.consensus().log().last());
         machine.process = Some(process);
         self.note_check(checked);
         self.note_start(index);
@@ -389,13 +390,9 @@ impl Cluster {
         if machine.member().is_some_and(|it| it.keyspace().has_parts()) {
             self.coverage.count(Case::CrashBetweenParts);
         }
-        (machine.process, machine.knows_time, machine.frozen_until) = (None, false, Duration::ZERO);
+        (machine.process, machine.frozen_until) = (None, Duration::ZERO);
         (machine.life, machine.alarm) = (machine.life + 1, (Duration::MAX, 0));
-        if self.machines.iter().all(|machine| !machine.knows_time) {
-            // Suspend the checks of expiry times. No running member has learned the clock for key expiry from a new log
-            // entry, so the next leader will use its wall clock, which may be wrong.
-            self.trusted_since = None;
-        }
+        self.forget_time(index);
         self.unsettle(Duration::ZERO);
         self.judge_hang_ups();
     }

@@ -88,3 +88,13 @@ pub(crate) enum DiskState {
     Works,
     Hangs,
 }
+
+/// What a member knows about the time by which keys expire. A peer that has restarted needs that. On the wire, this
+/// follows the lineage in a [`HandshakeResponse`], so a candidate has it from every voter that it can ask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TimeReport {
+    /// The timestamp of the member's last entry, which is of `term`, plus the time since that entry arrived.
+    Counted { term: u64, ms: u64 },
+    /// The member has got no entry since its start.
+    TimeOfDay { unix_ms: u64 },
+}

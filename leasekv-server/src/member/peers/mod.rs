@@ -60,7 +60,7 @@ use serde::de::DeserializeOwned;
 use super::Batch;
 use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::FIRST_VERSION;
-use handshake::{DiskState, Handshake, HandshakeResponse, LogEnd, Refusal, Status, StatusUpdate};
+use handshake::{DiskState, Handshake, HandshakeResponse, LogEnd, Refusal, Status, StatusUpdate, TimeReport};
 use history::{History, VersionStamp};
 use leasekv::consensus::members::MAX_MEMBERS;
 use leasekv::consensus::{Consensus, Index, Members, Time};
@@ -141,6 +141,8 @@ struct Peer {
     state: Option<Status>,
     /// What the peer has last said about its disk. Releases up to 0.3.0 say nothing.
     disk: DiskState,
+    /// What the peer has said about the time, and when.
+    time: Option<(TimeReport, Time)>,
     /// The last known version stamp of the peer's data directory. If the peer reconnects with an older stamp, it has
     /// lost data.
     stamp: Option<VersionStamp>,
@@ -590,6 +592,19 @@ impl Peers {
         // The peer has just connected, so it has missed the last status update. Force a resend.
         self.last_sent_status = None;
         Ok(())
+    }
+
+    /// Records the report with which a peer has accepted this member's handshake. A count stays valid when the peer
+    /// restarts.
+    pub(crate) fn note_time(&mut self, now: Time, from: Id, report: TimeReport) {
+        let known = &mut self.peer(from).time;
+        if !matches!((*known, report), (Some((TimeReport::Counted { .. }, _)), TimeReport::TimeOfDay { .. })) {
+            *known = Some((report, now));
+        }
+    }
+
+    pub(super) fn time_reports(&self) -> impl Iterator<Item = (TimeReport, Time)> {
+        self.peers.values().filter_map(|peer| peer.time)
     }
 
     /// Whether the peer that has just rejected this member will soon accept it, so that the link must be tried again

@@ -17,7 +17,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::member::peers::handshake::{DiskState, Handshake, HandshakeResponse, StatusUpdate};
+use crate::member::peers::handshake::{DiskState, Handshake, HandshakeResponse, StatusUpdate, TimeReport};
 use crate::member::{Batch, forwarding};
 use crate::server::config::settings::read_address;
 use leasekv::consensus::{Body, Message};
@@ -184,11 +184,16 @@ pub fn write_refusal(reason: &str, to: &mut Vec<u8>) {
 
 /// Writes the frame that answers a peer's handshake.
 pub fn write_response(answer: &HandshakeResponse, to: &mut Vec<u8>) {
+    write_response_with(answer, None, to);
+}
+
+pub(crate) fn write_response_with(answer: &HandshakeResponse, time: Option<TimeReport>, to: &mut Vec<u8>) {
     write(to, |to| {
         to.push(0);
         encode(answer, to);
         if let Some(lineage) = &answer.lineage {
             encode(lineage, to);
+            time.inspect(|time| encode(time, to));
         }
         to.extend_from_slice(PING_OFFER);
     });
@@ -206,13 +211,21 @@ pub fn offers_pings(frame: &[u8]) -> bool {
 ///
 /// If the peer refused the connection, or the frame is invalid.
 pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> {
+    read_response_with_time(frame).map(|(answer, _)| answer)
+}
+
+/// Releases up to 0.3.0 send no time.
+pub(crate) fn read_response_with_time(frame: &[u8]) -> Result<(Option<HandshakeResponse>, Option<TimeReport>), String> {
     let frame = frame.strip_suffix(PING_OFFER).unwrap_or(frame);
     match frame.split_first() {
-        None => Ok(None),
+        None => Ok((None, None)),
         Some((0, answer)) => {
             let (answer, rest) = take(answer)?;
-            let lineage = take_if_any(rest)?;
-            Ok(Some(HandshakeResponse { lineage, ..answer }))
+            let (lineage, rest) = match rest.is_empty() {
+                true => (None, rest),
+                false => take(rest).map(|(lineage, rest)| (Some(lineage), rest))?,
+            };
+            Ok((Some(HandshakeResponse { lineage, ..answer }), take_if_any(rest)?))
         }
         Some(_) => Err(format!("refused: {}", String::from_utf8_lossy(frame))),
     }
@@ -434,10 +447,13 @@ mod tests {
     #[test]
     fn an_answer_is_read_as_it_was_written() {
         let answer = HandshakeResponse { refusal: Some(Refusal::OldCopy), lineage: introduction().lineage };
-        let mut bytes = Vec::new();
-        write_response(&answer, &mut bytes);
-        let frame = next(&bytes, &mut 0, MAX_HELLO_BYTES).expect("short enough");
-        assert_eq!(read_response(frame.expect("whole")), Ok(Some(answer)));
+        for time in [None, Some(TimeReport::Counted { term: 3, ms: u64::MAX }), Some(TimeReport::TimeOfDay { unix_ms: 0 })] {
+            let mut bytes = Vec::new();
+            write_response_with(&answer, time, &mut bytes);
+            let frame = next(&bytes, &mut 0, MAX_HELLO_BYTES).expect("short enough").expect("whole");
+            assert_eq!(read_response_with_time(frame), Ok((Some(answer.clone()), time)));
+            assert!(offers_pings(frame));
+        }
     }
 
     #[test]

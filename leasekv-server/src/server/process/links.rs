@@ -648,9 +648,10 @@ impl Link {
             answer.extend_from_slice(&buffer[..count]);
             if let Some(frame) = frames::next(answer, &mut 0, frames::MAX_HELLO_BYTES)? {
                 let liveness = Outgoing::new(frames::offers_pings(frame), now);
-                let answer = frames::read_response(frame).map_err(Problem::Refused)?;
+                let (answer, time) = frames::read_response_with_time(frame).map_err(Problem::Refused)?;
                 let heard = peers.receive_response(self.to, answer.as_ref());
                 heard.map_err(Problem::Refused)?;
+                time.inspect(|time| peers.note_time(now, self.to, *time));
                 self.takes_status_updates = answer.is_some();
                 self.note_open(liveness, now, peers);
             }

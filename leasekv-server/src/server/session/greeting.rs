@@ -86,7 +86,10 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                     frames::write_refusal(&reason, connection.output.buffer_mut());
                 }
                 None => frames::write_refusal("", connection.output.buffer_mut()),
-                Some(answer) => frames::write_response(answer, connection.output.buffer_mut()),
+                Some(answer) => {
+                    let time = shared.node.member.time_report(now);
+                    frames::write_response_with(answer, Some(time), connection.output.buffer_mut());
+                }
             }
             let refusal = answer.and_then(|answer| answer.refusal);
             match refusal {

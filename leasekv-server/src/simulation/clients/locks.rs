@@ -52,7 +52,7 @@ pub(crate) struct Lock {
     requested_at: Duration,
     /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
     grant: Option<(u64, Duration)>,
-    /// The value of `Cluster::trusted_since` when this lock was granted: since when keys have expired on time, or
+    /// The value of `Expiry::trusted_since` when this lock was granted: since when keys have expired on time, or
     /// `None` if they may still expire early. Only locks requested since then are checked for overlap with this one.
     trusted_since: Option<Duration>,
     /// The time at which the client first asked to release the lock.

@@ -456,7 +456,7 @@ impl Clients {
             }
             PendingRequest::ReadOnce(look) => {
                 let once_key = &mut self.once_keys[look.position];
-                let checked = once_key.check(*look, reply, now, cluster.trusted_since);
+                let checked = once_key.check(*look, reply, now, &cluster.expiry);
                 let is_judged = self.checks_follower_reads || !look.is_readonly;
                 if let Err(what) = checked
                     && is_judged
@@ -470,7 +470,7 @@ impl Clients {
                 self.all[client].watched = Some(length);
             }
             PendingRequest::AcquireLock => {
-                if let Err(what) = it.locker.note_reply(reply, now, cluster.trusted_since) {
+                if let Err(what) = it.locker.note_reply(reply, now, cluster.expiry.trusted_since) {
                     cluster.record_violation(what);
                 }
             }

@@ -8,11 +8,12 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::WriteOutcome;
 use super::connection::Request;
+use crate::simulation::timekeeping::Expiry;
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// How early or late a key may expire without failing the test. A new leader continues the clock for key expiry from
-/// the last timestamp that it received. So at each election, that clock falls behind by the timestamp's travel time.
+/// How early or late a key may expire without failing the test. It may also be late by the
+/// [time that elections have lost](Expiry::lost_since).
 const TOLERANCE: Duration = Duration::from_millis(2_000);
 /// The maximum staleness of a read from a follower.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(5);
@@ -128,19 +129,15 @@ impl OnceKey {
     }
 
     /// Checks the reply to a read of this key. The reply arrived at `now`.
-    ///
-    /// The time of the key's expiry is checked only if the key was written at or after `trusted_since`, and never if
-    /// that is `None`. Before that time, a leader may have expired keys by its wall clock, which the simulation sets
-    /// wrong.
     pub(crate) fn check(
         &mut self,
         read: KeyRead,
         reply: &[u8],
         now: Duration,
-        trusted_since: Option<Duration>,
+        expiry: &Expiry,
     ) -> Result<(), String> {
         let is_there = self.exists_in_reply(reply)?;
-        let is_trusted = trusted_since.is_some_and(|since| self.sent_at >= since);
+        let is_trusted = expiry.trusted_since.is_some_and(|since| self.sent_at >= since);
         let age = match read.is_readonly {
             true => MAX_AGE,
             false => Duration::ZERO,
@@ -152,7 +149,7 @@ impl OnceKey {
                 return Err(format!("{self:?} was refused, and was read at {sent_at:?}"));
             }
             let made_at = *self.exists_since.get_or_insert(now);
-            let ended = self.ttl.map(|lives| made_at + lives + age + TOLERANCE);
+            let ended = self.ttl.map(|lives| made_at + lives + age + TOLERANCE + expiry.lost_since(self.sent_at));
             return match ended.filter(|ended| is_trusted && *ended < sent_at) {
                 Some(_) => Err(format!("{self:?} has ended, and was read at {}", shown(sent_at))),
                 None => Ok(()),

@@ -1,5 +1,6 @@
-//! Keys must expire in time after the election of a member that knows the time only from an old entry, or from a snapshot.
+//! Keys must never expire early, and late only as the manual says, whatever a new leader knows about the time.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::simulation::SECOND;
@@ -8,6 +9,8 @@ use crate::simulation::world::{Plan, World};
 
 const LIFETIME: Duration = Duration::from_secs(60);
 const TOLERANCE: Duration = Duration::from_millis(500);
+/// What the clocks' usual rates and the wait for a reply may take off a lifetime.
+const DRIFT: Duration = Duration::from_millis(250);
 
 /// A quiet cluster whose wall clocks agree.
 fn cluster(seed: u64, log_bytes: usize) -> World {
@@ -30,14 +33,21 @@ fn set_key(world: &mut World, leader: usize) -> Duration {
 fn fail_over(world: &mut World, leader: usize, spare: usize, end: Duration) -> usize {
     world.cluster.crash(leader);
     world.cluster.start(spare);
+    assert_ends(world, end..end + TOLERANCE)
+}
+
+/// Waits for an election, and checks when the key will expire. Returns the leader.
+#[track_caller]
+fn assert_ends(world: &mut World, end: Range<Duration>) -> usize {
     world.run_for(2 * SECOND);
     let leader = world.cluster.leader();
-    let (client, left) = (world.connect(leader), end - world.cluster.now);
+    let (client, asked_at) = (world.connect(leader), world.cluster.now);
     world.send(client, "PTTL key");
     world.run_for(SECOND * 2 / 5);
     let reply = world.replies(client).concat();
     let told = reply.trim_start_matches(':').trim_end().parse().map(Duration::from_millis);
-    assert!(told.is_ok_and(|told| told.abs_diff(left) < TOLERANCE), "{reply:?}, but {left:?} are left");
+    let is_right = told.is_ok_and(|told| (end.start - DRIFT..end.end).contains(&(asked_at + told)));
+    assert!(is_right, "{reply:?} at {asked_at:?}, but the key must end in {end:?}");
     leader
 }
 
@@ -85,7 +95,7 @@ fn keys_expire_in_time_after_an_entry_has_waited_for_a_link() {
 }
 
 #[test]
-fn keys_expire_in_time_after_an_entry_has_waited_for_a_frozen_member() {
+fn keys_are_late_by_the_time_that_the_last_entry_has_waited_for_a_frozen_member() {
     let mut world = cluster(1, usize::MAX);
     let leader = world.cluster.leader();
     let (follower, spare, end) = ((leader + 1) % 3, (leader + 2) % 3, set_key(&mut world, leader));
@@ -98,7 +108,67 @@ fn keys_expire_in_time_after_an_entry_has_waited_for_a_frozen_member() {
     world.run_for(SECOND / 10);
     world.cluster.freeze(leader, 10 * SECOND);
     world.run_for(4 * SECOND);
-    assert_eq!(fail_over(&mut world, leader, spare, end), follower);
+    world.cluster.crash(leader);
+    world.cluster.start(spare);
+    assert_eq!(assert_ends(&mut world, end..end + 4 * SECOND + TOLERANCE), follower);
+}
+
+#[test]
+fn a_clock_that_was_fast_at_a_follower_ends_no_key_early() {
+    let mut world = cluster(1, usize::MAX);
+    let leader = world.cluster.leader();
+    let follower = (leader + 1) % 3;
+    world.cluster.slew_clock(follower, 1_083, 24 * SECOND);
+    world.run_for(30 * SECOND);
+    let end = set_key(&mut world, leader);
+    let operator = world.connect(leader);
+    world.send(operator, &format!("LEASEKV.MEMBER TRANSFER {follower}"));
+    assert_eq!(assert_ends(&mut world, end..end + TOLERANCE), follower);
+}
+
+/// The member that never stops has the key's entry, or only an entry of the same term, or only one of an earlier term.
+#[test]
+fn a_restarted_leaders_time_of_day_ends_no_key_while_a_member_has_never_stopped() {
+    for (is_witness_cut_off, has_later_term) in [(false, false), (true, false), (true, true)] {
+        let mut world = cluster(1, usize::MAX);
+        let first = world.cluster.leader();
+        let (second, witness) = ((first + 1) % 3, (first + 2) % 3);
+        if is_witness_cut_off {
+            world.cluster.cut_off(witness);
+        }
+        if has_later_term {
+            world.cluster.crash_for(first, SECOND / 10);
+            world.run_for(3 * SECOND);
+        }
+        let leader = world.cluster.leader();
+        let (restarted, end) = (first + second - leader, set_key(&mut world, leader));
+        world.cluster.cut_off(witness);
+        let client = world.connect(leader);
+        world.send(client, "SET other value");
+        world.run_for(SECOND / 10);
+        [leader, restarted].into_iter().for_each(|index| world.cluster.crash(index));
+        world.cluster.break_connections(witness);
+        world.cluster.heal();
+        world.run_for(3 * SECOND);
+        world.cluster.machines[restarted].host.wall_clock.ahead_ms = 3_600_000;
+        world.cluster.start(restarted);
+        let downtime = if has_later_term { 3 * SECOND } else { Duration::ZERO };
+        assert_eq!(assert_ends(&mut world, end..end + downtime + TOLERANCE), restarted);
+    }
+}
+
+#[test]
+fn the_earliest_time_of_day_measures_the_time_in_which_all_were_down() {
+    for seed in 0..4 {
+        let mut world = cluster(seed, usize::MAX);
+        let leader = world.cluster.leader();
+        let end = set_key(&mut world, leader);
+        (0..3).for_each(|index| world.cluster.crash(index));
+        world.run_for(10 * SECOND);
+        (0..2).for_each(|index| world.cluster.machines[index].host.wall_clock.ahead_ms = 3_600_000);
+        (0..3).for_each(|index| world.cluster.start(index));
+        assert_ends(&mut world, end..end + TOLERANCE);
+    }
 }
 
 #[test]
