@@ -14,8 +14,10 @@ use super::trying::try_group;
 use crate::redis::LogVersion;
 use leasekv::consensus::{Index, Time};
 
-/// The minimum interval between log entries that carry only a timestamp. An idle leader appends such entries because
+/// The minimum interval between log entries that only make keys expire. An idle leader appends such entries because
 /// keys expire by the timestamps in the log, not by each member's clock.
+const EXPIRY_INTERVAL_MS: u64 = 100;
+/// The interval between log entries that only tell the time to a peer that may have restarted.
 const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
 /// The age from which an entry's timestamp misleads a member that receives it.
 const OLD_ENTRY_MS: u64 = 200;
@@ -244,7 +246,7 @@ fn must_log_time(core: &Core) -> bool {
 /// entries. `None` if no key has a TTL.
 ///
 /// Normally this is when the next key is due. It is sooner if a peer may have restarted since its last entry. That
-/// peer does not know how old its entries are. If elected, it would have to expire keys by its own wall clock.
+/// peer does not know how old its entries are. If elected, it would have to rely on wall clocks and on its peers.
 fn next_timestamp_ms(core: &Core) -> Option<u64> {
     let keyspace = &core.store.keyspace;
     let next_end_ms = keyspace.next_expiry_ms()?;
@@ -252,9 +254,10 @@ fn next_timestamp_ms(core: &Core) -> Option<u64> {
     if next_end_ms <= keyspace.time_ms() {
         return Some(next_end_ms);
     }
-    let soonest = keyspace.time_ms().saturating_add(TIMESTAMP_INTERVAL_MS);
+    let after = |interval_ms| keyspace.time_ms().saturating_add(interval_ms);
+    let due_ms = next_end_ms.max(after(EXPIRY_INTERVAL_MS));
     match core.log_time.has_uninformed_peer(&core.consensus) {
-        true => Some(soonest),
-        false => Some(next_end_ms.max(soonest)),
+        true => Some(due_ms.min(after(TIMESTAMP_INTERVAL_MS))),
+        false => Some(due_ms),
     }
 }

@@ -283,3 +283,25 @@ fn many_keys_that_expire_together_go_at_once_on_an_idle_cluster() {
     machines.run(6 * SECOND);
     assert_eq!(machines.submit("dbsize"), ":0");
 }
+
+#[test]
+fn an_idle_cluster_removes_keys_within_a_tenth_of_a_second_and_logs_no_more_often() {
+    let mut machines = upgraded_cluster(3);
+    let leader = machines.leader();
+    let entries = |machines: &Machines| machines.members[leader].member().consensus().log().last_index().0;
+    machines.submit("eval for\ti=1,100\tdo\tredis.call('set',i,'x','px',10*i)end 0");
+    let before = entries(&machines);
+    machines.run(Duration::from_millis(10));
+    for tenths in 1..=10 {
+        machines.run(SECOND / 10);
+        let left = machines.members[leader].member().keyspace().len();
+        assert!(left <= 110 - 10 * tenths, "{left} keys after {tenths} tenths of a second");
+    }
+    assert!(entries(&machines) - before <= 10);
+
+    machines.submit("set later x ex 3600");
+    machines.kill((leader + 1) % 3);
+    let before = entries(&machines);
+    machines.run(10 * SECOND);
+    assert!(entries(&machines) - before <= 10, "while no key is due, a member that is down costs an entry a second");
+}
