@@ -75,6 +75,15 @@ impl Core {
         log.id_at(log.commit_index()).expect("the log begins at a committed entry")
     }
 
+    /// Hastens the election, because a client waits for a leader. A candidate that has this member's vote is left the
+    /// whole election timeout, because it may be far away.
+    pub(super) fn hurry_election(&mut self) {
+        let has_voted = self.consensus.voted_for().is_some_and(|id| id != self.id());
+        if !has_voted || self.consensus.log().last().term == self.consensus.term() {
+            self.consensus.hurry_election();
+        }
+    }
+
     pub(super) fn compact(&mut self) {
         self.store.compact(&mut self.consensus, self.options.log_bytes);
     }

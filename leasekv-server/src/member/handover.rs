@@ -13,11 +13,11 @@ use super::requests::Requests;
 use leasekv::consensus::{Term, Time};
 use leasekv::id::Id;
 
-/// The retry interval for a leadership transfer. On fast disks, the successor is usually elected within this time.
+/// The retry interval for a leadership transfer. On fast disks, a near successor is usually elected within this time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(30);
-/// A successor that was asked gets the time of this many commits more, to store its vote. A retry logs another entry, which
-/// the successor would lack, so that it would get no votes.
-const COMMITS_TO_WAIT: u32 = 3;
+/// A successor that was asked gets more time to store its vote and to ask for this member's: this many times as long as
+/// it has taken to acknowledge the last entry.
+const ROUND_TRIPS_TO_WAIT: u32 = 3;
 /// How long a leader that was asked to hand over to any voter does so again whenever it is elected itself.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The least time between two hand-overs because of the disk. Each one that fails is a pause for clients.
@@ -35,8 +35,6 @@ enum Handover {
         ends_at: Time,
         /// The successor; `None` if any voter will do.
         to: Option<Id>,
-        /// Whether a voter was asked to take over, which costs the leader its lease.
-        has_asked: bool,
     },
 }
 
@@ -45,6 +43,12 @@ impl Handover {
         match self {
             Handover::Shutdown => None,
             Handover::Removal { ends_at } | Handover::Transfer { ends_at, .. } => Some(ends_at),
+        }
+    }
+
+    fn prolong(&mut self, until: Time) {
+        if let Handover::Removal { ends_at } | Handover::Transfer { ends_at, .. } = self {
+            *ends_at = until.max(*ends_at);
         }
     }
 }
@@ -60,8 +64,10 @@ struct Failover {
 #[derive(Debug, Default)]
 pub(super) struct Succession {
     handover: Option<Handover>,
-    /// During a hand-over, the time of the next attempt to transfer the leadership.
-    due_at: Time,
+    /// When the hand-over has begun.
+    began_at: Time,
+    /// Until when the last voter that was asked to take over has time for that. Asking costs the leader its lease.
+    asked_until: Option<Time>,
     failover: Option<Failover>,
     /// When this member has last begun to hand over because of its disk; `None` while the disk works.
     left_disk_at: Option<Time>,
@@ -83,7 +89,7 @@ impl Succession {
 
     fn begin(&mut self, handover: Handover, now: Time) {
         if self.handover.replace(handover).is_none() {
-            self.due_at = now;
+            (self.began_at, self.asked_until) = (now, None);
         }
     }
 
@@ -99,7 +105,7 @@ impl Succession {
     pub(super) fn begin_transfer(&mut self, to: Option<Id>, timeout: Duration, core: &Core) {
         if core.consensus.is_leader() && !self.is_resigning() {
             let now = core.consensus.now();
-            self.begin(Handover::Transfer { ends_at: now + timeout, to, has_asked: false }, now);
+            self.begin(Handover::Transfer { ends_at: now + timeout, to }, now);
             let until = self.failover.map_or(now + FAILOVER_TIMEOUT, |it| it.until);
             self.failover = to.is_none().then_some(Failover { term: core.consensus.term(), until });
         }
@@ -149,46 +155,52 @@ impl Succession {
         let is_over = |it: &mut Handover| it.ends_at().is_some_and(|at| at <= now || !core.consensus.is_leader());
         match self.handover.take_if(is_over) {
             // A leader that has asked nobody to take over still has its lease, and can go on.
-            None | Some(Handover::Transfer { has_asked: false, .. }) => {}
+            Some(Handover::Transfer { .. }) if self.asked_until.is_none() => {}
             Some(_) => core.consensus.step_down(),
+            None => {}
         }
-        if self.next_attempt(core, requests).is_some_and(|at| at <= now) {
-            let is_asking = match self.handover {
-                Some(Handover::Transfer { to: Some(to), .. }) => core.consensus.transfer_leadership_to(to),
-                _ => core.consensus.transfer_leadership(),
-            };
-            if let Some(Handover::Transfer { has_asked, .. }) = &mut self.handover {
-                *has_asked |= is_asking;
-            }
+        // Try in every turn, so that a successor is asked as soon as it has acknowledged the last entry.
+        if !self.has_finished_work(core, requests) || self.asked_until > Some(now) {
+            return;
+        }
+        let is_asking = match self.handover {
+            Some(Handover::Transfer { to: Some(to), .. }) => core.consensus.transfer_leadership_to(to),
+            _ => core.consensus.transfer_leadership(),
+        };
+        if is_asking {
             let log = core.consensus.log();
-            let last_commit =
-                log.held_since(log.last_index()).filter(|_| is_asking).map_or(Duration::ZERO, |at| now.since(at));
-            self.due_at = now + RETRY_INTERVAL + COMMITS_TO_WAIT * last_commit;
+            let round_trip = log.held_since(log.last_index()).map_or(Duration::ZERO, |at| now.since(at));
+            let until = now + RETRY_INTERVAL + ROUND_TRIPS_TO_WAIT * round_trip;
+            if let (None, Some(handover)) = (self.asked_until.replace(until), &mut self.handover) {
+                handover.prolong(until);
+            }
         }
     }
 
-    /// `None` until this leader has finished its work: it has answered all requests in its log, and has logged the
-    /// current time for the next leader.
-    fn next_attempt(&self, core: &Core, requests: &Requests) -> Option<Time> {
-        let is_ready = self.is_resigning()
+    /// Whether this leader is handing over, has answered all requests in its log, and has logged the current time for
+    /// the next leader.
+    fn has_finished_work(&self, core: &Core, requests: &Requests) -> bool {
+        self.is_resigning()
             && core.leadership.term().is_some()
             && requests.proposed().len() == 0
-            && !self.must_inform_successor(core);
-        is_ready.then_some(self.due_at)
+            && !self.must_inform_successor(core)
     }
 
     /// Whether this leader must log the current time before it hands over the leadership. The next leader estimates the
     /// time as the last entry's timestamp plus the time since that entry arrived. If the entry was already old when it
     /// arrived, the estimate would be too low, and keys would expire late.
+    ///
+    /// It does so only once. A distant successor would never have the last entry if each attempt logged another.
     pub(super) fn must_inform_successor(&self, core: &Core) -> bool {
         let (consensus, log) = (&core.consensus, core.consensus.log());
         self.is_resigning()
             && !consensus.members().is_sole_voter()
-            && self.due_at <= consensus.now()
-            && log.held_since(log.last_index()) < Some(self.due_at)
+            && log.held_since(log.last_index()) < Some(self.began_at)
     }
 
     pub(super) fn deadline(&self, core: &Core, requests: &Requests) -> Option<Time> {
-        self.next_attempt(core, requests).into_iter().chain(self.handover?.ends_at()).min()
+        let now = core.consensus.now();
+        let retry_at = self.asked_until.filter(|at| *at > now).unwrap_or(now + RETRY_INTERVAL);
+        self.has_finished_work(core, requests).then_some(retry_at).into_iter().chain(self.handover?.ends_at()).min()
     }
 }

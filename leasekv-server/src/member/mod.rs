@@ -527,7 +527,7 @@ impl Member {
             }
             _ => {
                 requests.hold(request, args, &core.options, clients);
-                core.consensus.hurry_election();
+                core.hurry_election();
             }
         }
     }

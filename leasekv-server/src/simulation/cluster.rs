@@ -246,7 +246,9 @@ impl Cluster {
             Event::Start { index, life } if self.machines[index].life == life => self.start(index),
             Event::Heal { partition_id } if self.partition_id == partition_id => self.heal(),
             Event::CorrectRate { index } => self.correct_rate(index),
-            Event::Disqualify { index, life } if self.machines[index].life == life => self.crash_for(index, SECOND / 20),
+            Event::Disqualify { index, life } if self.machines[index].life == life => {
+                self.crash_for(index, SECOND / 20)
+            }
             Event::SpeedUp => self.speed_up(),
             Event::Watch => self.watch(),
             _ => {}

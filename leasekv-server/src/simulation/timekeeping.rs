@@ -139,7 +139,10 @@ impl Cluster {
         }
         let (member, consensus) = (&node.member, node.member.consensus());
         let log = consensus.log();
-        let inherited = (0..=log.last_index().0).rev().map(Index).find(|it| log.id_at(*it).is_none_or(|it| it.term < consensus.term()));
+        let inherited = (0..=log.last_index().0)
+            .rev()
+            .map(Index)
+            .find(|it| log.id_at(*it).is_none_or(|it| it.term < consensus.term()));
         let entry = last_stamped(member, inherited.unwrap_or_default()).unwrap_or(log.base());
         let created_at = self.expiry.created_at.range(entry..).next().map_or(self.now, |(_, at)| *at);
         let arrived_at = log.held_since(entry.index).map_or(created_at, |at| machine.true_time(at));

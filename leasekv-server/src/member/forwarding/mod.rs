@@ -255,7 +255,7 @@ impl Forwarding {
         }
         let Some(leader) = core.consensus.leader() else {
             if self.origin.len() > 0 {
-                core.consensus.hurry_election();
+                core.hurry_election();
             }
             return;
         };

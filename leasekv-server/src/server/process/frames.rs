@@ -447,7 +447,9 @@ mod tests {
     #[test]
     fn an_answer_is_read_as_it_was_written() {
         let answer = HandshakeResponse { refusal: Some(Refusal::OldCopy), lineage: introduction().lineage };
-        for time in [None, Some(TimeReport::Counted { term: 3, ms: u64::MAX }), Some(TimeReport::TimeOfDay { unix_ms: 0 })] {
+        for time in
+            [None, Some(TimeReport::Counted { term: 3, ms: u64::MAX }), Some(TimeReport::TimeOfDay { unix_ms: 0 })]
+        {
             let mut bytes = Vec::new();
             write_response_with(&answer, time, &mut bytes);
             let frame = next(&bytes, &mut 0, MAX_HELLO_BYTES).expect("short enough").expect("whole");

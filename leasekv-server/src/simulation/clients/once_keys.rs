@@ -129,13 +129,7 @@ impl OnceKey {
     }
 
     /// Checks the reply to a read of this key. The reply arrived at `now`.
-    pub(crate) fn check(
-        &mut self,
-        read: KeyRead,
-        reply: &[u8],
-        now: Duration,
-        expiry: &Expiry,
-    ) -> Result<(), String> {
+    pub(crate) fn check(&mut self, read: KeyRead, reply: &[u8], now: Duration, expiry: &Expiry) -> Result<(), String> {
         let is_there = self.exists_in_reply(reply)?;
         let is_trusted = expiry.trusted_since.is_some_and(|since| self.sent_at >= since);
         let age = match read.is_readonly {

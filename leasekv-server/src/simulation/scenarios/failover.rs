@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use super::calm_world_of;
 use super::slow_disks::{await_write, term};
+use crate::server::process::node::Node;
 use crate::simulation::SECOND;
+use crate::simulation::cluster::id;
+use crate::simulation::system::network::Speed;
+use crate::simulation::system::with_network;
 use crate::simulation::world::{Plan, World};
 
 fn cluster(seed: u64) -> World {
@@ -57,5 +61,24 @@ fn slow_disks_lengthen_the_lease_and_cause_no_election() {
             let found = (member.consensus().lease_duration().as_millis(), term(&mut world));
             assert_eq!(found, (lease_ms, before), "seed {seed}, syncs of {sync_ms} ms");
         }
+    }
+}
+
+#[test]
+fn a_distant_member_takes_over_in_one_election_while_clients_write() {
+    for (seed, one_way_ms) in (0..).zip([20, 50, 50, 100, 100, 200]) {
+        let mut world = calm_world_of(seed, Plan { has_changes: true, has_standalone: true, ..Plan::default() });
+        let (leader, before) = (world.cluster.leader(), term(&mut world));
+        let far = (leader + 1) % 3;
+        let speed = Speed { bytes_a_second: 100 << 20, latency: Duration::from_millis(one_way_ms) };
+        let ways = (0..3).filter(|near| *near != far).flat_map(|near| [((near, far), speed), ((far, near), speed)]);
+        with_network(|network| network.speeds.extend(ways));
+        world.run_for(SECOND);
+        let begun = |node: &mut Node| node.member.begin_transfer(Some(id(far)));
+        while world.cluster.with_node(leader, begun).is_none() {
+            world.run_for(SECOND / 10_000);
+        }
+        world.run_for(3 * SECOND);
+        assert_eq!((world.cluster.leader(), term(&mut world)), (far, before + 1), "{one_way_ms} ms");
     }
 }
