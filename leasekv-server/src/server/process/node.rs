@@ -445,6 +445,7 @@ impl Node {
         let is_long_ago = |at: Time| now.since(at) >= CUT_OFF_AFTER;
         let is_overdue = match self.problem {
             Some(Problem::Behind) => self.staleness().is_some(),
+            Some(Problem::NoLeader(_)) if self.staleness().is_some() && !self.member.is_fresh(now) => true,
             _ => !self.has_working_leader() && self.working_leader_at.is_some_and(is_long_ago),
         };
         self.is_down(now) || is_overdue && !self.peers.reaches_majority()
