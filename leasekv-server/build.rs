@@ -1,13 +1,34 @@
-//! Compiles Lua 5.1.5 from the sources in the crate `lua-src`, with the changes that `lua/meter.h` describes.
+//! Compiles Lua 5.1.5 from the sources in the crate `lua-src`, with security fixes and the changes that `lua/meter.h` describes.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// Our changes, as (file, text, addition): in the addition, `@` stands for the text, which must occur exactly once.
-///
-/// None of them has an effect on a state without a meter, such as that of the frozen interpreter.
+/// A change of Lua, as (file, text, replacement). The text must occur exactly once. In the replacement, `@` stands for it.
+type Change = (&'static str, &'static str, &'static str);
+
+/// Fixes of undefined behavior, which Redis has, too. They apply to both interpreters, and change no defined result.
 #[rustfmt::skip]
-const CHANGES: &[(&str, &str, &str)] = &[
+const FIXES: &[Change] = &[
+    // CVE-2025-46817: the indices of `unpack` overflow. The compiler may drop Lua's own check, which comes too late.
+    ("lbaselib.c", "n = e - i + 1;",
+        "if ((long long)e - i >= INT_MAX) return luaL_error(L, \"too many results to unpack\"); @"),
+    ("lbaselib.c", "while (i++ < e)", "while (i < e && (i++, 1))"),
+    ("ltable.c", "cast(unsigned int, key-1) <", "cast(unsigned int, key) - 1 <"),
+    // CVE-2025-49844: the collector may free a chunk's name, unless it is on the stack.
+    ("lparser.c", "luaX_setinput(L, &lexstate, z, luaS_new(L, name));",
+        "@ setsvalue2s(L, L->top, lexstate.source); incr_top(L);"),
+    ("lparser.c", "close_func(&lexstate);", "@ L->top--;"),
+    // CVE-2025-46819: the length of a long bracket overflows, and an error before the first token reads that token.
+    ("llex.c", "static int skip_sep (LexState *ls) {\n  int count", "static ptrdiff_t skip_sep (LexState *ls) {\n  ptrdiff_t count"),
+    ("llex.c", "SemInfo *seminfo, int sep)", "SemInfo *seminfo, ptrdiff_t sep)"),
+    ("llex.c", "if (ls->current == '[') {\n          int sep", "if (ls->current == '[') {\n          ptrdiff_t sep"),
+    ("llex.c", "case '[': {\n        int sep", "case '[': {\n        ptrdiff_t sep"),
+    ("llex.c", "ls->decpoint = '.';", "@ ls->t.token = 0;"),
+];
+
+/// The changes for the meter. None of them has an effect on a state without one, such as that of the frozen interpreter.
+#[rustfmt::skip]
+const CHANGES: &[Change] = &[
     // The meter itself.
     ("lstate.h", "#include \"lzio.h\"", "@\n#include \"meter.h\""),
     ("lstate.h", "lu_mem gcdept;", "Meter *meter; Spare spare; @"),
@@ -69,9 +90,9 @@ fn main() {
         let path = entry.expect("a file of Lua").path();
         let name = path.file_name().expect("a name");
         let mut source = fs::read_to_string(&path).expect("a file of Lua");
-        for (file, text, addition) in CHANGES.iter().filter(|change| name == change.0) {
+        for (file, text, replacement) in FIXES.iter().chain(CHANGES).filter(|change| name == change.0) {
             assert_eq!(source.matches(text).count(), 1, "`{text}` in {file}");
-            source = source.replace(text, &addition.replace('@', text));
+            source = source.replace(text, &replacement.replace('@', text));
         }
         fs::write(changed.join(name), source).expect("a changed file of Lua");
         if path.extension().is_some_and(|extension| extension == "c") {

@@ -81,6 +81,25 @@ fn the_whole_language_is_there() {
 }
 
 #[test]
+fn the_extremes_of_unpack_and_of_long_brackets_work() {
+    for range in ["0, 2^31 - 1", "-2, 2^31 - 1", "-2^31, -1"] {
+        assert!(shown(&format!("unpack({{1}}, {range})")).contains("too many results to unpack"), "{range}");
+    }
+    assert_eq!(shown("unpack({1, [-2^31] = 'low'}, -2^31, -2^31)"), "low");
+    assert_eq!(shown("select('#', unpack({}, 2^31 - 2, 2^31 - 1))"), "2");
+    let level = "=".repeat(100_000);
+    assert_eq!(shown(&format!("--[{level}[ ]] ]{level}] [{level}[a]=]b]{level}]")), "a]=]b");
+}
+
+#[test]
+fn a_chunk_keeps_its_name_while_garbage_is_collected() {
+    let text = "local parts = {'', 'error(1)'}
+        local function read() collectgarbage() return table.remove(parts) end
+        return select(2, pcall(load(read, '=na' .. 'me')))";
+    assert_eq!(eval(text), "$9\r\nname:1: 1");
+}
+
+#[test]
 fn a_cursor_survives_its_conversion_to_a_number_and_back() {
     let scan = |cursor: u64| shown(&format!("redis.call('sscan', 's', tostring({cursor}))"));
     assert_eq!(scan(99_999_999_999_999), "sscan s 99999999999999");

@@ -203,6 +203,25 @@ fn every_nan_is_packed_as_the_same_bytes() {
     }
 }
 
+/// Lua cuts the indices to 32 bits, so a range that is empty for the budget can have billions of elements.
+#[test]
+fn the_range_of_unpack_does_not_overflow() {
+    for range in ["2^32, 2^31 - 1", "2^32 - 2, 2^31 - 1", "2^31, 2^31 - 1", "2^31, -1", "2^31, 0"] {
+        let found = eval(&format!("return unpack({{1, 2, 3}}, {range})"));
+        assert!(found.contains("too many results to unpack"), "{range}: {found}");
+    }
+    for (range, count) in [("-2^31, -2^31 + 2", 3), ("2^31 - 2, 2^31 - 1", 2), ("2^32 + 1, 3", 3), ("1, -1", 0)] {
+        assert_eq!(eval(&format!("return select('#', unpack({{1, 2, 3}}, {range}))")), format!(":{count}"));
+    }
+}
+
+#[test]
+fn long_brackets_keep_their_meaning() {
+    assert_eq!(eval("--[==[ ]] ]=] ]==] return [=[a]]b]=] .. [[c]]"), "$5\r\na]]bc");
+    assert!(eval("return [[ [[ ]]").contains("nesting of [[...]] is deprecated"));
+    assert!(eval("return [=a").contains("invalid long string delimiter"));
+}
+
 #[test]
 fn unpacking_has_limits() {
     for (call, reply) in [
