@@ -100,6 +100,15 @@ fn a_chunk_keeps_its_name_while_garbage_is_collected() {
 }
 
 #[test]
+fn server_is_another_name_of_redis() {
+    assert_eq!(shown("server == redis and server.call('get', 1) .. server.pcall('get', 2)"), "get 1get 2");
+    assert_eq!(shown("server.SERVER_NAME .. ' ' .. server.VALKEY_VERSION"), "redis 7.0.15");
+    assert_eq!(shown("server.VALKEY_VERSION_NUM == redis.REDIS_VERSION_NUM"), "true");
+    assert!(eval("server.call = nil").contains("readonly table"));
+    assert_eq!(eval("local server = 1 return server"), ":1");
+}
+
+#[test]
 fn a_cursor_survives_its_conversion_to_a_number_and_back() {
     let scan = |cursor: u64| shown(&format!("redis.call('sscan', 's', tostring({cursor}))"));
     assert_eq!(scan(99_999_999_999_999), "sscan s 99999999999999");

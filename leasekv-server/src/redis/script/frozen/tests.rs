@@ -216,6 +216,12 @@ fn the_range_of_unpack_does_not_overflow() {
 }
 
 #[test]
+fn the_names_of_valkey_do_not_exist() {
+    assert!(eval("return server").contains("nonexistent global variable 'server'"));
+    assert_eq!(eval("return redis.SERVER_NAME or redis.VALKEY_VERSION or redis.VALKEY_VERSION_NUM"), "$-1");
+}
+
+#[test]
 fn long_brackets_keep_their_meaning() {
     assert_eq!(eval("--[==[ ]] ]=] ]==] return [=[a]]b]=] .. [[c]]"), "$5\r\na]]bc");
     assert!(eval("return [[ [[ ]]").contains("nesting of [[...]] is deprecated"));
