@@ -1,6 +1,6 @@
 //! Tests of `MONITOR`.
 
-use crate::client::{Client, Value};
+use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 
 fn monitor(mut client: Client) -> Client {
@@ -33,6 +33,59 @@ fn a_monitor_sees_the_clients_of_its_member_and_at_the_standalone_port_only_thos
     let of = |key| [format!(r#"[ ] "EVAL" "redis.call('del','{key}')" """#), format!(r#"[ lua] "del" "{key}""#)];
     assert_eq!(lines(&mut all), [of("own"), of("app")].concat());
     assert_eq!(lines(&mut standalone), of("app"));
+}
+
+/// Sends the requests in `lines` as one pipeline, and reads their replies.
+fn pipeline(client: &mut Client, lines: &str) {
+    let requests: Vec<_> = lines.split("; ").map(|line| request(&line.split(' ').collect::<Vec<_>>())).collect();
+    client.send(&requests.concat()).expect("it is read");
+    for _ in &requests {
+        client.read().expect("a reply");
+    }
+}
+
+/// The names of the commands that a monitor sees.
+fn names(monitor: &mut Client) -> String {
+    let lines = lines(monitor);
+    lines.iter().filter_map(|line| line.split('"').nth(1)).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn the_commands_of_a_transaction_are_shown_in_order_and_only_if_it_runs() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    for position in [leader, follower] {
+        let (mut client, mut monitor) =
+            (cluster.standalone_client(position), monitor(cluster.standalone_client(position)));
+        // Redis 7.0 shows the same lines.
+        for (sent, shown) in [
+            ("WATCH a; SET a 1; MULTI; INCR b; EXEC; GET b", "WATCH SET MULTI EXEC GET"),
+            ("WATCH a; MULTI; INCR b; DECR b; EXEC; GET b", "WATCH MULTI INCR DECR EXEC GET"),
+            ("MULTI; INCR a; EXEC; WATCH a; DEL a; MULTI; DECR b; EXEC", "MULTI INCR EXEC WATCH DEL MULTI EXEC"),
+            ("MULTI; INCR b; NONSENSE; EXEC", "MULTI EXEC"),
+            ("MULTI; INCR b; DISCARD", "MULTI DISCARD"),
+        ] {
+            pipeline(&mut client, &format!("{sent}; ECHO end"));
+            assert_eq!(names(&mut monitor), shown, "{sent}");
+        }
+    }
+    let (mut client, mut monitor) = (cluster.client(leader), monitor(cluster.client(leader)));
+    pipeline(&mut client, "MULTI; EVAL redis.call('del','a') 0; EXEC");
+    client.submit(&["ECHO", "end"]);
+    assert_eq!(names(&mut monitor), "MULTI EVAL EXEC del");
+}
+
+#[test]
+fn the_commands_of_a_transaction_that_is_refused_at_its_end_are_not_shown() {
+    let cluster = Cluster::with_data(1, &["--max-memory", "1mb"]);
+    let mut client = cluster.client(0);
+    pipeline(&mut client, "MULTI; SET a 1");
+    cluster.submit_with_retries(&["SETRANGE", "large", "2000000", "x"]);
+    let mut monitor = monitor(cluster.client(0));
+    assert!(matches!(client.submit(&["EXEC"]), Value::Error(error) if error.contains("OOM")));
+    client.submit(&["ECHO", "end"]);
+    assert_eq!(names(&mut monitor), "EXEC");
 }
 
 #[test]

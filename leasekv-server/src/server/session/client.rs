@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 
 use super::commands::channels::Subscriptions;
 use super::commands::tracking::Tracking;
@@ -116,12 +117,20 @@ struct Backlog {
     /// The number of requests that were refused for lack of memory and still need an error reply. These are always the
     /// client's most recent requests.
     refused: usize,
+    /// The number of requests that have left `pending`.
+    answered: usize,
+    /// The unanswered transactions that monitors wait for, each with the value of `answered` after its reply.
+    observed: VecDeque<(usize, HasRun)>,
 }
+
+/// Whether a transaction has run. It is set by the reply. If the request is dropped instead, so is its reference.
+pub(super) type HasRun = Arc<OnceLock<bool>>;
 
 impl Backlog {
     /// Removes the oldest request. Returns it with the length of the held replies that follow its own.
     fn pop(&mut self) -> Option<(PendingRequest, usize)> {
         let (request, following, _) = self.pending.pop_front()?;
+        self.answered += 1;
         self.expected_bytes -= request.reply_bytes;
         self.longest_write.remove_first(self.pending.len());
         Some((request, following))
@@ -288,6 +297,13 @@ impl Client {
         self.backlog.pending.push_back((request, 0, self.command));
     }
 
+    /// Returns the future outcome of the newest request, which is an unanswered transaction.
+    pub(super) fn observe_transaction(&mut self) -> HasRun {
+        let (backlog, has_run) = (&mut self.backlog, HasRun::default());
+        backlog.observed.push_back((backlog.answered + backlog.pending.len(), Arc::clone(&has_run)));
+        has_run
+    }
+
     /// Replies to the client's newest request. The reply is held back until all earlier requests have been answered.
     pub fn reply(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         let buffer = if self.backlog.pending.is_empty() { output.buffer_mut() } else { &mut self.backlog.held_replies };
@@ -327,6 +343,10 @@ impl Client {
     /// Like [`answer`](Self::answer), but may take over the reply's buffer.
     pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
         let (request, following) = self.backlog.pop()?;
+        let answered = self.backlog.answered;
+        if let Some((_, has_run)) = self.backlog.observed.pop_front_if(|it| it.0 == answered) {
+            has_run.get_or_init(|| Shape::of(&reply) == Shape::Array);
+        }
         self.must_drain &= !self.backlog.pending.is_empty();
         if self.backlog.pending.is_empty()
             && let Some(database) = self.next_database.take()

@@ -289,11 +289,7 @@ fn catch_up(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -
 /// Runs `EXEC`: submits the transaction's queued commands to the Raft layer as a single request.
 fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
     let mut transaction = transactions::end(caller.client)?;
-    if shared.connections.monitors.are_present()
-        && let Ok((_, request)) = transaction.request(&[])
-    {
-        monitor::show_queued(caller, &request, shared);
-    }
+    let shown = shared.connections.monitors.are_present().then(|| monitor::queued_lines(caller, &transaction));
     // The transaction may change the tracking between two reads. In doubt, a read is tracked.
     let was_tracked = tracking::interest(caller.client, shared).tracks_reads;
     transaction.answer_own_commands(caller, shared, now);
@@ -314,6 +310,9 @@ fn exec(caller: &mut commands::Caller<'_>, shared: &mut Shared, now: Time) -> Re
         Ok(()) => {
             let selected = Some(transaction.database());
             caller.client.next_database = selected.filter(|it| *it != caller.client.database);
+            if let Some(lines) = shown {
+                monitor::show_queued(caller, lines, shared);
+            }
         }
         Err(_) => transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now),
     }

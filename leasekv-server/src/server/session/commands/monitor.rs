@@ -1,10 +1,17 @@
 //! `MONITOR`: shows the requests of this member's clients as they arrive, and the calls of scripts that run here.
+//!
+//! The commands of a transaction are shown only if it runs, which its reply tells. Later lines wait behind them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use smallvec::SmallVec;
 
 use super::Caller;
 use super::channels::Allowance;
+use super::transactions::Transaction;
 use crate::member::Port;
 use crate::redis::database::{parse_number, split_prefix};
 use crate::redis::statistics::is_secret;
@@ -12,7 +19,13 @@ use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Spec, look_up};
 use crate::server::process::system::unix_time;
 use crate::server::session::Shared;
+use crate::server::session::client::HasRun;
 use crate::server::session::connections::{Remote, mark_dirty};
+use leasekv::consensus::Time;
+
+/// Later lines overtake those of an unanswered transaction after this time, or when the held lines exceed this size.
+const MAX_HOLD: Duration = Duration::from_secs(1);
+const MAX_HELD_BYTES: usize = 16 << 20;
 
 /// Redis' reply to a monitor that reads or writes keys.
 pub(crate) const NO_KEYS: Error = Error::constant("ERR Replica can't interact with the keyspace");
@@ -23,6 +36,26 @@ pub(crate) struct Monitors {
     ids: BTreeSet<u64>,
     /// The indices of those that are to be closed, because they have missed a line.
     slow: BTreeSet<usize>,
+    /// The lines of unanswered transactions, and those behind them.
+    held: VecDeque<Lines>,
+    held_bytes: usize,
+}
+
+/// The line of a request or a call, or the lines of a transaction.
+#[derive(Debug)]
+struct Lines {
+    texts: SmallVec<[Vec<u8>; 1]>,
+    is_of_standalone: bool,
+    /// The ID of the connection that has sent the request. If that is a monitor, it has the line already.
+    sender: Option<u64>,
+    /// For a transaction: the outcome, and the time of `EXEC`.
+    transaction: Option<(HasRun, Time)>,
+}
+
+impl Lines {
+    fn bytes(&self) -> usize {
+        size_of::<Lines>() + self.texts.iter().map(Vec::len).sum::<usize>()
+    }
 }
 
 impl Monitors {
@@ -49,54 +82,115 @@ pub(super) fn switch(is_on: bool, caller: &mut Caller<'_>, shared: &mut Shared) 
 
 /// Shows a request that the server has taken.
 pub(crate) fn show_request(caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared) {
-    show_own(caller.client.database, caller, spec, args, shared);
+    if let Some(text) = line(caller.client.database, caller.from, spec, args) {
+        show_own([text].into(), None, caller, shared);
+    }
     show_calls(shared);
 }
 
-/// Shows the commands in the [request](crate::redis::transaction) of a transaction.
-pub(crate) fn show_queued(caller: &mut Caller<'_>, request: &[&[u8]], shared: &mut Shared) {
-    let mut database = caller.client.database;
-    for (_, args) in commands(request) {
+/// Encodes the lines for the commands of a transaction.
+pub(crate) fn queued_lines(caller: &Caller<'_>, transaction: &Transaction) -> Vec<Vec<u8>> {
+    let Ok((_, request)) = transaction.request(&[]) else { return Vec::new() };
+    let (mut database, mut lines) = (caller.client.database, Vec::new());
+    for (_, args) in commands(&request) {
         let args = split_prefix(&args).1;
         if let Ok(spec) = look_up(args) {
             if spec.command == Command::Select {
                 database = parse_number(args[1]).unwrap_or(database);
             }
-            show_own(database, caller, spec, args, shared);
+            lines.extend(line(database, caller.from, spec, args));
         }
+    }
+    lines
+}
+
+/// Shows the lines of the transaction that the caller has just submitted, once it has run.
+pub(crate) fn show_queued(caller: &mut Caller<'_>, lines: Vec<Vec<u8>>, shared: &mut Shared) {
+    if !lines.is_empty() {
+        let transaction = (caller.client.observe_transaction(), shared.node.now());
+        show_own(lines.into(), Some(transaction), caller, shared);
     }
 }
 
-fn show_own(database: usize, caller: &mut Caller<'_>, spec: &Spec, args: &[&[u8]], shared: &mut Shared) {
-    if let Some(line) = line(database, caller.from, spec, args) {
-        if caller.client.is_monitor {
-            caller.reply(|reply| reply.encoded(&line));
-        }
-        send(&line, caller.client.is_standalone, shared);
+fn show_own(
+    texts: SmallVec<[Vec<u8>; 1]>,
+    transaction: Option<(HasRun, Time)>,
+    caller: &mut Caller<'_>,
+    shared: &mut Shared,
+) {
+    if caller.client.is_monitor {
+        caller.reply(|reply| reply.encoded(&texts.concat()));
     }
+    let (is_of_standalone, sender) = (caller.client.is_standalone, Some(caller.connection_id));
+    show(Lines { texts, is_of_standalone, sender, transaction }, shared);
 }
 
 fn show_calls(shared: &mut Shared) {
     for (port, calls) in shared.node.member.take_calls() {
         for (spec, args) in calls.iter() {
             let (database, args) = split_prefix(&args);
-            line(database, "lua", spec, args).inspect(|line| send(line, port == Port::Standalone, shared));
+            if let Some(text) = line(database, "lua", spec, args) {
+                let is_of_standalone = port == Port::Standalone;
+                show(Lines { texts: [text].into(), is_of_standalone, sender: None, transaction: None }, shared);
+            }
         }
     }
 }
 
-/// Writes a line to the monitors that may see it, except to the connection that is being served.
-fn send(line: &[u8], is_of_standalone: bool, shared: &mut Shared) {
+fn show(lines: Lines, shared: &mut Shared) {
+    let monitors = &mut shared.connections.monitors;
+    if monitors.held.is_empty() && lines.transaction.is_none() {
+        send(&lines, shared);
+    } else {
+        monitors.held_bytes += lines.bytes();
+        monitors.held.push_back(lines);
+    }
+}
+
+/// Sends the held lines that need not wait any longer, and drops those of transactions that have not run.
+fn release(shared: &mut Shared) {
+    let mut unanswered = Vec::new();
+    while let Some(lines) = shared.connections.monitors.held.pop_front() {
+        let monitors = &mut shared.connections.monitors;
+        let is_shown = match &lines.transaction {
+            None => true,
+            Some((has_run, since)) => match has_run.get() {
+                Some(has_run) => *has_run,
+                // Its client is gone, and it may still run.
+                None if Arc::strong_count(has_run) == 1 => true,
+                None => {
+                    let holds_up = shared.node.now().since(*since) < MAX_HOLD && monitors.held_bytes <= MAX_HELD_BYTES;
+                    unanswered.push(lines);
+                    if holds_up {
+                        break;
+                    }
+                    continue;
+                }
+            },
+        };
+        monitors.held_bytes -= lines.bytes();
+        if is_shown {
+            send(&lines, shared);
+        }
+    }
+    for lines in unanswered.into_iter().rev() {
+        shared.connections.monitors.held.push_front(lines);
+    }
+}
+
+/// Writes lines to the monitors that may see them, except to their sender and the connection that is being served.
+fn send(lines: &Lines, shared: &mut Shared) {
     let mut allowance = Allowance::new(&shared.connections, &shared.settings);
     let mut monitors = std::mem::take(&mut shared.connections.monitors);
     allowance.slow = monitors.slow;
-    for id in &monitors.ids {
+    let receivers = monitors.ids.iter().filter(|id| Some(**id) != lines.sender);
+    for (id, text) in receivers.flat_map(|id| lines.texts.iter().map(move |text| (id, text))) {
         // The line itself does not count, because escaping can make a single one longer than the limit.
-        if let Some(connection) = shared.connections.by_id(*id).filter(|it| is_of_standalone || !it.is_standalone)
+        if let Some(connection) = shared.connections.by_id(*id).filter(|it| lines.is_of_standalone || !it.is_standalone)
             && allowance.admits(connection, || 0)
             && let Remote::Client(client) = &mut connection.remote
         {
-            client.push_message(&mut connection.output, |reply| reply.encoded(line));
+            client.push_message(&mut connection.output, |reply| reply.encoded(text));
         }
     }
     monitors.slow = allowance.slow;
@@ -106,6 +200,7 @@ fn send(line: &[u8], is_of_standalone: bool, shared: &mut Shared) {
 /// Adds the monitors that have new lines to `dirty`. Returns the indices of the connections that must be closed.
 pub(crate) fn end_turn(shared: &mut Shared, dirty: &mut Vec<usize>) -> BTreeSet<usize> {
     show_calls(shared);
+    release(shared);
     let mut monitors = std::mem::take(&mut shared.connections.monitors);
     for id in &monitors.ids {
         if let Some(connection) = shared.connections.by_id(*id).filter(|it| !it.output.is_empty()) {
