@@ -112,9 +112,9 @@ pub(crate) fn both_sides_may_use_tls() {
         command
     };
     let identity = ["--source-cert", &cert, "--source-key", &key];
-    run(&mut command("redis", &[]), 1, &["rediss://"]);
+    run(&mut command("redis", &["--timeout", "2"]), 1, &["rediss://"]);
     run(&mut command("rediss", &identity), 1, &["--source-ca"]);
-    run(&mut command("rediss", &["--source-ca", &ca]), 1, &["--source-cert"]);
+    run(&mut command("rediss", &["--source-ca", &ca, "--timeout", "2"]), 1, &["--source-cert"]);
     for (variable, option) in [(&ca, &[][..]), (&key, &["--source-ca", &ca]), (&key, &["--source-ca", &cert])] {
         send(&mut target.client(0), "FLUSHALL");
         run(command("rediss", &identity).args(option).env("SSL_CERT_FILE", variable), 0, &["imported 1 key;"]);
@@ -200,7 +200,10 @@ pub(crate) fn a_redis_that_is_starting_with_a_dump_is_awaited() {
     let (old, target) = (Redis::start(&options), Cluster::start(1, &[]));
     send(&mut old.client(), "SET a b; SAVE");
     let mut running = Running::start(&mut import(&format!("redis://{address}"), target.address(0)));
-    assert!(running.next_line().starts_with("waiting for the source"));
+    // The second reminder comes after four seconds.
+    for _ in 0..3 {
+        assert!(running.next_line().starts_with("waiting for the source"));
+    }
     let _source = Redis::start_at(address, "redis-server", &options);
     running.expect(0, &["imported 1 key;"]);
 }

@@ -34,7 +34,8 @@ fn dump(cluster: &Cluster, position: usize, count: usize, options: &[&str]) -> O
 /// Asserts that `--dump` succeeded, and returns the dump.
 fn expect_dump(output: Output) -> Vec<u8> {
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.lines().all(|line| line.contains("of the stopped member")), "{said}");
+    let is_expected = |line: &str| line.contains("of the stopped member") || line.starts_with("waiting: ");
+    assert!(output.status.success() && said.lines().all(is_expected), "{said}");
     output.stdout
 }
 
@@ -274,7 +275,7 @@ fn a_dump_says_why_there_is_none() {
     let said = expect_refusal(&dump(&cluster, 0, 1, &["--listen", &listen]));
     assert!(said.contains("but not the one at --listen"), "{said}");
     let listen = crate::addresses::free_addresses(1)[0].to_string();
-    let said = expect_refusal(&dump(&cluster, 0, 1, &["--listen", &listen]));
+    let said = expect_refusal(&dump(&cluster, 0, 1, &["--listen", &listen, "--timeout", "1"]));
     assert!(said.contains("cannot be reached at --listen") && said.contains("refused"), "{said}");
 }
 
@@ -299,6 +300,6 @@ fn encrypted_servers_are_dumped_with_the_files_that_they_were_started_with() {
     let single = Cluster::start_with(1, &alone, Some(authority.client_config()));
     assert!(by_key(&expect_dump(dump(&single, 0, 1, &alone))).is_empty());
     authority.issue(directory.path(), "127.0.0.1");
-    let said = expect_refusal(&dump(&single, 0, 1, &alone));
+    let said = expect_refusal(&dump(&single, 0, 1, &[&alone[..], &["--timeout", "1"]].concat()));
     assert!(said.contains("another certificate than --tls-cert has now"), "{said}");
 }

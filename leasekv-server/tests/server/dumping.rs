@@ -1,9 +1,10 @@
 //! Tests of `--dump --at`, of what a backup says about itself, and of what it has besides keys.
 
 use std::fs;
-use std::io::{Seek, Write};
+use std::io::{BufRead, BufReader, Read, Seek, Write};
+use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::Signal;
 
@@ -125,9 +126,7 @@ fn a_dump_from_elsewhere_needs_only_the_password_and_the_authority() {
     cluster.standalone_client(0);
     for (line, expected) in [
         (format!("--dump --at {at} --tls-ca {ca}"), "needs its password"),
-        (format!("--dump --at {at} --password-file {password}"), "--tls-ca FILE is needed"),
         (format!("--dump --at {} {secrets}", cluster.standalone_address(0)), "use the address of --listen"),
-        (format!("--dump --at {}", free_addresses(1)[0]), "cannot be reached"),
         (format!("--dump --at redis://:secret@{at}"), "not a URL"),
         (format!("--dump --at {at} --skip-entry 1"), "cannot be used with --at"),
         (format!("--at {at}"), "--at works only with --dump"),
@@ -135,6 +134,92 @@ fn a_dump_from_elsewhere_needs_only_the_password_and_the_authority() {
         let said = run_with_status(&mut command(PROGRAM, &line), 2);
         assert!(said.contains(expected) && said.lines().count() == 1, "{line}: {said}");
     }
+    for (options, expected) in [
+        (format!("--at {at} --password-file {password}"), "--tls-ca FILE is needed"),
+        (format!("--at {}", free_addresses(1)[0]), "cannot be reached"),
+    ] {
+        let said = run_with_status(&mut command(PROGRAM, &format!("--dump --timeout 1 {options}")), 2);
+        let last = said.lines().last().unwrap_or_default();
+        assert!(last.contains(expected) && last.contains("(--timeout)"), "{options}: {said}");
+    }
+}
+
+/// Starts a tool, and waits until it has said that it cannot reach each of `addresses`.
+fn waiting_for(line: &str, addresses: &[&str]) -> Child {
+    let mut tool = command(PROGRAM, line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
+    let mut said = BufReader::with_capacity(1, tool.stderr.as_mut().expect("a pipe")).lines().map_while(Result::ok);
+    for address in addresses {
+        let said = said.find(|line| !line.starts_with("checked ")).expect("a line");
+        assert!(
+            said.starts_with("waiting") && said.contains("cannot be reached") && said.contains(address),
+            "{line}: {said}"
+        );
+    }
+    tool
+}
+
+#[track_caller]
+fn assert_prints(tool: Child, expected: &str) {
+    let output = tool.wait_with_output().expect("it ends");
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
+}
+
+#[test]
+fn tools_name_each_unreachable_member_and_wait_for_the_start() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    file.write_all(&cluster.dump(0)).expect("a file");
+    cluster.submit_with_retries(&["FLUSHALL"]);
+    let at = cluster.running_addresses();
+    (0..3).for_each(|position| cluster.kill(position));
+    let import = format!("import {}", file.path().display());
+    let tools =
+        [("--dump", "ECHO"), ("member list", "0001"), ("member verify", "the same keys"), (&import, "restored 1 key")];
+    let addresses: Vec<&str> = at.split(',').collect();
+    let tools =
+        tools.map(|(line, expected)| (waiting_for(&format!("{line} --timeout 60 --at {at}"), &addresses), expected));
+    (0..3).for_each(|position| cluster.restart(position));
+    for (tool, expected) in tools {
+        assert_prints(tool, expected);
+    }
+
+    let follower = (cluster.leader() + 1) % 3;
+    cluster.kill(follower);
+    let line = format!("member verify --timeout 60 --at {}", cluster.running_addresses());
+    let tool = waiting_for(&line, &[addresses[follower]]);
+    cluster.restart(follower);
+    assert_prints(tool, "the same keys");
+}
+
+#[test]
+fn a_dump_waits_for_the_server_that_has_locked_its_directory() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.kill(0);
+    // A server holds the lock while it reads its directory, and listens only then.
+    let lock = fs::File::open(cluster.data_dir(0).join("lock")).expect("a file");
+    lock.lock().expect("it is free");
+    let address = cluster.address(0).to_string();
+    let options = format!("--id 1 --peers 1={address} --listen {address} --data {}", cluster.data_dir(0).display());
+    let tool = waiting_for(&format!("--dump --timeout 60 {options}"), &[&address]);
+    drop(lock);
+    cluster.restart(0);
+    assert_prints(tool, "kept");
+}
+
+/// A leader that hands over closes its clients' connections, and redirects new ones.
+#[test]
+fn a_dump_with_one_address_waits_through_a_hand_over() {
+    let (cluster, former) = (Cluster::with_data(1, &[]), TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let line = format!("--dump --at {}", former.local_addr().expect("an address"));
+    let tool = command(PROGRAM, &line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
+    let redirect = format!("+PONG\r\n-MOVED 0 {}\r\n", cluster.address(0));
+    std::thread::spawn(move || {
+        drop(former.accept());
+        let mut connection = former.accept().expect("a client").0;
+        connection.write_all(redirect.as_bytes()).expect("it is read");
+        connection.read_to_end(&mut Vec::new())
+    });
+    assert_prints(tool, "kept");
 }
 
 #[test]

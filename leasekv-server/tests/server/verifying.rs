@@ -37,7 +37,7 @@ fn equal_members_pass_while_clients_write() {
     }
     cluster.kill(3);
     let expected = format!("0004 at {} was NOT COMPARED", cluster.address(3));
-    cluster.assert_member_fails("verify", 1, &expected);
+    cluster.assert_member_fails("verify --timeout 5", 1, &expected);
 }
 
 /// Makes a member differ: it gets the snapshot of a copy of its directory, in which an entry was skipped.

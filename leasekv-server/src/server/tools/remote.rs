@@ -1,5 +1,6 @@
 //! A blocking connection to a server, for `--dump`, `--join`, `member` and `import`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
@@ -11,6 +12,20 @@ use crate::server::session::commands::members::TRY_AGAIN;
 
 /// The maximum size of a reply that is read into memory, in bytes.
 const MAX_BYTES: u64 = 16 << 10;
+
+/// The most reasons that [`Reported`] remembers.
+const MAX_REPORTED: usize = 256;
+
+/// The reasons for waiting that a tool has printed. It asks the members in turn, so the same ones come again and again.
+#[derive(Debug, Default)]
+pub(super) struct Reported(BTreeSet<String>);
+
+impl Reported {
+    /// Adds a reason, and returns whether it is new.
+    pub(super) fn add(&mut self, reason: &str) -> bool {
+        self.0.len() < MAX_REPORTED && self.0.insert(reason.to_owned())
+    }
+}
 
 /// The reason why a request has failed.
 #[derive(Debug)]

@@ -9,9 +9,10 @@ use crate::server::config::settings::Settings;
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
-use crate::server::tools::remote::{ErrorCode, ErrorReply, RequestError, Server, own_address};
+use crate::server::tools::remote::{ErrorCode, ErrorReply, Reported, RequestError, Server, own_address};
+use leasekv::text::printable;
 
-/// The longest wait for each part of the keys, and for the server that uses the directory.
+/// The longest wait for each part of the keys.
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest wait for a connection or a reply, after which another member is tried.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,27 +29,37 @@ pub(super) struct Download {
 ///
 /// # Errors
 ///
-/// An error message: that server cannot be reached or refuses, or no leader is found within `timeout`.
+/// An error message: that server refuses, or it or a leader is not found within `timeout`.
 pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Result<Download, String> {
     let (directory, listen) = (settings.data.display(), settings.listen);
     let own = &settings.own_address(Identity::read(settings)?.id, None);
-    let mut server = Server::connect(own_address(listen), own, settings, COPY_TIMEOUT).map_err(|error| {
-        format!(
-            "a server uses {directory}, but cannot be reached at --listen {listen}: {error}. Use the same --listen and TLS files \
-             as it was started with, or stop it: then its files are read"
-        )
-    })?;
     let identity = directory_id(&settings.data).map_err(|error| format!("{directory}: {error}"))?;
-    server
-        .request(&[COMMAND, "DIRECTORY", &identity])
-        .map_err(|problem| match ErrorReply::parse(&problem.to_string()) {
-            ErrorReply::UnknownCommand => format!(
-                "the server at {listen} runs another release, which cannot send its keys: stop it, then its files are read"
-            ),
-            _ => format!("a server uses {directory}, but not the one at --listen {listen}: {problem}"),
-        })?;
-    drop(server);
-    search(vec![own.clone()], settings, timeout, |name, wait| match name == own {
+    let mut waiting = Waiting::new(timeout);
+    let unreachable = |error: RequestError| {
+        format!(
+            "a server uses {directory}, but cannot be reached at --listen {listen}: {error}. Unless it is starting, use the \
+             same --listen and TLS files as it was started with, or stop it: then its files are read"
+        )
+    };
+    loop {
+        let server = Server::connect(own_address(listen), own, settings, waiting.attempt_timeout());
+        match server.map(|mut server| server.request(&[COMMAND, "DIRECTORY", &identity])) {
+            Ok(Ok(_)) => break,
+            Err(error @ RequestError::Connection(_)) | Ok(Err(error @ RequestError::Connection(_))) => {
+                waiting.pause(&unreachable(error))?;
+            }
+            Err(error) => return Err(unreachable(error)),
+            Ok(Err(RequestError::Reply(error))) if ErrorReply::parse(&error) == ErrorReply::UnknownCommand => {
+                return Err(format!(
+                    "the server at {listen} runs another release, which cannot send its keys: stop it, then its files are read"
+                ));
+            }
+            Ok(Err(error)) => {
+                return Err(format!("a server uses {directory}, but not the one at --listen {listen}: {error}"));
+            }
+        }
+    }
+    search(vec![own.clone()], settings, waiting, |name, wait| match name == own {
         true => Server::connect(own_address(listen), own, settings, wait),
         false => Server::resolve_and_connect(name, settings, wait),
     })
@@ -58,22 +69,54 @@ pub(super) fn through_own_server(settings: &Settings, timeout: Duration) -> Resu
 ///
 /// # Errors
 ///
-/// An error message: none of them can be reached, one refuses, or no leader is found within `timeout`.
+/// An error message: one of them refuses, or no leader is found within `timeout`.
 pub(super) fn through_members(at: Vec<String>, settings: &Settings, timeout: Duration) -> Result<Download, String> {
-    search(at, settings, timeout, |name, wait| Server::resolve_and_connect(name, settings, wait))
+    search(at, settings, Waiting::new(timeout), |name, wait| Server::resolve_and_connect(name, settings, wait))
+}
+
+/// The time for finding the leader, and what the operator was told about it.
+struct Waiting {
+    start: Instant,
+    timeout: Duration,
+    reported: Reported,
+    reported_at: Instant,
+}
+
+impl Waiting {
+    fn new(timeout: Duration) -> Waiting {
+        let start = Instant::now();
+        Waiting { start, timeout, reported: Reported::default(), reported_at: start }
+    }
+
+    fn attempt_timeout(&self) -> Duration {
+        ATTEMPT_TIMEOUT.min(self.timeout)
+    }
+
+    /// Waits for the next attempt, or fails if the time is over. A new reason is printed at once, a known one now and then.
+    fn pause(&mut self, reason: &str) -> Result<(), String> {
+        if self.start.elapsed() >= self.timeout {
+            return Err(format!("no leader was found in {} s (--timeout): {reason}", self.timeout.as_secs()));
+        }
+        if self.reported.add(reason) || self.reported_at.elapsed() >= ATTEMPT_TIMEOUT {
+            let _ = writeln!(io::stderr(), "waiting: {}", printable(reason));
+            self.reported_at = Instant::now();
+        }
+        std::thread::sleep(PAUSE);
+        Ok(())
+    }
 }
 
 /// Tries the members in turn, and follows their redirects.
 fn search(
     at: Vec<String>,
     settings: &Settings,
-    timeout: Duration,
+    mut waiting: Waiting,
     connect: impl Fn(&str, Duration) -> Result<Server, RequestError>,
 ) -> Result<Download, String> {
-    let (start, wait) = (Instant::now(), ATTEMPT_TIMEOUT.min(timeout));
-    let (mut addresses, mut failures) = (VecDeque::from(at), 0);
-    let (mut has_replied, mut reported_at) = (false, start);
+    let (mut addresses, wait) = (VecDeque::from(at), waiting.attempt_timeout());
     let mut reason = "the members name different leaders".to_owned();
+    // One redirect is no reason to wait.
+    let mut is_redirected = false;
     loop {
         let address = addresses.front().ok_or("no member is named")?.clone();
         addresses.rotate_left(1);
@@ -81,36 +124,24 @@ fn search(
             Ok(download) => return Ok(download),
             Err(RequestError::Connection(problem)) => {
                 reason = format!("the server at {address} cannot be reached: {problem}");
-                failures += 1;
-                // A mistyped address fails at once. A member that is slow to answer may be running a long command.
-                if failures == addresses.len() && !has_replied && start.elapsed() < wait {
-                    return Err(reason);
-                }
             }
-            Err(RequestError::Reply(error)) => {
-                match (ErrorReply::parse(&error), ErrorCode::of(&error)) {
-                    (ErrorReply::Moved(leader), _) => {
-                        addresses.retain(|other| other != leader);
-                        addresses.push_front(leader.to_owned());
-                        addresses.truncate(MAX_ADDRESSES);
+            Err(RequestError::Reply(error)) => match (ErrorReply::parse(&error), ErrorCode::of(&error)) {
+                (ErrorReply::Moved(leader), _) => {
+                    addresses.retain(|other| other != leader);
+                    addresses.push_front(leader.to_owned());
+                    addresses.truncate(MAX_ADDRESSES);
+                    if !std::mem::replace(&mut is_redirected, true) {
+                        continue;
                     }
-                    (_, ErrorCode::ClusterDown | ErrorCode::Loading | ErrorCode::TryAgain) => {
-                        reason = explained(&error, &address)
-                    }
-                    (ErrorReply::Refused(why), _) => return Err(format!("the server at {address} refuses: {why}")),
-                    _ => return Err(explained(&error, &address)),
                 }
-                has_replied = true;
-            }
+                (_, ErrorCode::ClusterDown | ErrorCode::Loading | ErrorCode::TryAgain) => {
+                    reason = explained(&error, &address)
+                }
+                (ErrorReply::Refused(why), _) => return Err(format!("the server at {address} refuses: {why}")),
+                _ => return Err(explained(&error, &address)),
+            },
         }
-        if start.elapsed() >= timeout {
-            return Err(format!("no leader was found in {} s (--timeout): {reason}", timeout.as_secs()));
-        }
-        if reported_at.elapsed() >= ATTEMPT_TIMEOUT {
-            let _ = writeln!(io::stderr(), "waiting: {reason}");
-            reported_at = Instant::now();
-        }
-        std::thread::sleep(PAUSE);
+        waiting.pause(&reason)?;
     }
 }
 

@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use super::connection::{Connection, Requests, Trouble, Value, now_ms};
 use super::report::Report;
+use crate::server::tools::remote::Reported;
 
 /// The pause before a new connection.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The minimum interval between two reports of trouble.
+/// The minimum interval before a known trouble is reported again.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of keys that the first `SCAN` asks for, when the lengths of their names are not known yet.
 const FIRST_KEYS_PER_SCAN: usize = 16;
@@ -44,13 +45,22 @@ pub(super) struct Link<'a, D> {
     /// How long failures may go on without any progress.
     patience: Duration,
     failing_since: Option<Instant>,
-    reported_at: Option<Instant>,
+    reported: Reported,
+    reported_at: Instant,
     report: &'a Report,
 }
 
 impl<'a, D: Dialer> Link<'a, D> {
     pub(super) fn new(dialer: D, patience: Duration, report: &'a Report) -> Link<'a, D> {
-        Link { dialer, connection: None, patience, failing_since: None, reported_at: None, report }
+        Link {
+            dialer,
+            connection: None,
+            patience,
+            failing_since: None,
+            reported: Reported::default(),
+            reported_at: Instant::now(),
+            report,
+        }
     }
 
     /// Runs `work` once. `None` means that it has failed, and may be repeated with a new connection.
@@ -73,9 +83,10 @@ impl<'a, D: Dialer> Link<'a, D> {
             let reason = reason.as_deref().unwrap_or("its members name different leaders");
             return Err(format!("{name} was unavailable for {} s (--timeout): {reason}", self.patience.as_secs()));
         }
-        if let Some(reason) = reason.filter(|_| self.reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)) {
+        if let Some(reason) = reason.filter(|it| self.reported.add(it) || self.reported_at.elapsed() >= REPORT_INTERVAL)
+        {
             self.report.say(&format!("waiting for {name}: {reason}"));
-            self.reported_at = Some(Instant::now());
+            self.reported_at = Instant::now();
         }
         std::thread::sleep(PAUSE);
         Ok(None)

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
 use super::eviction::Eviction;
@@ -25,8 +25,6 @@ use crate::server::tools::remote::{self, ErrorCode, ErrorReply, Wire};
 
 /// The longest wait for a connection, and for each read or write.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a source may refuse the first connection. `redis-server --daemonize yes` returns before it listens.
-const START_TIMEOUT: Duration = Duration::from_secs(2);
 /// The greatest budget for the replies to one pipeline.
 const MAX_BUDGET_BYTES: usize = 4 << 20;
 /// The same at a source that may evict, and does not tell how much room it has.
@@ -43,9 +41,8 @@ const PROBE: &[u8] = b"leasekv:probe";
 pub(super) struct SourceDialer<'a> {
     origin: &'a Origin,
     timeout: Duration,
-    /// Until the source has replied once, a failure to connect is final, because the URL may be wrong.
+    /// Until the source has replied once, a failure to connect comes with advice, because the URL may be wrong.
     has_replied: bool,
-    since: Instant,
     /// The ID of the server's process. The cursors of a scan are valid only in one process.
     run_id: Option<String>,
 }
@@ -158,16 +155,17 @@ impl Dialer for SourceDialer<'_> {
     fn dial(&mut self) -> Result<Connection, Trouble> {
         let mut connection = match self.log_in() {
             Err(Trouble::Passing(cause, reason)) if !self.has_replied => {
-                if cause == Cause::Refused && self.since.elapsed() < START_TIMEOUT {
-                    return Err(Trouble::Passing(cause, reason));
-                }
                 let hint = match (&self.origin.tls, cause) {
                     (_, Cause::Refused | Cause::UnknownHost) => "",
                     (None, _) => ". If it uses TLS, the URL must begin with rediss://",
                     (_, Cause::Certificate) => ". Give its authority, or its own certificate, with --source-ca FILE",
                     _ => ". Check that it uses TLS, and whether it needs --source-cert and --source-key",
                 };
-                return Err(self.lasting(&format!("cannot be reached: {reason}{hint}")));
+                let problem = format!("cannot be reached: {reason}{hint}");
+                return Err(match cause {
+                    Cause::Certificate => self.lasting(&problem),
+                    _ => Trouble::Passing(cause, format!("it {problem}")),
+                });
             }
             connection => connection?,
         };
@@ -270,13 +268,7 @@ fn max_budget_bytes(eviction: &Eviction) -> usize {
 impl<'a> Source<'a> {
     /// Connects, and checks that the keys can be listed.
     pub(super) fn open(origin: &'a Origin, patience: Duration, report: &'a Report) -> Result<Source<'a>, String> {
-        let dialer = SourceDialer {
-            origin,
-            timeout: TIMEOUT.min(patience),
-            has_replied: false,
-            since: Instant::now(),
-            run_id: None,
-        };
+        let dialer = SourceDialer { origin, timeout: TIMEOUT.min(patience), has_replied: false, run_id: None };
         let mut link = Link::new(dialer, patience, report);
         let info = link.ask_one(0, &[b"INFO"])?;
         let eviction = Eviction::new(&info, &link.ask_one(0, &[b"INFO", b"stats"])?);

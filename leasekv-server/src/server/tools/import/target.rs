@@ -25,8 +25,6 @@ pub(super) struct TargetDialer<'a> {
     destination: &'a Destination,
     /// The members' addresses, in the order in which they are tried. Never empty.
     addresses: VecDeque<String>,
-    /// The number of failures to connect that are left before the import ends; `None` once a member has replied.
-    tries_left: Option<usize>,
     /// When a leader was first seen with an earlier log version.
     held_since: Option<Instant>,
     /// The leader's `--max-request`.
@@ -34,25 +32,17 @@ pub(super) struct TargetDialer<'a> {
 }
 
 impl TargetDialer<'_> {
-    fn connect(&mut self, address: &str) -> Result<Connection, Trouble> {
+    fn connect(&self, address: &str) -> Result<Connection, Trouble> {
         let Destination { settings, timeout, .. } = self.destination;
         match Server::resolve_and_connect(address, settings, TIMEOUT.min(*timeout)) {
-            Ok(server) => {
-                self.tries_left = None;
-                Ok(Connection::new(server.into_wire()))
-            }
+            Ok(server) => Ok(Connection::new(server.into_wire())),
             Err(RequestError::Reply(error)) => Err(Trouble::of(&error)
                 .filter(|trouble| !matches!(trouble, Trouble::Passing(Cause::NeedsPassword, _)))
                 .unwrap_or_else(|| Trouble::Lasting(explained(&error, address)))),
-            Err(RequestError::Connection(problem)) => {
-                let problem = format!("the server at {address} cannot be reached: {problem}");
-                self.tries_left = self.tries_left.map(|left| left.saturating_sub(1));
-                Err(if self.tries_left == Some(0) {
-                    Trouble::Lasting(problem)
-                } else {
-                    Trouble::Passing(Cause::Connection, problem)
-                })
-            }
+            Err(RequestError::Connection(problem)) => Err(Trouble::Passing(
+                Cause::Connection,
+                format!("the server at {address} cannot be reached: {problem}"),
+            )),
         }
     }
 
@@ -119,7 +109,6 @@ impl<'a> Target<'a> {
         let dialer = TargetDialer {
             destination,
             addresses: destination.at.clone().into(),
-            tries_left: Some(destination.at.len()),
             held_since: None,
             max_request_bytes: usize::MAX,
         };

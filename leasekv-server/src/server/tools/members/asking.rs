@@ -10,7 +10,7 @@ use crate::member::goal::HANDING_OVER;
 use crate::server::config::settings::{Settings, read_address, read_id};
 use crate::server::process::node::Node;
 use crate::server::session::commands::members::COMMAND;
-use crate::server::tools::remote::{ErrorReply, RequestError, Server};
+use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server};
 use leasekv::disk::header::SEEDED_FORMAT;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{self, Directory, DirectoryOwner};
@@ -38,7 +38,7 @@ pub(super) const TIMED_OUT: &str = "timed out, and it is safe to try again: ";
 ///
 /// # Errors
 ///
-/// An error message: no member can be reached, the leader refuses, or `timeout` has passed.
+/// An error message: a member refuses, or `timeout` has passed.
 pub fn submit(
     at: Vec<String>,
     request: &[&str],
@@ -46,7 +46,7 @@ pub fn submit(
     timeout: Duration,
     report: impl Fn(&str),
 ) -> Result<String, String> {
-    let mut cluster = Cluster::new(at, settings, Instant::now() + timeout);
+    let mut cluster = Cluster::patient(at, settings, Instant::now() + timeout);
     let list = cluster.submit_with_retries(&["LIST"], &report)?;
     if request == ["LIST"] {
         return Ok(list);
@@ -135,20 +135,13 @@ pub(super) struct Cluster<'s> {
     settings: &'s Settings,
     /// The deadline for the request, including all retries.
     until: Instant,
-    /// Whether to keep retrying when no member is reachable. A joining server always does. A command typed by an
-    /// operator does so only once some member has replied, so that a mistyped address fails at once.
-    retries_unreachable: bool,
+    connection_errors: Reported,
 }
 
 impl<'s> Cluster<'s> {
-    /// Creates a client for an operator's command.
-    pub(super) fn new(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
-        Cluster { addresses: at.into(), settings, until, retries_unreachable: false }
-    }
-
-    /// Creates a client for a new member, which goes on trying while no member is reachable.
+    /// Creates a client that goes on trying up to `until`, also while no member is reachable.
     pub(super) fn patient(at: Vec<String>, settings: &'s Settings, until: Instant) -> Cluster<'s> {
-        Cluster { retries_unreachable: true, ..Cluster::new(at, settings, until) }
+        Cluster { addresses: at.into(), settings, until, connection_errors: Reported::default() }
     }
 
     /// Makes this server a learner, and returns its identity. A retry must have the same `ticket`.
@@ -177,12 +170,12 @@ impl<'s> Cluster<'s> {
                 }
                 Err(RequestError::Connection(problem)) => {
                     failures += 1;
-                    let are_all_down = failures >= self.addresses.len();
-                    if are_all_down || reason.is_empty() {
-                        reason = format!("the server at {address} cannot be reached: {problem}");
+                    let problem = format!("the server at {address} cannot be reached: {problem}");
+                    if self.connection_errors.add(&problem) {
+                        report(&problem);
                     }
-                    if are_all_down && !self.retries_unreachable {
-                        return Err(reason);
+                    if failures >= self.addresses.len() || reason.is_empty() {
+                        reason = problem;
                     }
                 }
                 Err(RequestError::Reply(error)) => {
@@ -202,7 +195,7 @@ impl<'s> Cluster<'s> {
             if Instant::now() >= self.until {
                 return Err(format!("{TIMED_OUT}{reason}"));
             }
-            if reported.0.elapsed() >= REPORT_INTERVAL && reported.1 != reason {
+            if failures == 0 && reported.0.elapsed() >= REPORT_INTERVAL && reported.1 != reason {
                 report(&reason);
                 reported = (Instant::now(), reason.clone());
             }
@@ -210,10 +203,8 @@ impl<'s> Cluster<'s> {
         }
     }
 
-    /// Makes `address` the next one to try, and enables retries for when no member is reachable. Call this only once a
-    /// reply has shown that the cluster exists.
+    /// Makes `address` the next one to try.
     fn prefer(&mut self, address: &str) {
-        self.retries_unreachable = true;
         self.addresses.retain(|other| other != address);
         self.addresses.push_front(address.to_owned());
         self.addresses.truncate(MAX_ADDRESSES);

@@ -6,19 +6,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, Sender};
 use std::time::{Duration, Instant};
 
 use super::asking::{Cluster, explained};
 use crate::server::config::settings::Settings;
 use crate::server::process::digest::MAX_LISTED;
 use crate::server::session::commands::members::{COMMAND, MAX_NAMED};
-use crate::server::tools::remote::{ErrorReply, RequestError, Server};
+use crate::server::tools::remote::{ErrorReply, Reported, RequestError, Server};
 
 /// The pause before a member is asked again.
 const PAUSE: Duration = Duration::from_millis(40);
 /// The longest wait for a connection or a reply.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a member may be unreachable or without a leader, and how long the checkpoint may take to reach any member.
+/// How long the checkpoint may take to reach any member, and the least time for a question after the comparison.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The longest reply of a member.
 const MAX_REPLY_BYTES: u64 = 32 << 20;
@@ -54,7 +55,7 @@ pub fn verify(
     report: impl Fn(&str),
 ) -> Result<Verdict, String> {
     let until = Instant::now() + timeout;
-    let mut cluster = Cluster::new(at, settings, until);
+    let mut cluster = Cluster::patient(at, settings, until);
     loop {
         let id = rand::random::<u64>().to_string();
         let members =
@@ -66,13 +67,12 @@ pub fn verify(
             id,
             members: members.lines().filter_map(|it| it.split_once(' ')).collect(),
             settings,
-            until,
             index: AtomicU64::new(u64::MAX),
         };
-        let summaries = round.ask_all("SUMMARY", |_| true);
+        let summaries = round.ask_all("SUMMARY", until, |_| true, &report);
         let is_final = !summaries.contains(&Err(Unanswered::Missed)) || Instant::now() >= until;
-        let verdict = is_final.then(|| round.judge(&summaries));
-        round.ask_all("FORGET", |position| summaries[position].is_ok());
+        let verdict = is_final.then(|| round.judge(&summaries, until, &report));
+        round.ask_all("FORGET", Instant::now() + PATIENCE, |position| summaries[position].is_ok(), |_| ());
         match verdict {
             Some(verdict) => return Ok(verdict),
             None => report("a member has missed the checkpoint, so another one is logged"),
@@ -86,34 +86,45 @@ struct Round<'r> {
     /// Each member's ID and address.
     members: Vec<(&'r str, &'r str)>,
     settings: &'r Settings,
-    until: Instant,
     /// The checkpoint's index; `u64::MAX` until a member has reported it.
     index: AtomicU64,
 }
 
 impl Round<'_> {
     /// Asks the members at the chosen positions at the same time. The others count as having missed the checkpoint.
-    fn ask_all(&self, question: &str, is_chosen: impl Fn(usize) -> bool) -> Vec<Answer> {
+    fn ask_all(
+        &self,
+        question: &str,
+        until: Instant,
+        is_chosen: impl Fn(usize) -> bool,
+        report: impl Fn(&str),
+    ) -> Vec<Answer> {
         std::thread::scope(|scope| {
+            let (delays, received) = mpsc::channel::<String>();
             let members = self.members.iter().enumerate();
-            let threads = members.map(|(position, (member, address))| {
-                is_chosen(position).then(|| scope.spawn(|| self.ask(member, address, question)))
+            let threads = members.map(|(position, &member)| {
+                let delays = delays.clone();
+                is_chosen(position).then(|| scope.spawn(move || self.ask(member, question, until, &delays)))
             });
             let threads: Vec<_> = threads.collect();
+            drop(delays);
+            for reason in received {
+                report(&reason);
+            }
             let answers = threads.into_iter().map(|thread| thread?.join().ok());
             answers.map(|it| it.unwrap_or(Err(Unanswered::Missed))).collect()
         })
     }
 
-    /// Repeats a question until the member has the answer.
-    fn ask(&self, member: &str, address: &str, question: &str) -> Answer {
+    /// Repeats a question until the member has the answer. Each new obstacle goes to `delays`.
+    fn ask(&self, (member, address): (&str, &str), question: &str, until: Instant, delays: &Sender<String>) -> Answer {
         let request = [COMMAND, "DIGEST", member, &self.id, question];
         let started = Instant::now();
-        let (mut connection, mut worked_at) = (None, started);
+        let (mut connection, mut reported) = (None, Reported::default());
         loop {
             // Read the index first: a member's reply shows only what it had applied before this moment.
             let index = self.index.load(Ordering::Relaxed);
-            let problem = match self.request(&mut connection, address, &request) {
+            let obstacle = match self.request(&mut connection, address, &request) {
                 Ok(reply) => {
                     let mut words = reply.splitn(3, ' ');
                     let (state, number) = (words.next(), words.next().and_then(|it| it.parse().ok()));
@@ -134,19 +145,20 @@ impl Round<'_> {
                     if state == Some("ready") {
                         return Ok(words.next().unwrap_or_default().to_owned());
                     }
-                    worked_at = Instant::now();
-                    "timed out while it was catching up or reading its keys".to_owned()
+                    None
                 }
-                Err(RequestError::Connection(problem)) => {
-                    format!("it cannot be reached: {problem}")
-                }
+                Err(RequestError::Connection(problem)) => Some(format!("it cannot be reached: {problem}")),
                 Err(RequestError::Reply(error)) => match ErrorReply::parse(&error) {
-                    ErrorReply::TryAgain(problem) => problem.to_owned(),
+                    ErrorReply::TryAgain(problem) => Some(problem.to_owned()),
                     _ => return Err(Unanswered::Failed(explained(&error, address))),
                 },
             };
-            if worked_at.elapsed() > PATIENCE || Instant::now() >= self.until {
-                return Err(Unanswered::Failed(problem));
+            if Instant::now() >= until {
+                let slow = || "timed out while it was catching up or reading its keys".to_owned();
+                return Err(Unanswered::Failed(obstacle.unwrap_or_else(slow)));
+            }
+            if let Some(obstacle) = obstacle.filter(|it| reported.add(it)) {
+                let _ = delays.send(format!("member {member} at {address}: {obstacle}"));
             }
             std::thread::sleep(PAUSE);
         }
@@ -167,7 +179,7 @@ impl Round<'_> {
         Ok(reply)
     }
 
-    fn judge(&self, answers: &[Answer]) -> Verdict {
+    fn judge(&self, answers: &[Answer], until: Instant, report: impl Fn(&str)) -> Verdict {
         let summaries: Vec<&str> = answers.iter().flatten().map(String::as_str).collect();
         let usual = most_common(&summaries);
         let (mut text, mut are_equal) = (String::new(), !summaries.is_empty());
@@ -192,7 +204,8 @@ impl Round<'_> {
             text += "Not all members could be compared.\n";
         } else {
             let buckets: Vec<String> = buckets.iter().map(usize::to_string).collect();
-            let lists = self.ask_all(&buckets.join(","), |position| answers[position].is_ok());
+            let until = until.max(Instant::now() + PATIENCE);
+            let lists = self.ask_all(&buckets.join(","), until, |position| answers[position].is_ok(), report);
             let lists: Vec<&str> = lists.iter().flatten().map(String::as_str).collect();
             text += &format!("The keys differ at entry {index}");
             text += if usual.is_none() { ", and no contents are the most common.\n" } else { ".\n" };
