@@ -6,7 +6,7 @@ use std::io::Write;
 use super::contents::{assert_equal, call, info_number, repeat, send};
 use super::programs::{Running, import, run};
 use crate::client::{Value, request};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, wait_until};
 
 pub(crate) fn a_backup_is_restored_only_if_it_is_whole() {
     let (source, target) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-request", "4096"]));
@@ -43,6 +43,32 @@ fn file_with(bytes: &[u8]) -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     file.write_all(bytes).expect("a file");
     file
+}
+
+pub(crate) fn a_restore_counts_the_keys_that_have_expired() {
+    let old =
+        "SET a 1;PEXPIREAT a 1000;SET b 1;PEXPIREAT b 4000000000000;SET c 1;SELECT 2;DEL l;RPUSH l a;PEXPIREAT l 1";
+    let requests = old.split(';').flat_map(|words| request(&words.split(' ').collect::<Vec<_>>()));
+    let (file, target) = (file_with(&requests.collect::<Vec<_>>()), Cluster::start(1, &[]));
+    run(
+        &mut import(&file.path().display().to_string(), target.address(0)),
+        0,
+        &["restored 2 keys; 2 keys had expired"],
+    );
+    let mut client = target.client(0);
+    assert_eq!(client.submit(&["DBSIZE"]), Value::Integer(2));
+
+    // The lifetime is doubled until the backup is made within it.
+    let mut lifetime_ms = 250;
+    let backup = wait_until("the backup has the key", || {
+        lifetime_ms *= 2;
+        send(&mut client, &format!("SET brief 1 PX {lifetime_ms}"));
+        Some(target.dump(0)).filter(|it| String::from_utf8_lossy(it).contains("brief"))
+    });
+    wait_until("it has expired", || (client.submit(&["EXISTS", "brief"]) == Value::Integer(0)).then_some(()));
+    send(&mut client, "FLUSHALL");
+    let file = file_with(&backup);
+    run(&mut import(&file.path().display().to_string(), target.address(0)), 0, &["restored 2 keys; 1 key had expired"]);
 }
 
 pub(crate) fn a_backup_fits_into_the_memory_that_its_keys_had() {

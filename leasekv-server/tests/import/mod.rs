@@ -52,6 +52,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         [
             a_backup_is_restored_only_if_it_is_whole,
             a_backup_of_an_earlier_release_is_restored,
+            a_restore_counts_the_keys_that_have_expired,
             a_backup_fits_into_the_memory_that_its_keys_had,
             a_restore_is_continued_only_among_its_own_keys,
             a_cluster_is_not_imported_into_itself

@@ -66,10 +66,13 @@ pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, 
     let report = Report::new();
     let backup = restoring::Backup::check(file, &report)?;
     let mut writer = Writer::begin(destination, backup.name(), 0..DATABASES, Some(&backup), &report)?;
-    let restored = backup.restore(&mut writer, &report).and_then(|keys| {
+    let restored = backup.restore(&mut writer, &report).and_then(|restoring::Restored { keys, expired }| {
         report.verdict()?;
         writer.finish()?;
-        Ok(format!("restored {}\n", counted(keys, "key")))
+        Ok(match expired {
+            0 => format!("restored {}\n", counted(keys, "key")),
+            _ => format!("restored {}; {} had expired\n", counted(keys, "key"), counted(expired, "key")),
+        })
     });
     restored.map_err(unfinished)
 }

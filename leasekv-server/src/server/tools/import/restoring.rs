@@ -48,6 +48,13 @@ struct Contents {
     is_sealed: bool,
 }
 
+/// What has become of a backup's keys.
+pub(super) struct Restored {
+    pub keys: u64,
+    /// The number of further keys, whose lifetimes were over.
+    pub expired: u64,
+}
+
 /// A request of a backup, other than `SELECT`.
 struct Request<'a> {
     database: usize,
@@ -56,6 +63,12 @@ struct Request<'a> {
 }
 
 impl Request<'_> {
+    /// The Unix time at which it lets its key expire, in milliseconds.
+    fn end_ms(&self) -> Option<i64> {
+        let [b"PEXPIREAT", _, time] = *self.words else { return None };
+        str::from_utf8(time).ok()?.parse().ok()
+    }
+
     fn write(self, writer: &mut Writer) -> Result<(), String> {
         let Request { database, key, words } = self;
         // The target may accept only shorter requests than the server that has made the backup.
@@ -86,11 +99,13 @@ impl Backup {
         format!("the backup whose SHA-256 begins with {}", &self.contents.checksum[..16])
     }
 
-    /// Writes all keys, and returns their number. The first request for each key replaces it, so this can be repeated.
-    pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<u64, String> {
+    /// Writes all keys. The first request for each key replaces it, so this can be repeated.
+    pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<Restored, String> {
         report.begin("copied", Some(self.contents.keys));
+        let mut expired = 0;
         let contents = read(&self.file, &self.shown, report, |request| {
             writer.advance();
+            expired += u64::from(request.end_ms().is_some_and(|end_ms| end_ms <= writer.target_ms()));
             request.write(writer)
         })?;
         if contents != self.contents {
@@ -98,7 +113,7 @@ impl Backup {
         }
         writer.drain()?;
         report.end();
-        Ok(contents.keys)
+        Ok(Restored { keys: contents.keys.saturating_sub(expired), expired })
     }
 }
 

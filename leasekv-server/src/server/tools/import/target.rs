@@ -29,6 +29,8 @@ pub(super) struct TargetDialer<'a> {
     held_since: Option<Instant>,
     /// The leader's `--max-request`.
     pub max_request_bytes: usize,
+    /// How far the last leader's clock is ahead of ours.
+    pub clock_offset_ms: i64,
 }
 
 impl TargetDialer<'_> {
@@ -76,6 +78,7 @@ impl TargetDialer<'_> {
             self.max_request_bytes = self.max_request_bytes.min(bytes);
         }
         connection.compare_clocks()?;
+        self.clock_offset_ms = connection.clock_offset_ms.unwrap_or(0);
         Ok(connection)
     }
 }
@@ -111,6 +114,7 @@ impl<'a> Target<'a> {
             addresses: destination.at.clone().into(),
             held_since: None,
             max_request_bytes: usize::MAX,
+            clock_offset_ms: 0,
         };
         Link::new(dialer, destination.timeout, report)
     }

@@ -10,7 +10,7 @@
 use std::ops::Range;
 
 use super::Destination;
-use super::connection::{Cause, Connection, Requests, Trouble, Value};
+use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
 use super::link::{Dialer, Link};
 use super::ownership::{self, Fingerprint, Listing, MARKER};
 use super::report::{Report, counted};
@@ -256,6 +256,11 @@ impl<'a> Writer<'a> {
     /// The target, for reading. It may lack the writes since the last [`drain`](Self::drain).
     pub(super) fn settled_target(&mut self) -> Result<&mut Target<'a>, String> {
         self.settle().map(|()| &mut self.target)
+    }
+
+    /// The Unix time at the target, in milliseconds.
+    pub(super) fn target_ms(&self) -> i64 {
+        now_ms().saturating_add(self.target.dialer.clock_offset_ms)
     }
 
     /// Whether the target accepts a request of this length.
