@@ -60,6 +60,23 @@ pub(crate) fn a_source_without_room_is_left_alone() {
     assert_eq!(info_number(&mut client, "evicted_keys"), 0);
 }
 
+pub(crate) fn the_groups_of_a_stream_are_not_taken_for_large_entries() {
+    let (source, target) = (source_with(&[]), Cluster::start(1, &[]));
+    let mut client = source.client();
+    repeat(&mut client, 15_000, "r('XADD', 'pending', i * 7919 .. '-' .. i, 'a', 'b')");
+    send(&mut client, "XGROUP CREATE pending g 0; XREADGROUP GROUP g c STREAMS pending >; XTRIM pending MAXLEN 1");
+    send(&mut client, "XADD wide 1-1 a b; XGROUP CREATE wide g 0; XREADGROUP GROUP g c STREAMS wide >");
+    leave_room(&mut client, 3 << 20);
+    run(&mut import(&source.url(), target.address(0)), 0, &["imported 502 keys; both sides are equal"]);
+
+    send(&mut target.client(0), "FLUSHALL");
+    send(&mut client, "CONFIG SET maxmemory 0");
+    repeat(&mut client, 1, "r('XADD', 'wide', '2-1', 'a', string.rep('x', 8000000))");
+    leave_room(&mut client, 3 << 20);
+    run(&mut import(&source.url(), target.address(0)), 1, &["would evict keys"]);
+    assert_eq!(info_number(&mut client, "evicted_keys"), 0);
+}
+
 pub(crate) fn a_limit_on_output_buffers_is_no_obstacle() {
     let (source, target) = (source_with(&[STRINGS, LISTS]), Cluster::start(1, &[]));
     let mut client = source.client();

@@ -40,6 +40,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             a_source_near_its_limit_evicts_nothing,
             a_source_that_hides_its_sizes_evicts_nothing,
             a_source_without_room_is_left_alone,
+            the_groups_of_a_stream_are_not_taken_for_large_entries,
             a_limit_on_output_buffers_is_no_obstacle,
             the_copies_of_evicted_keys_are_kept,
             evictions_between_two_runs_are_noticed,

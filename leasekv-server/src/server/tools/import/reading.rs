@@ -1,5 +1,7 @@
 //! The requests that read a value in parts, and the meaning of their replies. They work on both sides.
 
+use std::num::NonZeroUsize;
+
 use super::connection::{Requests, Value};
 use super::link::Arrival;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
@@ -14,6 +16,9 @@ const FIRST_BLIND_COUNT: usize = 8;
 /// Room for a number, or for what a reply has besides its contents.
 const SPARE_BYTES: usize = 32;
 const MAX_COUNT: usize = 10_000;
+/// The most that `MEMORY USAGE` counts for a group, a consumer or a pending entry, without its name. A pending entry is
+/// in two radix trees, with up to four nodes of 244 bytes in each.
+const MAX_GROUP_ITEM_BYTES: usize = 2 << 10;
 
 type Bytes = Vec<u8>;
 
@@ -371,8 +376,10 @@ pub(super) struct Reading {
     kind: Kind,
     /// See [`Key::bytes`].
     bytes: Option<usize>,
-    /// The average size of all elements, once the collection's size and length are known; otherwise 0.
-    pub mean_bytes: usize,
+    /// The number of elements, if it was read.
+    length: Option<NonZeroUsize>,
+    /// An upper bound on the part of `bytes` that a stream's groups take, once they are read.
+    group_bytes: usize,
     /// The average size of the elements in the last part.
     recent_bytes: usize,
     /// The number of elements in the next part, and in the first part of each step.
@@ -397,12 +404,25 @@ impl Reading {
             steps.push(Step::Length);
         }
         let count = if is_large { 1 } else { bytes.map_or(FIRST_BLIND_COUNT, |_| FIRST_COUNT) };
-        Reading { steps, kind, bytes, mean_bytes: 0, recent_bytes: 0, count, first_count: count, extras }
+        Reading { steps, kind, bytes, length: None, group_bytes: 0, recent_bytes: 0, count, first_count: count, extras }
     }
 
     /// Takes the next request, for a part of about `part_bytes` at most; `None` at the end of the value.
     pub(super) fn next_query(&mut self, part_bytes: usize) -> Option<Query> {
         self.steps.pop().map(|step| Query { step, count: self.count, part_bytes })
+    }
+
+    /// The value's size without `other_bytes`, divided by its length; 0 unless both are known.
+    fn mean_bytes(&self, other_bytes: usize) -> usize {
+        self.bytes.zip(self.length).map_or(0, |(bytes, length)| bytes.saturating_sub(other_bytes) / length)
+    }
+
+    /// A size that some element is known to reach, if `query` reads elements; otherwise 0.
+    pub(super) fn element_bytes(&self, query: &Query) -> usize {
+        match query.step {
+            Step::Groups | Step::Consumers { .. } | Step::Pending { .. } => 0,
+            _ => self.mean_bytes(self.group_bytes),
+        }
     }
 
     /// The greatest size that the reply to `query` can have, if that is known.
@@ -432,7 +452,7 @@ impl Reading {
     pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
         let element_bytes = arrival.bytes.div_ceil(self.count);
         // Later elements may be larger than these. Pending entries are not the elements of their stream.
-        let mean_bytes = if matches!(query.step, Step::Pending { .. }) { 0 } else { self.mean_bytes };
+        let mean_bytes = if matches!(query.step, Step::Pending { .. }) { 0 } else { self.mean_bytes(0) };
         let fitting = query.part_bytes / element_bytes.max(mean_bytes).max(1);
         // Only sets and hashes cannot be compared without their lengths.
         if matches!((&query.step, &reply), (Step::Length, Value::Error(_)))
@@ -459,12 +479,16 @@ impl Reading {
             (Step::String(0), Part::String(text)) if !self.is_done() || self.bytes > Some(text.len()) => {
                 self.steps.push(Step::StringLength);
             }
-            (Step::Length, &Part::Length(length @ 1..)) => self.mean_bytes = self.bytes.unwrap_or(0) / length as usize,
+            (Step::Length, &Part::Length(length)) => self.length = length.try_into().ok().and_then(NonZeroUsize::new),
+            (Step::Consumers { .. }, _) => self.group_bytes = self.group_bytes.saturating_add(part.bytes()),
             (Step::Hash { .. }, Part::Words(words)) if self.extras.field_lifetimes && !words.is_empty() => {
                 self.steps.push(Step::FieldLifetimes(words.iter().step_by(2).cloned().collect()));
             }
             (_, Part::Groups(groups)) => {
                 for Group { name, consumers, pending, .. } in groups {
+                    let items = usize::try_from(consumers.saturating_add(*pending)).unwrap_or(0).saturating_add(1);
+                    let bytes = items.saturating_mul(MAX_GROUP_ITEM_BYTES).saturating_add(name.len());
+                    self.group_bytes = self.group_bytes.saturating_add(bytes);
                     self.steps.extend((*pending > 0).then(|| Step::Pending { group: name.clone(), from: Id(0) }));
                     self.steps.extend((*consumers > 0).then(|| Step::Consumers { group: name.clone() }));
                 }

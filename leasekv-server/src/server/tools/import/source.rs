@@ -452,9 +452,9 @@ impl<'a> Source<'a> {
         let unknown_bytes = if self.eviction.is_possible { usize::MAX } else { PART_BYTES };
         let (mut requests, mut queries, mut bytes) = (Requests::default(), Vec::new(), 0_usize);
         for Unread { key, reading, .. } in unread.iter_mut().take(MAX_PIPELINED) {
-            self.eviction.check_room(reading.mean_bytes)?;
             let query =
                 reading.next_query(PART_BYTES.min(self.budget_bytes)).expect("the value is not read to its end");
+            self.eviction.check_room(reading.element_bytes(&query))?;
             query.encode(key, &mut requests);
             bytes = bytes.saturating_add(reading.max_reply_bytes(&query).unwrap_or(unknown_bytes));
             queries.push(query);
