@@ -45,6 +45,7 @@ mod reference;
 mod releases;
 mod renewing;
 mod scripts;
+mod second_clusters;
 mod sentinel;
 mod serving;
 mod skipping;

@@ -219,9 +219,8 @@ fn the_last_survivor_becomes_a_new_cluster_that_refuses_former_members() {
     cluster.restart(2);
     cluster.assert_works();
 
-    cluster.restart(0);
-    cluster.await_log(0, "it is of cluster");
-    cluster.kill(0);
+    cluster.spawn(0, &[]);
+    cluster.assert_leaves(0);
     cluster.join();
     cluster.run_member("add 4");
     cluster.assert_works();

@@ -36,13 +36,16 @@
 //!
 //! # Strangers
 //!
-//! A member of another cluster is rejected (see [`lineage`]), and its own answers count for nothing.
+//! A member of another cluster is rejected (see [`lineage`]), and its own answers count for nothing. Two kinds of
+//! callers show that a second cluster serves: a member from before a recovery (see `former`), and a founder without which
+//! this cluster was founded (`Peers::rival`).
 //!
 //! # I/O
 //!
 //! This module must not use a socket, a clock or a disk. The caller transmits the messages, and stores the values that
 //! [`Peers::take_metadata_to_save`] returns.
 
+pub(crate) mod former;
 pub mod handshake;
 pub mod history;
 pub mod lineage;
@@ -60,6 +63,7 @@ use serde::de::DeserializeOwned;
 use super::Batch;
 use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::FIRST_VERSION;
+use former::FormerClusters;
 use handshake::{DiskState, Handshake, HandshakeResponse, LogEnd, Refusal, Status, StatusUpdate, TimeReport};
 use history::{History, VersionStamp};
 use leasekv::consensus::members::MAX_MEMBERS;
@@ -75,6 +79,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long this member may put off saving the version stamp that a peer reports for its data directory. The first
 /// stamp after a peer's restart is saved at once.
 const STORING_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a rejected caller counts as running. It calls again every ten seconds.
+const CALLER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// This member's view of its peers: their addresses, versions, connection states and so on.
 #[derive(Debug)]
@@ -121,6 +127,7 @@ pub struct Peers {
     failover_to_send: Option<u64>,
     /// The latest term whose leader a peer has asked to hand over.
     failover_received: Option<u64>,
+    former_clusters: FormerClusters,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -162,6 +169,10 @@ struct Peer {
     has_stranger_answered: bool,
     /// Whether the peer has just rejected this member only because its handshake lacked the cluster's ID.
     is_refusal_temporary: bool,
+    /// Whether the last answer has said that the peer has left this cluster by `member recover`.
+    is_recovered: bool,
+    /// When a stranger with data has last called with the peer's ID.
+    stranger_called_at: Option<Time>,
 }
 
 /// What one run of a peer has announced in its handshake. Empty if it has sent none.
@@ -223,6 +234,7 @@ const STAMPS: u8 = 5;
 const LINEAGE: u8 = 6;
 /// The storage key for the IDs of the cluster's initial members, which the caller writes.
 pub const INITIAL_MEMBERS: u8 = 7;
+// The storage key 8 belongs to `former`.
 
 impl Peers {
     /// Restores the information about the peers at startup. `metadata` is the saved state from the data directory.
@@ -271,6 +283,7 @@ impl Peers {
             logged_id: None,
             failover_to_send: None,
             failover_received: None,
+            former_clusters: FormerClusters::read(metadata)?,
         })
     }
 
@@ -394,6 +407,45 @@ impl Peers {
             || self.peers.values().any(|peer| peer.refusal == Some(Refusal::Removed))
     }
 
+    /// Whether a caller whose header names another `cluster` was in one with this member before `member recover`. If so, it
+    /// must get the [`former::dismissal`].
+    pub(crate) fn is_former_member(&self, from: Id, cluster: u128, handshake: &Handshake) -> bool {
+        self.former_clusters.include(self.members.own_id(), from, cluster, handshake)
+    }
+
+    /// The peer that has dismissed this member, because it has become a new cluster by `member recover`.
+    pub(crate) fn recovered_peer(&self) -> Option<Id> {
+        self.peers.iter().find_map(|(id, peer)| peer.is_recovered.then_some(*id))
+    }
+
+    /// Whether the peer has ever taken part together with this member's directory.
+    pub(crate) fn has_met(&self, peer: Id) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.stamp.is_some())
+    }
+
+    /// The voters that have not said whether they have data since this member has started.
+    pub(crate) fn unheard_voters(&self) -> impl Iterator<Item = Id> {
+        let unheard = self.peers.iter().filter(|(_, peer)| peer.state.is_none());
+        unheard.map(|(id, _)| *id).filter(|id| self.members.is_voter(*id))
+    }
+
+    /// Records that a caller with data was rejected as a stranger.
+    pub(crate) fn note_stranger_call(&mut self, now: Time, from: Id) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.stranger_called_at = Some(now);
+        }
+    }
+
+    /// Returns a founder that has never taken part in this cluster, and keeps calling with the data of another one. That
+    /// is probably the older cluster, whose other members have lost their directories and founded this one.
+    ///
+    /// A cluster with a committed ID has met all its founders, so no stranger is its rival.
+    pub(crate) fn rival(&self, now: Time) -> Option<Id> {
+        let calls = |peer: &Peer| peer.stranger_called_at.is_some_and(|at| now.since(at) < CALLER_TIMEOUT);
+        let mut callers = self.peers.iter().filter(|(_, peer)| calls(peer)).map(|(id, _)| *id);
+        callers.find(|id| self.committed_id.is_none() && self.members.is_voter(*id) && !self.has_met(*id))
+    }
+
     /// Sets the status that this member reports to its peers.
     pub fn set_state(&mut self, state: Status) {
         self.state = state;
@@ -464,7 +516,7 @@ impl Peers {
 
     fn accept(&mut self, from: Id, handshake: Option<&Handshake>) {
         let peer = self.peers.entry(from).or_default();
-        peer.rejected = None;
+        (peer.rejected, peer.stranger_called_at) = (None, None);
         let was_connected = std::mem::replace(&mut peer.is_connected, true);
         let process = handshake.map_or_else(Process::default, |it| Process {
             start: it.history.stamp(),
@@ -502,13 +554,7 @@ impl Peers {
 
     /// Returns the reason to refuse a member; `None` if it is accepted.
     fn refusal_reason(&self, from: Id, handshake: Option<&Handshake>) -> Option<Refusal> {
-        let relation = handshake.map_or(Relation::Unknown, |it| match &it.lineage {
-            Some(theirs) => self.relation(from, theirs),
-            None => {
-                let theirs = Lineage { origin: it.history.origin().filter(|_| it.state.has_log), ..Lineage::default() };
-                self.relation(from, &theirs)
-            }
-        });
+        let relation = handshake.map_or(Relation::Unknown, |it| self.relation(from, &Lineage::of_caller(it)));
         let is_foreign = match relation {
             Relation::Strangers => return Some(Refusal::Stranger),
             Relation::Forked => !self.is_single(),
@@ -586,6 +632,7 @@ impl Peers {
         }
         peer.refusal = refusal;
         peer.is_answer_unproven = theirs.is_none();
+        peer.is_recovered = answer == Some(&former::dismissal());
         if let Some(refusal) = refusal {
             return Err(Problem::Refused(from, refusal).to_string());
         }

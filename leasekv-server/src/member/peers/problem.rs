@@ -40,7 +40,8 @@ impl fmt::Display for Problem {
             Problem::Refused(id, Refusal::Stranger) | Problem::Stranger(id) => write!(
                 f,
                 "the server that runs as member {id} belongs to another cluster with the same member IDs. Check the addresses, \
-                 and keep the directories of both until you know which one has your data"
+                 and keep the directories of both until you know which one has your data. If this one has it, and most members have \
+                 lost theirs, stop all members and run `leasekv-server member recover` here"
             ),
             Problem::Empty(id) => write!(
                 f,

@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use log::{info, warn};
+use log::{Level, info, log};
 use mio::{Interest, Token};
 
 use super::frames::{self, Hello};
 use super::liveness::{ANSWER_TIMEOUT, Outgoing};
-use super::node::Node;
+use super::node::{FIRST_START, Node};
 use super::stream::{Output, Stream};
 use super::system::{self, Registry, TcpStream, Waker};
 use super::tls::Tls;
@@ -105,6 +105,10 @@ struct Link {
     backoff: Duration,
     /// The last logged reason why the link cannot be opened.
     problem: String,
+    /// The level at which `problem` was logged.
+    problem_level: Level,
+    /// Until this time, a new peer that does not run yet is no cause for a warning.
+    awaited_until: Time,
 }
 
 #[derive(Debug)]
@@ -146,6 +150,8 @@ impl Attempt {
 enum Problem {
     /// The other member cannot be reached, or the connection is broken.
     Unreachable(String),
+    /// The connection has failed a check, such as that of a certificate.
+    Invalid(String),
     /// A connection was established, but the other member does not answer.
     Silent,
     /// The other member refuses the connection, for this reason.
@@ -160,14 +166,17 @@ impl From<String> for Problem {
 
 impl From<io::Error> for Problem {
     fn from(error: io::Error) -> Problem {
-        error.to_string().into()
+        match error.kind() {
+            ErrorKind::InvalidData => Problem::Invalid(error.to_string()),
+            _ => error.to_string().into(),
+        }
     }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Problem::Unreachable(text) | Problem::Refused(text) => f.write_str(text),
+            Problem::Unreachable(text) | Problem::Invalid(text) | Problem::Refused(text) => f.write_str(text),
             Problem::Silent => f.write_str("it does not answer on the connection"),
         }
     }
@@ -224,11 +233,12 @@ impl Links {
             let Some(link) = self.links.iter_mut().find(|link| link.to == to) else {
                 let token =
                     (self.first_token..).map(Token).find(|token| self.links.iter().all(|link| link.token != *token));
-                self.links.push(Link::new(
-                    to,
-                    addresses.map(str::to_owned).collect(),
-                    token.expect("the number of links fits into a token"),
-                ));
+                let token = token.expect("the number of links fits into a token");
+                let mut link = Link::new(to, addresses.map(str::to_owned).collect(), token);
+                if !node.peers.has_met(to) {
+                    link.awaited_until = node.now() + FIRST_START;
+                }
+                self.links.push(link);
                 continue;
             };
             if link.addresses[0] != first && link.address != first {
@@ -520,6 +530,8 @@ impl Link {
             takes_status_updates: false,
             backoff: MIN_BACKOFF,
             problem: String::new(),
+            problem_level: Level::Warn,
+            awaited_until: Time::ZERO,
         }
     }
 
@@ -664,6 +676,7 @@ impl Link {
         peers.note_reached_address(self.to, &self.address);
         self.backoff = MIN_BACKOFF;
         self.problem.clear();
+        self.awaited_until = Time::ZERO;
         self.untried.clear();
         let opening = std::mem::replace(&mut self.state, State::Broken(now));
         if let State::Opening(mut stream, _) = opening {
@@ -691,10 +704,13 @@ impl Link {
         }
         self.untried.clear();
         let text = problem.to_string();
-        if self.problem != text && self.address == self.addresses[0] {
-            warn!("no link to member {} at {}: {text}", self.to, self.address);
+        let is_refusal_temporary = matches!(problem, Problem::Refused(_)) && peers.take_temporary_refusal(self.to);
+        let may_pass = is_refusal_temporary || matches!(problem, Problem::Unreachable(_) | Problem::Silent);
+        let level = if may_pass && now < self.awaited_until { Level::Info } else { Level::Warn };
+        if (self.problem != text || self.problem_level != level) && self.address == self.addresses[0] {
+            log!(level, "no link to member {} at {}: {text}", self.to, self.address);
             peers.note_link_problem(self.to, &text);
-            self.problem = text;
+            (self.problem, self.problem_level) = (text, level);
         }
         let (began, is_stable) = match state {
             State::Opening(_, attempt) => (attempt.since, false),
@@ -703,10 +719,10 @@ impl Link {
         };
         let (contact, retry_at) = match problem {
             // One reset does not show that the peer is down. The next attempt will.
-            Problem::Unreachable(_) if is_stable => (Contact::Connecting, now),
-            Problem::Unreachable(_) => (Contact::Unreachable, began + self.backoff),
+            Problem::Unreachable(_) | Problem::Invalid(_) if is_stable => (Contact::Connecting, now),
+            Problem::Unreachable(_) | Problem::Invalid(_) => (Contact::Unreachable, began + self.backoff),
             Problem::Silent => (Contact::Unaccepted, began + self.backoff),
-            Problem::Refused(_) if peers.take_temporary_refusal(self.to) => (Contact::Unaccepted, now + self.backoff),
+            Problem::Refused(_) if is_refusal_temporary => (Contact::Unaccepted, now + self.backoff),
             Problem::Refused(_) => (Contact::Unaccepted, now + REFUSED_BACKOFF),
         };
         peers.note_link(self.to, contact);

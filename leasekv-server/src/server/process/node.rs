@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use log::{info, warn};
+use log::{Level, error, info, log, warn};
 
 use super::checkpoints::Checkpoints;
 use super::clock::Clock;
@@ -36,6 +36,12 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(1);
 /// The longest time that a follower gets to catch up after a long turn, before it counts as behind.
 const MAX_CATCH_UP: Duration = Duration::from_secs(5);
+/// The time in which the servers of a new cluster are expected to start. Waiting for them is no cause for a warning.
+pub(crate) const FIRST_START: Duration = Duration::from_secs(60);
+/// The same for finding the leader after a restart.
+const RESTART: Duration = Duration::from_secs(5);
+/// A founder that is this late for the first election is reported as absent.
+const FOUNDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This server's Raft member, together with its data directory and clocks.
 #[derive(Debug)]
@@ -58,10 +64,14 @@ pub struct Node {
     working_leader_at: Option<Time>,
     /// The member's problem at the end of the last step.
     problem: Option<Problem>,
-    /// The reason why this member is not ready, as last logged. `None` if it is ready.
-    logged: Option<Unready>,
+    /// The reason why this member is not ready, as last logged, with the line's level. `None` if it is ready.
+    logged: Option<(Unready, Level)>,
     /// Whether this member has been ready since it started.
     was_ready: bool,
+    /// Until this time, the usual waits of a start are no cause for a warning.
+    starts_until: Time,
+    /// When this member has voted in its cluster's first election, until the other founders are checked.
+    founded_at: Option<Time>,
     /// Whether this member may be ready without a vote.
     may_be_learner: bool,
     /// The Raft state last submitted to the disk thread, as (term, vote, last log entry).
@@ -160,6 +170,7 @@ impl Node {
         let (cluster, keys) = (identity.cluster, member.keyspace().len());
         info!("member {id} of cluster {cluster:032x}, keys: {keys}");
         let has_led = member.consensus().voted_for() == Some(id);
+        let starts_until = clock.now() + if member.consensus().has_log() { RESTART } else { FIRST_START };
         let mut node = Node {
             member,
             peers,
@@ -173,6 +184,8 @@ impl Node {
             problem: None,
             logged: None,
             was_ready: false,
+            starts_until,
+            founded_at: None,
             may_be_learner: settings.is_learner,
             written: Default::default(),
             storing_peers: None,
@@ -293,6 +306,7 @@ impl Node {
             self.last_leader = leader;
         }
         self.note_problem();
+        self.warn_of_absent_founders(now);
         if self.has_working_leader() {
             self.working_leader_at = Some(self.now());
         }
@@ -483,7 +497,9 @@ impl Node {
     fn unready(&self, problem: Option<Problem>) -> Option<Unready> {
         match self.peers.disk(self.identity.id) {
             DiskState::Hangs => Some(Unready::DiskHangs),
-            DiskState::Works => problem.map(Unready::Problem),
+            DiskState::Works => {
+                self.peers.rival(self.now()).map(Unready::SecondCluster).or(problem.map(Unready::Problem))
+            }
         }
     }
 
@@ -536,18 +552,45 @@ impl Node {
         self.problem = self.present_problem();
         let unready = self.unready(self.problem);
         self.was_ready |= unready.is_none();
+        let unready = unready.map(|reason| (reason, self.level_of(reason)));
         match unready {
             _ if unready == self.logged => {}
-            Some(Unready::Problem(problem @ (Problem::Joining | Problem::Learner))) => info!("not ready: {problem}"),
-            Some(reason) => warn!("not ready: {reason}"),
+            Some((reason, level)) => log!(level, "not ready: {reason}"),
             None => info!("ready: member {} leads", self.last_leader),
         }
         self.logged = unready;
     }
 
+    fn level_of(&self, reason: Unready) -> Level {
+        let is_starting = !self.was_ready && self.now() < self.starts_until;
+        let is_new = matches!(reason, Unready::Problem(Problem::Joining | Problem::Learner));
+        if is_new || is_starting && reason.is_usual_at_start() { Level::Info } else { Level::Warn }
+    }
+
+    /// Warns once if this member has helped to found a cluster without knowing that all founders are empty.
+    fn warn_of_absent_founders(&mut self, now: Time) {
+        let consensus = self.member.consensus();
+        if !consensus.has_log() {
+            self.founded_at = consensus.voted_for().map(|_| now);
+        } else if self.founded_at.take_if(|at| now.since(*at) >= FOUNDER_TIMEOUT).is_some() {
+            for id in self.peers.unheard_voters() {
+                warn!(
+                    "this cluster was founded without member {id}. If that has data, there are now two clusters, and both may \
+                     grant the same lock. With --members instead of --peers, a cluster is founded only when all are empty"
+                );
+            }
+        }
+    }
+
     /// Waits for pending disk writes before the process exits. Leaks the keyspace on purpose, because freeing it could
     /// take seconds.
     pub fn close(self) {
+        if let Some(id) = self.peers.recovered_peer() {
+            error!(
+                "the cause is `member recover` at member {id}, which is now a new cluster. This directory still has all its data. \
+                 If the recovery was a mistake, stop member {id} and any that have joined it, and start the former members again"
+            );
+        }
         let Node { member, directory, .. } = self;
         drop(directory);
         std::mem::forget(member);

@@ -15,12 +15,37 @@ pub(crate) enum Unready {
     Problem(Problem),
     /// This member may serve clients, but its copy counts for no majority.
     DiskHangs,
+    /// This member serves clients, but its cluster was founded without the given member, which has another one's data.
+    SecondCluster(Id),
+}
+
+impl Unready {
+    /// Whether a healthy member passes through this state when it starts.
+    pub(crate) fn is_usual_at_start(self) -> bool {
+        matches!(
+            self,
+            Unready::Problem(
+                Problem::NotAdmitted(peers::Problem::Empty(_) | peers::Problem::Unknown(_))
+                    | Problem::NoLeader(None)
+                    | Problem::NoMajority(None)
+                    | Problem::Behind
+                    | Problem::Unlinked(_)
+            )
+        )
+    }
 }
 
 impl fmt::Display for Unready {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unready::Problem(problem) => problem.fmt(f),
+            Unready::SecondCluster(id) => write!(
+                f,
+                "member {id} runs with the data of another cluster, and this one was founded without it, probably after a loss of \
+                 directories. Both may have granted the same lock. To keep that member's data: stop all members, move the others' \
+                 directories aside, run `leasekv-server member recover` at member {id}, and start all with --members. To keep this \
+                 cluster's data: stop member {id}, move its directory aside, and start it again"
+            ),
             Unready::DiskHangs => write!(
                 f,
                 "the disk hangs: it has completed no write for {} s or more, so this member counts for no majority. Stop no other member until this has ended",

@@ -7,7 +7,8 @@ use super::client::Client;
 use super::connections::{Connection, Remote};
 use super::{Shared, places};
 use crate::member::ConnectionId;
-use crate::member::peers::{self, handshake::Refusal};
+use crate::member::peers::handshake::{Handshake, Refusal};
+use crate::member::peers::{self, former};
 use crate::server::process::frames::{self, Hello};
 use leasekv::consensus::Time;
 use leasekv::id::Id;
@@ -58,8 +59,13 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                 return Ok(0);
             };
             let (hello, handshake) = frames::read_hello(frame)?;
-            let checked = check(&hello, connection.stream.is_certified(), shared);
             let from = hello.from;
+            let checked = authenticate(&hello, connection.stream.is_certified(), shared);
+            if checked.is_ok() && is_former_member(&hello, handshake.as_ref(), shared) {
+                dismiss(connection, from);
+                return Ok(bytes.len());
+            }
+            let checked = checked.and_then(|()| check_identity(&hello, shared));
             checked.and_then(|()| match shared.node.peers.may_be_member(from, handshake.as_ref()) {
                 true => Ok((from, handshake)),
                 false => Err(format!("there is no other member {from}")),
@@ -78,6 +84,7 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
         Ok((from, handshake)) => {
             let peers = &mut shared.node.peers;
             let answer = peers.receive_handshake(from, handshake.as_ref());
+            let has_log = handshake.as_ref().is_some_and(|it| it.state.has_log);
             let has_lineage = handshake.is_some_and(|it| it.lineage.is_some());
             match &answer {
                 // Earlier releases cannot decode this refusal.
@@ -92,6 +99,9 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
                 }
             }
             let refusal = answer.and_then(|answer| answer.refusal);
+            if refusal == Some(Refusal::Stranger) && has_log {
+                peers.note_stranger_call(now, from);
+            }
             match refusal {
                 None => {
                     info!("member {from} has connected from {}", connection.from);
@@ -112,6 +122,16 @@ pub fn identify(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, 
     Ok(bytes.len())
 }
 
+fn dismiss(connection: &mut Connection, from: Id) {
+    warn!(
+        "ending member {from} at {}: it belongs to the cluster from before `member recover`. If the recovery was a \
+                     mistake, stop this member, and start the former ones again",
+        connection.from
+    );
+    frames::write_response(&former::dismissal(), connection.output.buffer_mut());
+    connection.is_closing = true;
+}
+
 fn is_running(member: Id, shared: &Shared, now: Time) -> bool {
     let mut connections = shared.connections.iter();
     connections.any(|it| {
@@ -119,13 +139,15 @@ fn is_running(member: Id, shared: &Shared, now: Time) -> bool {
     })
 }
 
-/// Checks the identity, the password and the certificate of another member.
-///
-/// # Errors
-///
-/// The reason to refuse the member.
-fn check(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<(), String> {
-    let (own, cluster) = (shared.node.identity.id, shared.node.identity.cluster);
+fn is_former_member(hello: &Hello<'_>, handshake: Option<&Handshake>, shared: &Shared) -> bool {
+    let (identity, peers) = (&shared.node.identity, &shared.node.peers);
+    hello.cluster != identity.cluster
+        && hello.to == identity.id
+        && handshake.is_some_and(|it| peers.is_former_member(hello.from, hello.cluster, it))
+}
+
+/// Checks the password and the certificate of another member. The error is the reason to refuse it.
+fn authenticate(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<(), String> {
     let password = shared.settings.password.as_ref();
     if shared.settings.tls.is_some() && !is_certified {
         return Err("it has sent no certificate".to_owned());
@@ -133,6 +155,12 @@ fn check(hello: &Hello<'_>, is_certified: bool, shared: &Shared) -> Result<(), S
     if password.is_some_and(|password| !password.matches(hello.password.as_bytes())) {
         return Err("its password is wrong".to_owned());
     }
+    Ok(())
+}
+
+/// Checks that another member means this one, in this cluster. The error is the reason to refuse it.
+fn check_identity(hello: &Hello<'_>, shared: &Shared) -> Result<(), String> {
+    let (own, cluster) = (shared.node.identity.id, shared.node.identity.cluster);
     if hello.cluster != cluster {
         let other = hello.cluster;
         return Err(format!("it is of cluster {other:032x}, this one is of {cluster:032x}"));

@@ -103,7 +103,20 @@ impl Identity {
         metadata: &Metadata,
     ) -> Result<Option<Vec<u8>>, String> {
         let consensus = member.consensus();
-        if consensus.log().configuration().is_some() || self.initial_members.is_empty() {
+        if consensus.log().configuration().is_some() {
+            return Ok(None);
+        }
+        // The list gives IDs by position, and these may differ from the IDs in `--peers`.
+        let is_misplaced = founders(settings).get(&self.id) != settings.advertise.as_ref();
+        let is_used_founder = consensus.has_log() && metadata.contains_key(&INITIAL_MEMBERS);
+        if !settings.members.is_empty() && is_used_founder && (is_misplaced || self.initial_members.is_empty()) {
+            return Err(format!(
+                "{} has not stored its members' addresses yet, and --members does not give the IDs of its first start. Keep \
+                 the options of that start until all members have run together without --hold-version",
+                settings.data.display()
+            ));
+        }
+        if self.initial_members.is_empty() {
             return Ok(None);
         }
         let given: BTreeSet<Id> = self.initial_members.keys().copied().collect();

@@ -4,9 +4,10 @@
 //! interrupted between them:
 //!
 //! 1. If entries are skipped, it keeps a copy of the directory.
-//! 2. It sets a new cluster ID, so that the other members can never connect again.
-//! 3. It appends a configuration entry that removes the other members.
-//! 4. If entries are skipped, it stores a snapshot that covers them. So no start applies them, and no new member gets
+//! 2. Without `--force`, it stores how to recognize the other members, so that they end when they call.
+//! 3. It sets a new cluster ID, so that they can never take part again.
+//! 4. It appends a configuration entry that removes them.
+//! 5. If entries are skipped, it stores a snapshot that covers them. So no start applies them, and no new member gets
 //!    them.
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::original;
+use crate::member::peers::former::FormerClusters;
 use crate::member::{Batch, Options, Recovered};
 use crate::redis::Keyspace;
 use crate::server::config::settings::Settings;
@@ -55,8 +57,15 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     let (mut directory, contents) = opening::read_and_apply(files, disk::Settings::default(), options)?;
     let Recovered { consensus: log, store, attachment } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
     let snapshot = log.snapshot.as_ref().ok_or_else(no_data)?;
+    // A forced recovery may be that of a copy, which must not end the members of the original.
+    let mut former = FormerClusters::default();
+    let has_others = has_others(&log, &identity);
     if !settings.is_forced {
         check_others_stopped(&log, &identity, settings)?;
+        former = FormerClusters::read(&contents.metadata)?;
+        if has_others {
+            former.add(identity.cluster, store.clock().cluster_id(), &contents.metadata)?;
+        }
     }
     if !skipped.is_empty() {
         let copy = original::keep(&settings.data, log.last_index(), &skipped).map_err(|error| {
@@ -67,6 +76,9 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
         })?;
         report += &format!("The original log is kept in {}. Remove it when you no longer need it.\n", copy.display());
     }
+    let ((key, value), mut batch) = (former.encode(), disk::Batch::new());
+    batch.set_metadata(key, &value);
+    directory.write([&batch]).map_err(|failure| failure.to_string())?;
     let cluster = rand::random();
     directory.move_to_cluster(cluster).map_err(|failure| failure.to_string())?;
     for job in jobs(&last_write(&log, &identity, settings), &attachment) {
@@ -83,20 +95,33 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
          It has {} keys. Its log ends with entry {}, and the last write in it is {} s old.\n\
          Later writes may be missing, even acknowledged ones: the lost members may have stored them without this one.\n\
          The last writes in this log take effect even if they were never acknowledged.\n\
-         Stop all other former members. Then start this one, and add members with --join and new directories.\n\
+         Stop all other former members. Then start this one, and add members with --members or --join, and new directories.\n\
          Keep the former members' directories until you have checked the data.\n",
         identity.id,
         store.len(),
         log.last_index(),
         age_in_seconds(&store),
     );
+    if settings.is_forced {
+        report += "Because of --force, former members go on serving even if they reach this one.\n";
+    } else if has_others {
+        report += "A former member ends when it reaches this one. It keeps its data, and starts again once this one is stopped.\n";
+    }
     if settings.cluster.is_some() {
-        report += "Remove the option `cluster` before the start: it names the old cluster.\n";
+        report += "Remove the option `cluster` before the start, also for new members: it names the old cluster.\n";
     }
     Ok(report)
 }
 
-/// Checks that no other member runs, at its stored address or at the one in `--peers`.
+/// Whether the cluster has other members. The snapshot in `log` must cover all entries.
+fn has_others(log: &Restored<Batch>, identity: &Identity) -> bool {
+    match log.snapshot.as_ref().and_then(|it| it.configuration.as_ref()) {
+        Some(configuration) => configuration.seats.keys().any(|id| *id != identity.id),
+        None => !identity.is_only_initial_member(identity.id),
+    }
+}
+
+/// Checks that no other member runs, at its stored address or at the one in the options.
 ///
 /// An accepted connection counts as an answer. So the check needs no password or certificate, and also finds a member
 /// that hangs, and may go on later.
@@ -106,7 +131,8 @@ fn check_others_stopped(log: &Restored<Batch>, identity: &Identity, settings: &S
     let stored = seats.map(|(id, seat)| (id, &seat.address));
     let is_member = |id| configuration.is_none_or(|it| it.seats.contains_key(id));
     let given = settings.peers.iter().filter(|(id, _)| is_member(*id));
-    let others: BTreeSet<_> = stored.chain(given).filter(|(id, _)| **id != identity.id).collect();
+    let founders = identity.initial_members.iter().filter(|_| configuration.is_none());
+    let others: BTreeSet<_> = stored.chain(given).chain(founders).filter(|(id, _)| **id != identity.id).collect();
     if others.is_empty() && configuration.is_none() && !log.hard_state.peer_incarnations.is_empty() {
         return Err("the log does not name the other members, so they cannot be asked whether they run: give --peers, or --force".to_owned());
     }

@@ -1,0 +1,249 @@
+//! Tests of the two ways to a second cluster: members that lose their directories, and `member recover`.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use crate::addresses::free_addresses;
+use crate::client::Value;
+use crate::cluster::{Cluster, wait_until};
+use crate::operator::{member_command, run_with_status};
+
+const LOCK: [&str; 6] = ["SET", "lock", "held", "NX", "EX", "600"];
+
+impl Cluster {
+    /// Prepares three servers with `--members`, and starts none.
+    pub(crate) fn listed(options: &[&str]) -> Cluster {
+        let (mut cluster, mut addresses) = (Cluster::launch(0, &[], None), free_addresses(3));
+        addresses.sort_by_key(ToString::to_string);
+        addresses.into_iter().for_each(|address| _ = cluster.add(address));
+        cluster.use_members(options);
+        cluster
+    }
+
+    /// Replaces `--id` and `--peers` with `--members` at later starts.
+    fn use_members(&mut self, options: &[&str]) {
+        let list = [0, 1, 2].map(|position| self.address(position).to_string()).join(",");
+        self.set_peers(&[]);
+        self.set_options(&[&["--members", &list], options].concat());
+    }
+
+    /// Starts three servers, and gives them the key `first`.
+    fn found(&mut self) {
+        (0..3).for_each(|position| self.restart(position));
+        (0..3).for_each(|position| self.await_log(position, "contents have version 5"));
+        self.submit_with_retries(&["SET", "first", "kept"]);
+        self.assert_works();
+    }
+
+    /// Takes a lock. Then all members lose power, and the first two their directories.
+    fn lose_the_majority(&mut self) {
+        self.submit_with_retries(&LOCK);
+        self.await_value(2, "lock", "held");
+        (0..3).for_each(|position| self.kill(position));
+        (0..2).for_each(|position| self.wipe(position));
+    }
+
+    fn wipe(&self, position: usize) {
+        fs::remove_dir_all(self.data_dir(position)).expect("a directory");
+    }
+
+    fn recover(&self, position: usize, command: &str) -> String {
+        // With `--hold-version`, the directory does not name the members.
+        let peers = [0, 1, 2].map(|it| format!("{}={}", it + 1, self.address(it))).join(",");
+        run_with_status(member_command(command).args(["--peers", &peers, "--data"]).arg(self.data_dir(position)), 0)
+    }
+
+    /// Starts the first two members, and returns their addresses for probes.
+    fn restart_two_with_probes(&mut self) -> Vec<SocketAddr> {
+        let probes = free_addresses(2);
+        (0..2).for_each(|position| self.restart_with(position, &["--http", &probes[position].to_string()]));
+        probes
+    }
+}
+
+fn await_readiness(probes: &[SocketAddr], status: u16, reason: &str) {
+    for http in probes {
+        wait_until(&format!("/ready says {status} {reason:?}"), || {
+            let (mut stream, mut response) = (TcpStream::connect(http).ok()?, String::new());
+            stream.write_all(b"GET /ready HTTP/1.1\r\n\r\n").ok()?;
+            stream.read_to_string(&mut response).ok()?;
+            (response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(reason)).then_some(())
+        });
+    }
+}
+
+/// Checks that two emptied members with `--members` wait for the third, and that its lock survives.
+fn assert_no_second_cluster_is_founded(mut cluster: Cluster) {
+    cluster.lose_the_majority();
+    let probes = cluster.restart_two_with_probes();
+    await_readiness(&probes, 503, &format!("they are empty: {} cannot be reached", cluster.address(2)));
+    cluster.restart(2);
+    await_readiness(&probes, 503, "member recover");
+    for position in 0..2 {
+        assert!(matches!(cluster.client(position).submit(&LOCK), Value::Error(_)));
+        assert!(!cluster.data_dir(position).join("header").exists());
+    }
+    (0..3).for_each(|position| cluster.kill(position));
+    cluster.recover(2, "recover");
+    (0..3).for_each(|position| cluster.restart(position));
+    cluster.assert_works();
+    assert_ne!(cluster.submit_with_retries(&LOCK), Value::ok());
+}
+
+#[test]
+fn listed_members_found_no_second_cluster_after_a_power_cut() {
+    let mut cluster = Cluster::listed(&[]);
+    cluster.found();
+    assert_no_second_cluster_is_founded(cluster);
+}
+
+/// Prepares three servers with `--peers`, whose IDs are not in the order of their addresses.
+fn unsorted_peers(options: &[&str]) -> Cluster {
+    let (mut cluster, mut addresses) = (Cluster::launch(0, options, None), free_addresses(3));
+    addresses.sort_by_key(ToString::to_string);
+    addresses.rotate_left(1);
+    cluster.set_peers(&addresses);
+    addresses.into_iter().for_each(|address| _ = cluster.add(address));
+    cluster
+}
+
+#[test]
+fn a_cluster_changes_from_peers_to_members_one_at_a_time() {
+    let mut cluster = unsorted_peers(&[]);
+    cluster.found();
+    cluster.use_members(&[]);
+    for position in 0..3 {
+        cluster.terminate(position);
+        cluster.restart(position);
+        cluster.assert_works();
+        let row = format!("000{}  {} ", position + 1, cluster.address(position));
+        assert!(cluster.run_member("list").contains(&row));
+    }
+    assert_no_second_cluster_is_founded(cluster);
+}
+
+#[test]
+fn the_change_to_members_is_refused_while_the_log_lacks_the_addresses() {
+    let mut cluster = unsorted_peers(&["--hold-version"]);
+    (0..3).for_each(|position| cluster.restart(position));
+    cluster.submit_with_retries(&["SET", "first", "kept"]);
+    cluster.assert_works();
+    cluster.terminate(0);
+    cluster.use_members(&[]);
+    cluster.spawn(0, &[]);
+    assert_eq!(cluster.await_exit(0).code(), Some(2));
+    cluster.await_log(0, "Keep the options of that start");
+}
+
+/// Lets two members with `--peers` found a second cluster, and then starts the survivor of the first.
+fn second_cluster_with_a_survivor(options: &[&str]) -> (Cluster, Vec<SocketAddr>) {
+    let mut cluster = Cluster::with_data(3, options);
+    cluster.lose_the_majority();
+    let probes = cluster.restart_two_with_probes();
+    await_readiness(&probes, 200, "");
+    cluster.submit_with_retries(&["SET", "first", "second"]);
+    (0..2).for_each(|position| cluster.await_log(position, "WARN ] this cluster was founded without member 0003"));
+    cluster.restart(2);
+    await_readiness(&probes, 503, "run `leasekv-server member recover` at member 0003");
+    (0..2).for_each(|position| cluster.await_log(position, "WARN ] not ready: member 0003 runs with the data"));
+    cluster.await_log(2, "run `leasekv-server member recover` here");
+    (cluster, probes)
+}
+
+#[test]
+fn a_second_cluster_is_not_ready_and_the_survivors_data_can_be_kept() {
+    for options in [&[][..], &["--hold-version"]] {
+        let (mut cluster, _) = second_cluster_with_a_survivor(options);
+        (0..3).for_each(|position| assert!(cluster.terminate(position).success()));
+        cluster.recover(2, "recover");
+        (0..2).for_each(|position| cluster.wipe(position));
+        cluster.use_members(&[]);
+        (0..3).for_each(|position| cluster.restart(position));
+        cluster.assert_works();
+        assert_ne!(cluster.submit_with_retries(&LOCK), Value::ok());
+    }
+}
+
+#[test]
+fn a_second_cluster_is_ready_once_the_survivor_has_stopped_and_takes_it_in_empty() {
+    let (mut cluster, probes) = second_cluster_with_a_survivor(&[]);
+    cluster.terminate(2);
+    await_readiness(&probes, 200, "");
+    cluster.wipe(2);
+    cluster.restart(2);
+    cluster.await_value(2, "first", "second");
+}
+
+/// Recovers the third member while the others are down. They come back first, and serve until it starts.
+fn assert_former_members_end(cluster: &mut Cluster) {
+    (0..3).for_each(|position| cluster.kill(position));
+    for _ in 0..2 {
+        cluster.recover(2, "recover");
+    }
+    (0..2).for_each(|position| cluster.restart(position));
+    cluster.submit_with_retries(&["SET", "later", "kept"]);
+    cluster.set_options(&[]);
+    cluster.restart(2);
+    for position in 0..2 {
+        cluster.assert_leaves(position);
+        let log = cluster.log(position);
+        assert!(log.lines().last().is_some_and(|last| last.contains("stop member 0003")), "{log}");
+    }
+    cluster.assert_works();
+}
+
+#[test]
+fn former_members_end_and_start_again_after_a_mistaken_recovery() {
+    for options in [&[][..], &["--cluster", "abc"], &["--hold-version"]] {
+        let mut cluster = Cluster::with_data(3, options);
+        assert_former_members_end(&mut cluster);
+        cluster.terminate(2);
+        cluster.set_options(options);
+        (0..2).for_each(|position| cluster.restart(position));
+        assert_eq!(cluster.submit_with_retries(&["GET", "later"]), Value::bulk("kept"));
+    }
+}
+
+#[test]
+fn former_listed_members_end_and_join_with_empty_directories() {
+    let mut cluster = Cluster::listed(&[]);
+    cluster.found();
+    assert_former_members_end(&mut cluster);
+    cluster.use_members(&[]);
+    for position in 0..2 {
+        cluster.wipe(position);
+        cluster.restart(position);
+    }
+    cluster.assert_works();
+}
+
+/// Starts the recovered third member, and checks that the others go on after it has refused them.
+fn assert_the_others_go_on(cluster: &mut Cluster) {
+    cluster.restart(2);
+    (0..2).for_each(|position| cluster.await_log(position, "it is of cluster"));
+    cluster.kill(2);
+    assert_eq!(cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
+}
+
+#[test]
+fn a_forced_recovery_ends_nobody_even_after_an_ordinary_one() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    (0..3).for_each(|position| cluster.kill(position));
+    cluster.recover(2, "recover");
+    assert!(cluster.recover(2, "recover --force").contains("go on serving"));
+    (0..2).for_each(|position| cluster.restart(position));
+    assert_the_others_go_on(&mut cluster);
+}
+
+#[test]
+fn a_recovered_member_does_not_end_another_cluster_with_the_same_ids() {
+    for options in [&[][..], &["--hold-version"]] {
+        let mut cluster = Cluster::with_data(3, options);
+        cluster.lose_the_majority();
+        cluster.recover(2, "recover");
+        (0..2).for_each(|position| cluster.restart(position));
+        cluster.submit_with_retries(&["SET", "a", "0"]);
+        assert_the_others_go_on(&mut cluster);
+    }
+}
