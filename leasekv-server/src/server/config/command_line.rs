@@ -27,8 +27,8 @@ leasekv-server --data DIR [OPTIONS]
 const NOTES: &str = "\
 Examples:
   leasekv-server --data /var/lib/leasekv
-  leasekv-server --id 1 --listen 127.0.0.1:7001 --data /var/lib/leasekv \\
-      --peers 2=127.0.0.1:7002,3=127.0.0.1:7003
+  leasekv-server --listen 127.0.0.1:7001 --data /var/lib/leasekv \\
+      --members 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   leasekv-server member --help
   leasekv-server import --help
 
@@ -89,7 +89,7 @@ Exit status:
 /// The headings in the server's `--help`, with their options.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Server", &["data", "config", "listen-standalone", "listen", "http", "end-with-parent"]),
-    ("Cluster", &["id", "peers", "join", "members", "learner", "advertise", "cluster", "hold-version"]),
+    ("Cluster", &["members", "advertise", "join", "learner", "id", "peers", "cluster", "hold-version"]),
     (
         "Security",
         &[
