@@ -316,6 +316,7 @@ impl Member {
         self.core.consensus.set_clock(now);
         self.core.log_time.note_disconnect(&self.core.consensus, peer);
         self.clients.blocked.claims.remove_all(|member| member == peer);
+        self.forwarding.inbox.drop_parcels(|origin| origin == peer);
         self.core.store.keyspace.channels().elsewhere.remove(&peer.0);
         if self.core.consensus.leader() == Some(peer) {
             self.lost_leader = Some(LostLeader { id: peer, since: now, link: peers::LinkState::Unreachable });
@@ -597,7 +598,7 @@ impl Member {
         self.handle_timeouts();
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
-        self.propose(&clock);
+        self.propose(self.core.store.applied != applied, &clock);
         self.succession.advance(&mut self.core, &self.requests);
         self.configurator.commit_latency.measure(&self.core.consensus);
         self.core.consensus.flush(self.core.consensus.now());
@@ -625,10 +626,14 @@ impl Member {
 
     /// Creates log entries from the queued requests, until too many entries are in flight. An entry may also be created
     /// without requests: to renew the lease, to log the current time, or to upgrade the log format.
-    fn propose(&mut self, clock: &impl Fn() -> Time) {
+    ///
+    /// `has_applied` says that this turn has applied entries. Their replies must leave before a slow trial begins.
+    fn propose(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         let last = self.core.consensus.log().last_index();
         loop {
-            let agenda = self.agenda();
+            let mut agenda = self.agenda();
+            agenda.may_try &=
+                !(has_applied && self.forwarding.inbox.is_slow_turn(!self.requests.gathered().is_empty()));
             let Member { core, requests, forwarding: Forwarding { inbox, .. }, proposer, space, .. } = self;
             match proposer.next_step(agenda, core, requests, inbox, space) {
                 Step::AppendPart => requests.propose_part(|it| core.consensus.propose(it).expect("this member leads")),

@@ -11,10 +11,9 @@ use super::requests::Requests;
 use super::space::Space;
 use super::tracking::Tried;
 use crate::redis::Reply;
-use crate::redis::keyspace::trial::Trial;
 
 /// Tries the requests of `group` until one entry has had enough work. The others go back to the front of the queue.
-/// Then does the same with the first `parcels` in the inbox.
+/// Then does the same with the next `parcels` in the inbox.
 /// Returns the entries with the outcome. `first` is an entry without requests, which has their time.
 ///
 /// All earlier entries must be applied.
@@ -64,11 +63,9 @@ pub(super) fn try_group(
                 break;
             }
         }
-        let started = stopwatch.read();
-        let is_enough = |trial: &Trial<'_>| {
-            trial.outcome_bytes() >= options.entry_bytes || stopwatch.read().saturating_sub(started) >= WORK_PER_TURN
-        };
-        inbox.try_parcels(parcels, trial, is_enough);
+        let own_end = stopwatch.read();
+        let own_work = (count > 0).then(|| own_end.saturating_sub(started));
+        inbox.try_parcels(parcels, trial, options.entry_bytes, own_work, || stopwatch.read().saturating_sub(own_end));
         growth = trial.keyspace().key_bytes().saturating_sub(key_bytes);
     });
     requests.put_back(group.split_off(count));

@@ -118,13 +118,9 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
     world.cluster.end_faults();
     world.wait_for("the crowd's replies", 120 * SECOND, |it| !has_crowd(it))?;
     world.run_until(world.cluster.now + RECONNECT_TIME + 2 * SECOND);
-    // The leader still runs the requests of a crowd whose member has ended. Its work does not count.
-    let (began, work) = (world.cluster.now, world.cluster.disturbance.work);
-    let is_late = |it: &World| it.cluster.now > began + 8 * SECOND + (it.cluster.disturbance.work - work);
-    let are_served =
-        |it: &World| it.clients.all.iter().all(|client| client.served_at > it.cluster.now - SECOND * 3 / 2);
-    world.wait_for("the end of the servers' work", 120 * SECOND, |it| are_served(it) || is_late(it))?;
-    world.wait_for("a reply to each client", Duration::ZERO, are_served)
+    world.wait_for("a reply to each client", 8 * SECOND, |it| {
+        it.clients.all.iter().all(|client| client.served_at > it.cluster.now - SECOND * 3 / 2)
+    })
 }
 
 pub(super) fn plan(members: usize) -> Plan {

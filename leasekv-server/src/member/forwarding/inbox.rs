@@ -1,6 +1,10 @@
 //! The leader's side of forwarding: the parcels that wait for the log, and the members that wait for news.
+//!
+//! The origins take turns with each other, and with the leader's requests on the direct route. One whose requests have
+//! taken all the time of a trial counts as *slow*, until it has a quick turn. Slow ones share no entry with the others,
+//! and the two kinds alternate. So a request of the others waits for one long script, however many are queued.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ::log::warn;
@@ -10,6 +14,7 @@ use super::questions::Questions;
 use super::{Mistake, makes};
 use crate::member::batch::unpack_all;
 use crate::member::group::Load;
+use crate::member::options::WORK_PER_TURN;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
@@ -28,7 +33,6 @@ const MAX_BYTES: usize = 128 << 20;
 /// An accepted parcel, or the part of it that is not in the log yet.
 #[derive(Debug)]
 struct Accepted {
-    from: Id,
     next: Ticket,
     items: VecDeque<Item>,
     writes: Vec<u8>,
@@ -38,6 +42,13 @@ struct Accepted {
     load: Load,
 }
 
+/// The waiting parcels of one origin, in the order of their arrival. There is at least one.
+#[derive(Debug)]
+struct Queue {
+    from: Id,
+    parcels: VecDeque<Accepted>,
+}
+
 /// What a leader keeps for one term.
 #[derive(Debug, Default)]
 pub(in crate::member) struct Inbox {
@@ -45,8 +56,15 @@ pub(in crate::member) struct Inbox {
     pub(super) term: Option<Term>,
     /// The number of accepted requests in each run.
     accepted: BTreeMap<u64, u64>,
-    parcels: VecDeque<Accepted>,
+    /// In the order of their next turns.
+    queues: VecDeque<Queue>,
     bytes: usize,
+    /// The slow origins.
+    slow: BTreeSet<Id>,
+    /// Whether the leader's requests on the direct route are slow.
+    is_direct_slow: bool,
+    /// Whether the last entry had slow requests.
+    was_slow: bool,
     pub(super) questions: Questions,
     /// When each member has last sent a message.
     listeners: BTreeMap<Id, Time>,
@@ -54,6 +72,8 @@ pub(in crate::member) struct Inbox {
     announced: Index,
     /// Whether the parcels had the last entry that had no room for both them and the leader's other requests.
     had_turn: bool,
+    /// Whether a slow origin has had a turn since the last slow requests on the direct route.
+    had_slow_turn: bool,
     /// The contents of the next [`Message::Durations`](super::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
     /// This member's ID, while its own origin needs the calls of scripts.
@@ -68,7 +88,7 @@ impl Inbox {
     }
 
     pub(in crate::member) fn is_empty(&self) -> bool {
-        self.parcels.is_empty()
+        self.queues.is_empty()
     }
 
     pub(in crate::member) fn bytes(&self) -> usize {
@@ -99,7 +119,23 @@ impl Inbox {
         self.accepted.insert(run, first + items.len() as u64);
         self.bytes += load.bytes;
         let next = Ticket { run, number: first };
-        self.parcels.push_back(Accepted { from, next, items: items.into(), writes, logged: 0, load });
+        let parcel = Accepted { next, items: items.into(), writes, logged: 0, load };
+        match self.queues.iter_mut().find(|queue| queue.from == from) {
+            Some(queue) => queue.parcels.push_back(parcel),
+            None => self.queues.push_back(Queue { from, parcels: [parcel].into() }),
+        }
+    }
+
+    /// Drops the requests that are not in the log yet, of the origins that may have ended. They count as lost on the
+    /// way, so an origin that lives is asked for them after its next probe.
+    pub(in crate::member) fn drop_parcels(&mut self, may_have_ended: impl Fn(Id) -> bool) {
+        for queue in self.queues.iter().filter(|queue| may_have_ended(queue.from)) {
+            for parcel in queue.parcels.iter().rev() {
+                self.accepted.insert(parcel.next.run, parcel.next.number);
+                self.bytes -= parcel.load.bytes;
+            }
+        }
+        self.queues.retain(|queue| !may_have_ended(queue.from));
     }
 
     /// Records a message from `member`. Returns whether the member may have missed a commit.
@@ -114,13 +150,32 @@ impl Inbox {
         self.listeners.keys().copied().filter(move |_| is_new)
     }
 
+    /// Whether the next entry is for slow requests. `has_own` says that some wait on the direct route.
+    pub(in crate::member) fn is_slow_turn(&self, has_own: bool) -> bool {
+        let is_waiting =
+            |is_slow| self.queues_of(is_slow).next().is_some() || has_own && self.is_direct_slow == is_slow;
+        // A question may need an entry, too.
+        is_waiting(true) && !(self.was_slow && (is_waiting(false) || !self.questions.is_empty()))
+    }
+
+    /// The queues of the slow origins, or those of the others.
+    fn queues_of(&self, is_slow: bool) -> impl Iterator<Item = &Queue> {
+        self.queues.iter().filter(move |queue| self.slow.contains(&queue.from) == is_slow)
+    }
+
     /// Decides what the next entry holds, if the leader's other requests take `own_bytes`. Returns whether it holds
     /// those, and the number and the load of its parcels. If there is no room for both kinds, they take turns.
     pub(in crate::member) fn plan(&self, own_bytes: usize, entry_bytes: usize) -> (bool, usize, Load) {
-        let has_own = !self.is_crowded(own_bytes, entry_bytes) || self.had_turn;
+        let is_slow = self.is_slow_turn(own_bytes > 0);
+        let mut parcels = self.queues_of(is_slow).flat_map(|queue| &queue.parcels).peekable();
+        let is_due = parcels.peek().is_none_or(|next| match is_slow {
+            true => self.had_slow_turn,
+            false => self.had_turn || own_bytes + next.load.bytes <= entry_bytes,
+        });
+        let has_own = own_bytes == 0 || self.is_direct_slow == is_slow && is_due;
         let taken = if has_own { own_bytes } else { 0 };
         let (mut count, mut load) = (0, Load::default());
-        for parcel in &self.parcels {
+        for parcel in parcels.take_while(|_| taken == 0 || !is_slow) {
             if taken + load.bytes + parcel.load.bytes > entry_bytes && (taken > 0 || count > 0) {
                 break;
             }
@@ -129,70 +184,124 @@ impl Inbox {
         (has_own, count, load)
     }
 
-    fn is_crowded(&self, own_bytes: usize, entry_bytes: usize) -> bool {
-        own_bytes > 0 && self.parcels.front().is_some_and(|next| own_bytes + next.load.bytes > entry_bytes)
+    /// Whether the parcels of the next entry are those of slow origins, provided that it has any.
+    fn has_slow_parcels_next(&self) -> bool {
+        self.queues_of(true).next().is_some() && (!self.was_slow || self.queues_of(false).next().is_none())
     }
 
-    /// Appends the first `count` parcels to the writes of an entry.
-    pub(in crate::member) fn pack(&mut self, count: usize, to: &mut Vec<u8>) {
-        self.had_turn = count > 0;
-        for parcel in self.parcels.drain(..count) {
-            Mark::Place(parcel.next, parcel.items.len() as u64).encode(|words| pack(words, to));
-            to.extend_from_slice(&parcel.writes[parcel.logged..]);
-            self.bytes -= parcel.load.bytes;
+    /// Takes the queue whose turn it is, among the slow origins or the others.
+    fn take_queue(&mut self, is_slow: bool) -> Queue {
+        let position = self.queues.iter().position(|queue| self.slow.contains(&queue.from) == is_slow);
+        position.and_then(|at| self.queues.remove(at)).expect("the parcels were counted")
+    }
+
+    /// Ends an origin's turn, in which its requests have taken the time `work`.
+    fn put_back(&mut self, queue: Queue, work: Duration) {
+        if work >= WORK_PER_TURN {
+            self.slow.insert(queue.from);
+            self.was_slow = true;
+        } else {
+            self.slow.remove(&queue.from);
+        }
+        if !queue.parcels.is_empty() {
+            self.queues.push_back(queue);
         }
     }
 
-    /// Runs the requests of the first `count` parcels in a trial, until `is_enough` says so after one of them.
+    /// Appends the `count` parcels of the [plan](Self::plan) to the writes of an entry.
+    pub(in crate::member) fn pack(&mut self, mut count: usize, to: &mut Vec<u8>) {
+        let is_slow = self.has_slow_parcels_next();
+        // If slow requests were due, this is the turn of those on the direct route, and they need no trial any more.
+        self.is_direct_slow &= count > 0 || self.was_slow && to.is_empty();
+        self.note_entry(count, is_slow);
+        while count > 0 {
+            let mut queue = self.take_queue(is_slow);
+            for parcel in queue.parcels.drain(..count.min(queue.parcels.len())) {
+                Mark::Place(parcel.next, parcel.items.len() as u64).encode(|words| pack(words, to));
+                to.extend_from_slice(&parcel.writes[parcel.logged..]);
+                self.bytes -= parcel.load.bytes;
+                count -= 1;
+            }
+            self.put_back(queue, Duration::ZERO);
+        }
+    }
+
+    /// Records that an entry is created with `count` parcels, which may be those of slow origins.
+    fn note_entry(&mut self, count: usize, is_slow: bool) {
+        (self.had_turn, self.was_slow) = (count > 0, false);
+        self.had_slow_turn |= is_slow && count > 0;
+    }
+
+    /// Runs the requests of the `count` parcels of the [plan](Self::plan) in a trial, until its outcome has
+    /// `entry_bytes`, or they have taken [`WORK_PER_TURN`].
+    ///
+    /// - `own_work`: the time that the leader's other requests have taken in this trial; `None` if it has none.
+    /// - `work`: reads the time since this call.
     pub(in crate::member) fn try_parcels(
         &mut self,
         mut count: usize,
         trial: &mut Trial<'_>,
-        is_enough: impl Fn(&Trial<'_>) -> bool,
+        entry_bytes: usize,
+        own_work: Option<Duration>,
+        work: impl Fn() -> Duration,
     ) {
-        self.had_turn = count > 0;
-        let mut tried_in_parcel = 0;
-        while count > 0 {
-            let parcel = self.parcels.front_mut().expect("the parcels were counted");
-            if tried_in_parcel % PREFETCHED_REQUESTS == 0 {
-                let next = unpack_all(&parcel.writes[parcel.logged..]).take(PREFETCHED_REQUESTS);
-                let next = next.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args)));
-                trial.keyspace().prefetch_requests(next);
-            }
-            tried_in_parcel += 1;
-            match parcel.items.pop_front().expect("a queued parcel has a request").protocol() {
-                None => trial.mark(Mark::Place(parcel.next, 1)),
-                Some(protocol) => {
-                    let (args, rest) = unpack(&parcel.writes[parcel.logged..]).expect("the parcel was checked");
-                    let spec = spec_of(&args).expect("the parcel was checked");
-                    let started = trial.keyspace().statistics().now();
-                    let is_observed = self.observed == Some(parcel.from);
-                    is_observed.then(|| trial.keyspace().record_calls());
-                    trial.forwarded(parcel.next, spec, &args, protocol);
-                    if is_observed {
-                        self.calls.extend(trial.keyspace().take_calls().map(|calls| (parcel.next, calls)));
-                    }
-                    let took = trial.keyspace().statistics().now().saturating_sub(started);
-                    if !took.is_zero() {
-                        self.durations.entry(parcel.from).or_default().push((
-                            parcel.next.run,
-                            parcel.next.number,
-                            took,
-                        ));
-                    }
-                    parcel.logged = parcel.writes.len() - rest.len();
-                }
-            }
-            parcel.next.number += 1;
-            if parcel.items.is_empty() {
-                self.bytes -= parcel.load.bytes;
-                self.parcels.pop_front();
-                (count, tried_in_parcel) = (count - 1, 0);
-            }
-            if is_enough(trial) {
+        let is_slow = self.has_slow_parcels_next();
+        if let Some(own_work) = own_work {
+            self.is_direct_slow = own_work >= WORK_PER_TURN;
+            if self.is_direct_slow {
+                (self.had_turn, self.had_slow_turn, self.was_slow) = (false, false, true);
                 return;
             }
         }
+        self.note_entry(count, is_slow);
+        let (mut worked, mut tried_in_parcel) = (Duration::ZERO, 0);
+        while count > 0 {
+            let (mut queue, worked_before) = (self.take_queue(is_slow), worked);
+            while count > 0
+                && let Some(parcel) = queue.parcels.front_mut()
+            {
+                if tried_in_parcel % PREFETCHED_REQUESTS == 0 {
+                    let next = unpack_all(&parcel.writes[parcel.logged..]).take(PREFETCHED_REQUESTS);
+                    let next = next.filter_map(|args| Some((find_write(split_prefix(&args).1[0])?, args)));
+                    trial.keyspace().prefetch_requests(next);
+                }
+                tried_in_parcel += 1;
+                self.try_request(queue.from, parcel, trial);
+                if parcel.items.is_empty() {
+                    self.bytes -= parcel.load.bytes;
+                    queue.parcels.pop_front();
+                    (count, tried_in_parcel) = (count - 1, 0);
+                }
+                worked = work();
+                if trial.outcome_bytes() >= entry_bytes || worked >= WORK_PER_TURN {
+                    count = 0;
+                }
+            }
+            self.put_back(queue, worked.saturating_sub(worked_before));
+        }
+    }
+
+    /// Runs the next request of a parcel of the origin `from`.
+    fn try_request(&mut self, from: Id, parcel: &mut Accepted, trial: &mut Trial<'_>) {
+        let ticket = parcel.next;
+        parcel.next.number += 1;
+        let Some(protocol) = parcel.items.pop_front().expect("a queued parcel has a request").protocol() else {
+            return trial.mark(Mark::Place(ticket, 1));
+        };
+        let (args, rest) = unpack(&parcel.writes[parcel.logged..]).expect("the parcel was checked");
+        let spec = spec_of(&args).expect("the parcel was checked");
+        let started = trial.keyspace().statistics().now();
+        let is_observed = self.observed == Some(from);
+        is_observed.then(|| trial.keyspace().record_calls());
+        trial.forwarded(ticket, spec, &args, protocol);
+        if is_observed {
+            self.calls.extend(trial.keyspace().take_calls().map(|calls| (ticket, calls)));
+        }
+        let took = trial.keyspace().statistics().now().saturating_sub(started);
+        if !took.is_zero() {
+            self.durations.entry(from).or_default().push((ticket.run, ticket.number, took));
+        }
+        parcel.logged = parcel.writes.len() - rest.len();
     }
 }
 
@@ -268,6 +377,30 @@ mod tests {
     }
 
     #[test]
+    fn origins_take_turns_if_an_entry_has_no_room_for_all() {
+        let mut inbox = Inbox::new(Some(Term(3)));
+        (0..3).for_each(|number| inbox.accept(Id(2), parcel(3, 2 * number, "incr a")));
+        (0..2).for_each(|number| inbox.accept(Id(3), Parcel { run: 7, ..parcel(3, 2 * number, "incr b") }));
+        let keys = [(); 5].map(|()| {
+            let mut writes = Vec::new();
+            inbox.pack(inbox.plan(0, 1).1, &mut writes);
+            writes[writes.len() - 1]
+        });
+        assert_eq!(&keys, b"ababa");
+    }
+
+    #[test]
+    fn dropped_parcels_are_expected_again_and_logged_ones_are_not() {
+        let mut inbox = Inbox::new(Some(Term(3)));
+        (0..3).for_each(|number| inbox.accept(Id(2), parcel(3, 2 * number, "incr a")));
+        inbox.accept(Id(3), Parcel { run: 7, ..parcel(3, 0, "incr b") });
+        let size = inbox.bytes() / 4;
+        inbox.pack(1, &mut Vec::new());
+        inbox.drop_parcels(|origin| origin == Id(2));
+        assert_eq!((inbox.expected(9), inbox.expected(7), inbox.bytes()), (2, 2, size));
+    }
+
+    #[test]
     fn a_damaged_parcel_is_dropped_or_fit_for_the_log() {
         use leasekv::consensus::{Command as _, Members};
         let mut random = StdRng::seed_from_u64(1);
@@ -278,7 +411,7 @@ mod tests {
             damaged.writes[at] = random.random_range(0..128);
             let (mut inbox, mut writes) = (Inbox::new(Some(Term(3))), Vec::new());
             inbox.accept(Id(2), damaged);
-            inbox.pack(inbox.parcels.len(), &mut writes);
+            inbox.pack(inbox.plan(0, usize::MAX).1, &mut writes);
             let batch = crate::member::Batch { at_ms: 0, requests: writes.into() };
             assert_eq!(batch.check(Index(1), &Members::new(Id(1), &[])), Ok(()));
         }

@@ -10,6 +10,9 @@
 //! - An origin begins a new run with its unanswered writes only when it has applied an entry of a later term. Terms
 //!   never decrease along the log, so that entry is a *fence*: what has not been applied before it will never commit.
 //!
+//! When an origin's link breaks, the leader drops those of its requests that are not in the log, and expects their numbers
+//! again. So nobody waits for the scripts of a member that has ended.
+//!
 //! For reads, the origin asks the leader for its commit index, and runs them when it has applied that index. A read
 //! behind a write of its connection gets a place in the log instead.
 //!
@@ -132,6 +135,8 @@ impl Forwarding {
     /// Makes the next turn repair what may have been lost on the previous link to `peer`.
     pub(super) fn note_link_opened(&mut self, peer: Id) {
         self.informed.note_link_opened(peer);
+        // The peer may have restarted, before its last connection was seen to break.
+        self.inbox.drop_parcels(|origin| origin == peer);
         self.probe_at = Time::ZERO;
     }
 
@@ -202,6 +207,7 @@ impl Forwarding {
 
     pub(super) fn update_links(&mut self, peers: &Peers, core: &Core, freshness: &Freshness) {
         core.store.keyspace.channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
+        self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));
         self.is_linked = match core.consensus.leader() {
             None => false,
             Some(leader) if leader == core.id() => peers.reaches_majority(),

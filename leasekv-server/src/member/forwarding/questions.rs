@@ -38,6 +38,10 @@ impl Questions {
         answerable
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether a question has arrived after the entry `last`, which ends the log.
     pub(super) fn need_entry(&self, last: Index) -> bool {
         self.0.values().any(|waiting| waiting.back().is_some_and(|latest| latest.after == last))

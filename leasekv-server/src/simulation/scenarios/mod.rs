@@ -6,6 +6,7 @@ mod failover;
 mod restarts;
 mod slow_disks;
 mod snapshots;
+mod turns;
 mod waits;
 mod work;
 

@@ -1,0 +1,107 @@
+//! Scenarios in which the clients of one member queue scripts that run until the time limit.
+
+use std::time::Duration;
+
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::{ConnectionId, request};
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::link_faults;
+use crate::simulation::world::{Plan, World};
+
+const TIME_LIMIT: Duration = Duration::from_millis(500);
+/// One time limit, and the commits around it.
+const ONE_SCRIPT: Duration = Duration::from_millis(800);
+const SCRIPTS: usize = 20;
+
+/// Returns a cluster with [`TIME_LIMIT`], its leader and its followers.
+fn world(seed: u64) -> (World, [usize; 3]) {
+    let mut world = quiet_world(seed, Plan { has_scripts: true, ticks_us: &[5_000], ..Plan::default() });
+    let leader = world.cluster.leader();
+    assert_eq!(world.cluster.settings(leader).max_request_time, TIME_LIMIT);
+    (world, [leader, (leader + 1) % 3, (leader + 2) % 3])
+}
+
+/// Lets new clients send an endless script each, and runs until the leader is busy with the first ones.
+fn send_scripts(world: &mut World, connect: impl Fn(&mut World) -> ConnectionId) -> Vec<ConnectionId> {
+    let clients: Vec<ConnectionId> = (0..SCRIPTS).map(|_| connect(world)).collect();
+    clients.iter().for_each(|client| world.send_all(*client, &[request(&["EVAL", "while true do end", "0"])]));
+    world.run_for(TIME_LIMIT * 3 / 2);
+    clients
+}
+
+/// Sends a request, and returns how long its reply takes.
+fn wait(world: &mut World, client: ConnectionId, line: &str) -> Duration {
+    let (began, replies) = (world.cluster.now, world.replies(client).len());
+    world.send(client, line);
+    assert_eq!(world.wait_for("the reply", 60 * SECOND, |it| it.replies(client).len() > replies), Ok(()));
+    assert!(!world.replies(client)[replies].starts_with(['-', 'c']), "{:?}", world.replies(client));
+    world.cluster.now - began
+}
+
+#[test]
+fn a_request_waits_for_one_script_of_the_clients_at_other_members_or_ports() {
+    let connect = |world: &mut World, members: [usize; 3], place: usize| match members.get(place) {
+        Some(member) => world.connect_standalone(*member),
+        None => world.connect(members[0]),
+    };
+    for crowded in [&[0][..], &[1], &[3], &[1, 3], &[0, 1, 3]] {
+        let (mut world, members) = world(1);
+        let places = (0..4).filter(|place| !crowded.contains(place));
+        let others: Vec<ConnectionId> = places.map(|place| connect(&mut world, members, place)).collect();
+        let crowds: Vec<Vec<ConnectionId>> =
+            crowded.iter().map(|place| send_scripts(&mut world, |it| connect(it, members, *place))).collect();
+        world.run_for(2 * TIME_LIMIT);
+        for (client, line) in
+            others.iter().flat_map(|it| ["SET key 1", "GET key", "EVAL return(1) 0"].map(|line| (*it, line)))
+        {
+            let took = wait(&mut world, client, line);
+            assert!(took < ONE_SCRIPT, "{line} takes {took:?} beside crowds at {crowded:?}");
+        }
+        // The crowds take turns, too.
+        let answered = |world: &World, crowd: &[ConnectionId]| crowd.iter().flat_map(|it| world.replies(*it)).count();
+        let before: Vec<usize> = crowds.iter().map(|crowd| answered(&world, crowd)).collect();
+        world.run_for(7 * TIME_LIMIT);
+        for (crowd, before) in crowds.iter().zip(before) {
+            assert!((before + 1..SCRIPTS).contains(&answered(&world, crowd)), "crowds at {crowded:?}");
+        }
+    }
+}
+
+#[test]
+fn the_scripts_of_a_member_that_has_ended_are_dropped() {
+    for restarts in [false, true] {
+        let (mut world, [_, origin, other]) = world(1);
+        let client = world.connect_standalone(other);
+        send_scripts(&mut world, |it| it.connect_standalone(origin));
+        world.cluster.crash(origin);
+        if restarts {
+            world.cluster.start(origin);
+        }
+        assert!(wait(&mut world, client, "SET key 1") < ONE_SCRIPT);
+        world.run_for(4 * SECOND);
+        let work = world.cluster.disturbance.work;
+        world.run_for(2 * SECOND);
+        assert!(world.cluster.disturbance.work - work < TIME_LIMIT);
+    }
+}
+
+#[test]
+fn an_origin_whose_link_is_reset_sends_its_requests_again_once_and_in_order() {
+    for seed in 0..4 {
+        let (mut world, [leader, origin, _]) = world(seed);
+        let (client, leaving) = (world.connect_standalone(origin), world.connect_standalone(origin));
+        let crowd = send_scripts(&mut world, |it| it.connect_standalone(origin));
+        world.send(leaving, "APPEND left once");
+        for digit in 0..5 {
+            world.send(client, &format!("APPEND digits {digit}"));
+            world.run_for(2 * TIME_LIMIT);
+            world.cluster.close(leaving);
+            link_faults::reset(&mut world.cluster, origin, leader);
+            world.run_for(TIME_LIMIT);
+        }
+        world.send(client, "MGET digits left");
+        world.await_replies(SCRIPTS + 6);
+        assert_eq!(world.replies(client)[5], "*2\r\n$5\r\n01234\r\n$4\r\nonce\r\n", "seed {seed}");
+        assert!(crowd.iter().all(|it| matches!(&world.replies(*it)[..], [reply] if reply.starts_with('-'))));
+    }
+}
