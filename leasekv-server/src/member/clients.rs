@@ -14,7 +14,7 @@ use super::forwarding::NOBODY;
 use super::group::TriedReplies;
 use super::replies::{ConnectionId, Replies};
 use super::requests::{Packed, Request};
-use super::tracking::Tracking;
+use super::tracking::{Scripts, Tracking};
 use crate::redis::keyspace::waiting::BlockingRequest;
 use crate::redis::reply::Shape;
 use crate::redis::{Error, Keyspace, LogVersion, Reply};
@@ -197,7 +197,8 @@ impl Clients {
         request.stop_timer(timer, args, &keyspace);
         self.block_if_empty(request, args, &keyspace);
         if request.interest.is_any() {
-            self.tracking.end_request(request, args, self.replies.last(), keyspace.take_calls(), &keyspace);
+            let scripts = keyspace.take_calls().map(Scripts::Recorded);
+            self.tracking.end_request(request, args, self.replies.last(), scripts, &keyspace);
             self.tracking.deliver(&mut self.replies);
         }
     }

@@ -161,23 +161,51 @@ fn expiry_and_flushes_invalidate_without_notifications() {
 }
 
 #[test]
-fn a_script_is_tracked_by_its_keys_where_it_runs_and_else_invalidates_all() {
+fn a_script_is_tracked_by_its_keys_wherever_it_runs() {
     let cluster = Cluster::with_data(3, &[STANDALONE]);
     let (leader, mut writer) = (cluster.leader(), cluster.standalone_client(0));
     let follower = || cluster.standalone_client((leader + 1) % 3);
-    for (client, command, expected) in [
-        (cluster.client(leader), "EVAL", invalidation(&["a"])),
-        (cluster.standalone_client(leader), "EVAL", invalidation(&["a"])),
-        (follower(), "EVAL_RO", invalidation(&["a"])),
-        (follower(), "EVAL", invalidation_of_all()),
+    for (client, command) in [
+        (cluster.client(leader), "EVAL"),
+        (cluster.standalone_client(leader), "EVAL"),
+        (follower(), "EVAL_RO"),
+        (follower(), "EVAL"),
     ] {
         let cache = &mut tracker(client, "");
         assert_eq!(exchange(cache, &format!("{command} return(redis.call('get','a')) 0")).len(), 1);
         for _ in 0..2 {
             submit(&mut writer, "MSET other 1 a 1");
         }
-        assert_eq!(pushes(cache), [expected], "{command}");
+        assert_eq!(pushes(cache), [invalidation(&["a"])], "{command}");
     }
+}
+
+#[test]
+fn renewing_a_lock_by_a_script_leaves_the_caches_of_other_holders_alone() {
+    on_each_route(|client, writer| {
+        let renew = "if(redis.call('get',KEYS[1]))then(redis.call)('pexpire',KEYS[1],60000)end";
+        submit(writer, "MSET mine 1 theirs 1");
+        let cache = &mut tracker(client, "OPTOUT NOLOOP");
+        for request in ["EVAL $ 1 mine", "ONCE token EVAL $ 1 mine", "MULTI | EVAL $ 1 mine | EXEC"] {
+            let request = request.replace('$', renew).replace("token", &submit(cache, "CLIENT ID").text());
+            let replies = exchange(cache, &request);
+            assert!(!replies.iter().any(|it| is_invalidation(it) || matches!(it, Value::Error(_))), "{replies:?}");
+            submit(writer, &format!("EVAL {renew} 1 theirs"));
+            assert_eq!(pushes(cache), [], "{request}");
+            submit(writer, "SET mine 2");
+            assert_eq!(pushes(cache), [invalidation(&["mine"])], "{request}");
+        }
+    });
+}
+
+#[test]
+fn a_script_with_more_keys_than_the_leader_reports_invalidates_all() {
+    let cluster = Cluster::with_data(3, &[STANDALONE]);
+    let cache = &mut tracker(cluster.standalone_client((cluster.leader() + 1) % 3), "");
+    let script = "for i = 1, 50 do redis.call('get', ('k'):rep(1e5) .. i) end return redis.call('get', 'a')";
+    assert_eq!(cache.submit(&["EVAL", script, "0"]), Value::Null);
+    submit(&mut cluster.standalone_client(0), "SET a 1");
+    assert_eq!(pushes(cache), [invalidation_of_all()]);
 }
 
 #[test]

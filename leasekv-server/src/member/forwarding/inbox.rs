@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use ::log::warn;
 
-use super::message::{Item, Parcel};
+use super::message::{Appendix, Item, Parcel};
 use super::questions::Questions;
 use super::{Mistake, makes};
 use crate::member::batch::unpack_all;
 use crate::member::group::Load;
 use crate::member::options::WORK_PER_TURN;
+use crate::member::tracking::Accesses;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
@@ -29,6 +30,8 @@ use leasekv::id::Id;
 const INTEREST: Duration = Duration::from_secs(1);
 /// While the waiting parcels have more bytes than this, further ones are dropped. Their origins send them again.
 const MAX_BYTES: usize = 128 << 20;
+/// The most bytes of [`Accesses`] that the origins are told after one trial.
+const MAX_ACCESS_BYTES: usize = 4 << 20;
 
 /// An accepted parcel, or the part of it that is not in the log yet.
 #[derive(Debug)]
@@ -40,6 +43,8 @@ struct Accepted {
     logged: usize,
     /// The load of the whole parcel.
     load: Load,
+    /// As in [`Appendix::Tracked`].
+    tracked: Vec<u64>,
 }
 
 /// The waiting parcels of one origin, in the order of their arrival. There is at least one.
@@ -76,6 +81,10 @@ pub(in crate::member) struct Inbox {
     had_slow_turn: bool,
     /// The contents of the next [`Message::Durations`](super::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
+    /// The contents of the next [`Appendix::Accesses`] for each member.
+    pub(super) accesses: BTreeMap<Id, Vec<(u64, u64, Accesses)>>,
+    /// The size of those that the present trial has added.
+    access_bytes: usize,
     /// This member's ID, while its own origin needs the calls of scripts.
     pub(super) observed: Option<Id>,
     /// Those calls, until the end of the turn.
@@ -107,7 +116,7 @@ impl Inbox {
 
     /// Queues a parcel if it is of this term, and continues its run without a gap. Otherwise drops it.
     pub(super) fn accept(&mut self, from: Id, parcel: Parcel) {
-        let Parcel { term, run, first, items, writes } = parcel;
+        let Parcel { term, run, first, items, writes, appendix } = parcel;
         let is_of_term = Some(term) == self.term || makes(Mistake::NoTermCheck);
         let is_next = first == self.expected(run) || first > self.expected(run) && makes(Mistake::AcceptGaps);
         if !is_of_term || !is_next || items.is_empty() || self.bytes > MAX_BYTES {
@@ -119,7 +128,8 @@ impl Inbox {
         self.accepted.insert(run, first + items.len() as u64);
         self.bytes += load.bytes;
         let next = Ticket { run, number: first };
-        let parcel = Accepted { next, items: items.into(), writes, logged: 0, load };
+        let tracked = if let Some(Appendix::Tracked(numbers)) = appendix { numbers } else { Vec::new() };
+        let parcel = Accepted { next, items: items.into(), writes, logged: 0, load, tracked };
         match self.queues.iter_mut().find(|queue| queue.from == from) {
             Some(queue) => queue.parcels.push_back(parcel),
             None => self.queues.push_back(Queue { from, parcels: [parcel].into() }),
@@ -254,6 +264,7 @@ impl Inbox {
             }
         }
         self.note_entry(count, is_slow);
+        self.access_bytes = 0;
         let (mut worked, mut tried_in_parcel) = (Duration::ZERO, 0);
         while count > 0 {
             let (mut queue, worked_before) = (self.take_queue(is_slow), worked);
@@ -292,16 +303,28 @@ impl Inbox {
         let spec = spec_of(&args).expect("the parcel was checked");
         let started = trial.keyspace().statistics().now();
         let is_observed = self.observed == Some(from);
-        is_observed.then(|| trial.keyspace().record_calls());
+        let is_recorded = is_observed || parcel.tracked.binary_search(&ticket.number).is_ok();
+        is_recorded.then(|| trial.keyspace().record_calls());
         trial.forwarded(ticket, spec, &args, protocol);
-        if is_observed {
-            self.calls.extend(trial.keyspace().take_calls().map(|calls| (ticket, calls)));
+        match is_recorded.then(|| trial.keyspace().take_calls()).flatten() {
+            Some(calls) if is_observed => self.calls.push((ticket, calls)),
+            Some(calls) => self.report_accesses(from, ticket, Accesses::of(&calls)),
+            None => {}
         }
         let took = trial.keyspace().statistics().now().saturating_sub(started);
         if !took.is_zero() {
             self.durations.entry(from).or_default().push((ticket.run, ticket.number, took));
         }
         parcel.logged = parcel.writes.len() - rest.len();
+    }
+
+    /// Tells an origin which keys a request has used. If there are too many, the origin assumes that it has read all.
+    fn report_accesses(&mut self, to: Id, ticket: Ticket, accesses: Accesses) {
+        let bytes = self.access_bytes + accesses.bytes();
+        if bytes <= MAX_ACCESS_BYTES {
+            self.access_bytes = bytes;
+            self.accesses.entry(to).or_default().push((ticket.run, ticket.number, accesses));
+        }
     }
 }
 
@@ -340,7 +363,7 @@ mod tests {
     fn parcel(term: u64, first: u64, line: &str) -> Parcel {
         let mut writes = Vec::new();
         pack(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut writes);
-        Parcel { term: Term(term), run: 9, first, items: vec![Item::Place, Item::Resp2Write], writes }
+        Parcel { term: Term(term), run: 9, first, items: vec![Item::Place, Item::Resp2Write], writes, appendix: None }
     }
 
     #[test]

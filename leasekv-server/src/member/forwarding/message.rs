@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::claims::Claim;
+use crate::member::tracking::Accesses;
 use crate::redis::Protocol;
 use crate::redis::channels::Topic;
 use leasekv::consensus::{Index, LogId, Term, bytes};
@@ -13,7 +14,7 @@ use leasekv::id::Id;
 /// A message about forwarded requests. Any of them may be lost, but a link does not reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// To the leader: requests for the log.
+    /// To the leader: requests for the log. From the leader: no requests, but what it has found out by trying some.
     Parcel(Parcel),
     /// To the leader: the sender has clients, and has sent so many requests in this run.
     Probe { run: u64, sent: u64 },
@@ -42,7 +43,10 @@ pub enum Message {
 impl Message {
     /// Whether it is an origin's message, which only a leader takes.
     pub(in crate::member) fn is_for_leader(&self) -> bool {
-        matches!(self, Message::Parcel(_) | Message::Probe { .. } | Message::Question { .. })
+        match self {
+            Message::Parcel(parcel) => !matches!(parcel.appendix, Some(Appendix::Accesses(_))),
+            _ => matches!(self, Message::Probe { .. } | Message::Question { .. }),
+        }
     }
 }
 
@@ -58,6 +62,26 @@ pub struct Parcel {
     /// The encoded arguments of the writes.
     #[serde(with = "bytes")]
     pub(super) writes: Vec<u8>,
+    /// It follows the message in its frame, where release 0.3.0 ignores it.
+    #[serde(skip)]
+    pub(crate) appendix: Option<Appendix>,
+}
+
+impl Parcel {
+    /// The leader's answer to [`Appendix::Tracked`].
+    pub(super) fn with_accesses(term: Term, accesses: Vec<(u64, u64, Accesses)>) -> Parcel {
+        let appendix = Some(Appendix::Accesses(accesses));
+        Parcel { term, run: 0, first: 0, items: Vec::new(), writes: Vec::new(), appendix }
+    }
+}
+
+/// What an origin and the leader tell each other for the sake of clients with caches.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Appendix {
+    /// To the leader: the ascending numbers of the parcel's requests whose replies may be cached.
+    Tracked(Vec<u64>),
+    /// From the leader: the keys that the scripts of such requests have used. Each is named by its run and its number.
+    Accesses(Vec<(u64, u64, Accesses)>),
 }
 
 /// A request in a parcel.

@@ -56,6 +56,7 @@ pub use availability::Availability;
 pub use claims::Claim;
 pub(super) use claims::{Claims, GroupId, group_id};
 pub(super) use inbox::Inbox;
+use message::Appendix;
 pub use message::{Message, Parcel};
 pub(super) use origin::Origin;
 
@@ -153,6 +154,7 @@ impl Forwarding {
         }
         let has_missed_commits = is_for_leader && inbox.note_listener(from, core.consensus.now());
         match message {
+            Message::Parcel(Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => origin.note_accesses(all),
             Message::Parcel(parcel) => inbox.accept(from, parcel),
             Message::Probe { run, sent } => {
                 let expected = inbox.expected(run);
@@ -303,6 +305,10 @@ impl Forwarding {
     ) {
         for (member, durations) in std::mem::take(&mut self.inbox.durations) {
             self.send(member, Message::Durations(durations), core, clients);
+        }
+        // These arrive before the news that their entry is committed, unless they are lost.
+        for (member, accesses) in std::mem::take(&mut self.inbox.accesses) {
+            self.send(member, Message::Parcel(Parcel::with_accesses(core.consensus.term(), accesses)), core, clients);
         }
         self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
         let (now, own, commit) = (core.consensus.now(), core.id(), core.last_committed());

@@ -8,12 +8,12 @@ use ::log::error;
 use siphasher::sip::SipHasher13;
 
 use super::NOBODY;
-use super::message::{Item, Message, Parcel};
+use super::message::{Appendix, Item, Message, Parcel};
 use crate::member::blocked::may_wait;
 use crate::member::clients::Clients;
 use crate::member::replies::ConnectionId;
 use crate::member::requests::Request;
-use crate::member::tracking::Interest;
+use crate::member::tracking::{Accesses, Interest, Scripts};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
@@ -28,6 +28,8 @@ use leasekv::id::Id;
 /// The most buffers of answered requests that are kept for new ones, and the largest capacity of each.
 const MAX_SPARE_BUFFERS: usize = 4_096;
 const MAX_SPARE_BYTES: usize = 512;
+/// While the requests take more bytes than this, the [`Accesses`] that the leader reports are dropped.
+const MAX_BYTES_WITH_ACCESSES: usize = 64 << 20;
 
 /// What happens at a request's place in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,11 +53,19 @@ struct Pending {
     point: Option<(Index, u64)>,
     /// How long the leader has taken to try the request, if it has told.
     took: Option<Duration>,
-    /// The calls of its scripts, if this member has tried the request and recorded them.
-    calls: Option<Box<Calls>>,
+    /// What its scripts have done in the trial, if this member has recorded that, or has been told.
+    scripts: Option<Box<Scripts>>,
 }
 
 impl Pending {
+    #[inline]
+    fn bytes(&self) -> usize {
+        match self.scripts.as_deref() {
+            Some(Scripts::Reported(accesses)) => self.args.len() + accesses.bytes(),
+            _ => self.args.len(),
+        }
+    }
+
     #[inline]
     fn args(&self) -> Args<'_> {
         let mut args = Args::new();
@@ -178,7 +188,7 @@ impl Origin {
         if request.interest.needs_calls() {
             self.observed_below = self.next_serial;
         }
-        Pending { request, args, role, serial: self.next_serial - 1, point: None, took: None, calls: None }
+        Pending { request, args, role, serial: self.next_serial - 1, point: None, took: None, scripts: None }
     }
 
     /// Begins a new run if `term` is a later one, and no request of the last run can still commit. That is so once an
@@ -187,7 +197,10 @@ impl Origin {
         self.run.take_if(|run| run.term < term && (run.exposed == 0 || run.term < applied_term));
         if self.run.is_none() {
             // Another leader will try the requests again.
-            self.queue.iter_mut().for_each(|pending| pending.calls = None);
+            for pending in &mut self.queue {
+                self.bytes -= pending.bytes() - pending.args.len();
+                pending.scripts = None;
+            }
             self.random.write_u8(1);
             self.run = Some(Run { id: self.random.finish(), term, first: 0, sent: 0, exposed: 0 });
         }
@@ -204,6 +217,7 @@ impl Origin {
         let run = self.run.as_mut().filter(|run| run.term == term && run.sent < self.queue.len())?;
         let first = run.first + run.sent as u64;
         let (mut items, mut writes, mut padding) = (Vec::new(), Vec::new(), 0);
+        let mut tracked = Vec::new();
         for pending in self.queue.range_mut(run.sent..) {
             let request = pending.request;
             // A client may close its sending side right after the request, so the first attempt counts all the same.
@@ -216,6 +230,9 @@ impl Origin {
                 items.push(Item::write(request.protocol));
                 writes.extend_from_slice(&pending.args);
                 padding += padding_bytes(request.spec, &pending.args());
+                if request.interest.tracks_reads && request.spec.is_costly(&pending.args()) {
+                    tracked.push(run.first + run.sent as u64);
+                }
             } else {
                 items.push(Item::Place);
             }
@@ -225,7 +242,8 @@ impl Origin {
             }
         }
         run.exposed = run.exposed.max(run.sent);
-        Some(Parcel { term, run: run.id, first, items, writes })
+        let appendix = (!tracked.is_empty()).then_some(Appendix::Tracked(tracked));
+        Some(Parcel { term, run: run.id, first, items, writes, appendix })
     }
 
     pub(super) fn free_spare_buffers(&mut self) {
@@ -278,7 +296,20 @@ impl Origin {
 
     pub(super) fn note_calls(&mut self, ticket: Ticket, calls: Calls) {
         if let Some(pending) = self.queued(ticket).filter(|it| it.request.interest.needs_calls()) {
-            pending.calls = Some(Box::new(calls));
+            pending.scripts.get_or_insert_with(|| Box::new(Scripts::Recorded(calls)));
+        }
+    }
+
+    /// Records which keys the scripts of requests have used at the leader. A request is tried only once in its run.
+    pub(super) fn note_accesses(&mut self, all: Vec<(u64, u64, Accesses)>) {
+        for (run, number, accesses) in all {
+            let bytes = self.bytes + accesses.bytes();
+            if bytes <= MAX_BYTES_WITH_ACCESSES
+                && let Some(pending) = self.queued(Ticket { run, number }).filter(|it| it.scripts.is_none())
+            {
+                pending.scripts = Some(Box::new(Scripts::Reported(accesses)));
+                self.bytes = bytes;
+            }
         }
     }
 
@@ -361,7 +392,7 @@ impl Origin {
 
     /// Stops counting a request. Returns whether its client is still connected.
     fn finish(&mut self, pending: &Pending, clients: &mut Clients) -> bool {
-        self.bytes -= pending.args.len();
+        self.bytes -= pending.bytes();
         clients.finish_forwarded(pending.request.connection)
     }
 
@@ -393,8 +424,8 @@ impl Origin {
                     clients.answer(&write.request, &write.args(), keyspace, bytes);
                 }
                 if write.request.interest.is_any() {
-                    let calls = write.calls.take().map(|calls| *calls);
-                    clients.tracking.end_request(&write.request, &write.args(), bytes, calls, keyspace);
+                    let scripts = write.scripts.take().map(|scripts| *scripts);
+                    clients.tracking.end_request(&write.request, &write.args(), bytes, scripts, keyspace);
                     clients.tracking.deliver(&mut clients.replies);
                 }
                 self.recycle(write);
@@ -474,7 +505,7 @@ impl Origin {
         self.bytes = 0;
         for queue in [&mut self.queue, &mut self.reads, &mut self.costly] {
             queue.retain(|pending| !connections.contains(&pending.request.connection));
-            self.bytes += queue.iter().map(|pending| pending.args.len()).sum::<usize>();
+            self.bytes += queue.iter().map(Pending::bytes).sum::<usize>();
         }
         self.forget_run();
     }

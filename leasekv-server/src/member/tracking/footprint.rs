@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::Key;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
@@ -9,6 +11,7 @@ use crate::redis::reply::Shape;
 use crate::redis::statistics::resolved;
 use crate::redis::transaction::commands;
 use crate::redis::{Args, Command, Kind, Spec};
+use leasekv::consensus::bytes;
 
 /// Whether a request with this reply may have read anything.
 pub(super) fn has_run(spec: &Spec, reply: &[u8]) -> bool {
@@ -30,6 +33,47 @@ fn keys<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]>
     resolved(spec, args).keys(args)
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Access {
+    /// As in Redis 7.0, a script that reads anything counts as reading the keys that it declares.
+    ReadDeclared,
+    Read(#[serde(with = "bytes")] Key),
+    Write(#[serde(with = "bytes")] Key),
+}
+
+/// The keys that the scripts of one request have named in their calls, in order. Unlike the calls, it has no values.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Accesses {
+    all: Vec<Access>,
+    /// Whether the later ones are missing.
+    is_incomplete: bool,
+}
+
+impl Accesses {
+    pub(in crate::member) fn of(calls: &Calls) -> Accesses {
+        let (mut all, mut declared) = (Vec::new(), Some(Access::ReadDeclared));
+        for (spec, args) in calls.iter() {
+            let named = keys(spec, &args).map(Key::from);
+            match spec.kind {
+                Kind::Read => all.extend(declared.take().into_iter().chain(named.map(Access::Read))),
+                Kind::Write => all.extend(named.map(Access::Write)),
+                Kind::Connection => {}
+            }
+        }
+        all.dedup();
+        Accesses { all, is_incomplete: calls.is_incomplete }
+    }
+
+    /// Roughly the memory that it takes. Its encoding is shorter.
+    pub(in crate::member) fn bytes(&self) -> usize {
+        let key_bytes = |access: &Access| match access {
+            Access::ReadDeclared => 0,
+            Access::Read(key) | Access::Write(key) => key.len(),
+        };
+        size_of::<Accesses>() + self.all.iter().map(|access| size_of::<Access>() + key_bytes(access)).sum::<usize>()
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
     /// The keys whose present values the reply may show, in the order of their reads.
@@ -47,7 +91,7 @@ impl Footprint {
     pub(super) fn of(
         spec: &Spec,
         args: &[&[u8]],
-        calls: Option<&Calls>,
+        accesses: Option<&Accesses>,
         is_changed: impl Fn(&[u8]) -> bool,
     ) -> Footprint {
         let all: Vec<(&Spec, Args<'_>)> = match spec.command {
@@ -55,19 +99,22 @@ impl Footprint {
             _ => vec![(spec, args.into())],
         };
         let scripts: Vec<usize> = (0..all.len()).filter(|at| is_script(all[*at].0, &all[*at].1)).collect();
-        let is_incomplete = !scripts.is_empty() && calls.is_none_or(|calls| calls.is_incomplete);
+        let is_incomplete = !scripts.is_empty() && accesses.is_none_or(|it| it.is_incomplete);
         let mut footprint = Footprint { is_incomplete, ..Footprint::default() };
         for (at, (spec, args)) in all.iter().enumerate() {
             if !is_script(spec, args) {
                 footprint.add(spec, args, &is_changed);
             } else if scripts.first() == Some(&at) || scripts.last() == Some(&at) {
                 // The calls of several scripts are not told apart. Counting all at both ends errs on the safe side.
-                let mut declared = Some(scripts.iter().flat_map(|at| keys(all[*at].0, &all[*at].1)));
-                for (spec, args) in calls.into_iter().flat_map(Calls::iter) {
-                    // As in Redis 7.0, a script that reads anything counts as reading the keys that it declares.
-                    let declared = declared.take_if(|_| spec.kind == Kind::Read);
-                    declared.into_iter().flatten().for_each(|key| footprint.add_read(key));
-                    footprint.add(spec, &args, &is_changed);
+                for access in accesses.iter().flat_map(|it| &it.all) {
+                    match access {
+                        Access::ReadDeclared => {
+                            let declared = scripts.iter().flat_map(|at| keys(all[*at].0, &all[*at].1));
+                            declared.for_each(|key| footprint.add_read(key));
+                        }
+                        Access::Read(key) => footprint.add_read(key),
+                        Access::Write(key) => footprint.add_write(key, &is_changed),
+                    }
                 }
             }
         }
@@ -80,9 +127,15 @@ impl Footprint {
         for key in keys(spec, args) {
             match kind {
                 Kind::Read => self.add_read(key),
-                Kind::Write if is_changed(key) => self.overwritten.extend(self.current.take(key)),
-                Kind::Write | Kind::Connection => {}
+                Kind::Write => self.add_write(key, &is_changed),
+                Kind::Connection => {}
             }
+        }
+    }
+
+    fn add_write(&mut self, key: &[u8], is_changed: impl Fn(&[u8]) -> bool) {
+        if is_changed(key) {
+            self.overwritten.extend(self.current.take(key));
         }
     }
 

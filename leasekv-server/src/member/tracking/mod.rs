@@ -32,6 +32,8 @@ use broadcasts::Broadcasts;
 use footprint::{Footprint, has_run};
 use table::Table;
 
+pub(crate) use footprint::Accesses;
+
 /// Redis' default of `tracking-table-max-keys`.
 const DEFAULT_MAX_KEYS: usize = 1_000_000;
 
@@ -83,6 +85,15 @@ pub(crate) struct TrackingStats {
     /// Pairs of a key and a client.
     pub(crate) items: usize,
     pub(crate) prefixes: usize,
+}
+
+/// What a member knows about the scripts of a request.
+#[derive(Debug)]
+pub(super) enum Scripts {
+    /// They have run at this member.
+    Recorded(Calls),
+    /// They have run at the leader.
+    Reported(Accesses),
 }
 
 /// A request of [interest](Interest) that has had its trial, until its outcome is applied.
@@ -198,26 +209,32 @@ impl Tracking {
         });
     }
 
-    /// Call this after its last write. `calls` is `None` unless this member has recorded them.
+    /// Call this after its last write. `scripts` is `None` if they may have read any key.
     pub(super) fn end_request(
         &mut self,
         request: &Request,
         args: &[&[u8]],
         reply: &[u8],
-        calls: Option<Calls>,
+        scripts: Option<Scripts>,
         keyspace: &Keyspace,
     ) {
-        self.end(request, args, has_run(request.spec, reply), calls, keyspace);
+        self.end(request, args, has_run(request.spec, reply), scripts, keyspace);
     }
 
-    fn end(&mut self, request: &Request, args: &[&[u8]], has_run: bool, calls: Option<Calls>, keyspace: &Keyspace) {
+    fn end(&mut self, request: &Request, args: &[&[u8]], has_run: bool, scripts: Option<Scripts>, keyspace: &Keyspace) {
         self.collect(keyspace);
+        let (calls, reported) = match scripts {
+            Some(Scripts::Recorded(calls)) => (Some(calls), None),
+            Some(Scripts::Reported(accesses)) => (None, Some(accesses)),
+            None => (None, None),
+        };
         let (connection, changed) = (request.connection, self.author.take().map(|it| it.changed).unwrap_or_default());
         if request.interest.tracks_reads
             && has_run
             && let Some(mode) = self.modes.get(&connection)
         {
-            let mut footprint = Footprint::of(request.spec, args, calls.as_ref(), |key| changed.contains_key(key));
+            let accesses = reported.or_else(|| calls.as_ref().map(Accesses::of));
+            let mut footprint = Footprint::of(request.spec, args, accesses.as_ref(), |key| changed.contains_key(key));
             if mode.skips_own_writes {
                 // The change may have come before the read, and the client is not told of it.
                 footprint.read.extend(footprint.overwritten);
@@ -258,7 +275,7 @@ impl Tracking {
     fn reach(&mut self, position: usize, keyspace: &Keyspace) {
         while let Some(done) = self.tried.pop_front_if(|next| next.writes.end <= position) {
             let (args, _) = unpack(&done.args).expect("this process packed the request");
-            self.end(&done.request, &args, done.has_run, done.calls, keyspace);
+            self.end(&done.request, &args, done.has_run, done.calls.map(Scripts::Recorded), keyspace);
         }
         if let Some(request) = self.tried.front().filter(|next| next.writes.start == position).map(|it| it.request) {
             self.begin_request(&request, keyspace);

@@ -171,7 +171,12 @@ pub(crate) fn write_status_with(update: &StatusUpdate, disk: DiskState, to: &mut
 /// Writes a frame with a message about forwarded requests.
 pub fn write_forwarded(message: &forwarding::Message, to: &mut Vec<u8>) {
     let start = to.len();
-    write(to, |to| encode(message, to));
+    write(to, |to| {
+        encode(message, to);
+        if let forwarding::Message::Parcel(forwarding::Parcel { appendix: Some(appendix), .. }) = message {
+            encode(appendix, to);
+        }
+    });
     to[start + 3] |= (FORWARDED_FLAG >> 24) as u8;
 }
 
@@ -248,7 +253,13 @@ pub(crate) fn next_with_supplement(bytes: &[u8], at: &mut usize) -> Result<Optio
     };
     let mut supplement = Supplement::None;
     let frame = match flags & STATUS_FLAG != 0 {
-        _ if flags & FORWARDED_FLAG != 0 => Frame::Forwarded(take(frame)?.0),
+        _ if flags & FORWARDED_FLAG != 0 => {
+            let (mut message, rest) = take(frame)?;
+            if let forwarding::Message::Parcel(parcel) = &mut message {
+                parcel.appendix = take_if_any(rest)?;
+            }
+            Frame::Forwarded(message)
+        }
         true if frame.is_empty() => Frame::Ping,
         false if frame.is_empty() => Frame::Busy,
         true => {
@@ -415,6 +426,23 @@ mod tests {
     }
 
     #[test]
+    fn the_appendix_of_a_parcel_follows_the_message_that_earlier_releases_read() {
+        let (bare, flag) = ([0, 3, 9, 5, 1, 0, 0], (FORWARDED_FLAG >> 24) as u8);
+        let (tracked, accesses) = (&[0, 1, 5][..], &[1, 1, 9, 5, 2, 0, 1, 1, b'k', 0][..]);
+        for appendix in [&[], tracked, accesses] {
+            let length = u8::try_from(bare.len() + appendix.len()).expect("it is short");
+            let frame = [&[length, 0, 0, flag], &bare[..], appendix].concat();
+            let Ok(Some(Frame::Forwarded(message))) = next_frame(&frame, &mut 0) else {
+                panic!("{frame:?} is not read");
+            };
+            let (mut written, mut without) = (Vec::new(), Vec::new());
+            write_forwarded(&message, &mut written);
+            encode(&message, &mut without);
+            assert_eq!((written, without), (frame, bare.to_vec()));
+        }
+    }
+
+    #[test]
     fn members_of_the_first_version_are_understood_and_understand() {
         let mut bytes = Vec::new();
         encode(&HELLO, &mut bytes);
@@ -485,6 +513,9 @@ mod tests {
             let garbage: Vec<u8> = (0..64).map(|at| seed.wrapping_mul(at).rotate_left(3)).collect();
             let _ = take::<Message<Batch>>(&garbage);
             let _ = take::<forwarding::Message>(&garbage);
+            // An empty parcel, with garbage as its appendix.
+            let parcel = [&[70, 0, 0, (FORWARDED_FLAG >> 24) as u8], &[0; 6][..], &garbage].concat();
+            let _ = next_frame(&parcel, &mut 0);
             let _ = read_hello(&garbage);
             let _ = read_response(&garbage);
         }

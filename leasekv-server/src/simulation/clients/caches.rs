@@ -36,6 +36,9 @@ const READS_THAT_WRITE: &[&[&str]] = &[
     &["MULTI", "SET other V", "GET K", "EXEC"],
     &["MULTI", "SET K V", "GET K", "EXEC"],
     &["EVAL return(redis.call('GET',ARGV[1])) 0 K"],
+    &["EVAL redis.call('SET',ARGV[1],'V')return(redis.call('GET',ARGV[1])) 0 K"],
+    &["EVAL return(redis.call('GET',ARGV[1])),redis.call('APPEND',ARGV[1],'V') 0 K"],
+    &["MULTI", "EVAL redis.call('SET','other','V') 0", "EVAL return(redis.call('GET',ARGV[1])) 0 K", "EXEC"],
 ];
 const WRITES: &[&str] = &[
     "SET K V",
