@@ -460,8 +460,9 @@ impl<C: Command> Consensus<C> {
     fn on_append(&mut self, leader: Id, append: Append<C>) {
         self.core.note_heard_as_leader(leader);
         // Normally an append cancels this replica's attempt to elect a new leader. But if the leader itself doubts that
-        // it still has a quorum, only store the entries, and let the attempt continue.
-        if self.core.leader.is_none() && append.in_doubt && self.wants_election() {
+        // it still has a quorum, only store the entries, and let the attempt continue. A learner waits for the result.
+        let is_learner = !self.core.members.is_voter(self.core.own_id());
+        if self.core.leader.is_none() && append.in_doubt && (self.wants_election() || is_learner) {
             self.core.leader = Some(leader);
             storing::receive_append(&mut self.core, leader, append);
             self.core.leader = None;

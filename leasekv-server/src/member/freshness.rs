@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::batch::Batch;
-use leasekv::consensus::{Consensus, Time};
+use leasekv::consensus::{Body, Consensus, Index, Message, Time};
 
 /// How stale a member's data may be before the member stops serving `READONLY` clients, which accept stale reads. An
 /// election takes less time than this, even on slow disks, so it does not interrupt those reads.
@@ -16,21 +16,48 @@ const IDLE_RENEWAL: Duration = Duration::from_secs(5);
 pub(super) struct Freshness {
     /// The last time at which this member's keys were known to be up to date with the leader's.
     fresh_at: Option<Time>,
+    /// The last commit index at which they were up to date, and `fresh_at` when it was new. Only a commit proves that
+    /// the leader has a quorum: an idle one goes on sending heartbeats for seconds after it has been cut off.
+    proven: Option<(Index, Time)>,
+    /// Whether the last message of a leader has said that it doubts its quorum.
+    is_leader_in_doubt: bool,
 }
 
 impl Freshness {
+    /// Call this before Raft gets a message.
+    pub(super) fn note_message(&mut self, message: &Message<Batch>, consensus: &Consensus<Batch>) {
+        match &message.body {
+            _ if message.term < consensus.term() => {}
+            Body::Append(append) => self.is_leader_in_doubt = append.in_doubt,
+            Body::Snapshot(part) => self.is_leader_in_doubt = part.in_doubt,
+            _ => {}
+        }
+    }
+
+    /// Stops trusting the heartbeats since the last commit, if this member seems to be cut off together with its leader.
+    pub(super) fn note_links(&mut self, reaches_majority: bool) {
+        if self.is_leader_in_doubt && !reaches_majority {
+            self.fresh_at = self.proven.map(|(_, at)| at);
+        }
+    }
+
     /// Records when this member's data was last known to be up to date. Call this each time Raft has processed its
     /// inputs. Set `is_behind` if some committed entries are not applied yet.
     pub(super) fn update(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
+        self.is_leader_in_doubt &= !consensus.is_leader();
         let is_alone = consensus.members().is_sole_voter();
         let heard_ago = match consensus.is_leader() {
             true if is_alone || consensus.lease_left().is_some() => Some(Duration::ZERO),
             // A slow commit brings no lease, but shows that this member still led when it created the entry.
             true => consensus.log().held_since(consensus.log().commit_index()).map(|at| consensus.now().since(at)),
-            false => consensus.leader_heard_ago(),
+            false => consensus.leader_heard_ago().filter(|_| !self.is_leader_in_doubt),
         };
         if let Some(ago) = heard_ago.filter(|_| !is_behind && consensus.is_up_to_date()) {
             self.fresh_at = self.fresh_at.max(Some(consensus.now() - ago));
+            let commit = consensus.log().commit_index();
+            if consensus.is_leader() || self.proven.is_none_or(|(index, _)| index < commit) {
+                self.proven = self.fresh_at.map(|at| (commit, at));
+            }
         }
     }
 

@@ -267,6 +267,7 @@ impl Member {
     /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
     /// stop waiting too soon.
     pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
+        self.freshness.note_message(&message, &self.core.consensus);
         self.core.consensus.receive(now, from, message);
     }
 
@@ -350,6 +351,7 @@ impl Member {
         self.allow_version(peers.version());
         self.core.consensus.allow_bootstrap(peers.may_bootstrap(now));
         self.configurator.update_addresses(peers, &mut self.core);
+        self.freshness.note_links(peers.reaches_majority());
         self.forwarding.update_links(peers, &self.core, &self.freshness);
     }
 

@@ -312,7 +312,7 @@ impl Cluster {
             (Cause::Stop, process.is_stopping()),
             (Cause::OldVersion, is_standalone && connection.is_early),
             (Cause::LeaderChange, !is_standalone && may_lose_leader),
-            (Cause::CutOff, matches!(connection.owner, Owner::Cache(_)) && !is_undisturbed),
+            (Cause::CutOff, matches!(connection.owner, Owner::Cache(_) | Owner::Tracker) && !is_undisturbed),
             (Cause::ClientLeft, connection.has_left),
         ];
         causes.into_iter().find_map(|(cause, applies)| applies.then_some(cause))

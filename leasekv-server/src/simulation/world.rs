@@ -217,6 +217,6 @@ fn exchange(cluster: &mut Cluster, id: ConnectionId, clients: &mut Clients, twin
         Owner::Twins => twins.on_news(cluster),
         Owner::Cache(number) => caches[number].on_news(cluster, id),
         Owner::Crowd if !cluster.connections[id].replies.is_empty() => cluster.close(id),
-        Owner::Crowd | Owner::Test => {}
+        Owner::Crowd | Owner::Test | Owner::Tracker => {}
     }
 }

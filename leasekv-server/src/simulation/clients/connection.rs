@@ -63,6 +63,8 @@ pub(crate) enum Owner {
     Crowd,
     /// A test, which looks at them itself.
     Test,
+    /// A test's connection that tracks keys.
+    Tracker,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -64,7 +64,7 @@ fn reach_goal(world: &mut World, goal: &Goal) -> Id {
     }
 }
 
-fn join(world: &mut World) -> Id {
+pub(super) fn join(world: &mut World) -> Id {
     let goal = add_machine(&mut world.cluster);
     reach_goal(world, &goal)
 }

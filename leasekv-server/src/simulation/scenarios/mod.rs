@@ -1,6 +1,7 @@
 //! Tests of single cases, without random faults.
 
 mod changes;
+mod cut_off;
 mod expiry;
 mod failover;
 mod restarts;

@@ -1,0 +1,50 @@
+//! Scenarios in which a member is cut off together with the leader, and so goes on getting heartbeats.
+
+use std::time::Duration;
+
+use super::changes::join;
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::{Owner, Port, words};
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::world::{Plan, World};
+
+/// The manual's bound for the age of a cached value.
+const MAX_CACHE_AGE: Duration = Duration::from_secs(7);
+
+/// Returns an idle cluster with a learner beside three voters, or with five voters, and the learner or a follower.
+fn world(seed: u64, is_learner: bool) -> (World, usize) {
+    let mut world = quiet_world(seed, Plan { members: if is_learner { 3 } else { 5 }, ..Plan::default() });
+    let member = if is_learner { usize::from(join(&mut world).0) } else { (world.cluster.leader() + 1) % 5 };
+    world.run_for(3 * SECOND);
+    (world, member)
+}
+
+fn has_working_leader(world: &World, member: usize) -> bool {
+    world.cluster.machines[member].node().expect("it runs").has_working_leader()
+}
+
+#[test]
+fn a_member_that_is_cut_off_with_the_leader_closes_caches_in_time_and_stays_unready() {
+    for (seed, is_learner) in (0..6).flat_map(|seed| [(seed, true), (seed, false)]) {
+        let (mut world, member) = world(seed, is_learner);
+        let (leader, cache) = (world.cluster.leader(), world.cluster.connect(Owner::Tracker, member, Port::Standalone));
+        world.send_all(cache, &["HELLO 3", "CLIENT TRACKING ON", "SET key old", "GET key"].map(words));
+        // The cut comes at different times between the idle leader's renewals.
+        world.run_for(SECOND / 20 + Duration::from_millis(900 * seed));
+        assert_eq!(world.replies(cache)[3..], ["$3\r\nold\r\n"]);
+        world.cluster.cut_off(leader);
+        world.cluster.cut_off(member);
+        let (began, mut states) = (world.cluster.now, Vec::new());
+        while world.cluster.now < began + 14 * SECOND {
+            world.run_for(SECOND / 50);
+            states.push(has_working_leader(&world, member));
+            let is_closed = world.cluster.connections[cache].has_ended;
+            assert!(is_closed || world.cluster.now < began + MAX_CACHE_AGE, "seed {seed}, learner: {is_learner}");
+        }
+        states.dedup();
+        assert_eq!(states, [true, false], "seed {seed}, learner: {is_learner}");
+        world.cluster.heal();
+        world.run_for(4 * SECOND);
+        assert!(has_working_leader(&world, member) && world.cluster.is_fresh(member));
+    }
+}
