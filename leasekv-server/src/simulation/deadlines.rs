@@ -135,13 +135,12 @@ pub(super) fn plan(members: usize) -> Plan {
     Plan { has_caches: true, ticks_us: &[10, 1_000, 5_000], ..plan }
 }
 
-/// Plays the seeds up to `count`, with one, three and five members.
+/// Plays the seeds up to `count`, with one, three and five members, and further ones until each case has occurred.
 fn play_mix(count: u64) {
     let mut coverage = Coverage::default();
     for (tenths, members) in [(0..2, 1), (2..8, 3), (8..10, 5)] {
         coverage.add(&assert_no_violations(count * tenths.start / 10..count * tenths.end / 10, &plan(members)));
     }
-    println!("{coverage:?}");
     let cases = [
         Case::DeadlineWithoutLease,
         Case::DeadlineWithoutMember,
@@ -150,6 +149,14 @@ fn play_mix(count: u64) {
         Case::TwinsCompared,
         Case::TwinsLeftBlocked,
     ];
+    // A clean stop is so rare that a few dozen runs may have none.
+    for seed in count..count + 200 {
+        if cases.into_iter().all(|case| coverage.has(case)) {
+            break;
+        }
+        coverage.add(&assert_no_violations(seed..seed + 1, &plan(3)));
+    }
+    println!("{coverage:?}");
     assert!(cases.into_iter().all(|case| coverage.has(case)));
 }
 
