@@ -159,6 +159,8 @@ pub struct Member {
     succession: Succession,
     freshness: Freshness,
     lost_leader: Option<LostLeader>,
+    /// Whether the member has started without a log, which an earlier release could have written.
+    is_new: bool,
     /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
     pub max_memory: Option<usize>,
     /// Is told about each entry that is applied.
@@ -215,6 +217,7 @@ impl Member {
         let voters = consensus.members();
         let may_be_behind = !voters.is_voter(id) || consensus.has_log() && !voters.is_sole_voter();
         let store = Store::new(keyspace, consensus.log().base().index);
+        let is_new = !consensus.has_log();
         let (log_time, format) = (LogTime::new(&consensus, store.keyspace.clock(), seed), Format::new(&consensus));
         Ok(Member {
             clients: Clients::new(options.max_reply_bytes),
@@ -236,6 +239,7 @@ impl Member {
             succession: Succession::default(),
             freshness: Freshness::default(),
             lost_leader: None,
+            is_new,
             max_memory: None,
             observer: None,
         })
@@ -750,10 +754,11 @@ impl Member {
                     self.core.store.checkpoint = Some(Checkpoint { id, index, keys });
                 }
                 if self.version() != version {
-                    info!(
-                        "the log's contents have version {} from entry {id} on: releases that only read earlier versions can no longer use this directory",
-                        self.version()
-                    );
+                    let consequence = match self.is_new {
+                        true => "",
+                        false => ": releases that only read earlier versions can no longer use this directory",
+                    };
+                    info!("the log's contents have version {} from entry {id} on{consequence}", self.version());
                 }
             }
             self.core.store.applied = index;

@@ -19,6 +19,7 @@ mod crashes;
 mod cut_off;
 mod databases;
 mod dumping;
+mod first_start;
 mod forgetting;
 mod harmful;
 mod identities;

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use log::{info, warn};
+use log::{Level, info, log, warn};
 use mio::{Interest, Token};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -20,6 +20,7 @@ use super::{FIRST_CONNECTION, HTTP, LISTENER};
 use crate::redis::{Limits, Parser};
 use crate::server::config::settings::Settings;
 use crate::server::process::frames;
+use crate::server::process::node::FIRST_START;
 use crate::server::process::stream::{Output, Stream};
 use crate::server::process::system::{self, Event, Events, Poll, TcpListener, bind, listen};
 use crate::server::process::tls::Tls;
@@ -176,6 +177,7 @@ impl WaitingRoom<'_> {
         let asker = std::thread::Builder::new().name("members".to_owned()).spawn(move || ask(&own, &sender));
         let asker = asker.map_err(|error| error.to_string())?;
         let (mut reloader, mut settings, mut has_reloaded) = (Reloader::new(Group::Tls), self.settings.clone(), false);
+        let (started, mut level) = (Instant::now(), Level::Info);
         while !asker.is_finished() {
             if signals.wants_stop() {
                 return Ok(None);
@@ -189,8 +191,12 @@ impl WaitingRoom<'_> {
                 _ => Ok(()),
             });
             if let Some(reason) = reasons.try_recv().ok().filter(|it| *it != self.reason) {
-                warn!("not ready: {reason}");
+                log!(level, "not ready: {reason}");
                 self.reason = reason;
+            }
+            if level == Level::Info && started.elapsed() >= FIRST_START {
+                level = Level::Warn;
+                warn!("not ready: {}", self.reason);
             }
             self.turn();
         }
