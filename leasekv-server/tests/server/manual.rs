@@ -126,7 +126,7 @@ fn the_manifest_pauses_before_a_stop_and_has_the_memory_that_the_manual_asks_for
         rest[..rest.find(['m', 'M']).expect("a unit")].parse::<usize>().expect("a number")
     };
     let [keys, buffers] = ["--max-memory=", "--max-buffers="].map(|option| mebibytes(MANIFEST, option));
-    let worst_case = 2 * keys + 3 * keys + 3 * buffers + 256 + 100;
+    let worst_case = 2 * keys + 3 * keys + 4 * buffers + 256 + 100;
     for kind in ["requests:", "limits:"] {
         assert!(mebibytes(&nested(MANIFEST, kind), "memory: ") >= worst_case, "{kind}");
     }

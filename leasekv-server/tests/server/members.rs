@@ -195,7 +195,7 @@ fn members_change_with_a_password_and_tls() {
     fs::write(&config, text).expect("a file");
     let mut cluster = Cluster::start_with(1, &["--config", &config], Some(authority.client_config()));
     cluster.join();
-    cluster.assert_member_fails("add 2", 1, "--tls-ca");
+    cluster.assert_member_fails("add 2 --timeout 1", 1, "--tls-ca");
     cluster.assert_member_fails(&format!("add 2 --tls-ca {ca}"), 1, "needs its password");
     cluster.run_member(&format!("add 2 --tls-ca {ca} --password-file {password}"));
     cluster.run_member(&format!("remove 1 --config {config}"));
@@ -248,7 +248,7 @@ fn mistakes_are_explained_and_change_nothing() {
     cluster.assert_cannot_join(&["--id", "2"], "start without --id");
 
     cluster.kill(2);
-    let text = run_with_status(&mut member_command(&format!("list --at {}", cluster.address(2))), 1);
+    let text = run_with_status(&mut member_command(&format!("list --timeout 1 --at {}", cluster.address(2))), 1);
     assert!(text.contains("cannot be reached"), "{text}");
     cluster.assert_member_fails("remove 2", 1, "no working majority");
     cluster.restart(2);
