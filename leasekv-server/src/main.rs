@@ -19,8 +19,7 @@ use leasekv_server::server::config::settings::{
 use leasekv_server::server::event_loop;
 use leasekv_server::server::process::logging;
 use leasekv_server::server::storage::replay::marker;
-use leasekv_server::server::tools::import::origin::Origin;
-use leasekv_server::server::tools::import::{self, BackupFile, Destination};
+use leasekv_server::server::tools::import::{self, Destination};
 use leasekv_server::server::tools::{dump, members, remote};
 
 fn main() -> ExitCode {
@@ -206,13 +205,9 @@ fn member(mut arguments: Arguments) -> Result<ExitCode, String> {
 fn import(mut arguments: Arguments) -> Result<ExitCode, String> {
     read_config_file(&mut arguments)?;
     let Arguments { given, own: found, operands } = arguments;
-    let origin = Origin::read(&operands[0], &found)?;
     let settings = read_settings(given, &found, Purpose::Client)?;
     let destination = Destination { at: read_at(&found, &settings)?, timeout: read_timeout(&found, "120")?, settings };
-    let done = match origin {
-        Some(origin) => import::from_server(&origin, &destination),
-        None => import::from_file(BackupFile::open(&operands[0])?, &destination),
-    };
+    let done = import::run(&operands[0], &found, &destination)?;
     Ok(done.map_or_else(|problem| complain(&problem, 1), |text| print(&text)))
 }
 

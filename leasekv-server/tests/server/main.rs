@@ -34,6 +34,7 @@ mod logging;
 mod long_commands;
 mod manual;
 mod members;
+mod mistakes;
 mod monitor;
 mod monitoring;
 mod moving;

@@ -102,8 +102,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "tls-ca",
         ],
     ),
-    ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome"]),
-    ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve"]),
+    ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome", "refuse-flush"]),
+    ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve", "keep-history", "max-history"]),
     ("Backups", &["dump", "at", "timeout", "check-backup", "skip-entry"]),
 ];
 
@@ -153,6 +153,8 @@ const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("config", "FILE", "A server's config file, for its address, password and TLS files"),
     option("timeout", "SECONDS", "Give up when either side is unavailable for this time [default: 120]"),
     option("database", "N", "Copy only this database; the cluster's other databases may have keys"),
+    option("into", "N", "With --database: put its keys into this database, which must be empty; the cluster may be in use"),
+    option("match", "PATTERN", "Copy only the keys that match this pattern, as in SCAN"),
     option("source-password-file", "FILE", "Read the source's password from this file"),
     option("source-ca", "FILE", "The authorities of the source's certificate, or that certificate [default: the system's authorities]"),
     option("source-cert", "FILE", "A client certificate for the source"),

@@ -34,6 +34,7 @@ mod target;
 mod url;
 mod writer;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::redis::database::DATABASES;
@@ -55,6 +56,22 @@ pub struct Destination {
     pub settings: Settings,
     /// How long either side may be unavailable.
     pub timeout: Duration,
+}
+
+/// Runs `import` with its operand `source`, and its own options in `found`. Returns the result of the import.
+///
+/// # Errors
+///
+/// An error message, if an option or a file cannot be used.
+pub fn run(
+    source: &str,
+    found: &BTreeMap<&str, String>,
+    destination: &Destination,
+) -> Result<Result<String, String>, String> {
+    Ok(match Origin::read(source, found)? {
+        Some(origin) => from_server(&origin, destination),
+        None => from_file(BackupFile::open(source)?, destination),
+    })
 }
 
 /// Restores the backup in `file`. Returns a summary. Progress goes to stderr.
