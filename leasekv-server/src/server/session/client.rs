@@ -330,7 +330,12 @@ impl Client {
     pub fn push_message(&mut self, output: &mut Output, write: impl FnOnce(&mut Reply<'_>)) {
         match self.backlog.held_replies.len() == self.backlog.held_offset {
             true => write(&mut Reply::new(self.protocol, output.buffer_mut())),
-            false => self.reply(output, write),
+            false => {
+                // The message must not wait for a blocking request, which may never end. No reply follows that one.
+                let blocking = self.backlog.pending.pop_back_if(|it| it.0.blocking_bytes.is_some() && it.1 == 0);
+                self.reply(output, write);
+                self.backlog.pending.extend(blocking);
+            }
         }
     }
 
@@ -415,6 +420,19 @@ mod tests {
         assert!(output.buffer_mut().ends_with(b":5\r\n:6\r\n"));
         assert_eq!(client.answer(b"", &mut output), None);
         assert_eq!(client.held_bytes(), 0);
+    }
+
+    #[test]
+    fn a_message_waits_for_earlier_replies_but_not_for_a_blocking_request() {
+        let mut client = Client::new(true, Time::ZERO);
+        let mut output = Output::with_idle_capacity(0);
+        client.add_pending(pending(true), 0);
+        client.reply(&mut output, |reply| reply.integer(2));
+        client.add_pending(PendingRequest { blocking_bytes: Some(1), ..pending(true) }, 0);
+        client.push_message(&mut output, |reply| reply.integer(3));
+        client.answer(b":1\r\n", &mut output);
+        client.push_message(&mut output, |reply| reply.integer(4));
+        assert_eq!((output.buffer_mut().as_slice(), client.waiting()), (&b":1\r\n:2\r\n:3\r\n:4\r\n"[..], 1));
     }
 
     #[test]
