@@ -9,7 +9,8 @@ use rustls::ClientConfig;
 
 use super::url::Url;
 use crate::redis::database::DATABASES;
-use crate::server::process::tls;
+use crate::server::config::password::white_space_warning;
+use crate::server::process::{logging, tls};
 use leasekv::text;
 
 /// The environment variable that may contain the source's password.
@@ -53,7 +54,14 @@ impl Origin {
                 bytes
             }),
         };
-        let url = Url::parse(source, password.filter(|it: &Vec<u8>| !it.is_empty()))?;
+        let password = password.filter(|it: &Vec<u8>| !it.is_empty());
+        let origin = options.get("source-password-file").map(|file| format!("--source-password-file {file}"));
+        let origin = text::printable(origin.as_deref().unwrap_or(PASSWORD_VARIABLE));
+        let shown = password.as_deref().map(String::from_utf8_lossy);
+        if let Some(warning) = shown.and_then(|it| white_space_warning(&origin, 1, &it)) {
+            logging::write(format!("leasekv-server: {warning}\n").as_bytes());
+        }
+        let url = Url::parse(source, password)?;
         let tls = match (url.has_tls, path("source-ca"), path("source-cert"), path("source-key")) {
             (false, None, None, None) => None,
             (false, ..) => {
