@@ -195,4 +195,5 @@ spec:
           - ReadWriteOnce
         resources:
           requests:
+            # For 256 MiB of keys, and 4 GiB of history: see docs/server/production.md.
             storage: 10Gi

@@ -75,6 +75,19 @@ pub(super) fn read<F: Files>(
     (log, result)
 }
 
+/// An upper bound on the log's last index before the segment `number`: a snapshot through that index needs no earlier
+/// segment. `None` if the segment has no whole frame, or cannot be read.
+pub fn index_before(files: &impl Files, number: u64) -> Option<u64> {
+    let (name, owner) = (names::segment(number), FrameOwner::Segment(number));
+    let length = frame::length(&files.read_part(&name, 0, frame::OVERHEAD_BYTES).ok()?, owner, 0)?;
+    let bytes = files.read_part(&name, 0, length).ok()?;
+    let first = frame::read(&bytes, owner, 0, None).ok()??;
+    match Items::of(&bytes[first.body]).next() {
+        Ok(Some(Item::Begin { last_index, .. })) => Some(last_index),
+        _ => None,
+    }
+}
+
 struct Reader<'a, F> {
     access: &'a Access<F>,
     bounds: Bounds,

@@ -311,11 +311,15 @@ impl System {
         kib.unwrap_or(0) * 1_024
     }
 
-    /// The length of a server's files, without the zeros at their ends, which are preallocated space.
+    /// The length of a server's files, without the zeros at their ends, which are preallocated space, and without its history.
     pub(crate) fn stored_bytes(&self, position: usize) -> usize {
         fn bytes(path: &Path) -> usize {
             if let Ok(files) = fs::read_dir(path) {
-                return files.flatten().map(|file| bytes(&file.path())).sum();
+                return files
+                    .flatten()
+                    .filter(|file| file.file_name() != "history")
+                    .map(|file| bytes(&file.path()))
+                    .sum();
             }
             let contents = fs::read(path).unwrap_or_default();
             let last = contents.iter().rposition(|byte| *byte != 0);

@@ -39,6 +39,8 @@ pub(super) struct Core {
     pub log_time: LogTime,
     pub progress: Progress,
     pub options: Options,
+    /// Whether nothing becomes durable here any more.
+    pub has_lost_files: bool,
 }
 
 impl Core {

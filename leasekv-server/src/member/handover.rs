@@ -1,4 +1,4 @@
-//! Hands the leadership to another member: for a shutdown, for the leader's removal, because its disk hangs, or at an
+//! Hands the leadership to another member: for a shutdown, for the leader's removal, because of its disk, or at an
 //! operator's request.
 
 use std::time::Duration;

@@ -99,6 +99,7 @@ use leasekv::stored::opening;
 use log_time::LogTime;
 use lost_leader::LostLeader;
 use options::WORK_PER_TURN;
+use peers::handshake::DiskState;
 use progress::Progress;
 use proposing::{Agenda, Proposer, Step};
 use reads::Reads;
@@ -228,6 +229,7 @@ impl Member {
                 log_time,
                 progress: Progress::default(),
                 options,
+                has_lost_files: false,
             },
             requests: Requests::default(),
             forwarding: Forwarding::new(id, seed, may_be_behind, now),
@@ -254,6 +256,11 @@ impl Member {
     pub fn set_limits(&mut self, limits: RequestLimits) {
         self.max_memory = limits.max_memory;
         self.core.store.keyspace.set_limits(limits);
+    }
+
+    /// Sets whether the scripts that this member runs as the leader may flush.
+    pub(crate) fn refuse_flushes(&mut self, is_refused: bool) {
+        self.core.store.keyspace.refuse_flushes(is_refused);
     }
 
     /// Asks all members to keep their keys at one log index. Returns `false` unless this member leads, and the log has
@@ -351,6 +358,7 @@ impl Member {
         }
         self.succession.leave_broken_disk(peers, self.configurator.handover_timeout(&self.core), &self.core);
         self.core.log_time.note_reports(peers);
+        self.core.has_lost_files = peers.disk(self.id()) == DiskState::LostFiles;
         self.space.lacks_disk = peers.lacks_disk_space();
         self.allow_version(peers.version());
         self.core.consensus.allow_bootstrap(peers.may_bootstrap(now));
@@ -749,6 +757,7 @@ impl Member {
                 }
                 let keys_clock = self.core.store.keyspace.clock();
                 self.core.log_time.note_applied(&self.core.consensus, id, keys_clock);
+                self.core.store.log_flushes(index);
                 if let Some(id) = batch.checkpoint() {
                     let keys = self.core.store.keyspace.freeze();
                     self.core.store.checkpoint = Some(Checkpoint { id, index, keys });

@@ -16,7 +16,10 @@ use leasekv::consensus::Index;
 
 /// Whether the leader may serve a read or a question that has arrived while its log ended at `last`.
 pub(super) fn is_confirmed(last: Index, core: &Core) -> bool {
-    core.consensus.lease_left().is_some() || last < core.consensus.log().commit_index()
+    let consensus = &core.consensus;
+    // The only voter has no rival, and without its files it gets no lease.
+    let is_stranded = || consensus.is_leader() && consensus.members().is_sole_voter() && consensus.is_up_to_date();
+    consensus.lease_left().is_some() || last < consensus.log().commit_index() || core.has_lost_files && is_stranded()
 }
 
 #[derive(Debug, Default)]

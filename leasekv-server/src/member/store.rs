@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ::log::info;
+use ::log::{Level, info, log};
 use smallvec::SmallVec;
 
 use super::batch::{Batch, Record};
@@ -12,6 +12,7 @@ use super::clients::Clients;
 use super::group::Group;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
+use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::outcome::Part;
 use crate::redis::packed::unpack_with;
 use crate::redis::{Frozen, Keyspace, Kind, Protocol, Reply, Spec, find_write, unpack};
@@ -50,7 +51,9 @@ pub(super) struct Store {
 
 impl Store {
     /// Creates the store at startup. `applied` is the index of the last log entry applied to `keyspace`.
-    pub(super) fn new(keyspace: Keyspace, applied: Index) -> Store {
+    pub(super) fn new(mut keyspace: Keyspace, applied: Index) -> Store {
+        // An earlier process has logged those of the replay.
+        keyspace.take_flushes();
         Store { keyspace, applied, checkpoint: None, compactor: Compactor::default(), has_been_large: false }
     }
 
@@ -73,6 +76,17 @@ impl Store {
                 Kind::Read | Kind::Connection => keyspace.read(spec, args, now_ms, reply),
             });
         });
+    }
+
+    /// Names the flushes in the entry `index`, which was just applied.
+    pub(super) fn log_flushes(&mut self, index: Index) {
+        for Flush { database, keys } in self.keyspace.take_flushes() {
+            let command = database.map_or("FLUSHALL".to_owned(), |number| format!("FLUSHDB of database {number}"));
+            log!(
+                if keys > 0 { Level::Warn } else { Level::Info },
+                "entry {index} has run {command}, keys removed: {keys}. `--dump --until {index}` gives the keys from before"
+            );
+        }
     }
 
     /// Keeps the in-memory log short: frees a little of the old entries, old snapshots and deleted collections. Takes a

@@ -27,6 +27,9 @@ impl Error {
     pub const MEMORY_FULL: Error = Error::constant("OOM command not allowed when used memory > 'maxmemory'.");
     /// The error for a write that is refused for lack of disk space.
     pub const DISK_FULL: Error = Error::constant("MISCONF Errors writing to the AOF file: No space left on device");
+    /// The error for a flush that `--refuse-flush` forbids.
+    pub(crate) const FLUSH_REFUSED: Error =
+        Error::constant("ERR FLUSHALL and FLUSHDB are refused, because the server runs with --refuse-flush");
 
     /// Creates an error from a constant text, which must not have line ends.
     pub const fn constant(text: &'static str) -> Error {

@@ -436,6 +436,10 @@ impl Spec {
         self.properties.has_movable_keys && self.command != Command::Sort
     }
 
+    pub(crate) fn is_flush(&self) -> bool {
+        matches!(self.command, Command::Flushdb | Command::Flushall)
+    }
+
     /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only
     /// after a [trial](super::keyspace::trial). `args` may have the prefix of a database.
     pub fn is_costly(&self, args: &[&[u8]]) -> bool {

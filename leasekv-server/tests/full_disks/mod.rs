@@ -21,6 +21,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         [
             writes_that_add_no_data_never_fill_a_short_disk,
             the_followers_disks_do_not_fill_either,
+            the_history_gives_way_to_data_and_to_other_files,
             data_from_short_requests_and_large_outcomes_leaves_room_for_snapshots,
             a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions,
         ]
@@ -69,7 +70,7 @@ fn start(count: usize) -> (Vec<Disk>, Cluster) {
     for (position, disk) in disks.iter().enumerate() {
         cluster.terminate(position);
         let data = cluster.data_dir(position);
-        for file in fs::read_dir(&data).expect("a directory").flatten() {
+        for file in fs::read_dir(&data).expect("a directory").flatten().filter(|it| it.path().is_file()) {
             fs::copy(file.path(), disk.path.join(file.file_name())).expect("a copy");
         }
         fs::remove_dir_all(&data).expect("it is removed");
@@ -188,5 +189,33 @@ fn a_server_without_room_for_a_snapshot_goes_on_with_reads_and_deletions() {
     let mut client = cluster.leader_client();
     assert_eq!(flood(&mut client, &["PUBLISH", "channel", &text], 40), 0);
     assert!(flood(&mut client, &["PUBLISH", "channel", &text[..4_000]], 400) < 400);
+    assert_recovers(&mut cluster, count);
+}
+
+fn the_history_gives_way_to_data_and_to_other_files() {
+    let (disks, mut cluster) = start(1);
+    let (mut client, text) = (cluster.leader_client(), "x".repeat(50_000));
+    let has_history =
+        |client: &mut Client| !client.submit(&["INFO", "persistence"]).text().contains("history_bytes:0\r");
+    let make_history = |client: &mut Client| {
+        wait_until("there is history", || {
+            flood(client, &["SET", "0", &text], 20);
+            has_history(client).then_some(())
+        });
+    };
+    make_history(&mut client);
+    let other = disks[0].path.join("other");
+    // Another program fills the disk, but for what the server needs without its history.
+    wait_until("the history is gone", || {
+        let length = fs::metadata(&other).map_or(0, |it| it.len() as usize) + (1 << 20);
+        fs::write(&other, vec![1; length]).expect("there is room");
+        thread::sleep(10 * PAUSE);
+        (!has_history(&mut client)).then_some(())
+    });
+    assert_eq!(client.submit(&["SET", "0", &text]), Value::ok());
+    fs::remove_file(other).expect("a file");
+    make_history(&mut client);
+    let count = fill(&cluster, "SET", &[&text]);
+    assert!(count * text.len() > DISK_BYTES / 3, "{count} keys");
     assert_recovers(&mut cluster, count);
 }

@@ -186,11 +186,11 @@ fn a_dump_has_the_keys_of_one_moment_with_all_that_was_acknowledged() {
 
 /// Returns all files of a directory with their contents and modification times.
 fn files(directory: &Path) -> BTreeMap<String, (Vec<u8>, SystemTime)> {
-    let entries = fs::read_dir(directory).expect("a directory").map(|entry| {
-        let entry = entry.expect("an entry");
+    let entries = [directory, &directory.join("history")].map(fs::read_dir).into_iter().flatten().flatten().flatten();
+    let entries = entries.filter(|entry| entry.path().is_file()).map(|entry| {
         let changed = entry.metadata().and_then(|metadata| metadata.modified());
         let bytes = fs::read(entry.path()).expect("a file");
-        (entry.file_name().to_string_lossy().into_owned(), (bytes, changed.expect("a time")))
+        (entry.path().display().to_string(), (bytes, changed.expect("a time")))
     });
     entries.collect()
 }

@@ -212,7 +212,7 @@ fn a_dump_with_one_address_waits_through_a_hand_over() {
     let (cluster, former) = (Cluster::with_data(1, &[]), TcpListener::bind("127.0.0.1:0").expect("a port"));
     let line = format!("--dump --at {}", former.local_addr().expect("an address"));
     let tool = command(PROGRAM, &line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
-    let redirect = format!("+PONG\r\n-MOVED 0 {}\r\n", cluster.address(0));
+    let redirect = format!("+PONG\r\n$2\r\nno\r\n-MOVED 0 {}\r\n", cluster.address(0));
     std::thread::spawn(move || {
         drop(former.accept());
         let mut connection = former.accept().expect("a client").0;

@@ -22,6 +22,7 @@ mod dumping;
 mod first_start;
 mod forgetting;
 mod harmful;
+mod history;
 mod identities;
 mod invalid;
 mod joining;

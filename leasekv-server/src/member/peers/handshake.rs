@@ -87,6 +87,7 @@ pub(crate) enum DiskState {
     #[default]
     Works,
     Hangs,
+    LostFiles,
 }
 
 /// What a member knows about the time by which keys expire. A peer that has restarted needs that. On the wire, this

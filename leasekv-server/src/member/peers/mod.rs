@@ -471,9 +471,10 @@ impl Peers {
         }
     }
 
-    /// Whether the other voters could go on without this member: a majority is linked to it, and has working disks.
+    /// Whether the other voters could go on without this member: a majority is linked to it, and has a log on working disks.
     pub(crate) fn are_others_a_majority(&self) -> bool {
-        self.members.is_quorum(|id| self.is_linked(id) && self.disk(id) == DiskState::Works)
+        let has_log = |id| self.peers[&id].state.is_some_and(|it| it.has_log);
+        self.members.is_quorum(|id| self.is_linked(id) && has_log(id) && self.disk(id) == DiskState::Works)
     }
 
     /// Records this member's last log index and current term.

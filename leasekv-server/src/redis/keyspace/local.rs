@@ -3,7 +3,7 @@
 use std::mem::{swap, take};
 use std::sync::{Arc, Mutex};
 
-use super::observing::CallRecorder;
+use super::observing::{CallRecorder, Flush};
 use crate::redis::channels::Channels;
 use crate::redis::request_limits::RequestLimits;
 use crate::redis::script::cache::ScriptCache;
@@ -26,16 +26,29 @@ pub(super) struct Local {
     /// Deleted keys and elements whose memory is not freed yet.
     pub(super) garbage: Garbage,
     pub(super) calls: CallRecorder,
+    pub(super) flushes: Vec<Flush>,
+    pub(super) refuses_flushes: bool,
 }
 
 impl Local {
     /// Continues from `before`, the state of a keyspace that has counted `expired_keys`.
     pub(super) fn take_over(&mut self, before: &mut Local, expired_keys: u64) {
-        let Local { limits, script_cache, channels, statistics, expired_before, garbage, calls: _ } = self;
+        let Local {
+            limits,
+            script_cache,
+            channels,
+            statistics,
+            expired_before,
+            garbage,
+            calls: _,
+            flushes: _,
+            refuses_flushes,
+        } = self;
         swap(limits, &mut before.limits);
         swap(script_cache, &mut before.script_cache);
         swap(channels, &mut before.channels);
         swap(statistics, &mut before.statistics);
+        *refuses_flushes = before.refuses_flushes;
         *expired_before = expired_keys;
         garbage.append(take(&mut before.garbage));
     }

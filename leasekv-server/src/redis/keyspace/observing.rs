@@ -24,6 +24,15 @@ pub(crate) enum Change {
     Flushed,
 }
 
+/// A `FLUSHALL` or `FLUSHDB` that has run outside a trial.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Flush {
+    /// `None` for all databases.
+    pub(crate) database: Option<usize>,
+    /// How many keys it has removed.
+    pub(crate) keys: usize,
+}
+
 /// The changes of a database that have not been taken yet.
 #[derive(Debug, Default)]
 pub(super) struct Changes(Mutex<Vec<Change>>);
@@ -86,6 +95,24 @@ impl CallRecorder {
 }
 
 impl Keyspace {
+    /// Takes the flushes since the last call. Those of the same database count as one.
+    pub(crate) fn take_flushes(&mut self) -> Vec<Flush> {
+        std::mem::take(&mut self.local.flushes)
+    }
+
+    pub(super) fn note_flush(&mut self, flush: Flush) {
+        match self.local.flushes.iter_mut().find(|it| it.database == flush.database) {
+            _ if self.replicated.databases.has_journal() => {}
+            Some(earlier) => earlier.keys += flush.keys,
+            None => self.local.flushes.push(flush),
+        }
+    }
+
+    /// Sets whether trials refuse `FLUSHALL` and `FLUSHDB`.
+    pub(crate) fn refuse_flushes(&mut self, is_refused: bool) {
+        self.local.refuses_flushes = is_refused;
+    }
+
     /// Begins or ends the recording of changes. Those of trials are never recorded.
     pub(crate) fn record_changes(&mut self, is_on: bool) {
         self.replicated.databases.all_mut().for_each(|items| items.activity.changes = is_on.then(Changes::default));

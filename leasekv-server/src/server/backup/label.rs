@@ -18,6 +18,8 @@ const FIELDS: usize = 4;
 pub(crate) enum Origin<'a> {
     /// The leader at this address.
     Leader(&'a str),
+    /// The member at this address, whose files were removed.
+    Memory(&'a str),
     /// A directory that no server uses.
     Directory(&'a Path),
 }
@@ -27,6 +29,7 @@ pub(crate) fn text(now: Duration, member: &Identity, index: Index, clock: Clock,
     let random = clock.cluster_id().map_or(String::new(), |id| format!(", random ID {id:016x}"));
     let origin = match origin {
         Origin::Leader(address) => format!("the leader, member {} at {address}", member.id),
+        Origin::Memory(address) => format!("the memory of member {} at {address}, whose files were removed", member.id),
         Origin::Directory(path) => directory(path, member, clock),
     };
     let fields: [String; FIELDS] = [

@@ -51,9 +51,12 @@ pub const SERVER_OPTIONS: &[OptionSpec] = &[
     option("max-request", "BYTES", "The maximum size of a request [default: 16777216]"),
     option("max-request-time", "SECONDS", "The time limit for one script, transaction or costly command; beyond it, the request fails and changes nothing [default: 20]"),
     option("max-outcome", "BYTES", "The most that one script or transaction may write to the log; beyond it, the request fails and changes nothing [default: 512mb]"),
+    option("refuse-flush", "", "Refuse FLUSHALL and FLUSHDB, also in transactions and scripts; give it to all members"),
     option("max-buffers", "BYTES", "The memory for unfinished requests of all clients, and as much again for unread replies [default: 268435456, or with --max-memory a sixth of the process's memory limit if that is less]"),
     option("max-memory", "BYTES", "Refuse writes that need memory while the keys use more than this, such as 2gb [default: 0, no limit]"),
     option("disk-reserve", "BYTES", "Refuse writes that need space while the free disk space is less than this plus the next snapshot [default: 128mb, or an eighth of a smaller disk]"),
+    option("keep-history", "TIME", "Keep replaced snapshots and log for this long, such as 90m, 24h or 7d, for --dump --until; 0 keeps none [default: 24h]"),
+    option("max-history", "BYTES", "The most disk space for that history; it also gives way when the disk fills [default: 4gb, or four times the largest snapshot in it]"),
     option("hold-version", "", "Keep the cluster's present data format, so that all members can go back to the previous release; one member with this option is enough"),
     option("end-with-parent", "", "Stop when the parent process ends (Linux)"),
 ];

@@ -21,6 +21,7 @@ use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::server::storage::directory::Ticket;
+use crate::server::storage::history::Retention;
 use crate::server::storage::identity::Identity;
 use leasekv::consensus::message::Body;
 use leasekv::consensus::{Envelope, LogId, Message, Term, Time};
@@ -34,6 +35,8 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 /// `CLUSTER INFO` reports a failure only after this long without a leader. A normal election should not show as a
 /// failure, because some clients would refuse to connect.
 const REPORT_FAILURE_AFTER: Duration = Duration::from_secs(1);
+/// How long a member that has lost files watches the others before it ends. They may have lost theirs at the same time.
+const END_WITHOUT_FILES_AFTER: Duration = Duration::from_secs(2);
 /// The longest time that a follower gets to catch up after a long turn, before it counts as behind.
 const MAX_CATCH_UP: Duration = Duration::from_secs(5);
 /// The time in which the servers of a new cluster are expected to start. Waiting for them is no cause for a warning.
@@ -80,6 +83,8 @@ pub struct Node {
     storing_peers: Option<Ticket>,
     /// When the disk has last completed a write of Raft, or had none to do.
     disk_current_at: Time,
+    /// Since when the others have done without this member, which has lost files.
+    dispensable_since: Option<Time>,
     /// Until this time, stale keys are put down to the member's own long turns.
     catches_up_until: Time,
     /// Whether the keys were fresh, or the member was catching up, when the present turn began.
@@ -103,9 +108,10 @@ impl Node {
     pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
         let clock = Clock::start();
         let identity = Identity::read(settings)?;
+        let retention = Retention { time: settings.keep_history, max_bytes: settings.max_history };
         let (woken, wakes) = sync_channel(1);
         let (directory, recovered) =
-            Directory::open_with_reserve(&settings.data, settings.disk_reserve, &identity, move || {
+            Directory::open_with_limits(&settings.data, settings.disk_reserve, retention, &identity, move || {
                 // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
                 let _ = woken.try_send(());
                 wake();
@@ -155,6 +161,7 @@ impl Node {
             stopwatch: system::stopwatch(),
             outcome_bytes: settings.max_outcome_bytes,
         });
+        member.refuse_flushes(settings.refuses_flush);
         member.keyspace().statistics().set_stopwatch(Stopwatch::new(move || clock.now().since_epoch()));
         member.observer = directory.marker.take().map(|it| Box::new(it) as _);
         let metadata = std::mem::take(&mut directory.metadata);
@@ -190,6 +197,7 @@ impl Node {
             written: Default::default(),
             storing_peers: None,
             disk_current_at: now,
+            dispensable_since: None,
             catches_up_until: Time::ZERO,
             was_current: false,
             frame: Vec::new(),
@@ -262,7 +270,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// If the disk has failed, or the files in the data directory were removed.
+    /// If the disk has failed, or files were removed and the other members have the data.
     pub fn step(&mut self) -> Result<(), Failure> {
         self.step_with(|_| ())
     }
@@ -274,17 +282,11 @@ impl Node {
             self.member.note_durable(now, number);
             self.disk_current_at = now;
         }
-        let hangs = self.sync_wait(now) >= DISK_HANGS_AFTER;
-        self.peers.set_disk(if hangs { DiskState::Hangs } else { DiskState::Works });
+        self.check_disk(now)?;
         let ticket = self.storing_peers;
         if ticket.is_some_and(|ticket| self.directory.is_durable(ticket)) {
             self.storing_peers = None;
             self.peers.note_durable(now);
-        }
-        // Exit if the data files were deleted. But a standalone server keeps running, because its memory holds the only
-        // remaining copy of the keys.
-        if !self.member.consensus().members().peers().is_empty() {
-            self.directory.space.check_files_exist()?;
         }
         self.directory.is_low_on_space = self.directory.space.is_low(self.member.keyspace().bytes());
         self.peers.set_state(Status {
@@ -311,6 +313,28 @@ impl Node {
             self.working_leader_at = Some(self.now());
         }
         Ok(())
+    }
+
+    /// Tells the peers how the disk is. A member that has lost files ends once the others have gone on without it.
+    fn check_disk(&mut self, now: Time) -> Result<(), Failure> {
+        let disk = match self.sync_wait(now) >= DISK_HANGS_AFTER {
+            _ if self.directory.has_lost_files() => DiskState::LostFiles,
+            true => DiskState::Hangs,
+            false => DiskState::Works,
+        };
+        self.peers.set_disk(disk);
+        let is_dispensable =
+            disk == DiskState::LostFiles && self.peers.are_others_a_majority() && self.member.is_following();
+        self.dispensable_since = is_dispensable.then(|| self.dispensable_since.unwrap_or(now));
+        match self.dispensable_since.is_some_and(|since| now.since(since) >= END_WITHOUT_FILES_AFTER) {
+            true => Err(self.directory.space.loss_of_files()),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether this member has lost files, and the others cannot commit without it. Its memory may then be the last copy.
+    pub(crate) fn may_hold_last_copy(&self) -> bool {
+        self.directory.has_lost_files() && !self.peers.are_others_a_majority()
     }
 
     /// For how long writes have waited without the disk completing one; zero if none waits.
@@ -497,6 +521,7 @@ impl Node {
     fn unready(&self, problem: Option<Problem>) -> Option<Unready> {
         match self.peers.disk(self.identity.id) {
             DiskState::Hangs => Some(Unready::DiskHangs),
+            DiskState::LostFiles => Some(Unready::LostFiles),
             DiskState::Works => {
                 self.peers.rival(self.now()).map(Unready::SecondCluster).or(problem.map(Unready::Problem))
             }

@@ -15,6 +15,8 @@ pub(crate) enum Unready {
     Problem(Problem),
     /// This member may serve clients, but its copy counts for no majority.
     DiskHangs,
+    /// Files were removed from the data directory, and cannot be put back.
+    LostFiles,
     /// This member serves clients, but its cluster was founded without the given member, which has another one's data.
     SecondCluster(Id),
 }
@@ -45,6 +47,11 @@ impl fmt::Display for Unready {
                  directories. Both may have granted the same lock. To keep that member's data: stop all members, move the others' \
                  directories aside, run `leasekv-server member recover` at member {id}, and start all with --members. To keep this \
                  cluster's data: stop member {id}, move its directory aside, and start it again"
+            ),
+            Unready::LostFiles => f.write_str(
+                "files of the data directory were removed, so this member stores nothing more. It ends if the other members work. \
+                 Otherwise do not stop it, because its memory may be the last copy: save that with \
+                 `leasekv-server --dump --at HOST:PORT > backup.resp`",
             ),
             Unready::DiskHangs => write!(
                 f,

@@ -286,6 +286,8 @@ impl Metrics {
             ("disk_free_bytes", "Disk space that is free for the log and the next snapshot", space.free_bytes() as f64),
             ("disk_needed_bytes", "The free disk space below which the disk counts as low on space", space.needed_bytes() as f64),
             ("disk_short", "1 if the disk is low on space", f64::from(u8::from(node.directory.is_low_on_space))),
+            ("history_seconds", "How far back --dump --until reaches with this member's history", space.history().reach(machine::unix_time()).as_secs() as f64),
+            ("history_bytes", "Disk space for the history's replaced snapshots and log", space.history().bytes as f64),
             ("certificate_expiry_seconds", "The time until the certificate in use or one of its issuers expires; infinite without TLS", expires_at - machine::unix_time().as_secs() as f64),
             ("reload_failed", "1 if the last SIGHUP could not read or use a file", f64::from(u8::from(self.has_reload_failed))),
             ("ready", "1 if /ready returns 200", f64::from(u8::from(node.problem().is_none()))),

@@ -344,6 +344,10 @@ fn watch(
     Ok(())
 }
 
+const LOST_FILES: Error = Error::constant(
+    "MISCONF files of this server's data directory were removed, so it stores nothing more; see its log",
+);
+
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
 pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let member = shared.member();
@@ -353,10 +357,18 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
         true => client.redirected_since.or(Some(now)),
         false => None,
     };
-    if needs_leader && shared.node.is_down(now) {
+    // Without commits, only a sole voter can serve reads that are up to date.
+    let needs_commit =
+        || spec.kind == Kind::Write || !client.is_readonly && !shared.consensus().members().is_sole_voter();
+    let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
+        Some(LOST_FILES)
+    } else if needs_leader && shared.node.is_down(now) {
         return Some(Error::CLUSTER_DOWN);
-    }
-    let refusal = databases::flush_refusal(client, spec, args);
+    } else if databases::is_forbidden_flush(spec, args, shared) {
+        Some(Error::FLUSH_REFUSED)
+    } else {
+        databases::flush_refusal(client, spec, args)
+    };
     let port = if client.is_standalone { Port::Standalone } else { Port::Listen };
     let refusal = refusal.or_else(|| member.refusal_at(port, spec, args));
     refusal.map(|error| match spec.command {

@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use log::{info, warn};
 
 use super::disk_space::{DiskSpace, Reserve};
+use super::guarded::{Guard, GuardedFiles};
+use super::history::Retention;
 use super::identity::Identity;
 use super::replay::Replay;
 use super::replay::marker::Marker;
@@ -39,6 +42,7 @@ pub struct Ticket(pub(crate) u64);
 #[derive(Debug)]
 pub struct Directory {
     writer: Writer,
+    guard: Arc<Guard>,
     /// The ticket of the latest submission to the disk thread.
     submitted: Ticket,
     /// The format version in the latest `Job::RaiseFormat`, which upgrades the directory; 0 until this process has
@@ -87,13 +91,14 @@ impl Directory {
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Directory, Option<Recovered>), String> {
-        Directory::open_with_reserve(path, None, identity, wake)
+        Directory::open_with_limits(path, None, Retention::default(), identity, wake)
     }
 
-    /// Like [`open`](Self::open), with the value of `--disk-reserve`.
-    pub(crate) fn open_with_reserve(
+    /// Like [`open`](Self::open), with the value of `--disk-reserve`, and the limits of the history.
+    pub(crate) fn open_with_limits(
         path: &Path,
         reserve_bytes: Option<u64>,
+        retention: Retention,
         identity: &Identity,
         wake: impl Fn() + Send + 'static,
     ) -> Result<(Directory, Option<Recovered>), String> {
@@ -102,13 +107,17 @@ impl Directory {
         let segments = disk::Settings::with_segment_bytes(reserve.segment_bytes());
         let mut marker = Marker::for_server(path);
         let options = Replay::options(identity, &BTreeSet::new(), &mut marker);
-        let (writer, contents) = opening::open_with(path, segments, options, wake)?;
-        let Contents { recovered, metadata, bytes, .. } = contents;
+        let files = GuardedFiles::lock(path, retention)?;
+        let guard = files.guard();
+        let (opened, Contents { recovered, metadata, bytes, torn }) = opening::read(files, segments, options)?;
+        if let Some(torn) = torn {
+            info!("discarding an incomplete write after a crash: {torn}");
+        }
         let recovered = recovered.map(Replay::finish);
         let last = recovered.as_ref().map(|it| it.consensus.last_index());
         marker.stop_after(last.unwrap_or_default());
         let directory = Directory {
-            writer,
+            writer: Writer::start(opened, wake),
             submitted: Ticket(0),
             format: 0,
             metadata,
@@ -117,7 +126,8 @@ impl Directory {
             sync_latencies: Vec::new(),
             logged_bytes: bytes,
             snapshot_at: None,
-            space: DiskSpace::watch(path, reserve_bytes)?,
+            space: DiskSpace::watch_guarded(path, reserve_bytes, Some(Arc::clone(&guard)))?,
+            guard,
             is_low_on_space: false,
             stored_bytes: bytes,
         };
@@ -125,12 +135,22 @@ impl Directory {
     }
 
     /// If more of Raft's writes have become durable since the last call, returns the sequence number of the newest one.
+    /// After files were removed for good, nothing is durable any more.
     ///
     /// # Errors
     ///
     /// If the disk has failed.
     pub fn durable(&mut self, now: Time) -> Result<Option<u64>, Failure> {
-        let durable = self.writer.newly_durable()?.map(Ticket);
+        let durable = self.writer.newly_durable();
+        if durable.is_err() {
+            // The disk's thread may have noticed the loss first.
+            self.guard.check();
+        }
+        if self.has_lost_files() {
+            self.in_flight.clear();
+            return Ok(None);
+        }
+        let durable = durable?.map(Ticket);
         let mut last = None;
         let is_durable = |write: &mut Submitted| Some(write.ticket) <= durable;
         while let Some(write) = self.in_flight.pop_front_if(is_durable) {
@@ -139,6 +159,11 @@ impl Directory {
             last = Some(write.number);
         }
         Ok(last)
+    }
+
+    /// Whether files were removed that cannot be put back.
+    pub(crate) fn has_lost_files(&self) -> bool {
+        self.guard.has_lost_files()
     }
 
     /// Passes jobs to the disk thread.
@@ -161,6 +186,9 @@ impl Directory {
 
     /// Passes the member's new entries, votes and snapshots to the disk thread.
     pub fn store(&mut self, member: &mut Member, now: Time) {
+        if self.has_lost_files() {
+            return drop(member.take_write());
+        }
         let keys = member.keyspace().bytes();
         if let Some(write) = member.take_write() {
             if write.snapshot.is_some() {

@@ -1,4 +1,4 @@
-//! Watches the free disk space, and whether the data directory still exists.
+//! Watches the free disk space. Its thread also prunes the history, and has the files checked.
 //!
 //! Only a snapshot frees disk space, so there must always be room for the next one. The *headroom* is the free space
 //! beyond that room. Once it is less than the reserve, the disk is *short*, and no data may be added. Other writes go on,
@@ -7,18 +7,23 @@
 //! - A snapshot begins when the log has taken a fifth of the headroom. Meanwhile the log takes half as much again at most.
 //! - A snapshot cannot free the log's last segment. That is an eighth of the reserve.
 //! - A single request must leave a quarter of the reserve, or three quarters if it adds data.
+//!
+//! The history gives way to every write, so the space that only it holds counts as free.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread::Thread;
 use std::time::Duration;
 
 use log::{info, warn};
 
+use super::guarded::Guard;
+use super::history::Extent;
 use crate::redis::DiskRoom;
+use crate::server::process::keep_alive::lock;
 use leasekv::disk::Failure;
 
 /// The interval between checks of the free disk space.
@@ -35,6 +40,8 @@ const RESERVE_PER_DISK: u64 = 8;
 /// whichever is less. Deletions need it for their log entries.
 const MIN_RESERVE_BYTES: u64 = 16 << 20;
 const MIN_RESERVE_PER_DISK: u64 = 32;
+/// The history leaves `disk size / SPARE_PER_DISK` really free, and at least twice the space that the server needs.
+const SPARE_PER_DISK: u64 = 10;
 /// The length up to which a request that adds no data is logged although there is no headroom.
 const SMALL_REQUEST_BYTES: usize = 4 << 10;
 
@@ -90,13 +97,15 @@ struct Measurement {
     capacity_bytes: AtomicU64,
     /// The size of the newest whole snapshot.
     snapshot_bytes: AtomicU64,
-    /// Whether the directory is empty or does not exist.
-    is_emptied: AtomicBool,
+    /// The last result of [`DiskSpace::needed_bytes`]. The event loop sets this.
+    needed_bytes: AtomicU64,
+    history: Mutex<Extent>,
+    guard: Option<Arc<Guard>>,
 }
 
 impl DiskSpace {
-    /// Starts a thread that regularly measures the free disk space and checks that `directory` still has files. Both
-    /// can block, so they must not run on the event loop.
+    /// Starts a thread that regularly measures the free disk space. That can block, so it must not run on the event
+    /// loop.
     ///
     /// `reserve_bytes` is how much space must remain free after writing the next snapshot. `None` selects the default.
     ///
@@ -104,9 +113,17 @@ impl DiskSpace {
     ///
     /// If the thread cannot be started.
     pub fn watch(directory: &Path, reserve_bytes: Option<u64>) -> Result<DiskSpace, String> {
+        DiskSpace::watch_guarded(directory, reserve_bytes, None)
+    }
+
+    pub(super) fn watch_guarded(
+        directory: &Path,
+        reserve_bytes: Option<u64>,
+        guard: Option<Arc<Guard>>,
+    ) -> Result<DiskSpace, String> {
         let reserve = Reserve::of(directory, reserve_bytes);
-        let measured = Arc::new(Measurement::default());
-        measured.measure(directory);
+        let measured = Arc::new(Measurement { guard, ..Measurement::default() });
+        measured.update(directory);
         let (watched, shared) = (directory.to_owned(), Arc::downgrade(&measured));
         let watch = move || watch(&watched, &shared);
         let thread = std::thread::Builder::new().name("room".to_owned());
@@ -141,16 +158,27 @@ impl DiskSpace {
     /// # Errors
     ///
     /// If the directory is empty or does not exist.
+    #[deprecated = "it reads the directory, and notices only the loss of all files"]
     pub fn check_files_exist(&self) -> Result<(), Failure> {
-        match self.measured.is_emptied.load(Ordering::Relaxed) {
-            true => Err(Failure {
-                operation: "continue",
-                path: self.directory.display().to_string(),
-                kind: ErrorKind::NotFound,
-                message: "the files in it were removed".to_owned(),
-            }),
-            false => Ok(()),
+        let is_emptied = match fs::read_dir(&self.directory) {
+            Ok(mut entries) => entries.next().is_none(),
+            Err(error) => error.kind() == ErrorKind::NotFound,
+        };
+        if is_emptied { Err(self.loss_of_files()) } else { Ok(()) }
+    }
+
+    /// The failure with which a member ends after its files were removed.
+    pub(crate) fn loss_of_files(&self) -> Failure {
+        Failure {
+            operation: "continue",
+            path: self.directory.display().to_string(),
+            kind: ErrorKind::NotFound,
+            message: "the files in it were removed".to_owned(),
         }
+    }
+
+    pub(crate) fn history(&self) -> Extent {
+        *lock(&self.measured.history)
     }
 
     /// Records that `bytes` of log were passed to the disk thread. They count as used from now on.
@@ -195,6 +223,7 @@ impl DiskSpace {
         self.unstored_bytes = self.unstored_bytes.max(unstored).min(keys.saturating_sub(newest_snapshot));
         self.snapshot_bytes = keys + self.unstored_bytes;
         let needed = self.needed_bytes();
+        self.measured.needed_bytes.store(needed, Ordering::Relaxed);
         if (free < needed) != self.is_low {
             self.is_low = free < needed;
             match self.is_low {
@@ -243,8 +272,23 @@ fn to_usize(bytes: u64) -> usize {
 }
 
 impl Measurement {
+    fn update(&self, directory: &Path) {
+        let Some(guard) = &self.guard else {
+            return self.measure(directory, 0);
+        };
+        guard.check();
+        let needed = self.needed_bytes.load(Ordering::Relaxed);
+        let missing =
+            |(free, disk): (u64, u64)| needed.saturating_mul(2).max(disk / SPARE_PER_DISK).saturating_sub(free);
+        guard.prune(free_and_total_bytes(directory).map_or(0, missing));
+        guard.with_extent(|history| {
+            self.measure(directory, history.reclaimable_bytes);
+            *lock(&self.history) = history;
+        });
+    }
+
     /// Measures the free space. If that is unknown, it counts as endless.
-    fn measure(&self, directory: &Path) {
+    fn measure(&self, directory: &Path, reclaimable_bytes: u64) {
         let written = self.written_bytes.load(Ordering::Relaxed);
         let (free, _) = free_and_total_bytes(directory).unwrap_or((u64::MAX, u64::MAX));
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
@@ -264,7 +308,7 @@ impl Measurement {
         whole.sort_unstable();
         let newest = whole.pop();
         let passing = unfinished.iter().chain(&whole).map(|(_, bytes)| bytes);
-        let free = free.saturating_add(passing.sum());
+        let free = free.saturating_add(passing.sum()).saturating_add(reclaimable_bytes);
         let stored = log.iter().chain(&newest).map(|(_, bytes)| bytes);
         let capacity = free.saturating_add(stored.sum());
         self.capacity_bytes.store(capacity, Ordering::Relaxed);
@@ -277,12 +321,7 @@ impl Measurement {
 
 fn watch(directory: &Path, shared: &Weak<Measurement>) {
     while let Some(seen) = shared.upgrade() {
-        let is_emptied = match fs::read_dir(directory) {
-            Ok(mut entries) => entries.next().is_none(),
-            Err(error) => error.kind() == ErrorKind::NotFound,
-        };
-        seen.is_emptied.store(is_emptied, Ordering::Relaxed);
-        seen.measure(directory);
+        seen.update(directory);
         drop(seen);
         std::thread::park_timeout(INTERVAL);
     }

@@ -3,6 +3,8 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`identity`] | the IDs of the member and its cluster |
+//! | `history` | keeps the files that snapshots have replaced |
+//! | `guarded` | links the files into the history, and puts back those that are removed |
 //! | [`directory`] | stores and recovers the member's state |
 //! | [`disk_space`] | watches the free space on the disk |
 //! | [`replay`] | replays the stored log; names and skips entries that cannot be applied |
@@ -10,6 +12,8 @@
 
 pub mod directory;
 pub mod disk_space;
+pub(crate) mod guarded;
+pub(crate) mod history;
 pub mod identity;
 pub(super) mod read_only;
 pub mod replay;

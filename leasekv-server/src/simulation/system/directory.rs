@@ -8,6 +8,7 @@ use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Recovered};
 use crate::server::storage::directory::Ticket;
 use crate::server::storage::disk_space::DiskSpace;
+use crate::server::storage::history::Retention;
 use crate::server::storage::identity::Identity;
 use crate::server::storage::replay::marker::Marker;
 use leasekv::consensus::Time;
@@ -48,9 +49,10 @@ impl Directory {
         }
     }
 
-    pub(crate) fn open_with_reserve(
+    pub(crate) fn open_with_limits(
         _: &Path,
         _: Option<u64>,
+        _: Retention,
         _: &Identity,
         _: impl Fn(),
     ) -> Result<(Directory, Option<Recovered>), String> {
@@ -89,6 +91,10 @@ impl Directory {
 
     pub(crate) fn stored_bytes(&self) -> usize {
         0
+    }
+
+    pub(crate) fn has_lost_files(&self) -> bool {
+        false
     }
 
     pub(crate) fn is_compacting(&self) -> bool {

@@ -12,6 +12,7 @@ use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::commands::{copying, expiry, scans};
 use crate::redis::keyspace::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES, Outcome, TOO_LONG};
+use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::storage::items::Items;
 use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
 use crate::redis::keyspace::storage::{events, watched};
@@ -112,6 +113,9 @@ impl Keyspace {
         if args.iter().any(|arg| arg.len() > MAX_VALUE_BYTES) {
             return Err(TOO_LONG);
         }
+        if spec.is_flush() {
+            return self.flush(database, spec, args, reply);
+        }
         let items = self.replicated.databases.get_mut(database);
         if let Handler::Write(run) = spec.handler {
             return run(items, args, reply);
@@ -124,12 +128,6 @@ impl Keyspace {
             }
             Command::Spublish => {
                 reply.count(self.channels().publish_sharded(args[1], args[2]));
-                Ok(())
-            }
-            Command::Flushall => {
-                scans::flush(items, args, reply)?;
-                let others = self.replicated.databases.all_mut().filter(|items| items.len() > 0);
-                others.for_each(Items::clear);
                 Ok(())
             }
             Command::Copy => copying::copy(&mut self.replicated.databases, database, args, reply),
@@ -150,6 +148,16 @@ impl Keyspace {
             }
             _ => Err(not_a_data_command(spec)),
         }
+    }
+
+    fn flush(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        let (databases, is_all) = (&mut self.replicated.databases, spec.command == Command::Flushall);
+        let before = databases.len();
+        scans::flush(databases.get_mut(database), args, reply)?;
+        databases.all_mut().filter(|items| is_all && items.len() > 0).for_each(Items::clear);
+        let keys = before - databases.len();
+        self.note_flush(Flush { database: (!is_all).then_some(database), keys });
+        Ok(())
     }
 
     /// Checks `ONCE token command …`, and returns its token, its command, and the words of that command.

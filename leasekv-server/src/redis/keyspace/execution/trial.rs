@@ -267,6 +267,9 @@ impl Trial<'_> {
 
     /// Runs a write command under the request's limits.
     fn write(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+        if spec.is_flush() && self.keyspace.local.refuses_flushes {
+            return Err(Error::FLUSH_REFUSED);
+        }
         // Check before the command as well, because its arguments may be far too large.
         let length = args.iter().map(|arg| arg.len()).sum();
         self.check_memory(length, reply)?;

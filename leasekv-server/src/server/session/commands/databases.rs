@@ -87,16 +87,25 @@ pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Err
     if !client.is_in_wrong_database {
         return None;
     }
-    let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(b"flushdb") || word.eq_ignore_ascii_case(b"flushall");
     let (spec, args) = spec.inner(args);
-    let may_flush = match spec.command {
-        Command::Flushdb | Command::Flushall => true,
-        Command::Eval => args.iter().any(|arg| arg.split(|byte| !byte.is_ascii_alphabetic()).any(is_flush)),
-        _ => false,
-    };
+    let may_flush = spec.is_flush() || spec.command == Command::Eval && names_flush(args);
     may_flush.then_some(Error::constant(
         "ERR this connection's SELECT was refused, so a flush would empty database 0. Send SELECT 0 first if that is meant",
     ))
+}
+
+/// Whether `--refuse-flush` forbids a request. The leader's trial checks the calls of a script. Before log version 5 there
+/// are no trials, so a script is refused if it names a flush.
+pub(in crate::server::session) fn is_forbidden_flush(spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
+    shared.settings.refuses_flush && {
+        let (spec, args) = spec.inner(args);
+        spec.is_flush() || spec.command == Command::Eval && !supports_version_5(shared) && names_flush(args)
+    }
+}
+
+fn names_flush(args: &[&[u8]]) -> bool {
+    let is_flush = |word: &[u8]| word.eq_ignore_ascii_case(b"flushdb") || word.eq_ignore_ascii_case(b"flushall");
+    args.iter().any(|arg| arg.split(|byte| !byte.is_ascii_alphabetic()).any(is_flush))
 }
 
 /// Returns the number of the database that a `SELECT` selects.

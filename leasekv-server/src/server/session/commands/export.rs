@@ -50,13 +50,15 @@ pub fn directory_id(directory: &Path) -> io::Result<String> {
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
 
-/// Handles the three forms of [`COMMAND`]:
+/// Handles the four forms of [`COMMAND`]:
 ///
 /// - `LEASEKV.DUMP DIRECTORY id` lets the client check that it has reached the right server. The command fails unless
 ///   `id` is the [`directory_id`] of this server's data directory.
 /// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
 ///   series of bulk strings that ends with an empty one. Released programs seal it as format 1, so it must not change.
-/// - `LEASEKV.DUMP BACKUP n` is the same for format 2, whose label is the first bulk string. Only a leader answers it.
+/// - `LEASEKV.DUMP BACKUP n` is the same for format 2, whose label is the first bulk string. Only a leader answers it,
+///   and a member whose memory may be the last copy, because files were removed.
+/// - `LEASEKV.DUMP LAST` returns the applied index of such a member, and `no` at all others.
 ///
 /// Once the client [has an export](crate::server::session::client::Client::export), the caller must take the
 /// connection out of the event loop.
@@ -72,6 +74,10 @@ pub fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(
         }
         [b"KEYS", max_request_bytes] => caller.client.export = Some(begin(max_request_bytes, shared)?),
         [b"BACKUP", max_request_bytes] => caller.client.export = Some(begin_backup(max_request_bytes, shared)?),
+        [b"LAST"] if shared.node.may_hold_last_copy() => {
+            caller.reply(|reply| reply.bulk(shared.member().stats().applied.to_string().as_bytes()));
+        }
+        [b"LAST"] => caller.reply(|reply| reply.bulk(b"no")),
         _ => return Err(Error::SYNTAX),
     }
     Ok(())
@@ -99,10 +105,12 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
 /// Starts an export for format 2.
 fn begin_backup(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     let Node { member, identity, peers, .. } = &shared.node;
-    if !member.consensus().is_leader() {
-        return Err(Error::new(format!("{TRY_AGAIN}this member does not lead")));
-    }
-    let (index, origin) = (member.stats().applied, Origin::Leader(peers.own_address()));
+    let origin = match member.consensus().is_leader() {
+        _ if shared.node.may_hold_last_copy() => Origin::Memory(peers.own_address()),
+        true => Origin::Leader(peers.own_address()),
+        false => return Err(Error::new(format!("{TRY_AGAIN}this member does not lead"))),
+    };
+    let index = member.stats().applied;
     let label = label::text(machine::unix_time(), identity, index, member.keyspace().clock(), origin);
     Ok(begin(max_request_bytes, shared)?.with_label(label))
 }

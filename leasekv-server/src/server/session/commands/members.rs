@@ -281,6 +281,7 @@ fn list(node: &Node) -> String {
         let is_in_touch = id == member.id() || node.peers.is_linked(id);
         let state = match member.health(id, &node.peers) {
             _ if is_in_touch && node.peers.disk(id) == DiskState::Hangs => "disk hangs",
+            _ if is_in_touch && node.peers.disk(id) == DiskState::LostFiles => "files removed",
             Health::Lost => "unreachable",
             _ if id == member.id() && is_cut_off => "cut off",
             _ if !consensus.is_leader() || is_cut_off => "no leader",

@@ -1,6 +1,6 @@
 //! Finds the leader of a running cluster, and copies its keys.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -106,7 +106,8 @@ impl Waiting {
     }
 }
 
-/// Tries the members in turn, and follows their redirects.
+/// Tries the members in turn, and follows their redirects. If files were removed and there is no majority, takes the
+/// memory of the member that has applied most, once all had their turn.
 fn search(
     at: Vec<String>,
     settings: &Settings,
@@ -117,12 +118,34 @@ fn search(
     let mut reason = "the members name different leaders".to_owned();
     // One redirect is no reason to wait.
     let mut is_redirected = false;
+    let mut last_copies = BTreeMap::new();
     loop {
         let address = addresses.front().ok_or("no member is named")?.clone();
         addresses.rotate_left(1);
-        match connect(&address, wait).and_then(|server| Download::begin(server, settings.max_request_bytes)) {
-            Ok(download) => return Ok(download),
+        let attempt = connect(&address, wait).and_then(|mut server| {
+            let seen = last_copies.remove(&address);
+            let Some(applied) = last_copy(&mut server)? else {
+                // Check that this server has the latest data: `DBSIZE` succeeds only on a leader that has applied all
+                // acknowledged writes.
+                server.request(&["DBSIZE"])?;
+                return Download::begin(server, settings.max_request_bytes).map(Some);
+            };
+            let is_best = seen.is_some() && last_copies.values().all(|other| *other <= applied);
+            last_copies.insert(address.clone(), applied);
+            if !is_best {
+                return Ok(None);
+            }
+            warn(&format!(
+                "files of the member at {address} were removed, and no majority can store writes. This backup is its memory \
+                 as of entry {applied}, and may lack later writes that were acknowledged"
+            ));
+            Download::begin(server, settings.max_request_bytes).map(Some)
+        });
+        match attempt {
+            Ok(Some(download)) => return Ok(download),
+            Ok(None) => continue,
             Err(RequestError::Connection(problem)) => {
+                last_copies.remove(&address);
                 reason = format!("the server at {address} cannot be reached: {problem}");
             }
             Err(RequestError::Reply(error)) => match (ErrorReply::parse(&error), ErrorCode::of(&error)) {
@@ -134,22 +157,30 @@ fn search(
                         continue;
                     }
                 }
-                (_, ErrorCode::ClusterDown | ErrorCode::Loading | ErrorCode::TryAgain) => {
+                (_, ErrorCode::ClusterDown | ErrorCode::Loading | ErrorCode::Misconf | ErrorCode::TryAgain) => {
                     reason = explained(&error, &address)
                 }
                 (ErrorReply::Refused(why), _) => return Err(format!("the server at {address} refuses: {why}")),
                 _ => return Err(explained(&error, &address)),
             },
         }
-        waiting.pause(&reason)?;
+        // A last copy is worth more than the time limit.
+        waiting.pause(&reason).or_else(|problem| if last_copies.is_empty() { Err(problem) } else { Ok(()) })?;
+    }
+}
+
+/// The applied index of a member whose memory may be the last copy of the keys; `None` for all others.
+fn last_copy(server: &mut Server) -> Result<Option<u64>, RequestError> {
+    match server.request(&[COMMAND, "LAST"]) {
+        Ok(reply) => Ok(reply.parse().ok()),
+        // Earlier releases do not know the request. Any other error comes again with the next one.
+        Err(RequestError::Reply(_)) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
 impl Download {
     fn begin(mut server: Server, max_request_bytes: usize) -> Result<Download, RequestError> {
-        // Check that this server has the latest data: `DBSIZE` succeeds only on a leader that has applied all
-        // acknowledged writes.
-        server.request(&["DBSIZE"])?;
         server.set_timeout(COPY_TIMEOUT)?;
         let max_request_bytes = max_request_bytes.to_string();
         let label = match server.request(&[COMMAND, "BACKUP", &max_request_bytes]) {

@@ -1,0 +1,281 @@
+//! The history of a data directory: its subdirectory with hard links of the header, the segments and the snapshots. The
+//! links keep those files after a snapshot has *retired* them.
+//!
+//! A *generation* is a snapshot with the log up to the next one; the first has no snapshot. Generations are removed as a
+//! whole, the oldest first. The newest consists of the directory's own files, and takes no space of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use log::{info, warn};
+
+use super::read_only::ReadOnly;
+use crate::server::config::settings::KEEP_HISTORY;
+use leasekv::disk::log::index_before;
+
+/// The name of the subdirectory.
+pub(crate) const HISTORY: &str = "history";
+const HEADER: &str = "header";
+const SEGMENT: &str = "log-";
+const SNAPSHOT: &str = "snapshot-";
+
+/// The default of `--max-history` is this, or [`DEFAULT_SNAPSHOTS`] times the largest kept snapshot if that is more. The
+/// size of the present keys would not do, because a flush empties them.
+const DEFAULT_BYTES: u64 = 4 << 30;
+const DEFAULT_SNAPSHOTS: u64 = 4;
+
+/// How much history is kept.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Retention {
+    /// For how long a generation is kept after its end. Zero switches the history off.
+    pub time: Duration,
+    /// The limit for the retired files; `None` chooses the default.
+    pub max_bytes: Option<u64>,
+}
+
+impl Default for Retention {
+    fn default() -> Retention {
+        Retention { time: KEEP_HISTORY, max_bytes: None }
+    }
+}
+
+/// What a history holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Extent {
+    /// The oldest moment that it covers; `None` if there is no history.
+    pub since: Option<SystemTime>,
+    /// The space that its retired files take.
+    pub bytes: u64,
+    /// The part of `bytes` that removing them would free. A saved copy may have links of the rest.
+    pub reclaimable_bytes: u64,
+}
+
+impl Extent {
+    /// How far back the history reaches at the Unix time `now`.
+    pub(crate) fn reach(&self, now: Duration) -> Duration {
+        let since = self.since.and_then(|it| it.duration_since(SystemTime::UNIX_EPOCH).ok());
+        now.saturating_sub(since.unwrap_or(now))
+    }
+}
+
+/// A segment or a snapshot in the history.
+#[derive(Debug)]
+struct Kept {
+    name: String,
+    metadata: Metadata,
+    is_retired: bool,
+}
+
+impl Kept {
+    fn bytes(&self) -> u64 {
+        if self.is_retired { self.metadata.blocks() * 512 } else { 0 }
+    }
+
+    fn reclaimable_bytes(&self) -> u64 {
+        if self.metadata.nlink() == 1 { self.bytes() } else { 0 }
+    }
+}
+
+/// The retired files of the oldest generation.
+struct Generation {
+    /// The snapshot with which the next one begins.
+    next: u64,
+    snapshot: Option<u64>,
+    segments: Vec<u64>,
+}
+
+/// A history as it was last [listed](Self::list).
+#[derive(Debug)]
+pub(super) struct History {
+    path: PathBuf,
+    retention: Retention,
+    /// By their last index.
+    snapshots: BTreeMap<u64, Kept>,
+    /// By their number.
+    segments: BTreeMap<u64, Kept>,
+    /// The results of [`index_before`], which reads a whole frame.
+    indexes_before: BTreeMap<u64, u64>,
+    /// Whether the last usable generation that was removed has given way for lack of space.
+    is_cramped: bool,
+}
+
+impl History {
+    pub(super) fn new(data: &Path, retention: Retention) -> History {
+        let (snapshots, segments, indexes_before) = Default::default();
+        History { path: data.join(HISTORY), retention, snapshots, segments, indexes_before, is_cramped: false }
+    }
+
+    /// Reads which files there are. `live` names those that the data directory still has.
+    pub(super) fn list(&mut self, live: &BTreeSet<String>) {
+        let kept = |(number, name): (u64, String)| {
+            let metadata = fs::metadata(self.path.join(&name)).ok()?;
+            Some((number, Kept { is_retired: !live.contains(&name), name, metadata }))
+        };
+        self.snapshots = numbered(&self.path, SNAPSHOT).into_iter().filter_map(kept).collect();
+        self.segments = numbered(&self.path, SEGMENT).into_iter().filter_map(kept).collect();
+        self.indexes_before.retain(|number, _| self.segments.contains_key(number));
+    }
+
+    pub(super) fn extent(&self) -> Extent {
+        let all = || self.snapshots.values().chain(self.segments.values());
+        let since = match self.segments.get(&1) {
+            Some(first) => {
+                let header = fs::metadata(self.path.join(HEADER)).and_then(|it| it.modified());
+                [first.metadata.created(), header].into_iter().flatten().min()
+            }
+            None => self.snapshots.values().next().and_then(|it| it.metadata.modified().ok()),
+        };
+        Extent {
+            since,
+            bytes: all().map(Kept::bytes).sum(),
+            reclaimable_bytes: all().map(Kept::reclaimable_bytes).sum(),
+        }
+    }
+
+    /// Removes generations until the history is within its limits, and `missing_bytes` were freed or none is left.
+    /// Returns whether it has removed any.
+    pub(super) fn prune(&mut self, now: SystemTime, mut missing_bytes: u64) -> bool {
+        let mut has_removed = false;
+        while let Some(oldest) = self.oldest() {
+            let ended_at = self.snapshots[&oldest.next].metadata.modified().unwrap_or(now);
+            let is_old = now.duration_since(ended_at).is_ok_and(|age| age > self.retention.time);
+            let is_usable = oldest.snapshot.is_some() || oldest.segments.contains(&1);
+            let is_due = !is_usable || is_old || self.extent().bytes > self.max_bytes();
+            if !is_due && missing_bytes == 0 {
+                break;
+            }
+            if is_usable {
+                self.log_removal(oldest.next, !is_due);
+            }
+            missing_bytes = missing_bytes.saturating_sub(self.remove(&oldest));
+            has_removed = true;
+        }
+        has_removed
+    }
+
+    fn max_bytes(&self) -> u64 {
+        let largest = self.snapshots.values().map(|it| it.metadata.len()).max().unwrap_or(0);
+        self.retention.max_bytes.unwrap_or(DEFAULT_BYTES.max(DEFAULT_SNAPSHOTS * largest))
+    }
+
+    /// `None` if no file can be removed.
+    fn oldest(&mut self) -> Option<Generation> {
+        let mut indexes = self.snapshots.keys().copied();
+        let (first, second) = (indexes.next()?, indexes.next());
+        let segments = self.segments_before(first);
+        if !segments.is_empty() {
+            return Some(Generation { next: first, snapshot: None, segments });
+        }
+        let next = second.filter(|_| self.snapshots[&first].is_retired)?;
+        Some(Generation { next, snapshot: Some(first), segments: self.segments_before(next) })
+    }
+
+    /// The retired segments that are not needed with the snapshot through `index`.
+    fn segments_before(&mut self, index: u64) -> Vec<u64> {
+        let is_newest = self.snapshots.keys().next_back() == Some(&index);
+        let mut found = Vec::new();
+        for ((number, segment), following) in self.segments.iter().zip(self.segments.keys().skip(1)) {
+            let mut is_covered = || {
+                let known = self.indexes_before.get(following).copied();
+                let last = known.or_else(|| index_before(&ReadOnly(&self.path), *following));
+                self.indexes_before.extend(last.map(|last| (*following, last)));
+                last.is_some_and(|last| last <= index)
+            };
+            if !segment.is_retired || !(is_newest || is_covered()) {
+                break;
+            }
+            found.push(*number);
+        }
+        found
+    }
+
+    /// Returns the space that is freed. The snapshot goes first, so that an interruption leaves nothing that seems usable.
+    fn remove(&mut self, generation: &Generation) -> u64 {
+        let snapshot = generation.snapshot.and_then(|index| self.snapshots.remove(&index));
+        let segments = generation.segments.iter().filter_map(|number| self.segments.remove(number));
+        let remove = |file: Kept| fs::remove_file(self.path.join(&file.name)).map_or(0, |()| file.reclaimable_bytes());
+        snapshot.into_iter().chain(segments).map(remove).sum()
+    }
+
+    fn log_removal(&mut self, index: u64, is_cramped: bool) {
+        let was_cramped = std::mem::replace(&mut self.is_cramped, is_cramped);
+        match is_cramped && !was_cramped {
+            true => warn!("removing the history before entry {index} early, because the disk has little free space"),
+            false => info!("removing the history before entry {index}"),
+        }
+    }
+}
+
+/// The files of a directory whose name is `prefix` and a number.
+fn numbered(directory: &Path, prefix: &str) -> BTreeMap<u64, String> {
+    let names =
+        fs::read_dir(directory).into_iter().flatten().flatten().filter_map(|it| it.file_name().into_string().ok());
+    names.filter_map(|name| Some((name.strip_prefix(prefix)?.parse().ok()?, name))).collect()
+}
+
+/// The names of the header, the segments and the whole snapshots in a directory.
+pub(super) fn data_files(directory: &Path) -> BTreeSet<String> {
+    let header = directory.join(HEADER).exists().then(|| HEADER.to_owned());
+    [SEGMENT, SNAPSHOT].into_iter().flat_map(|prefix| numbered(directory, prefix).into_values()).chain(header).collect()
+}
+
+/// Gives the history a link of the file `name`, in place of any other file with that name.
+pub(super) fn link(data: &Path, name: &str) -> io::Result<()> {
+    let (file, history) = (data.join(name), data.join(HISTORY));
+    let link = history.join(name);
+    match fs::hard_link(&file, &link) {
+        Err(error) if error.kind() == ErrorKind::NotFound => fs::create_dir(history)?,
+        Err(error) if error.kind() == ErrorKind::AlreadyExists && is_same_file(&file, &link) => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => fs::remove_file(&link)?,
+        done => return done,
+    }
+    fs::hard_link(file, link)
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let id = |path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    id(one).is_some_and(|it| Some(it) == id(other))
+}
+
+/// Deals with the history that a start finds. One that the directory's log does not continue may be the last copy of its
+/// data. It is renamed, and never changed again. Otherwise it is removed if the history is switched off.
+pub(super) fn prepare(data: &Path, retention: Retention, now: Duration) -> io::Result<()> {
+    let history = data.join(HISTORY);
+    let is_own = match numbered(&history, SEGMENT).pop_last() {
+        // `cp -r` turns the links into copies.
+        Some((_, name)) => {
+            let (own, kept) = (data.join(&name), history.join(&name));
+            is_same_file(&own, &kept) || fs::read(own).is_ok_and(|own| fs::read(kept).is_ok_and(|kept| own == kept))
+        }
+        None => numbered(&history, SNAPSHOT).is_empty(),
+    };
+    if !is_own {
+        let mut names = (now.as_secs()..).map(|number| data.join(format!("{HISTORY}-{number}")));
+        let aside = names.find(|it| !it.exists()).expect("the numbers do not end");
+        fs::rename(&history, &aside)?;
+        warn!(
+            "the log in {} does not continue its history, which may be the last copy of earlier data. That is now {}: \
+             read it with --dump --until, and remove it when you no longer need it",
+            data.display(),
+            aside.display()
+        );
+        return Ok(());
+    }
+    // Other files are the operator's.
+    for entry in fs::read_dir(&history).into_iter().flatten().flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_ours = [HEADER, SEGMENT, SNAPSHOT].iter().any(|prefix| name.starts_with(prefix));
+        if is_ours && (retention.time.is_zero() || name.ends_with(".tmp")) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    if retention.time.is_zero() {
+        // It may be missing, or have those other files.
+        let _ = fs::remove_dir(history);
+    }
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Tests of what a member does against mistakes: it keeps a history, notices removed files, and names or refuses flushes.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::client::{Value, request};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
+use crate::operator::run_with_status;
+
+fn shell(directory: &Path, line: &str) {
+    run_with_status(Command::new("sh").args(["-c", line]).current_dir(directory), 0);
+}
+
+fn info(cluster: &Cluster, position: usize, name: &str) -> u64 {
+    let text = cluster.client(position).submit(&["INFO"]).text();
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).expect(name)
+}
+
+/// Runs `--dump --at`, and returns the backup with the warnings.
+fn dump(addresses: &str) -> String {
+    run_with_status(Command::new(env!("CARGO_BIN_EXE_leasekv-server")).args(["--dump", "--at", addresses]), 0)
+}
+
+fn set_aside(data: &Path) -> usize {
+    let names = fs::read_dir(data).expect("a directory").flatten().map(|it| it.file_name());
+    names.filter(|name| name.to_string_lossy().starts_with("history-")).count()
+}
+
+#[test]
+fn the_history_outlasts_a_snapshot_and_a_copy_of_the_directory_until_it_is_switched_off() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    let (data, text) = (cluster.data_dir(0), "x".repeat(8 << 20));
+    wait_until("a snapshot has replaced a segment", || {
+        cluster.submit_with_retries(&["SET", "large", &text]);
+        (!data.join("log-000000000001").exists()).then_some(())
+    });
+    cluster.terminate(0);
+    shell(&data, "cp -r ../1 ../copy && cd .. && rm -r 1 && mv copy 1");
+    cluster.restart(0);
+    wait_until("the history reaches back", || (info(&cluster, 0, "history_seconds") > 0).then_some(()));
+    assert!(info(&cluster, 0, "history_bytes") > 8 << 20 && data.join("history/log-000000000001").exists());
+    assert_eq!(set_aside(&data), 0);
+
+    cluster.terminate(0);
+    cluster.restart_with(0, &["--keep-history", "0"]);
+    assert_eq!(["history_seconds", "history_bytes"].map(|name| info(&cluster, 0, name)), [0, 0]);
+    assert!(!data.join("history").exists());
+}
+
+#[test]
+fn the_history_of_an_emptied_directory_is_set_aside() {
+    let mut cluster = Cluster::with_data(1, &[]);
+    cluster.terminate(0);
+    shell(&cluster.data_dir(0), "rm header lock log-*");
+    cluster.restart_with(0, &["--keep-history", "0"]);
+    cluster.await_log(0, "may be the last copy of earlier data");
+    cluster.terminate(0);
+    assert_eq!(set_aside(&cluster.data_dir(0)), 1);
+    shell(&cluster.data_dir(0), "rm header log-* && ln history-*/* .");
+    cluster.restart(0);
+    cluster.await_value(0, "first", "kept");
+}
+
+#[test]
+fn removed_files_are_put_back() {
+    let mut cluster = Cluster::with_data(3, &[]);
+    for (line, file) in
+        [("rm log-*", "log-000000000001"), ("rm -r history", "history/header"), ("rm header lock", "lock")]
+    {
+        for data in (0..3).map(|position| cluster.data_dir(position)) {
+            shell(&data, &format!("{line} || true"));
+            wait_until(file, || {
+                (data.join(file).exists() && data.join("history/log-000000000001").exists()).then_some(())
+            });
+        }
+        cluster.assert_works();
+    }
+    (0..3).for_each(|position| cluster.await_log(position, "are put back: header"));
+    (0..3).for_each(|position| cluster.kill(position));
+    (0..3).for_each(|position| cluster.restart(position));
+    assert_eq!(cluster.submit_with_retries(&["GET", "checks"]), Value::bulk("3"));
+}
+
+#[test]
+fn a_leader_that_has_lost_files_leaves_the_cluster_to_the_others() {
+    let mut cluster = Cluster::with_data(3, &["--keep-history", "0"]);
+    let leader = cluster.leader();
+    shell(&cluster.data_dir(leader), "rm log-*");
+    assert_eq!(cluster.await_exit(leader).code(), Some(1));
+    assert!(cluster.log(leader).contains("not ready: files of the data directory were removed"));
+    assert_eq!(cluster.submit_with_retries(&["SET", "later", "1"]), Value::ok());
+}
+
+#[test]
+fn members_that_have_all_lost_files_refuse_writes_and_give_their_keys() {
+    for count in [1, 3] {
+        let cluster = Cluster::with_data(count, &["--keep-history", "0", STANDALONE]);
+        let mut clients: Vec<_> = (0..count).map(|position| cluster.standalone_client(position)).collect();
+        shell(&cluster.data_dir(0), "cd .. && rm -r [123]");
+        (0..count).for_each(|position| cluster.await_log(position, "its memory may be the last copy"));
+        for client in &mut clients {
+            let is_refused = |reply: Value| reply.text().starts_with("MISCONF files of this server's");
+            wait_until("the others' state is known", || is_refused(client.submit(&["DEL", "first"])).then_some(()));
+            let read = client.submit(&["GET", "first"]);
+            assert!(if count == 1 { read == Value::bulk("kept") } else { is_refused(read) });
+        }
+        let backup = dump(&cluster.running_addresses());
+        assert!(backup.contains("\r\nkept\r\n") && backup.contains("warning: files of the member"), "{backup}");
+    }
+}
+
+#[test]
+fn a_member_that_has_lost_files_completes_no_majority_and_gives_its_keys_without_a_leader() {
+    let mut cluster = Cluster::with_data(3, &["--keep-history", "0"]);
+    let leader = cluster.leader();
+    let (lost, down) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.kill(down);
+    shell(&cluster.data_dir(lost), "rm header");
+    wait_until("the leader knows", || cluster.run_member("list").contains("files removed").then_some(()));
+    let mut client = cluster.client(leader);
+    let committed = info(&cluster, leader, "last_index");
+    client.send(&request(&["SET", "never", "1"])).expect("it is open");
+    assert!(client.is_closed() && info(&cluster, leader, "commit_index") <= committed);
+
+    cluster.kill(leader);
+    let backup = dump(&format!("{},{}", cluster.address(leader), cluster.address(lost)));
+    assert!(backup.contains("\r\nkept\r\n") && backup.contains("origin: the memory of member"), "{backup}");
+    assert!(!backup.contains("never"));
+}
+
+#[test]
+fn every_member_logs_each_flush_with_its_entry() {
+    let cluster = Cluster::with_data(3, &[]);
+    let mut client = cluster.leader_client();
+    client.submit(&["EVAL", "redis.call('SELECT', 2) redis.call('MSET', 'a', 1, 'b', 1) redis.call('FLUSHDB')", "0"]);
+    let before = info(&cluster, cluster.leader(), "last_index");
+    client.submit(&["FLUSHALL"]);
+    let entries = before + 1..=info(&cluster, cluster.leader(), "last_index");
+    for position in 0..3 {
+        cluster.await_log(position, "has run FLUSHALL, keys removed: 1.");
+        let log = cluster.log(position);
+        assert_eq!(log.matches("has run FLUSHDB of database 2, keys removed: 2.").count(), 1);
+        assert!(entries.clone().any(|index| log.contains(&format!("entry {index} has run FLUSHALL"))));
+    }
+}
+
+#[test]
+fn an_option_refuses_flushes_in_every_form() {
+    let script = "return redis.call('FLUSH' .. 'ALL')";
+    let cluster = Cluster::with_data(3, &["--refuse-flush", STANDALONE]);
+    for mut client in [cluster.leader_client(), cluster.standalone_client((cluster.leader() + 1) % 3)] {
+        for words in [&["FLUSHALL"][..], &["flushdb", "async"], &["ONCE", "token", "FLUSHDB"], &["EVAL", script, "0"]] {
+            assert!(client.submit(words).text().contains("--refuse-flush"), "{words:?}");
+        }
+        let replies = ["MULTI", "FLUSHALL", "EXEC"].map(|command| client.submit(&[command]).text());
+        assert!(replies[1].contains("--refuse-flush") && replies[2].starts_with("EXECABORT"), "{replies:?}");
+        assert_eq!(client.submit(&["GET", "first"]), Value::bulk("kept"));
+    }
+    let held = Cluster::with_data(1, &["--refuse-flush", "--hold-version"]);
+    let mut client = held.client(0);
+    let sha1 = client.submit(&["SCRIPT", "LOAD", "return redis.call('flushall')"]).text();
+    assert!(client.submit(&["EVALSHA", &sha1, "0"]).text().contains("--refuse-flush"));
+}
