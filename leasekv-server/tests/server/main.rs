@@ -8,6 +8,7 @@ mod cluster;
 mod operator;
 mod pods;
 mod proxy;
+mod stalls;
 
 mod backup;
 mod blocking;

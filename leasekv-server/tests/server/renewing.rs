@@ -1,8 +1,5 @@
 //! Tests of renewing certificates and passwords while a cluster works.
 
-#[path = "stalls.rs"]
-mod stalls;
-
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::SystemTime;
@@ -18,7 +15,7 @@ use crate::client::Value;
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::places::metric;
 use crate::proxy::Proxy;
-use stalls::Stalls;
+use crate::stalls::Stalls;
 
 #[test]
 fn a_metric_has_the_time_until_the_certificate_in_use_expires() {

@@ -10,8 +10,9 @@ use crate::addresses::free_addresses;
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::operating::http;
+use crate::stalls::Stalls;
 
-/// The source of a C library that delays `fsync` and `fdatasync` by `SYNC_MS`, and while the file `HANG_WHILE` exists.
+/// The source of a C library that delays `fsync` and `fdatasync` by `SYNC_MS`.
 const SLOW_SYNCS: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -20,7 +21,6 @@ const SLOW_SYNCS: &str = r#"
 
 static int slow(const char *name, int file) {
     usleep(1000 * atoi(getenv("SYNC_MS")));
-    while (getenv("HANG_WHILE") && access(getenv("HANG_WHILE"), F_OK) == 0) usleep(10000);
     int (*sync)(int) = (int (*)(int))dlsym(RTLD_NEXT, name);
     return sync(file);
 }
@@ -70,35 +70,20 @@ fn a_cluster_survives_its_leader_with_syncs_of_a_second() {
 struct Hanging {
     cluster: Cluster,
     probes: Vec<SocketAddr>,
-    directory: tempfile::TempDir,
+    stalls: Vec<Stalls>,
 }
 
 impl Hanging {
     fn start(count: usize) -> Hanging {
-        let directory = tempfile::tempdir().expect("a directory");
-        let library = build(directory.path());
-        let mut it = Hanging { cluster: Cluster::with_data(count, &[]), probes: free_addresses(count), directory };
+        let stalls = (0..count).map(|_| Stalls::build()).collect();
+        let mut it = Hanging { cluster: Cluster::with_data(count, &[]), probes: free_addresses(count), stalls };
         for position in 0..count {
-            let (library, switch) = (library.display(), it.switch(position));
-            let prelude = format!("export LD_PRELOAD='{library}' SYNC_MS=0 HANG_WHILE='{}'; ", switch.display());
             it.cluster.kill(position);
-            it.cluster.set_shell_prelude(&prelude);
+            it.cluster.set_shell_prelude(&it.stalls[position].prelude());
             it.cluster.restart_with(position, &["--http", &it.probes[position].to_string()]);
         }
         (0..count).for_each(|position| it.await_ready(position, "200 OK"));
         it
-    }
-
-    fn switch(&self, position: usize) -> PathBuf {
-        self.directory.path().join(format!("hang-{position}"))
-    }
-
-    fn hang(&self, position: usize) {
-        fs::write(self.switch(position), "").expect("a file");
-    }
-
-    fn release(&self, position: usize) {
-        fs::remove_file(self.switch(position)).expect("it hangs");
     }
 
     fn await_ready(&self, position: usize, text: &str) {
@@ -122,7 +107,7 @@ impl Hanging {
 fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
     let it = Hanging::start(3);
     let old = it.cluster.leader();
-    it.hang(old);
+    it.stalls[old].hang_syncs();
     assert_eq!(it.cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
     it.await_ready(old, "the disk hangs");
     assert!(it.sync_wait_seconds(old) >= 5.0);
@@ -131,7 +116,7 @@ fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
     assert_eq!(it.cluster.submit_with_retries(&["SET", "a", "2"]), Value::ok());
     [1, 2].into_iter().for_each(|step| it.await_ready((old + step) % 3, "200 OK"));
 
-    it.release(old);
+    it.stalls[old].release_syncs();
     it.await_ready(old, "200 OK");
     it.await_listed(old, "follower  up to date");
     it.cluster.assert_works();
@@ -142,10 +127,10 @@ fn members_whose_disks_all_hang_are_not_ready_and_go_on_afterwards() {
     for count in [1, 3] {
         let it = Hanging::start(count);
         let mut client = it.cluster.leader_client();
-        (0..count).for_each(|position| it.hang(position));
+        (0..count).for_each(|position| it.stalls[position].hang_syncs());
         client.send(&request(&["SET", "a", "1"])).expect("it is open");
         (0..count).for_each(|position| it.await_ready(position, "the disk hangs"));
-        (0..count).for_each(|position| it.release(position));
+        (0..count).for_each(|position| it.stalls[position].release_syncs());
         (0..count).for_each(|position| it.await_ready(position, "200 OK"));
         it.cluster.assert_works();
     }

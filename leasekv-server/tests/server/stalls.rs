@@ -61,9 +61,12 @@ impl Stalls {
         fs::write(self.0.path().join("slow"), "").expect("a file");
     }
 
-    #[allow(dead_code, reason = "only `server_tools` uses it")]
     pub(crate) fn hang_syncs(&self) {
         fs::write(self.0.path().join("hang"), "").expect("a file");
+    }
+
+    pub(crate) fn release_syncs(&self) {
+        fs::remove_file(self.0.path().join("hang")).expect("they hang");
     }
 
     /// Lets the opening of a file hang until the returned marker is removed.
