@@ -3,6 +3,7 @@
 use super::batch::Batch;
 use super::log_time::LogTime;
 use super::options::Options;
+use super::peers::handshake::DiskState;
 use super::progress::Progress;
 use super::store::Store;
 use crate::redis::LogVersion;
@@ -39,8 +40,7 @@ pub(super) struct Core {
     pub log_time: LogTime,
     pub progress: Progress,
     pub options: Options,
-    /// Whether nothing becomes durable here any more.
-    pub has_lost_files: bool,
+    pub disk: DiskState,
 }
 
 impl Core {

@@ -229,7 +229,7 @@ impl Member {
                 log_time,
                 progress: Progress::default(),
                 options,
-                has_lost_files: false,
+                disk: DiskState::Works,
             },
             requests: Requests::default(),
             forwarding: Forwarding::new(id, seed, may_be_behind, now),
@@ -358,7 +358,7 @@ impl Member {
         }
         self.succession.leave_broken_disk(peers, self.configurator.handover_timeout(&self.core), &self.core);
         self.core.log_time.note_reports(peers);
-        self.core.has_lost_files = peers.disk(self.id()) == DiskState::LostFiles;
+        self.core.disk = peers.disk(self.id());
         self.space.lacks_disk = peers.lacks_disk_space();
         self.allow_version(peers.version());
         self.core.consensus.allow_bootstrap(peers.may_bootstrap(now));

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::core::Core;
 use super::options::WORK_PER_TURN;
+use super::peers::handshake::DiskState;
 use crate::redis::Keyspace;
 use leasekv::consensus::Index;
 
@@ -19,7 +20,9 @@ pub(super) fn is_confirmed(last: Index, core: &Core) -> bool {
     let consensus = &core.consensus;
     // The only voter has no rival, and without its files it gets no lease.
     let is_stranded = || consensus.is_leader() && consensus.members().is_sole_voter() && consensus.is_up_to_date();
-    consensus.lease_left().is_some() || last < consensus.log().commit_index() || core.has_lost_files && is_stranded()
+    consensus.lease_left().is_some()
+        || last < consensus.log().commit_index()
+        || core.disk == DiskState::LostFiles && is_stranded()
 }
 
 #[derive(Debug, Default)]

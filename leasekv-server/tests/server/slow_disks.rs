@@ -1,14 +1,14 @@
 //! Tests of elections and writes on disks whose syncs are slow, or hang.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
 use crate::addresses::free_addresses;
 use crate::client::{Value, request};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operating::http;
 use crate::stalls::Stalls;
 
@@ -76,7 +76,8 @@ struct Hanging {
 impl Hanging {
     fn start(count: usize) -> Hanging {
         let stalls = (0..count).map(|_| Stalls::build()).collect();
-        let mut it = Hanging { cluster: Cluster::with_data(count, &[]), probes: free_addresses(count), stalls };
+        let mut it =
+            Hanging { cluster: Cluster::with_data(count, &[STANDALONE]), probes: free_addresses(count), stalls };
         for position in 0..count {
             it.cluster.kill(position);
             it.cluster.set_shell_prelude(&it.stalls[position].prelude());
@@ -134,4 +135,18 @@ fn members_whose_disks_all_hang_are_not_ready_and_go_on_afterwards() {
         (0..count).for_each(|position| it.await_ready(position, "200 OK"));
         it.cluster.assert_works();
     }
+}
+
+#[test]
+fn a_follower_that_its_hung_disk_leaves_behind_closes_its_standalone_port_and_can_be_stopped() {
+    let mut it = Hanging::start(3);
+    let follower = (it.cluster.leader() + 1) % 3;
+    let (mut client, address) = (it.cluster.standalone_client(follower), it.cluster.standalone_address(follower));
+    it.stalls[follower].hang_syncs();
+    for _ in 0..14 {
+        assert_eq!(it.cluster.submit_with_retries(&["SET", "large", &"x".repeat(1 << 20)]), Value::ok());
+    }
+    wait_until("the port refuses connections", || TcpStream::connect(address).err());
+    assert!(client.is_closed());
+    assert!(it.cluster.terminate(follower).success());
 }

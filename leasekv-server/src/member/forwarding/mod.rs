@@ -45,6 +45,7 @@ use super::clients::Clients;
 use super::core::{Core, Leadership};
 use super::format::Format;
 use super::freshness::Freshness;
+use super::peers::handshake::DiskState;
 use super::reads::{Reads, is_confirmed};
 use super::requests::Requests;
 use super::{ConnectionId, Peers};
@@ -333,12 +334,15 @@ impl Forwarding {
         let (has_switched, may_switch) = (core.version().has_forwarding(), format.allowed().has_forwarding());
         let timeout_at = |arrived_at| core.progress.timeout_at(arrived_at, core.options.commit_timeout);
         let has_caught_up = freshness.staleness(&core.consensus, now).is_some();
+        let is_fresh = freshness.is_fresh(&core.consensus, now);
+        // The leader sends only so many entries that a follower has not stored.
+        let is_left_behind = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;
         let seen = Situation {
             has_leader: self.is_linked,
             // A member that is elected after its start has missed nothing.
-            is_fresh: freshness.is_fresh(&core.consensus, now) || core.consensus.is_leader() && !has_caught_up,
+            is_fresh: is_fresh || core.consensus.is_leader() && !has_caught_up,
             is_able: match has_switched {
-                true => has_caught_up,
+                true => has_caught_up && !is_left_behind,
                 false => core.consensus.is_leader() && !may_switch,
             },
             is_held_back: !has_switched && matches!(core.leadership, Leadership::Following(_)),

@@ -2,7 +2,7 @@
 
 use std::borrow::BorrowMut;
 use std::sync::Mutex;
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use log::{Level, error, info, log, warn};
@@ -607,8 +607,8 @@ impl Node {
         }
     }
 
-    /// Waits for pending disk writes before the process exits. Leaks the keyspace on purpose, because freeing it could
-    /// take seconds.
+    /// Waits for pending disk writes before the process exits, unless the disk hangs: nobody has counted on them. Leaks
+    /// the keyspace on purpose, because freeing it could take seconds.
     pub fn close(self) {
         if let Some(id) = self.peers.recovered_peer() {
             error!(
@@ -617,7 +617,12 @@ impl Node {
             );
         }
         let Node { member, directory, .. } = self;
-        drop(directory);
+        let (closing, closed) = sync_channel::<()>(0);
+        // If no thread can be started, this one drops the closure.
+        let _ = std::thread::Builder::new().name("close".to_owned()).spawn(move || drop((directory, closing)));
+        if closed.recv_timeout(DISK_HANGS_AFTER) == Err(RecvTimeoutError::Timeout) {
+            warn!("ending without the last writes, because the disk does not complete them");
+        }
         std::mem::forget(member);
     }
 }

@@ -209,6 +209,9 @@ impl Round<'_> {
             let lists: Vec<&str> = lists.iter().flatten().map(String::as_str).collect();
             text += &format!("The keys differ at entry {index}");
             text += if usual.is_none() { ", and no contents are the most common.\n" } else { ".\n" };
+            if lists.is_empty() {
+                text += "  The members have dropped the checkpoint during the wait. To see the keys, repeat this with --timeout 30\n";
+            }
             for key in differing_keys(&lists).iter().take(MAX_NAMED) {
                 text += &format!("  for example {key}\n");
             }
