@@ -76,6 +76,7 @@ Sources:
 Examples:
   leasekv-server import redis://10.0.0.9:6379 --at 10.0.0.1:7001
   leasekv-server import backup.resp --config /etc/leasekv/server.conf
+  leasekv-server import backup.resp --match 'user:*' --existing keep
 
 Environment:
   LEASEKV_SOURCE_PASSWORD  the source's password, unless the URL or a file has one
@@ -153,8 +154,9 @@ const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("config", "FILE", "A server's config file, for its address, password and TLS files"),
     option("timeout", "SECONDS", "Give up when either side is unavailable for this time [default: 120]"),
     option("database", "N", "Copy only this database; the cluster's other databases may have keys"),
-    option("into", "N", "With --database: put its keys into this database, which must be empty; the cluster may be in use"),
+    option("into", "N", "With --database: put its keys into this database; the cluster may be in use"),
     option("match", "PATTERN", "Copy only the keys that match this pattern, as in SCAN"),
+    option("existing", "keep|replace", "Restore a backup into databases that have keys, and keep or replace those that both sides have"),
     option("source-password-file", "FILE", "Read the source's password from this file"),
     option("source-ca", "FILE", "The authorities of the source's certificate, or that certificate [default: the system's authorities]"),
     option("source-cert", "FILE", "A client certificate for the source"),
