@@ -133,7 +133,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("import redis://UP --source-ca x", 2, "need a URL with rediss://"),
     ("import rediss://UP --source-key x", 2, "must be given together"),
     ("import redis://UP --database 16", 2, "expected a number from 0 to 15"),
-    ("import backup --database 1", 2, "works only with a URL"),
+    ("import backup --source-ca x", 2, "works only with a URL"),
     ("import backup --at redis://UP", 2, "not a URL"),
     ("import --at UP -", 1, "the target is not empty: it has 1 key"),
     ("import redis://MUTE --at UP --timeout 1", 1, "cannot be reached: it does not reply"),

@@ -1,9 +1,10 @@
-//! `leasekv-server import`: copies the keys of a running Redis, or those in a backup, into an empty cluster.
+//! `leasekv-server import`: copies the keys of a running Redis, or those in a backup, into a cluster.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `url` | parses the URL of a source |
 //! | [`origin`] | reads the options for a source |
+//! | `selection` | reads the options that choose keys and databases |
 //! | `report` | prints the progress, and names the keys that are lost or differ |
 //! | `connection` | sends pipelines, and reads replies in bounded memory |
 //! | `link` | connects again after a failure |
@@ -12,6 +13,7 @@
 //! | `source` | the Redis that is copied |
 //! | `target` | the connection to the cluster's leader |
 //! | `ownership` | tells the keys of an unfinished import from those of other clients |
+//! | `staging` | restores keys into a cluster in use, each at once; no I/O |
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
 //! | `copying` | turns the parts of values into writes |
 //! | `comparing` | compares both sides |
@@ -29,7 +31,9 @@ mod ownership;
 mod reading;
 mod report;
 mod restoring;
+mod selection;
 mod source;
+mod staging;
 mod target;
 mod url;
 mod writer;
@@ -37,13 +41,13 @@ mod writer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::redis::database::DATABASES;
 use crate::server::config::settings::Settings;
 use eviction::Doubt;
 use origin::Origin;
 use ownership::MARKER;
 use report::{Report, counted};
 pub use restoring::BackupFile;
+use selection::Selection;
 use source::Source;
 use writer::Writer;
 
@@ -70,7 +74,11 @@ pub fn run(
 ) -> Result<Result<String, String>, String> {
     Ok(match Origin::read(source, found)? {
         Some(origin) => from_server(&origin, destination),
-        None => from_file(BackupFile::open(source)?, destination),
+        None => {
+            let mut selection = Selection::read(found)?;
+            selection.into = selection.into.or(selection.database);
+            restore(BackupFile::open(source)?, &selection, destination)
+        }
     })
 }
 
@@ -80,18 +88,18 @@ pub fn run(
 ///
 /// An error message: the backup is not whole, the target has other data or fails, or a key was not restored.
 pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, String> {
+    restore(file, &Selection::default(), destination)
+}
+
+fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, String> {
     let report = Report::new();
-    let backup = restoring::Backup::check(file, &report)?;
-    let mut writer = Writer::begin(destination, backup.name(), 0..DATABASES, Some(&backup), &report)?;
-    let restored = backup.restore(&mut writer, &report).and_then(|restoring::Restored { keys, expired }| {
+    let backup = restoring::Backup::check(file, selection, &report)?;
+    let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
+    let restored = backup.restore(&mut writer, &report).and_then(|summary| {
         report.verdict()?;
-        writer.finish()?;
-        Ok(match expired {
-            0 => format!("restored {}\n", counted(keys, "key")),
-            _ => format!("restored {}; {} had expired\n", counted(keys, "key"), counted(expired, "key")),
-        })
+        writer.finish().map(|()| summary)
     });
-    restored.map_err(unfinished)
+    restored.map_err(|problem| unfinished(problem, selection))
 }
 
 /// Copies the keys of a running server, and compares both sides. Returns a summary. Progress goes to stderr.
@@ -102,9 +110,12 @@ pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, 
 pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
     let report = Report::new();
     let mut source = Source::open(origin, destination.timeout, &report)?;
-    let scope = origin.database.map_or(0..DATABASES, |only| only..only + 1);
-    let mut writer = Writer::begin(destination, origin.name(), scope.clone(), None, &report)?;
-    if !writer.is_continuing() && writer.has_marked(&mut source.link).map_err(unfinished)? {
+    let (selection, scope) = (&origin.selection, origin.selection.scope());
+    let unfinished = |problem| unfinished(problem, selection);
+    let mut writer = Writer::begin(destination, origin.name(), selection, None, &report)?;
+    // A cluster may copy one of its databases into another.
+    let keeps_numbers = selection.into.is_none() || selection.into == selection.database;
+    if keeps_numbers && !writer.is_continuing() && writer.has_marked(&mut source.link).map_err(unfinished)? {
         writer.finish()?;
         return Err(
             "the source and the target are the same. Name a member of the target with --at HOST:PORT".to_owned()
@@ -138,9 +149,10 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
     })
 }
 
-fn unfinished(problem: String) -> String {
+fn unfinished(problem: String, selection: &Selection) -> String {
     format!(
         "{problem}\nThe import is not finished. Run the same command again to continue it. To use the target as it is, \
-         delete the key {MARKER} in its database 0"
+         delete the key {MARKER} in its database {}",
+        selection.marker_database()
     )
 }

@@ -40,15 +40,15 @@ pub(super) fn compare_all(
     report: &Report,
 ) -> Result<(), String> {
     let databases = source.databases()?;
-    report.begin("compared", total_keys(&databases));
+    report.begin("compared", total_keys(&databases).filter(|_| source.selection().pattern.is_none()));
     for database in databases {
         let mut scan = Scan::new(database.number);
         while let Some(mut names) = source.link.next_keys(&mut scan)? {
-            names.retain(|name| !report.is_lost(database.number, name));
+            names.retain(|name| source.selection().matches(name) && !report.is_lost(database.into, name));
             let count = names.len();
             for (name, Difference { how, end_ms }) in differences(source, writer, database, names)? {
                 if end_ms.is_none_or(|end_ms| end_ms > now_ms() + EXPIRY_MARGIN_MS) {
-                    report.differs(database.number, &name, how);
+                    report.differs(database.into, &name, how);
                 }
             }
             report.advance(count, 0);
@@ -78,16 +78,16 @@ pub(super) fn find_surplus(
     report: &Report,
     mut found: impl FnMut(&mut Writer, usize, &[u8], bool) -> Result<(), String>,
 ) -> Result<(), String> {
-    let at_source = source.databases()?;
+    let (at_source, selection) = (source.databases()?, source.selection());
     for database in scope {
         let mut scan = Scan::new(database);
         while let Some(mut names) = writer.settled_target()?.next_keys(&mut scan)? {
-            names.retain(|name| (database, &name[..]) != (0, MARKER.as_bytes()));
+            names.retain(|name| (database, &name[..]) != (selection.marker_database(), MARKER.as_bytes()));
             report.advance(names.len(), 0);
             let mut is_missing = vec![true; names.len()];
-            if at_source.iter().any(|it| it.number == database) {
-                source.link.ask(database, &for_each(b"TYPE", &names), |index, reply, _| {
-                    is_missing[index] = reply.bytes() == b"none";
+            if let Some(origin) = at_source.iter().find(|it| it.into == database) {
+                source.link.ask(origin.number, &for_each(b"TYPE", &names), |index, reply, _| {
+                    is_missing[index] = reply.bytes() == b"none" || !selection.matches(&names[index]);
                     Ok(())
                 })?;
             }
@@ -122,7 +122,7 @@ pub(super) fn differences(
     database: Database,
     names: Vec<Vec<u8>>,
 ) -> Result<Differences, String> {
-    let mut checks = Checks { database: database.number, ..Checks::default() };
+    let mut checks = Checks { database: database.into, ..Checks::default() };
     source.read(database, names, true, |event| {
         checks.add(event, writer);
         match checks.expected_bytes + checks.requests.from(0).len() >= PIPELINE_BYTES {

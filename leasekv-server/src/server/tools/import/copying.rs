@@ -23,7 +23,7 @@ pub(super) fn resume(
     report: &Report,
 ) -> Result<(), String> {
     let keys = writer.settled_target()?.count(scope.clone())?;
-    let (has_copies, note) = (keys > u64::from(scope.contains(&0)), writer.note()?);
+    let (has_copies, note) = (keys > u64::from(scope.contains(&source.selection().marker_database())), writer.note()?);
     if has_copies || note.is_some() {
         source.eviction.continue_from(note.as_deref());
     }
@@ -65,11 +65,12 @@ fn remove_own(keys: &[(usize, Vec<u8>)], writer: &mut Writer, report: &Report) -
 /// Copies all keys. An import that is continued leaves out those that are equal already.
 pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), String> {
     let databases = source.databases()?;
-    report.begin("copied", total_keys(&databases));
+    report.begin("copied", total_keys(&databases).filter(|_| source.selection().pattern.is_none()));
     let mut written = Written::new();
     for database in databases {
         let mut scan = Scan::new(database.number);
         while let Some(mut names) = source.link.next_keys(&mut scan)? {
+            names.retain(|name| source.selection().matches(name));
             let count = names.len();
             if writer.is_continuing() {
                 names = comparing::differences(source, writer, database, names)?.into_keys().collect();
@@ -78,22 +79,22 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
             let read = source.read(database, names, false, |event| match event {
                 // A scan may return a key twice, so the target may have it already.
                 Event::Begin(key) => {
-                    let may_exist = written.note(database.number, &key.name) || writer.is_continuing();
+                    let may_exist = written.note(database.into, &key.name) || writer.is_continuing();
                     match may_exist && key.kind != Kind::String {
-                        true => writer.write(database.number, &key.name, &[b"DEL", &key.name]),
+                        true => writer.write(database.into, &key.name, &[b"DEL", &key.name]),
                         false => Ok(()),
                     }
                 }
                 Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
-                    if key.end_ms.is_none() && writer.is_ordinary(database.number, &key.name, &text) =>
+                    if key.end_ms.is_none() && writer.is_ordinary(database.into, &key.name, &text) =>
                 {
                     strings.extend([key.name.clone(), text]);
                     Ok(())
                 }
-                event => copy(event, database.number, writer),
+                event => copy(event, database.into, writer),
             });
             if read.is_ok() || source.eviction.has_happened {
-                writer.set_all(database.number, &strings)?;
+                writer.set_all(database.into, &strings)?;
             }
             read?;
             report.advance(count, 0);

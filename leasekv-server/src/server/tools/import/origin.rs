@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
+use super::selection::Selection;
 use super::url::Url;
-use crate::redis::database::DATABASES;
 use crate::server::config::password::white_space_warning;
 use crate::server::process::{logging, tls};
 use leasekv::text;
@@ -21,8 +21,7 @@ pub struct Origin {
     pub(super) url: Url,
     /// Present for `rediss://`.
     pub(super) tls: Option<Arc<ClientConfig>>,
-    /// The only database to copy.
-    pub(super) database: Option<usize>,
+    pub(super) selection: Selection,
 }
 
 impl Origin {
@@ -34,7 +33,7 @@ impl Origin {
     pub fn read(source: &str, options: &BTreeMap<&str, String>) -> Result<Option<Origin>, String> {
         let path = |name: &str| options.get(name).map(Path::new);
         if !source.contains("://") && Path::new(source).exists() || source == "-" {
-            return match options.keys().find(|name| name.starts_with("source-") || **name == "database") {
+            return match options.keys().find(|name| name.starts_with("source-")) {
                 Some(name) => Err(format!("--{name} works only with a URL, not with a file")),
                 None => Ok(None),
             };
@@ -72,18 +71,18 @@ impl Origin {
             }
             (true, ..) => return Err("--source-cert and --source-key must be given together".to_owned()),
         };
-        let database = options.get("database").map(|text| {
-            let number = text.parse().ok().filter(|number| *number < DATABASES);
-            number.ok_or(format!("--database {text:?}: expected a number from 0 to {}", DATABASES - 1))
-        });
-        Ok(Some(Origin { url, tls, database: database.transpose()? }))
+        let selection = Selection::read(options)?;
+        if selection.existing.is_some() {
+            return Err("--existing works only with a backup, not with a URL".to_owned());
+        }
+        Ok(Some(Origin { url, tls, selection }))
     }
 
     /// Identifies the source when an import is continued.
     pub(super) fn name(&self) -> String {
-        match self.database {
+        self.selection.name(match self.selection.database {
             Some(database) => format!("database {database} at {}", self.url.address),
             None => self.url.address.clone(),
-        }
+        })
     }
 }

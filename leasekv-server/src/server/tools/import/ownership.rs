@@ -17,7 +17,7 @@ use super::link::Scan;
 use super::report::{Report, counted};
 use super::target::Target;
 
-/// The key in database 0 that exists while an import is not finished.
+/// The key that exists while an import is not finished: in the database of `--into`, or else in database 0.
 pub(super) const MARKER: &str = "leasekv:import";
 /// The first byte of an element with fingerprints. No mark begins with it.
 const TAG: u8 = b'#';
@@ -71,7 +71,10 @@ pub(super) fn foreign(
     let (mut from, mut position) = (0, 0);
     while !keys.is_empty() {
         let [first, last] = [from, from + ELEMENTS_PER_READ - 1].map(|it| it.to_string());
-        let reply = target.ask_one(0, &[b"LRANGE", MARKER.as_bytes(), first.as_bytes(), last.as_bytes()])?;
+        let reply = target.ask_one(
+            target.dialer.marker_database,
+            &[b"LRANGE", MARKER.as_bytes(), first.as_bytes(), last.as_bytes()],
+        )?;
         let Value::List(elements) = reply else {
             return Err(format!("the target does not return the key {MARKER}: {}", reply.problem()));
         };
@@ -141,10 +144,11 @@ fn for_each_key(
     scope: Range<usize>,
     mut visit: impl FnMut(&mut Target, usize, &[u8]) -> Result<bool, String>,
 ) -> Result<(), String> {
+    let marker = (target.dialer.marker_database, MARKER.as_bytes());
     for database in scope {
         let mut scan = Scan::new(database);
         while let Some(keys) = target.next_keys(&mut scan)? {
-            for key in keys.iter().filter(|key| (database, &key[..]) != (0, MARKER.as_bytes())) {
+            for key in keys.iter().filter(|key| (database, &key[..]) != marker) {
                 if !visit(target, database, key)? {
                     return Ok(());
                 }

@@ -120,6 +120,15 @@ impl Report {
         !lost.is_empty() && lost.contains(&self.hasher.hash_one((database, key)))
     }
 
+    pub(super) fn has_losses(&self) -> bool {
+        !self.state.borrow().lost.is_empty()
+    }
+
+    /// Names a key that was not restored, because the target has it. `count` includes it.
+    pub(super) fn existing(&self, database: usize, key: &[u8], count: u64) {
+        self.say_first(count, || format!("kept: {}: the target already has it", named(database, key)));
+    }
+
     pub(super) fn differs(&self, database: usize, key: &[u8], how: &str) {
         self.state.borrow_mut().differing += 1;
         let count = self.state.borrow().differing;

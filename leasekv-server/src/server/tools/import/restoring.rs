@@ -4,10 +4,12 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::path::PathBuf;
 
-use super::extras;
 use super::ownership::{Fingerprint, Listing};
-use super::report::Report;
+use super::report::{Report, counted};
+use super::selection::Selection;
 use super::writer::Writer;
+use super::{extras, staging};
+use crate::redis::database::DATABASES;
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
 
@@ -34,11 +36,14 @@ impl BackupFile {
 }
 
 /// A backup that was checked.
-pub(super) struct Backup {
+pub(super) struct Backup<'a> {
     file: File,
     /// The file's name in messages.
     shown: String,
     contents: Contents,
+    selection: &'a Selection,
+    /// The number of its keys that are selected.
+    selected: u64,
 }
 
 #[derive(PartialEq, Eq)]
@@ -46,13 +51,6 @@ struct Contents {
     keys: u64,
     checksum: String,
     is_sealed: bool,
-}
-
-/// What has become of a backup's keys.
-pub(super) struct Restored {
-    pub keys: u64,
-    /// The number of further keys, whose lifetimes were over.
-    pub expired: u64,
 }
 
 /// A request of a backup, other than `SELECT`.
@@ -63,6 +61,16 @@ struct Request<'a> {
 }
 
 impl Request<'_> {
+    /// Whether it is the first request for its key.
+    fn is_first(&self) -> bool {
+        matches!(self.words[0], b"SET" | b"DEL")
+    }
+
+    fn is_selected(&self, selection: &Selection) -> bool {
+        let is_wanted = selection.database.is_none_or(|only| only == self.database) && selection.matches(self.key);
+        selection.is_default() || is_wanted && !extras::is_extra(self.words) && !staging::is_internal(self.key)
+    }
+
     /// The Unix time at which it lets its key expire, in milliseconds.
     fn end_ms(&self) -> Option<i64> {
         let [b"PEXPIREAT", _, time] = *self.words else { return None };
@@ -82,28 +90,79 @@ impl Request<'_> {
     }
 }
 
-impl Backup {
-    pub(super) fn check(BackupFile { file, shown }: BackupFile, report: &Report) -> Result<Backup, String> {
+impl<'a> Backup<'a> {
+    pub(super) fn check(
+        BackupFile { file, shown }: BackupFile,
+        selection: &'a Selection,
+        report: &Report,
+    ) -> Result<Backup<'a>, String> {
         report.begin("checked", None);
-        let contents = read(&file, &shown, report, |_| Ok(()));
+        let (mut selected, mut left_out, mut has_extras) = (0, [0; DATABASES], false);
+        let (mut last, mut is_scattered) = (None, false);
+        let contents = read(&file, &shown, report, |request| {
+            if extras::is_extra(request.words) {
+                has_extras = true;
+            } else if !selection.is_default() {
+                let key = Some(Fingerprint::of(request.database, request.key));
+                is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
+            }
+            if request.is_first() && request.is_selected(selection) {
+                selected += 1;
+            } else if let Some(keys) = left_out.get_mut(request.database).filter(|_| request.is_first()) {
+                *keys += 1;
+            }
+            Ok(())
+        });
         let contents = contents.map_err(|problem| format!("{problem}. Nothing was imported"))?;
         report.end();
+        if is_scattered {
+            let flaw = Flaw::Foreign("the requests for a key do not follow each other, beginning with SET or DEL");
+            return Err(format!("{shown}: {flaw}. Nothing was imported"));
+        }
         if !contents.is_sealed {
             report.say(&format!("warning: {shown}: {}", Flaw::Unsealed { keys: contents.keys }));
         }
-        Ok(Backup { file, shown, contents })
+        for (database, keys) in left_out.into_iter().enumerate().filter(|(_, keys)| *keys > 0) {
+            report.say(&format!("left out: {} of database {database}", counted(keys, "key")));
+        }
+        if has_extras && !selection.is_default() {
+            report.say("left out: the backup's scripts and settings");
+        }
+        if selected == 0 && contents.keys > 0 {
+            report.say("warning: none of the backup's keys is selected");
+        }
+        Ok(Backup { file, shown, contents, selection, selected })
     }
 
     /// Identifies the backup when an import is continued.
     pub(super) fn name(&self) -> String {
-        format!("the backup whose SHA-256 begins with {}", &self.contents.checksum[..16])
+        let database = self.selection.database.map_or(String::new(), |number| format!("database {number} of "));
+        self.selection.name(format!("{database}the backup whose SHA-256 begins with {}", &self.contents.checksum[..16]))
     }
 
-    /// Writes all keys. The first request for each key replaces it, so this can be repeated.
-    pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<Restored, String> {
-        report.begin("copied", Some(self.contents.keys));
-        let mut expired = 0;
-        let contents = read(&self.file, &self.shown, report, |request| {
+    /// Writes the selected keys, and returns a summary. The first request for each key replaces it, so this can be
+    /// repeated.
+    pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, String> {
+        report.begin("copied", Some(self.selected));
+        let earlier = writer.staging().map_or(0, |staging| staging.earlier);
+        let (mut begun, mut expired) = (0, 0);
+        // The database and the name of the key that is being written.
+        let mut open: Option<(usize, Vec<u8>)> = None;
+        let contents = read(&self.file, &self.shown, &Report::new(), |mut request| {
+            if !request.is_selected(self.selection) {
+                return Ok(());
+            }
+            request.database = self.selection.into.unwrap_or(request.database);
+            begun += u64::from(request.is_first());
+            report.advance(request.is_first().into(), 0);
+            if earlier > 0 && begun <= earlier {
+                return Ok(());
+            }
+            if request.is_first()
+                && let Some((database, key)) = open.replace((request.database, request.key.to_vec()))
+            {
+                writer.end_key(database, &key)?;
+            }
             writer.advance();
             expired += u64::from(request.end_ms().is_some_and(|end_ms| end_ms <= writer.target_ms()));
             request.write(writer)
@@ -111,13 +170,22 @@ impl Backup {
         if contents != self.contents {
             return Err(format!("{}: it has changed during the import", self.shown));
         }
+        if let Some((database, key)) = open {
+            writer.end_key(database, &key)?;
+        }
+        writer.end_staging(self.selection.scope());
         writer.drain()?;
         report.end();
-        Ok(Restored { keys: contents.keys.saturating_sub(expired), expired })
+        let keys = counted(contents.keys.saturating_sub(expired), "key");
+        Ok(match (writer.staging(), expired) {
+            (Some(staging), _) => staging.summary(),
+            (None, 0) => format!("restored {keys}\n"),
+            (None, _) => format!("restored {keys}; {} had expired\n", counted(expired, "key")),
+        })
     }
 }
 
-impl Listing for Backup {
+impl Listing for Backup<'_> {
     fn list(&self, position: u64, visit: &mut dyn FnMut(Fingerprint)) -> Result<(), String> {
         let mut count = 0;
         let listed = read(&self.file, &self.shown, &Report::new(), |request| {

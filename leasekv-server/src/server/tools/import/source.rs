@@ -18,6 +18,7 @@ use super::link::{Arrival, Dialer, Link, Scan};
 use super::origin::{Origin, PASSWORD_VARIABLE};
 use super::reading::{Extras, Failure, Key, Kind, PART_BYTES, Part, Query, Reading};
 use super::report::{Report, counted, named};
+use super::selection::Selection;
 use super::url::Url;
 use crate::redis::slot::SLOTS;
 use crate::server::process::tls;
@@ -183,6 +184,8 @@ impl Dialer for SourceDialer<'_> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Database {
     pub number: usize,
+    /// The target's database that gets its keys.
+    pub into: usize,
     pub keys: Option<u64>,
     /// The number of keys that are known to have a lifetime.
     expiring_keys: u64,
@@ -282,7 +285,7 @@ impl<'a> Source<'a> {
         if info.info("role") == Some("slave") {
             report.say("the source is a replica: it may lack its master's last writes");
         }
-        if info.info("role").is_none() && origin.database.is_none() {
+        if info.info("role").is_none() && origin.selection.database.is_none() {
             let refusal = link.retry(|connection| connection.select(1))?;
             if refusal.as_ref().is_some_and(|error| matches!(ErrorReply::parse(error), ErrorReply::UnknownCommand)) {
                 report.say("warning: the source allows neither INFO nor SELECT, so only its database 0 is copied");
@@ -298,7 +301,7 @@ impl<'a> Source<'a> {
             Source { link, eviction, has_expiry_times, has_sizes: true, budget_bytes, keys_at_start: None, report };
         let databases = source.databases()?;
         source.keys_at_start = total_keys(&databases);
-        if let (Some(named), None) = (origin.url.database, origin.database)
+        if let (Some(named), None) = (origin.url.database, origin.selection.database)
             && databases.iter().any(|it| it.number != named && it.keys != Some(0))
         {
             report.say(&format!(
@@ -308,9 +311,13 @@ impl<'a> Source<'a> {
         Ok(source)
     }
 
+    pub(super) fn selection(&self) -> &'a Selection {
+        &self.link.dialer.origin.selection
+    }
+
     /// Lists the databases to copy. Any that is left out has no keys.
     pub(super) fn databases(&mut self) -> Result<Vec<Database>, String> {
-        let (name, only) = (self.link.dialer.name(), self.link.dialer.origin.database);
+        let (name, only) = (self.link.dialer.name(), self.link.dialer.origin.selection.database);
         let info = self.link.ask_one(0, &[b"INFO", b"keyspace"])?;
         // Such as `db0:keys=3,expires=0,avg_ttl=0,subexpiry=0`.
         let lines = info.info_lines().filter_map(|(name, line)| Some((name.strip_prefix("db")?.parse().ok()?, line)));
@@ -341,7 +348,8 @@ impl<'a> Source<'a> {
                 Some(count) => count != "0",
                 None => !is_unknown && (!is_listed || !matches!(probe, Value::Error(_))),
             };
-            databases.push(Database { number, keys, expiring_keys, has_field_lifetimes });
+            let into = self.selection().into.unwrap_or(number);
+            databases.push(Database { number, into, keys, expiring_keys, has_field_lifetimes });
         }
         Ok(databases)
     }

@@ -31,6 +31,8 @@ pub(super) struct TargetDialer<'a> {
     pub max_request_bytes: usize,
     /// How far the last leader's clock is ahead of ours.
     pub clock_offset_ms: i64,
+    /// The database that has the marker of the import.
+    pub marker_database: usize,
 }
 
 impl TargetDialer<'_> {
@@ -108,13 +110,14 @@ impl Dialer for TargetDialer<'_> {
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn to(destination: &'a Destination, report: &'a Report) -> Target<'a> {
+    pub(super) fn to(destination: &'a Destination, marker_database: usize, report: &'a Report) -> Target<'a> {
         let dialer = TargetDialer {
             destination,
             addresses: destination.at.clone().into(),
             held_since: None,
             max_request_bytes: usize::MAX,
             clock_offset_ms: 0,
+            marker_database,
         };
         Link::new(dialer, destination.timeout, report)
     }

@@ -14,6 +14,8 @@ use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
 use super::link::{Dialer, Link};
 use super::ownership::{self, Fingerprint, Listing, MARKER};
 use super::report::{Report, counted};
+use super::selection::{Existing, Selection};
+use super::staging::Staging;
 use super::target::Target;
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
@@ -26,6 +28,8 @@ const NOTE_TAG: &str = "!";
 /// A batch is sent when it has this size or this many requests.
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_REQUESTS: usize = 20_000;
+/// The same for a target that may be in use. Its other clients wait while a batch runs.
+const SHORT_BATCH_REQUESTS: usize = 4_000;
 /// A longer request may not fit into a transaction with others.
 const MAX_BATCHED_BYTES: usize = MAX_VALUE_BYTES - 2 * BATCH_BYTES;
 /// The size to which strings and lists of elements are split.
@@ -70,13 +74,21 @@ struct Note {
     key: Range<usize>,
     /// The last word, as a time on the import's clock. Each leader gets it in its own time.
     time_ms: Option<i64>,
+    /// Whether the request is a [`Staging::rename`].
+    is_rename: bool,
 }
 
 impl Batch {
+    /// A batch begins and ends in the marker's database.
+    fn new(marker_database: usize) -> Batch {
+        Batch { database: marker_database, ..Batch::default() }
+    }
+
     fn push(&mut self, database: usize, key: &[u8], words: &[&[u8]], time_ms: Option<i64>) {
         self.select(database);
         self.requests.push(words);
-        self.notes.push(Note { database, key: self.keys.len()..self.keys.len() + key.len(), time_ms });
+        let range = self.keys.len()..self.keys.len() + key.len();
+        self.notes.push(Note { database, key: range, time_ms, is_rename: false });
         self.keys.extend(key);
     }
 
@@ -131,6 +143,19 @@ fn refusal(error: &str) -> Trouble {
     })
 }
 
+fn not_empty(keys: u64, selection: &Selection, is_backup: bool) -> String {
+    let place = selection.database.map_or(String::new(), |_| format!(" in database {}", selection.scope().start));
+    let advice = match is_backup {
+        true => "Say with --existing keep or --existing replace what becomes of keys that both sides have, or fill",
+        false => "You can fill",
+    };
+    format!(
+        "the target is not empty: it has {} already{place}. Nothing was imported. {advice} an empty database with \
+         --database N --into M",
+        counted(keys, "key")
+    )
+}
+
 /// The marks that the batches append to the marker.
 struct Marks {
     /// Distinguishes this process from other imports.
@@ -152,7 +177,7 @@ impl Marks {
 
     /// Sends the present batch. Returns `false` if the target has applied it already.
     fn send(&self, batch: &Batch, connection: &mut Connection) -> Result<bool, Trouble> {
-        if let Some(error) = connection.select(0)? {
+        if let Some(error) = connection.select(batch.database)? {
             return Err(refusal(&error));
         }
         if let Value::Error(error) = connection.call(&[b"WATCH", MARKER.as_bytes()])? {
@@ -167,8 +192,10 @@ impl Marks {
             number => found.bytes() == self.text(number - 1).as_bytes(),
         };
         if !is_next {
-            let problem =
-                format!("another import has taken over, or a client has changed the key {MARKER} in the target");
+            let problem = format!(
+                "another import has taken over, or a client has changed the key {MARKER} in the target{}",
+                if found == Value::Null { ". That key is gone, as after a flush" } else { "" }
+            );
             return Err(Trouble::Lasting(problem));
         }
         connection.send(&batch.encode(connection.clock_offset_ms.unwrap_or(0))).map(|()| true)
@@ -184,45 +211,92 @@ pub(super) struct Writer<'a> {
     is_continuing: bool,
     /// The position in a source that is a [`Listing`].
     position: Option<u64>,
+    /// Present if a backup is restored into a cluster that may be in use.
+    staging: Option<Staging>,
+    batch_requests: usize,
     report: &'a Report,
 }
 
 impl<'a> Writer<'a> {
-    /// Checks that the databases in `scope` are empty, or have only an unfinished import from `source`. Stores the marker.
+    /// Checks that the selected databases are empty, have an unfinished import from `source`, or may have keys. Stores the
+    /// marker.
     pub(super) fn begin(
         destination: &'a Destination,
         source: String,
-        scope: Range<usize>,
+        selection: &Selection,
         listing: Option<&dyn Listing>,
         report: &'a Report,
     ) -> Result<Writer<'a>, String> {
-        let mut target = Target::to(destination, report);
-        let marker = target.ask_one(0, &LAST_MARK)?;
-        let is_continuing = match (Marks::source_of(&marker), target.count(scope.clone())?) {
+        let database = selection.marker_database();
+        let mut target = Target::to(destination, database, report);
+        let staging = (listing.is_some() && !selection.is_default())
+            .then(|| Staging::new(&source, selection.existing.unwrap_or(Existing::Keep)));
+        let marker = target.ask_one(database, &LAST_MARK)?;
+        let is_continuing = match (Marks::source_of(&marker), target.count(selection.scope())?) {
             (Some(earlier), _) if earlier == source => true,
             (Some(earlier), _) => {
                 return Err(format!(
-                    "the target is not empty: it has an unfinished import from {earlier}. Continue that one, or delete its \
-                     keys and the key {MARKER} in database 0"
+                    "the target is not empty: it has an unfinished import from {earlier}. Continue that one, or delete \
+                     {}the key {MARKER} in database {database}",
+                    if selection.existing.is_some() { "" } else { "its keys and " }
                 ));
             }
-            (None, 0) => false,
-            (None, keys) => {
-                let keys = counted(keys, "key");
-                return Err(format!("the target is not empty: it has {keys} already. Nothing was imported"));
-            }
+            (None, keys) if keys == 0 || selection.existing.is_some() => false,
+            (None, keys) => return Err(not_empty(keys, selection, listing.is_some())),
         };
-        if is_continuing {
-            ownership::check(&mut target, scope, listing, report)?;
+        if is_continuing && staging.is_none() {
+            ownership::check(&mut target, selection.scope(), listing, report)?;
         }
         report.say(&format!("{} from {source}", if is_continuing { "continuing the import" } else { "importing" }));
-        let marks = Marks { run: rand::random(), source, number: 0 };
-        let position = listing.map(|_| 0);
-        let mut writer =
-            Writer { target, marks, filling: Batch::default(), sent: None, is_continuing, position, report };
+        let mut writer = Writer {
+            target,
+            marks: Marks { run: rand::random(), source, number: 0 },
+            filling: Batch::new(database),
+            sent: None,
+            is_continuing,
+            position: (listing.is_some() && staging.is_none()).then_some(0),
+            staging,
+            batch_requests: if selection.is_default() { BATCH_REQUESTS } else { SHORT_BATCH_REQUESTS },
+            report,
+        };
         writer.send()?;
         writer.drain()?;
+        // From here on, no batch of an earlier run can change the note.
+        if let Some(mut staging) = writer.staging.take() {
+            staging.earlier = writer.note()?.and_then(|note| note.parse().ok()).unwrap_or(0);
+            writer.staging = Some(staging);
+        }
         Ok(writer)
+    }
+
+    pub(super) fn staging(&self) -> Option<&Staging> {
+        self.staging.as_ref()
+    }
+
+    /// With [`Staging`], gives the value that was written for `key` that name.
+    pub(super) fn end_key(&mut self, database: usize, key: &[u8]) -> Result<(), String> {
+        let Some(staging) = self.staging.as_mut().filter(|_| !self.report.is_lost(database, key)) else {
+            return Ok(());
+        };
+        self.filling.push(database, key, &staging.rename(key), None);
+        self.filling.notes.last_mut().expect("it was pushed").is_rename = true;
+        staging.finished += 1;
+        self.send_if_full()
+    }
+
+    /// With [`Staging`], deletes the last value of each database, if it was not renamed.
+    pub(super) fn end_staging(&mut self, databases: Range<usize>) {
+        if let Some(Staging { name, .. }) = &self.staging {
+            databases.for_each(|database| self.filling.push(database, &name.0, &[b"DEL", &name.0], None));
+        }
+    }
+
+    fn marker_database(&self) -> usize {
+        self.target.dialer.marker_database
+    }
+
+    fn is_marker(&self, database: usize, key: &[u8]) -> bool {
+        (database, key) == (self.marker_database(), MARKER.as_bytes())
     }
 
     pub(super) fn is_continuing(&self) -> bool {
@@ -236,7 +310,8 @@ impl<'a> Writer<'a> {
 
     /// Returns the last note that an earlier run has left.
     pub(super) fn note(&mut self) -> Result<Option<String>, String> {
-        let first = self.settled_target()?.ask_one(0, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
+        let database = self.marker_database();
+        let first = self.settled_target()?.ask_one(database, &[b"LINDEX", MARKER.as_bytes(), b"0"])?;
         Ok(String::from_utf8_lossy(first.bytes()).strip_prefix(NOTE_TAG).map(str::to_owned))
     }
 
@@ -244,13 +319,19 @@ impl<'a> Writer<'a> {
     pub(super) fn set_note(&mut self, note: Option<String>) {
         if let Some(note) = note {
             let key = MARKER.as_bytes();
-            self.filling.push(0, key, &[b"LPUSH", key, format!("{NOTE_TAG}{note}").as_bytes()], None);
+            self.filling.push(
+                self.marker_database(),
+                key,
+                &[b"LPUSH", key, format!("{NOTE_TAG}{note}").as_bytes()],
+                None,
+            );
         }
     }
 
     /// Whether another server shows the last batch, and so belongs to the target.
     pub(super) fn has_marked(&self, other: &mut Link<impl Dialer>) -> Result<bool, String> {
-        Ok(other.ask_one(0, &LAST_MARK)?.bytes() == self.marks.text(self.marks.number - 1).as_bytes())
+        let found = other.ask_one(self.marker_database(), &LAST_MARK)?;
+        Ok(found.bytes() == self.marks.text(self.marks.number - 1).as_bytes())
     }
 
     /// The target, for reading. It may lack the writes since the last [`drain`](Self::drain).
@@ -351,10 +432,13 @@ impl<'a> Writer<'a> {
         if self.report.is_lost(database, key) {
             return Ok(());
         }
+        let name = self.staging.as_ref().map(|staging| staging.name);
+        let staged = name.as_ref().map(|name| name.redirect(words));
+        let words = staged.as_deref().unwrap_or(words);
         let (bytes, limit) = (request_bytes(words) + ms.map_or(0, |_| 20), self.target.dialer.max_request_bytes);
         if database >= DATABASES {
             return self.give_up(database, key, &format!("the target has only the databases 0 to {}", DATABASES - 1));
-        } else if (database, key) == (0, MARKER.as_bytes()) {
+        } else if self.is_marker(database, key) {
             return self.give_up(database, key, "it marks an unfinished import");
         } else if !self.fits_key(key) {
             return self.give_up(database, key, "its name is too long for the target's requests");
@@ -365,14 +449,18 @@ impl<'a> Writer<'a> {
                 &format!("an element exceeds the target's --max-request of {limit} bytes"),
             );
         }
-        if words[0] != b"DEL" {
+        if words[0] != b"DEL" && staged.is_none() {
             self.filling.created.push(Fingerprint::of(database, key));
         }
         if bytes > MAX_BATCHED_BYTES {
             return self.write_alone(database, key, words);
         }
         self.filling.push(database, key, words, ms);
-        match self.filling.requests.from(0).len() >= BATCH_BYTES || self.filling.notes.len() >= BATCH_REQUESTS {
+        self.send_if_full()
+    }
+
+    fn send_if_full(&mut self) -> Result<(), String> {
+        match self.filling.requests.from(0).len() >= BATCH_BYTES || self.filling.notes.len() >= self.batch_requests {
             true => self.send(),
             false => Ok(()),
         }
@@ -392,10 +480,10 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Names a key as not carried over, and removes what the target has of it.
+    /// Names a key as not carried over, and removes what the import has written under that name.
     pub(super) fn give_up(&mut self, database: usize, key: &[u8], reason: &str) -> Result<(), String> {
-        let may_exist = database < DATABASES && self.fits_key(key) && (database, key) != (0, MARKER.as_bytes());
-        if !self.report.lose(database, key, reason)? || !may_exist {
+        let may_exist = database < DATABASES && self.fits_key(key) && !self.is_marker(database, key);
+        if !self.report.lose(database, key, reason)? || !may_exist || self.staging.is_some() {
             return Ok(());
         }
         if self.filling.requests.from(0).len() >= BATCH_BYTES {
@@ -408,19 +496,21 @@ impl<'a> Writer<'a> {
     /// Sends the batch that is being filled, once the one before is applied.
     fn send(&mut self) -> Result<(), String> {
         self.settle()?;
-        let mut batch = std::mem::take(&mut self.filling);
+        self.set_note(self.staging.as_ref().and_then(|staging| staging.note(self.report)));
+        let database = self.marker_database();
+        let mut batch = std::mem::replace(&mut self.filling, Batch::new(database));
         let (key, text) = (MARKER.as_bytes(), self.marks.text(self.marks.number));
         if batch.is_last {
-            batch.push(0, key, &[b"DEL", key], None);
+            batch.push(database, key, &[b"DEL", key], None);
         } else {
             let elements = match self.position {
                 Some(position) => vec![ownership::position_element(position)],
                 None => ownership::elements(std::mem::take(&mut batch.created), self.room(key)),
             };
             for element in elements {
-                batch.push(0, key, &[b"RPUSH", key, &element], None);
+                batch.push(database, key, &[b"RPUSH", key, &element], None);
             }
-            batch.push(0, key, &[b"RPUSH", key, text.as_bytes()], None);
+            batch.push(database, key, &[b"RPUSH", key, text.as_bytes()], None);
         }
         self.report.advance(0, batch.requests.from(0).len());
         self.offer(batch)
@@ -452,8 +542,13 @@ impl<'a> Writer<'a> {
             };
             self.note_applied();
             for (note, reply) in batch.notes.iter().zip(replies) {
-                if let Value::Error(error) = reply {
-                    let key = &batch.keys[note.key.clone()];
+                let key = &batch.keys[note.key.clone()];
+                let error = match (&mut self.staging, reply) {
+                    (Some(staging), reply) if note.is_rename => staging.count(note.database, key, reply, self.report),
+                    (_, Value::Error(error)) => Some(error),
+                    _ => None,
+                };
+                if let Some(error) = error {
                     self.give_up(note.database, key, &format!("the target refuses it: {error}"))?;
                 }
             }

@@ -1,0 +1,79 @@
+//! The options that say which keys an import takes, and where it puts them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::redis::database::DATABASES;
+use crate::redis::glob;
+
+/// What becomes of a key that both a backup and the target have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Existing {
+    Keep,
+    Replace,
+}
+
+/// The default is all keys, each into the database that it comes from.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Selection {
+    /// The source's only database to copy.
+    pub database: Option<usize>,
+    /// The database that gets its keys, and the marker.
+    pub into: Option<usize>,
+    pub pattern: Option<String>,
+    /// `None` if the target's databases must be empty.
+    pub existing: Option<Existing>,
+}
+
+impl Selection {
+    /// Reads the options of `import` by name.
+    pub(super) fn read(options: &BTreeMap<&str, String>) -> Result<Selection, String> {
+        let [database, into] = ["database", "into"].map(|name| {
+            let number = options.get(name).map(|text| {
+                let number = text.parse().ok().filter(|number| *number < DATABASES);
+                number.ok_or(format!("--{name} {text:?}: expected a number from 0 to {}", DATABASES - 1))
+            });
+            number.transpose()
+        });
+        let (database, into) = (database?, into?);
+        if into.is_some() && database.is_none() {
+            return Err("--into needs --database N, the database that the keys come from; usually 0".to_owned());
+        }
+        let existing = match options.get("existing") {
+            None => None,
+            Some(text) if text.eq_ignore_ascii_case("keep") => Some(Existing::Keep),
+            Some(text) if text.eq_ignore_ascii_case("replace") => Some(Existing::Replace),
+            Some(text) => return Err(format!("--existing {text:?}: expected keep or replace")),
+        };
+        Ok(Selection { database, into, pattern: options.get("match").cloned(), existing })
+    }
+
+    pub(super) fn is_default(&self) -> bool {
+        *self == Selection::default()
+    }
+
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
+        self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern.as_bytes(), key))
+    }
+
+    /// The target's databases that get keys.
+    pub(super) fn scope(&self) -> Range<usize> {
+        self.into.or(self.database).map_or(0..DATABASES, |only| only..only + 1)
+    }
+
+    /// The target's database that has the marker.
+    pub(super) fn marker_database(&self) -> usize {
+        self.into.unwrap_or(0)
+    }
+
+    /// Identifies an import from `source` when it is continued.
+    pub(super) fn name(&self, source: String) -> String {
+        let options = [
+            self.into.filter(|into| Some(*into) != self.database).map(|into| format!("--into {into}")),
+            self.pattern.as_ref().map(|pattern| format!("--match {pattern:?}")),
+            self.existing.map(|it| format!("--existing {}", if it == Existing::Keep { "keep" } else { "replace" })),
+        ];
+        let options: Vec<String> = options.into_iter().flatten().collect();
+        if options.is_empty() { source } else { format!("{source}, with {}", options.join(" ")) }
+    }
+}
