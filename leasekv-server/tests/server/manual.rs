@@ -1,9 +1,10 @@
 //! Runs the manual's commands for backups, and those that the Docker image makes of its arguments.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rustix::process::Signal;
 
@@ -17,10 +18,10 @@ const BACKUP_PAGE: &str = include_str!("../../../docs/server/backup.md");
 const KUBERNETES_PAGE: &str = include_str!("../../../docs/server/kubernetes.md");
 const MANIFEST: &str = include_str!("../../packaging/kubernetes.yaml");
 const DOCKERFILE: &str = include_str!("../../packaging/Dockerfile");
-const CONFIG: &str = "/etc/leasekv/server.conf";
+pub(crate) const CONFIG: &str = "/etc/leasekv/server.conf";
 
 /// The first block of code on a page that contains `part`.
-fn block<'a>(page: &'a str, part: &str) -> &'a str {
+pub(crate) fn block<'a>(page: &'a str, part: &str) -> &'a str {
     let found = page.split("```").skip(1).step_by(2).find(|it| it.contains(part)).expect(part);
     found.split_once('\n').expect("a language").1
 }
@@ -34,7 +35,7 @@ fn nested(yaml: &str, start: &str) -> String {
 }
 
 /// A shell that runs in `directory`, finds the server's program, and has the members' password.
-fn shell(script: &str, directory: &Path, password: &str) -> Command {
+pub(crate) fn shell(script: &str, directory: &Path, password: &str) -> Command {
     let programs = Path::new(PROGRAM).parent().expect("a directory").display();
     let mut shell = Command::new("sh");
     shell.args(["-c", script]).current_dir(directory).env("LEASEKV_PASSWORD", password);
@@ -47,22 +48,61 @@ fn backups(directory: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|it| it == "resp")).collect()
 }
 
-/// Checks a nightly job: it replaces an outdated backup, but only by a whole one.
-fn assert_is_nightly(mut job: Command, directory: &Path, stop_cluster: impl FnOnce()) {
-    let outdate = |path: &Path| {
-        let long_ago = SystemTime::now() - Duration::from_secs(20 * 24 * 3_600);
-        File::options().create(true).append(true).open(path).and_then(|it| it.set_modified(long_ago)).expect("a file");
+/// Checks a nightly job: it replaces an outdated backup, but only by a whole one that has not lost most keys.
+///
+/// `submit` sends a request to the cluster, which has one key. `accept` gets the job's complaint, and accepts the drop.
+fn assert_is_nightly(job: &mut Command, directory: &Path, submit: impl Fn(&[&str]) -> Value, accept: impl Fn(&str)) {
+    let mut next_night = |days, status| {
+        let_pass(directory, days);
+        run_with_status(job, status)
     };
-    outdate(&directory.join("old.resp"));
-    assert!(run_with_status(&mut job, 0).contains("origin: the leader"));
-    let [made] = &backups(directory)[..] else { panic!("{:?}", backups(directory)) };
-    let backup = fs::read(made).expect("a file");
-    assert!(run_with_input(PROGRAM, "--check-backup -", &backup, 0).contains("is whole, with 1 key"));
+    let contents = || backups(directory).iter().map(|it| fs::read(it).expect("a file")).collect::<BTreeSet<_>>();
+    let assert_only = |keys: &str| {
+        let [backup] = &Vec::from_iter(contents())[..] else { panic!("{:?}", backups(directory)) };
+        assert!(run_with_input(PROGRAM, "--check-backup -", backup, 0).contains(&format!("is whole, with {keys}\n")));
+    };
+    assert!(next_night(1, 0).contains("origin: the leader"));
+    assert_only("1 key");
+    submit(&["MSET", "a", "1", "b", "1", "c", "1", "d", "1", "e", "1"]);
+    next_night(20, 0);
+    assert_only("6 keys");
+    submit(&["DEL", "a", "b", "c"]);
+    next_night(20, 0);
+    assert_only("3 keys");
 
-    outdate(made);
-    stop_cluster();
-    run_with_status(&mut job, 2);
-    assert!(backups(directory).len() == 1 && fs::read(made).expect("a file") == backup);
+    // A damaged file does not hide the last good backup.
+    let_pass(directory, 1);
+    fs::write(directory.join("cut off.resp"), "*2").expect("a file");
+    let good = contents();
+    submit(&["FLUSHALL"]);
+    for days in [1, 20] {
+        assert!(next_night(days, 1).contains("from 3 to 0"));
+        assert!(contents() == good);
+    }
+    submit(&["SET", "first", "kept"]);
+    let complaint = next_night(1, 1);
+    assert!(complaint.contains("from 3 to 1") && contents() == good);
+    accept(&complaint);
+    next_night(20, 0);
+    assert_only("1 key");
+    assert_eq!(fs::read_dir(directory).expect("a directory").count(), 1);
+}
+
+/// Makes all files older, and gives them names that today's cannot have.
+fn let_pass(directory: &Path, days: u64) {
+    for entry in fs::read_dir(directory).expect("a directory").collect::<Result<Vec<_>, _>>().expect("entries") {
+        let file = File::open(entry.path()).expect("a file");
+        let changed = file.metadata().and_then(|it| it.modified()).expect("a time");
+        file.set_modified(changed - Duration::from_secs(days * 24 * 3_600)).expect("a file");
+        fs::rename(entry.path(), directory.join(format!("0{}", entry.file_name().display()))).expect("a file");
+    }
+}
+
+fn assert_keeps_backups_without_a_cluster(job: &mut Command, directory: &Path) {
+    let_pass(directory, 20);
+    let before = backups(directory);
+    run_with_status(job, 2);
+    assert!(before.len() == 1 && backups(directory) == before);
 }
 
 #[test]
@@ -72,13 +112,20 @@ fn the_nightly_backup_for_systemd_works_while_its_own_member_is_stopped() {
     let config = format!("data = {}\nlisten = {}\n", cluster.data_dir(0).display(), cluster.address(0));
     fs::write(directory.path().join("server.conf"), config).expect("a file");
     let path = block(BACKUP_PAGE, "ExecStart=").lines().find_map(|it| it.strip_prefix("ExecStart=")).expect("a path");
-    let script = block(BACKUP_PAGE, &format!("# {path}\n")).replace(CONFIG, "server.conf");
+    let config = directory.path().join("server.conf").display().to_string();
+    let script = block(BACKUP_PAGE, &format!("# {path}\n")).replace(CONFIG, &config);
     let script = (0..3)
         .fold(script, |text, it| text.replace(&format!("10.0.0.{}:7001", it + 1), &cluster.address(it).to_string()));
     assert!(!script.contains(":7001"), "{script}");
-    assert_is_nightly(shell(&script, directory.path(), "unused"), directory.path(), || {
-        (1..3).for_each(|position| cluster.kill(position));
-    });
+    let volume = tempfile::tempdir().expect("a directory");
+    let mut job = shell(&script, volume.path(), "unused");
+    let accept = |complaint: &str| {
+        let command = complaint.split_once("If that is intended: ").expect("advice").1;
+        run_with_status(&mut shell(command, directory.path(), "unused"), 0);
+    };
+    assert_is_nightly(&mut job, volume.path(), |words| cluster.submit_with_retries(words), accept);
+    (1..3).for_each(|position| cluster.kill(position));
+    assert_keeps_backups_without_a_cluster(&mut job, volume.path());
 }
 
 #[test]
@@ -111,11 +158,18 @@ fn the_commands_for_backups_work_with_the_manifest() {
     });
     assert!(!script.contains(":7001"), "{script}");
     let volume = tempfile::tempdir().expect("a directory");
-    assert_is_nightly(shell(&script, volume.path(), pods.password), volume.path(), || {
-        for pod in 0..3 {
-            pods.stop(pod, Signal::KILL);
-        }
-    });
+    let new_job = || shell(&script, volume.path(), pods.password);
+    let accept = |_: &str| {
+        let setting = block(KUBERNETES_PAGE, "kubectl set env").split(' ').find(|it| it.starts_with("ACCEPT"));
+        let (name, value) = setting.and_then(|it| it.split_once('=')).expect("a variable");
+        run_with_status(new_job().env(name, value), 0);
+    };
+    let mut job = new_job();
+    assert_is_nightly(&mut job, volume.path(), |words| pods.submit(words), accept);
+    for pod in 0..3 {
+        pods.stop(pod, Signal::KILL);
+    }
+    assert_keeps_backups_without_a_cluster(&mut job, volume.path());
 }
 
 #[test]
