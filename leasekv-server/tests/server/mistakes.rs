@@ -7,4 +7,5 @@ mod import {
     pub(super) mod programs;
 }
 
+mod page;
 mod putting_back;
