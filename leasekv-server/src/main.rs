@@ -20,7 +20,7 @@ use leasekv_server::server::event_loop;
 use leasekv_server::server::process::logging;
 use leasekv_server::server::storage::replay::marker;
 use leasekv_server::server::tools::import::{self, Destination};
-use leasekv_server::server::tools::{dump, members, remote};
+use leasekv_server::server::tools::{dump, history, members, remote};
 
 fn main() -> ExitCode {
     let mut arguments: Vec<String> =
@@ -41,11 +41,22 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a server, `--dump` or `--check-backup`.
+/// Runs a server, `--dump`, `--list-writes` or `--check-backup`.
 fn server(arguments: Arguments) -> ExitCode {
     let settings = match read(arguments) {
         Ok(Task::CheckBackup(file)) => return check_backup(&file),
         Ok(Task::Dump { settings, at, timeout }) => return dump(&settings, at, timeout),
+        Ok(Task::DumpUntil { settings, until }) => {
+            return status(dump::from_history(&settings, &until, std::io::stdout().lock()));
+        }
+        Ok(Task::ListWrites { settings, since, until }) => {
+            return status(history::list_writes(
+                &settings,
+                since.as_deref(),
+                until.as_deref(),
+                std::io::stdout().lock(),
+            ));
+        }
         Ok(Task::Serve(settings)) => settings,
         Err(problem) => return complain(&problem, 2),
     };
@@ -64,6 +75,8 @@ fn server(arguments: Arguments) -> ExitCode {
 enum Task {
     Serve(Settings),
     Dump { settings: Settings, at: Option<Vec<String>>, timeout: Duration },
+    DumpUntil { settings: Settings, until: String },
+    ListWrites { settings: Settings, since: Option<String>, until: Option<String> },
     CheckBackup(String),
 }
 
@@ -71,6 +84,9 @@ enum Task {
 fn read(mut arguments: Arguments) -> Result<Task, String> {
     read_config_file(&mut arguments)?;
     let Arguments { given, own: found, .. } = arguments;
+    if ["list-writes", "since", "until"].iter().any(|name| found.contains_key(name)) {
+        return read_history_task(given, &found);
+    }
     match (found.get("check-backup"), found.contains_key("dump")) {
         (Some(_), true) => {
             Err("--dump and --check-backup are separate commands: make the backup, then check it".to_owned())
@@ -92,6 +108,27 @@ fn read(mut arguments: Arguments) -> Result<Task, String> {
     }
 }
 
+/// Like [`read`], for the tasks that read a member's history.
+fn read_history_task(given: GivenOptions, found: &BTreeMap<&str, String>) -> Result<Task, String> {
+    let (since, until) = (found.get("since").cloned(), found.get("until").cloned());
+    let settings = |option: &str, conflicts: &[&str]| match conflicts.iter().find(|name| found.contains_key(*name)) {
+        Some(&"at") => Err(format!("--{option} cannot be used with --at: it reads the directory --data of a member")),
+        Some(name) => Err(format!("--{option} cannot be used with --{name}")),
+        None => read_settings(given, found, Purpose::Dump),
+    };
+    if found.contains_key("list-writes") {
+        let settings = settings("list-writes", &["dump", "check-backup", "at", "timeout", SKIP_ENTRY.name])?;
+        return Ok(Task::ListWrites { settings, since, until });
+    }
+    match (since, until) {
+        (Some(_), _) => Err("--since works only with --list-writes".to_owned()),
+        (None, Some(until)) if found.contains_key("dump") => {
+            Ok(Task::DumpUntil { settings: settings("until", &["check-backup", "at"])?, until })
+        }
+        (None, _) => Err("--until works only with --dump or --list-writes".to_owned()),
+    }
+}
+
 /// Runs `--dump`.
 fn dump(settings: &Settings, at: Option<Vec<String>>, timeout: Duration) -> ExitCode {
     let to = std::io::stdout().lock();
@@ -102,6 +139,11 @@ fn dump(settings: &Settings, at: Option<Vec<String>>, timeout: Duration) -> Exit
             dump::from_member(settings, timeout, to)
         }
     };
+    status(done)
+}
+
+/// The exit status of a task that reads keys or writes. Prints its error, if any.
+fn status(done: Result<(), String>) -> ExitCode {
     done.map_or_else(|problem| complain(&problem, 2), |()| ExitCode::SUCCESS)
 }
 

@@ -22,6 +22,7 @@
 //! | [`log`] | reading the log |
 //! | [`directory`] | the whole directory: opening, writing, removing old files |
 //! | [`writer`] | a thread that writes, so that other threads need not wait for the disk |
+//! | [`history`] | reading old and present files together, while the replica runs |
 //! | [`inspect`] | a description of a directory's contents, for people |
 //! | `mistakes` | classic bugs that can be injected, to test the tests |
 
@@ -32,6 +33,7 @@ pub mod errors;
 pub mod files;
 mod frame;
 pub mod header;
+pub mod history;
 pub mod inspect;
 pub mod item;
 mod listing;

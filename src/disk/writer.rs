@@ -307,6 +307,17 @@ impl State {
     }
 }
 
+/// A batch that repeats in the log what a leader's snapshot through `index` says: all earlier entries are void. Recovery
+/// does not need it. But a link to the open segment, as in a copy of the [history](super::history), shows the later
+/// writes without that snapshot, and their commit index would seem to confirm the void entries.
+fn discard_log(index: u64) -> Batch {
+    let mut batch = Batch::new();
+    batch.truncate_after(0);
+    // This one only tells the directory where the log ends.
+    batch.truncate_after(index);
+    batch
+}
+
 impl<W: Fn()> Worker<W> {
     fn work<F: Files>(&self, mut directory: Directory<F>) {
         let mut compaction = None;
@@ -353,6 +364,7 @@ impl<W: Fn()> Worker<W> {
         if let Some(format) = turn.format {
             directory.raise_format(format)?;
         }
+        let discarding = turn.snapshot.as_ref().map(|(meta, _)| discard_log(meta.index));
         if let Some((meta, pieces)) = turn.snapshot {
             *compaction = None;
             directory.begin_snapshot(&meta)?;
@@ -363,7 +375,7 @@ impl<W: Fn()> Worker<W> {
             self.report_snapshot(directory, turn.compaction.is_some());
         }
         if !turn.batches.is_empty() {
-            directory.write(&turn.batches)?;
+            directory.write(discarding.iter().chain(&turn.batches))?;
             self.report(|progress| {
                 progress.durable = turn.number;
                 progress.syncs += 1;

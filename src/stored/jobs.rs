@@ -12,7 +12,7 @@ use crate::disk::{Batch, HardState as StoredState, Job, SnapshotMeta};
 /// this replica is still catching up after starting empty.
 pub(super) const DATA_LOSS_GUARD_KEY: u8 = 1;
 /// The key of the on-disk metadata that the application attaches to each write, such as the commit index.
-pub(super) const ATTACHMENT_KEY: u8 = 2;
+pub const ATTACHMENT_KEY: u8 = 2;
 /// The lowest key under which the application may store its own metadata with [`set_metadata`]. Lower keys are
 /// reserved.
 pub const FIRST_METADATA_KEY: u8 = 3;

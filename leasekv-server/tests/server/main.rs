@@ -48,6 +48,7 @@ mod polling;
 mod reference;
 mod releases;
 mod renewing;
+mod rewinding;
 mod scripts;
 mod second_clusters;
 mod sentinel;

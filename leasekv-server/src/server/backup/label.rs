@@ -2,6 +2,7 @@
 //!
 //! It has four fields of the form `name: value`, with [`SEPARATOR`] between them. Only the last one may contain that.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ pub(crate) enum Origin<'a> {
     Memory(&'a str),
     /// A directory that no server uses.
     Directory(&'a Path),
+    /// The history in a directory, without the entries `skipped`. The label's time is then that of the keys, and `read_at`
+    /// is the present Unix time.
+    History { path: &'a Path, skipped: &'a BTreeSet<Index>, read_at: Duration },
 }
 
 /// Describes a backup that is made at the Unix time `now`. `clock` is that of its keys, after the entry `index`.
@@ -31,6 +35,17 @@ pub(crate) fn text(now: Duration, member: &Identity, index: Index, clock: Clock,
         Origin::Leader(address) => format!("the leader, member {} at {address}", member.id),
         Origin::Memory(address) => format!("the memory of member {} at {address}, whose files were removed", member.id),
         Origin::Directory(path) => directory(path, member, clock),
+        Origin::History { path, skipped, read_at } => {
+            let skipped: Vec<String> = skipped.iter().map(|index| format!(", without entry {}", index.0)).collect();
+            format!(
+                "the history of member {} in {}, before entry {}{}, read at {}",
+                member.id,
+                printable(&path.to_string_lossy()),
+                index.next().0,
+                skipped.concat(),
+                date(read_at.as_secs())
+            )
+        }
     };
     let fields: [String; FIELDS] = [
         format!("time: {}", date(now.as_secs())),

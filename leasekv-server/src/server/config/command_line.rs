@@ -17,7 +17,8 @@ pub(super) const PROGRAM: &str = "leasekv-server";
 const USAGE: &str = "\
 leasekv-server --data DIR [OPTIONS]
        leasekv-server --config FILE [OPTIONS]
-       leasekv-server --config FILE --dump [--skip-entry INDEX]...
+       leasekv-server --config FILE --dump [--until TIME|INDEX] [--skip-entry INDEX]...
+       leasekv-server --config FILE --list-writes [--since TIME|INDEX] [--until TIME|INDEX]
        leasekv-server --dump --at HOST:PORT,... [OPTIONS]
        leasekv-server --check-backup FILE
        leasekv-server member COMMAND [OPTIONS]
@@ -31,6 +32,10 @@ Examples:
       --members 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
   leasekv-server member --help
   leasekv-server import --help
+
+Times:
+  2030-01-31T14:05:00Z, '2030-01-31 15:05 +01:00', '14:05 UTC', '15:05 local',
+  '15:05 Europe/Berlin', '10 minutes ago', now. A plain number is an index.
 
 Config file:
   One option per line, without the dashes: listen = 127.0.0.1:7001
@@ -105,7 +110,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     ("Request limits", &["max-clients", "max-request", "max-request-time", "max-outcome", "refuse-flush"]),
     ("Memory and disk", &["max-buffers", "max-memory", "disk-reserve", "keep-history", "max-history"]),
-    ("Backups", &["dump", "at", "timeout", "check-backup", "skip-entry"]),
+    ("Backups", &["dump", "at", "timeout", "check-backup", "list-writes", "since", "until", "skip-entry"]),
 ];
 
 /// The options that are allowed on the server's command line, but not in a config file.
@@ -116,6 +121,9 @@ const COMMAND_LINE_OPTIONS: &[OptionSpec] = &[
     option("at", "HOST:PORT,...", "With --dump: any members of the cluster; no directory is needed [default: the member in --data]"),
     option("timeout", "SECONDS", "With --dump: give up if no leader is found in this time [default: 30]"),
     option("check-backup", "FILE", "Verify that a backup from --dump is whole, say when and where it was made, and exit; - is the standard input"),
+    option("list-writes", "", "Print the writes in the history of --data, with index, time, database, command and keys, and exit"),
+    option("since", "TIME|INDEX", "With --list-writes: begin at this time or entry"),
+    option("until", "TIME|INDEX", "With --dump or --list-writes: stop before this entry, or before the first one that is later than this time"),
     SKIP_ENTRY,
 ];
 
@@ -188,7 +196,7 @@ pub enum Invocation {
     Print(String),
     /// Write the man page and the completions below this directory.
     WriteManuals(PathBuf),
-    /// Run a server, `--dump` or `--check-backup`.
+    /// Run a server, `--dump`, `--list-writes` or `--check-backup`.
     Server(Arguments),
     Member(Arguments),
     /// Run `import`. There is exactly one operand.
@@ -472,6 +480,7 @@ fn described(placeholder: &str) -> String {
         "BYTES" => "a number of bytes",
         "SECONDS" => "a number of seconds",
         "PORT" => "a port",
+        "TIME|INDEX" => "a time, or the index of a log entry",
         "INDEX" => "the index of a log entry",
         form => return format!("a value of the form {form}"),
     };

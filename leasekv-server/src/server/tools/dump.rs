@@ -1,6 +1,7 @@
 //! `--dump`: prints all keys as Redis requests, which restore the keys in any Redis-compatible server.
 //!
-//! The keys are copied from the leader. If no server uses the directory, they are read from its files.
+//! The keys are copied from the leader. If no server uses the directory, they are read from its files. Those
+//! of a past moment come from the [`history`].
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -13,12 +14,14 @@ mod files;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
+use super::history::{self, Rewound};
+use crate::redis::Keyspace;
 use crate::server::backup::label::{self, Origin};
 use crate::server::backup::requests::Export;
 use crate::server::backup::seal::Sealer;
 use crate::server::config::settings::Settings;
 use crate::server::process::machine;
-use files::Stored;
+use files::{Source, Stored};
 
 /// The default for how long a dump looks for a leader. It exceeds the default of `--max-request-time`.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,8 +43,10 @@ pub fn dump(settings: &Settings, to: impl Write) -> Result<(), String> {
 ///
 /// As for [`dump`].
 pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Result<(), String> {
-    let Some(Stored { keys, identity, index }) = files::open(settings)? else {
-        return asking::through_own_server(settings, timeout)?.copy(to);
+    let Stored { keys, identity, index } = match files::open(settings)? {
+        Source::Files(stored) => *stored,
+        Source::Server => return asking::through_own_server(settings, timeout)?.copy(to),
+        Source::History => return from_history(settings, "now", to),
     };
     let path = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
     warn(&format!(
@@ -50,7 +55,42 @@ pub fn from_member(settings: &Settings, timeout: Duration, to: impl Write) -> Re
         label::directory(&path, &identity, keys.clock())
     ));
     let label = label::text(machine::unix_time(), &identity, index, keys.clock(), Origin::Directory(&path));
-    let export = Export::begin(&keys, settings.max_request_bytes).expect("no other export is running");
+    write_keys(&keys, label, settings, to)
+}
+
+/// Dumps the keys as they were before the moment `until`, which is an index or a time. The member may be running.
+///
+/// # Errors
+///
+/// An error message: the moment is invalid or not covered, the directory cannot be read, or `to` cannot be written.
+pub fn from_history(settings: &Settings, until: &str, to: impl Write) -> Result<(), String> {
+    let Rewound { mut keys, identity, index } = history::rewind(settings, until)?;
+    let (now, clock) = (machine::unix_time(), keys.clock());
+    let path = std::path::absolute(&settings.data).unwrap_or_else(|_| settings.data.clone());
+    let origin = Origin::History { path: &path, skipped: &settings.skipped_entries, read_at: now };
+    let label = label::text(Duration::from_millis(clock.unix_ms()), &identity, index, clock, origin);
+    write_keys(&keys, label, settings, to)?;
+    // Keys that had expired at that moment do not count.
+    expire(&mut keys, clock.ms());
+    match expire(&mut keys, clock.to_log_ms(now.as_millis() as u64)) {
+        0 => {}
+        1 => history::say("1 key has expired since, and will not be restored"),
+        count => history::say(&format!("{count} keys have expired since, and will not be restored")),
+    }
+    Ok(())
+}
+
+/// Removes the keys that have expired when the log's time is `at_ms`, and returns their number.
+fn expire(keys: &mut Keyspace, at_ms: u64) -> usize {
+    let before = keys.len();
+    while keys.next_expiry_ms().is_some_and(|end_ms| end_ms <= at_ms) {
+        keys.set_time(at_ms);
+    }
+    before - keys.len()
+}
+
+fn write_keys(keys: &Keyspace, label: String, settings: &Settings, to: impl Write) -> Result<(), String> {
+    let export = Export::begin(keys, settings.max_request_bytes).expect("no other export is running");
     let export = export.with_label(label);
     seal(export.label(), to, |to| export.write(to)).map_err(|error| format!("cannot write the keys: {error}"))
 }

@@ -3,11 +3,13 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`remote`] | a blocking connection to a server |
+//! | [`history`] | `--list-writes`, and the keys of a past moment: reads a member's history |
 //! | [`dump`] | `--dump`: prints all keys as a backup |
 //! | [`members`] | `member`, `--join` and `--members`: lists, changes and compares the members |
 //! | [`import`] | `import`: copies the keys of a Redis or of a backup into a cluster |
 
 pub mod dump;
+pub mod history;
 pub mod import;
 pub mod members;
 pub mod remote;

@@ -30,6 +30,8 @@ pub struct Found {
     pub last: Index,
     /// The wanted entries. A part of an outcome is replaced by the first part, if that is in the log.
     entries: BTreeMap<Index, Payload<Batch>>,
+    /// The first part of the latest outcome.
+    first_part: Option<Batch>,
 }
 
 impl Found {
@@ -40,26 +42,17 @@ impl Found {
     /// An error message: the directory cannot be read.
     pub fn read(path: &Path, identity: &Identity, wanted: &BTreeSet<Index>) -> Result<Found, String> {
         let (mut found, options) = (Found::default(), identity.starting());
-        let mut first_part = None;
         let visit = |item: RecoveredItem<'_>| {
             match item {
                 RecoveredItem::Snapshot(meta) => {
                     (found.snapshot, found.last) = (Index(meta.index), Index(meta.index));
                 }
                 RecoveredItem::Entry(entry) => {
-                    found.last = Index(entry.index);
-                    let mut payload = codec::read_payload::<Batch>(entry.bytes)?;
-                    if let Payload::Command(batch) = &mut payload {
-                        batch.check(found.last, &options.members)?;
-                        match (batch.part(), &first_part) {
-                            (Some((Record::Part(0), _)), _) => first_part = Some(batch.clone()),
-                            (Some(_), Some(first)) => batch.clone_from(first),
-                            _ => {}
-                        }
+                    let (index, payload) = (Index(entry.index), codec::read_payload::<Batch>(entry.bytes)?);
+                    if let Payload::Command(batch) = &payload {
+                        batch.check(index, &options.members)?;
                     }
-                    if wanted.contains(&found.last) {
-                        found.entries.insert(found.last, payload);
-                    }
+                    found.note(index, &payload, wanted);
                 }
                 RecoveredItem::TruncateAfter(last) => {
                     found.last = Index(last);
@@ -72,6 +65,22 @@ impl Found {
         disk::Directory::open_in(ReadOnly(path), options.owner, disk::Settings::default(), visit)
             .map_err(|error| error.to_string())?;
         Ok(found)
+    }
+
+    /// Takes note of the log's next entry, which must be valid.
+    pub(crate) fn note(&mut self, index: Index, payload: &Payload<Batch>, wanted: &BTreeSet<Index>) {
+        self.last = index;
+        let part = match payload {
+            Payload::Command(batch) => batch.part().map(|(record, _)| (record, batch)),
+            Payload::Noop | Payload::Configuration(_) => None,
+        };
+        if let Some((Record::Part(0), batch)) = part {
+            self.first_part = Some(batch.clone());
+        }
+        if wanted.contains(&index) {
+            let first = part.and(self.first_part.clone());
+            self.entries.insert(index, first.map_or_else(|| payload.clone(), Payload::Command));
+        }
     }
 
     /// Describes the requests that are dropped with the entry `index`.
@@ -97,7 +106,7 @@ impl Found {
 
 /// Returns an entry with only its time and its records, on which later entries depend. Without one of its parts, a
 /// whole outcome has no effect.
-pub(super) fn without_requests(batch: &Batch) -> Batch {
+pub(crate) fn without_requests(batch: &Batch) -> Batch {
     let dropped = batch.part().map_or(batch.writes().len(), |(record, part)| {
         let mut packed = Vec::new();
         record.pack(&mut packed);

@@ -22,7 +22,16 @@ pub(super) struct Stored {
     pub index: Index,
 }
 
-/// Reads all keys from the data directory. Returns `None` if a server is using the directory.
+/// Where a dump gets the keys of a directory.
+pub(super) enum Source {
+    Files(Box<Stored>),
+    /// A server is using the directory.
+    Server,
+    /// The newest snapshot already has the result of an entry that is to be skipped.
+    History,
+}
+
+/// Reads all keys from the data directory, if they can be had there.
 ///
 /// One member's files do not show which of the last log entries are committed. So the result may include writes that
 /// were never acknowledged. Entries that are skipped are described on stderr.
@@ -30,7 +39,7 @@ pub(super) struct Stored {
 /// # Errors
 ///
 /// An error message: the directory contains no data of a server, cannot be read, or has no such entry to skip.
-pub(super) fn open(settings: &Settings) -> Result<Option<Stored>, String> {
+pub(super) fn open(settings: &Settings) -> Result<Source, String> {
     let (path, skipped) = (&settings.data, &settings.skipped_entries);
     let problem = |problem: &dyn std::fmt::Display| format!("--data {}: {problem}", path.display());
     fs::read_dir(path).map_err(|error| problem(&error))?;
@@ -42,15 +51,18 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Stored>, String> {
     let lock = File::open(path.join(LOCK)).ok();
     match lock.as_ref().map(File::try_lock_shared) {
         None | Some(Ok(())) => {}
-        Some(Err(TryLockError::WouldBlock)) if skipped.is_empty() => return Ok(None),
+        Some(Err(TryLockError::WouldBlock)) if skipped.is_empty() => return Ok(Source::Server),
         Some(Err(TryLockError::WouldBlock)) => {
-            return Err(problem(&"stop the server first: --skip-entry reads its files"));
+            return Err(problem(&"stop the server first, or add --until now: --skip-entry reads its files"));
         }
         Some(Err(TryLockError::Error(error))) => return Err(problem(&error)),
     }
     let identity = Identity::read(settings)?;
     if !skipped.is_empty() {
         let found = Found::read(path, &identity, skipped)?;
+        if skipped.first().is_some_and(|first| *first <= found.snapshot) {
+            return Ok(Source::History);
+        }
         let dropped = skipped.iter().map(|index| found.describe(*index));
         let dropped: String = dropped.collect::<Result<_, _>>()?;
         let _ = io::stderr().write_all(dropped.as_bytes());
@@ -62,5 +74,5 @@ pub(super) fn open(settings: &Settings) -> Result<Option<Stored>, String> {
         Some(recovered) => (recovered.consensus.base().index, Replay::finish(recovered).store),
         None => (Index::ZERO, Keyspace::new(identity.seed)),
     };
-    Ok(Some(Stored { keys, identity, index }))
+    Ok(Source::Files(Box::new(Stored { keys, identity, index })))
 }

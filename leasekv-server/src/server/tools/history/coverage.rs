@@ -1,0 +1,96 @@
+//! The ranges of moments whose keys can be rebuilt from a history.
+
+use std::fmt;
+use std::ops::ControlFlow;
+
+use super::moment::Stamp;
+use super::timeline::{Event, Timeline};
+use leasekv::consensus::Index;
+
+/// The keys can be rebuilt as they were after each of the entries from `first` through `last`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Range {
+    pub first: Index,
+    pub last: Index,
+    from: Stamp,
+    to: Stamp,
+}
+
+#[derive(Debug)]
+pub(super) struct Coverage {
+    pub ranges: Vec<Range>,
+    /// The first of the log's last entries that are not known to be committed.
+    unconfirmed: Option<Index>,
+    /// The first entry after the last range that cannot be reached.
+    unreachable: Option<Index>,
+    flaws: Vec<String>,
+}
+
+impl Coverage {
+    /// Reads the whole log.
+    pub(super) fn of(timeline: &Timeline) -> Coverage {
+        let flaws = timeline.flaws.clone();
+        let mut coverage = Coverage { ranges: Vec::new(), unconfirmed: None, unreachable: None, flaws };
+        timeline.walk(Index::ZERO, |event| {
+            coverage.add(event);
+            ControlFlow::<()>::Continue(())
+        });
+        coverage
+    }
+
+    fn add(&mut self, event: Event<'_>) {
+        /// A newer release may have written any number of entries that this one cannot read.
+        const MAX_FLAWS: usize = 10;
+        match event {
+            Event::Snapshot(index, stamp) => {
+                self.ranges.push(Range { first: index, last: index, from: stamp, to: stamp });
+                self.unreachable = None;
+            }
+            Event::Entry(step) if !step.is_reachable => _ = self.unreachable.get_or_insert(step.index),
+            Event::Entry(step) if !step.is_committed => _ = self.unconfirmed.get_or_insert(step.index),
+            Event::Entry(step) => match self.ranges.last_mut() {
+                None => {
+                    self.ranges.push(Range { first: Index::ZERO, last: step.index, from: step.stamp, to: step.stamp })
+                }
+                Some(range) => {
+                    (range.last, range.to) = (step.index, step.stamp);
+                    if range.from == Stamp::NONE {
+                        range.from = step.stamp;
+                    }
+                }
+            },
+            Event::Flaw(flaw) => self.flaws.extend((self.flaws.len() < MAX_FLAWS).then(|| flaw.to_owned())),
+        }
+    }
+}
+
+/// Says which entries a history lacks.
+pub(super) fn gap(first: Index, last: Index) -> String {
+    match first == last {
+        true => format!("a gap: entry {} is missing", first.0),
+        false => format!("a gap: the entries {} to {} are missing", first.0, last.0),
+    }
+}
+
+/// A line for each range, gap and flaw. Each line begins with a line break.
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut end = None;
+        for Range { first, last, from, to } in &self.ranges {
+            if let Some(end) = end.replace(last.next()) {
+                write!(f, "\n  {}", gap(end, *first))?;
+            }
+            write!(f, "\n  --until {} to {}", first.next().0, last.next().0)?;
+            if *to != Stamp::NONE {
+                write!(f, " ({from} to {to})")?;
+            }
+        }
+        match (end, self.unreachable, self.unconfirmed) {
+            (None, ..) => write!(f, "\n  nothing: it has no snapshot, and no committed beginning of the log")?,
+            (Some(end), Some(next), _) => write!(f, "\n  {}, and no snapshot follows", gap(end, Index(next.0 - 1)))?,
+            (_, _, Some(index)) => write!(f, "\n  from entry {} on, the log is not known to be committed", index.0)?,
+            _ => {}
+        }
+        self.flaws.iter().try_for_each(|flaw| write!(f, "\n  {flaw}"))
+    }
+}

@@ -1,0 +1,243 @@
+//! `--list-writes`: prints a line for each write in a range of the history.
+//!
+//! The log has what scripts and transactions have written, so these writes are listed like any others. Values are never
+//! shown.
+
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::ops::ControlFlow::{Break, Continue};
+
+use super::coverage::{Coverage, gap};
+use super::moment::{Moment, Stamp};
+use super::say;
+use super::timeline::{Event, Step, Timeline};
+use crate::member::batch::Record;
+use crate::redis::database::split_prefix;
+use crate::redis::marks::Mark;
+use crate::redis::{Command, Kind, find_write, look_up, transaction, unpack};
+use crate::server::config::settings::Settings;
+use leasekv::consensus::{Index, Payload};
+
+/// The most bytes that are shown of a key.
+const MAX_KEY_BYTES: usize = 1_000;
+
+/// Prints the writes in the history of `settings.data` to `to`. `since` and `until` are indexes or times. Gaps are named
+/// on stderr.
+///
+/// # Errors
+///
+/// An error message: a moment is invalid, the directory cannot be read, or `to` cannot be written. It is no error if the
+/// reader of `to` has gone.
+pub fn list_writes(
+    settings: &Settings,
+    since: Option<&str>,
+    until: Option<&str>,
+    to: impl Write,
+) -> Result<(), String> {
+    let range = Range::read(since, until)?;
+    let timeline = Timeline::open(&settings.data)?;
+    timeline.flaws.iter().for_each(|flaw| say(&format!("warning: {flaw}")));
+    let start = timeline.start(Index(range.indexes.0.0 - 1));
+    let mut listing =
+        Listing { to: BufWriter::new(to), range, last: (start, Stamp::NONE), outcome: Vec::new(), parts: 0, lines: 0 };
+    let ended = timeline.walk(start, |event| match listing.add(event) {
+        Ok(()) if listing.last.0 < range.indexes.1 => Continue(()),
+        result => Break(result),
+    });
+    match ended.unwrap_or(Ok(())).and_then(|()| listing.to.flush()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => return Err(format!("cannot write the list: {error}")),
+        Ok(()) if listing.lines == 0 => {
+            say(&format!("the history has no writes in that range. It covers:{}", Coverage::of(&timeline)));
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The first and the last index and time of the entries to list.
+#[derive(Clone, Copy, Debug)]
+struct Range {
+    indexes: (Index, Index),
+    times: (Stamp, Stamp),
+}
+
+impl Range {
+    fn read(since: Option<&str>, until: Option<&str>) -> Result<Range, String> {
+        let mut range = Range { indexes: (Index(1), Index(u64::MAX)), times: (Stamp::NONE, Stamp(u64::MAX)) };
+        match since.map(|text| Moment::read("since", text)).transpose()? {
+            Some(Moment::Index(index)) => range.indexes.0 = index,
+            Some(Moment::Time(time)) => range.times.0 = time,
+            Some(Moment::Now) => range.times.0 = Stamp::now(),
+            None => {}
+        }
+        match until.map(|text| Moment::read("until", text)).transpose()? {
+            Some(Moment::Index(index)) => range.indexes.1 = Index(index.0 - 1),
+            Some(Moment::Time(time)) => range.times.1 = time,
+            Some(Moment::Now) | None => {}
+        }
+        match range.times.0 > range.times.1 || range.indexes.0.0 - 1 > range.indexes.1.0 {
+            true => Err("--since is later than --until".to_owned()),
+            false => Ok(range),
+        }
+    }
+
+    /// Whether any of the entries from `first` through `last` may be in the range.
+    fn meets(self, first: (Index, Stamp), last: (Index, Stamp)) -> bool {
+        first.0 <= self.indexes.1 && last.0 >= self.indexes.0 && first.1 <= self.times.1 && last.1 >= self.times.0
+    }
+}
+
+struct Listing<W: Write> {
+    to: BufWriter<W>,
+    range: Range,
+    /// The last entry or snapshot so far.
+    last: (Index, Stamp),
+    /// The parts of an unfinished outcome, and their number.
+    outcome: Vec<u8>,
+    parts: u64,
+    lines: u64,
+}
+
+impl<W: Write> Listing<W> {
+    fn add(&mut self, event: Event<'_>) -> io::Result<()> {
+        match event {
+            Event::Snapshot(index, stamp) => self.advance(index, (index, stamp)),
+            Event::Entry(step) => {
+                self.advance(Index(step.index.0 - 1), (step.index, step.stamp))?;
+                self.add_entry(&step)
+            }
+            Event::Flaw(flaw) => self.remark(&format!("warning: {flaw}")),
+        }
+    }
+
+    /// Moves on to `next`, and names the gap if entries through `before` are missing.
+    fn advance(&mut self, before: Index, next: (Index, Stamp)) -> io::Result<()> {
+        let (last, stamp) = std::mem::replace(&mut self.last, next);
+        if before <= last {
+            return Ok(());
+        }
+        self.parts = 0;
+        match last {
+            _ if !self.range.meets((last.next(), stamp), (before, next.1)) => Ok(()),
+            Index::ZERO => self.remark(&format!("the history begins with entry {}, at {}", before.next().0, next.1)),
+            _ => self.remark(&format!("{}. Another member's history may have more", gap(last.next(), before))),
+        }
+    }
+
+    fn remark(&mut self, text: &str) -> io::Result<()> {
+        self.to.flush().map(|()| say(text))
+    }
+
+    /// The writes of an outcome are listed with its last part, because they take effect there.
+    fn add_entry(&mut self, step: &Step<'_>) -> io::Result<()> {
+        let Payload::Command(batch) = step.payload else { return Ok(()) };
+        let is_listed = self.range.meets(self.last, self.last);
+        let (mut outcome, parts) = (std::mem::take(&mut self.outcome), std::mem::take(&mut self.parts));
+        match batch.part() {
+            Some((Record::Part(0), first)) => (self.outcome, self.parts) = (first.bytes().to_vec(), 1),
+            Some((Record::Part(earlier), part)) if earlier == parts => {
+                outcome.extend_from_slice(part.bytes());
+                (self.outcome, self.parts) = (outcome, parts + 1);
+            }
+            _ if !is_listed => {}
+            None => self.print_all(step, batch.writes())?,
+            Some((Record::LastPart(earlier), last)) if earlier == parts => {
+                outcome.extend_from_slice(last.bytes());
+                self.print_all(step, &outcome)?;
+            }
+            Some((Record::LastPart(_), _)) => {
+                self.remark(&format!("the writes of entry {} begin in an entry that is missing", step.index.0))?;
+            }
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    fn print_all(&mut self, step: &Step<'_>, mut writes: &[u8]) -> io::Result<()> {
+        let start = format!("{} {}", step.index.0, step.stamp);
+        let end = if step.is_committed { "" } else { " (not known to be committed)" };
+        let mut lines = Vec::new();
+        while let Ok((args, rest)) = unpack(writes) {
+            describe(&args, "", &mut lines);
+            for line in lines.drain(..) {
+                writeln!(self.to, "{start} {line}{end}")?;
+                self.lines += 1;
+            }
+            writes = rest;
+        }
+        Ok(())
+    }
+}
+
+/// Adds the database, the command and the keys of each write in a logged request to `lines`.
+fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
+    let (database, outer) = split_prefix(request);
+    let Some(wrapper) = find_write(outer[0]).filter(|_| !Mark::is_one(outer)) else { return };
+    let (spec, args) = wrapper.inner(outer);
+    let name = match spec.command {
+        Command::Exec => {
+            let writes = transaction::commands(args).filter(|(spec, _)| spec.kind == Kind::Write);
+            let writes = writes.filter(|(spec, _)| spec.command != Command::Exec);
+            return writes.for_each(|(_, args)| describe(&args, " (in a transaction)", lines));
+        }
+        Command::KeepScript if matches!(args, [_, b"load", _]) => "script load",
+        Command::ForgetScripts => "script flush",
+        Command::SetEvents => "config set",
+        // These change nothing that a backup has.
+        Command::Watch | Command::KeepToken | Command::KeepScript => return,
+        _ => spec.name,
+    };
+    let spec = if spec.command == Command::Container { look_up(args).unwrap_or(spec) } else { spec };
+    let name = if spec.name.contains('|') { spec.name } else { name };
+    let mut line = format!("db{database} {}", name.to_ascii_uppercase().replace('|', " "));
+    for key in spec.keys(args) {
+        line.push(' ');
+        line += &shown(key);
+    }
+    line += if wrapper.command == Command::Once { " (ONCE)" } else { "" };
+    lines.push(line + note);
+}
+
+/// A key as it is, or else in quotes and escaped, as `redis-cli` reads it.
+fn shown(key: &[u8]) -> String {
+    let (start, rest) = key.split_at(key.len().min(MAX_KEY_BYTES));
+    let escaped = start.escape_ascii().to_string();
+    let is_plain = escaped.len() == start.len() && !start.contains(&b' ') && !matches!(start, [] | [b'(', ..]);
+    match (is_plain, rest) {
+        (true, []) => escaped,
+        _ => format!("\"{}\"{}", escaped.replace("\\'", "'"), if rest.is_empty() { "" } else { "..." }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::pack;
+
+    fn described(words: &[&[u8]]) -> Vec<String> {
+        let mut lines = Vec::new();
+        describe(words, "", &mut lines);
+        lines
+    }
+
+    #[test]
+    fn requests_of_earlier_log_versions_are_unwrapped() {
+        let mut commands = Vec::new();
+        pack(&[b"#2", b"incr", b"a"], &mut commands);
+        pack(&[b"get", b"b"], &mut commands);
+        pack(&[b"flushall"], &mut commands);
+        assert_eq!(
+            described(&[b"exec", &commands]),
+            ["db2 INCR a (in a transaction)", "db0 FLUSHALL (in a transaction)"]
+        );
+        assert_eq!(described(&[b"#1", b"once", b"t", b"eval", b"return 1", b"1", b"k"]), ["db1 EVAL k (ONCE)"]);
+        assert_eq!(described(&[b"once"]), ["db0 ONCE (ONCE)"]);
+    }
+
+    #[test]
+    fn a_key_cannot_disturb_a_terminal_or_pass_for_another_field() {
+        let keys: [&[u8]; 6] = [b"user:{1}", b"", b"a b", b"(ONCE)", b"\x1b[2J\n\xc2\x9b", b"it's \"\\'"];
+        let expected = ["user:{1}", "\"\"", "\"a b\"", "\"(ONCE)\"", r#""\x1b[2J\n\xc2\x9b""#, r#""it's \"\\'""#];
+        assert_eq!(keys.map(shown), expected);
+        assert_eq!(shown(&[b'k'; 5_000]), format!("\"{}\"...", "k".repeat(MAX_KEY_BYTES)));
+    }
+}

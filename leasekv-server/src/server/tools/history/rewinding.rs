@@ -1,0 +1,240 @@
+//! Finds the entry that a moment means, and rebuilds the keys as they were before it.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow::{Break, Continue};
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use super::coverage::Coverage;
+use super::moment::{Moment, Stamp};
+use super::say;
+use super::timeline::{Event, Step, Timeline};
+use crate::member::run_without_replies;
+use crate::redis::Keyspace;
+use crate::server::config::settings::Settings;
+use crate::server::storage::identity::Identity;
+use crate::server::storage::read_only::LOCK;
+use crate::server::storage::replay::skipping::{self, Found};
+use leasekv::consensus::{Index, Payload};
+
+/// A member that has not written for this long is taken for stopped. An idle leader appends an entry every five seconds,
+/// with which the members store their commit index.
+const MAX_SILENCE: Duration = Duration::from_secs(8);
+/// The longest wait for a running member to store that an entry is committed.
+const MAX_WAIT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to begin again because the member has removed files meanwhile.
+const MAX_RESTARTS: usize = 3;
+/// An index from here on is probably meant as a Unix time.
+const UNIX_TIMES: u64 = 1_000_000_000;
+
+/// The keys of a past moment.
+#[derive(Debug)]
+pub(crate) struct Rewound {
+    pub keys: Keyspace,
+    pub identity: Identity,
+    /// The last entry that they include.
+    pub index: Index,
+}
+
+/// Where a moment is in a history.
+#[derive(Debug, Default)]
+pub(super) struct Place {
+    /// The last entry before the moment. `None` if the history does not cover the moment.
+    pub last: Option<Index>,
+    /// If more entries would help, the one that has to be committed.
+    awaited: Option<Index>,
+    /// What the operator should know about the result.
+    remark: Option<String>,
+}
+
+/// Rebuilds the keys before the moment `until`, and describes them on stderr.
+pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String> {
+    let moment = Moment::read("until", until)?;
+    let (started, mut restarts, mut awaited) = (Instant::now(), 0, None);
+    loop {
+        let timeline = Timeline::open(&settings.data)?;
+        let modified = timeline.files.modified();
+        let place = match moment {
+            Moment::Index(index) => find_index(&timeline, Index(index.0 - 1)),
+            // A copy of a history has no lock file, and its member may have gone on without it.
+            Moment::Time(time) => find_time(&timeline, time, settings.data.join(LOCK).exists()),
+            Moment::Now => find_end(&timeline),
+        };
+        // A busy log always has newer entries to wait for, so only the first one counts.
+        let is_early = place.awaited.is_some_and(|index| place.last < Some(*awaited.get_or_insert(index)));
+        if is_early && started.elapsed() < MAX_WAIT && await_write(&timeline, modified) {
+            continue;
+        }
+        let mut flaws = Vec::new();
+        if let Some(index) = place.last
+            && let Some((keys, dropped)) = rebuild(&timeline, index, &settings.skipped_entries, &mut flaws)?
+        {
+            timeline.flaws.iter().chain(&flaws).for_each(|flaw| say(&format!("warning: {flaw}")));
+            dropped.iter().for_each(|text| say(text));
+            say(&summary(index, Stamp(keys.clock().unix_ms())));
+            place.remark.iter().for_each(|remark| say(remark));
+            return Ok(Rewound { keys, identity: timeline.identity, index });
+        }
+        restarts += 1;
+        if restarts > MAX_RESTARTS || Timeline::open(&settings.data)?.files == timeline.files {
+            return Err(refusal(&timeline, until, moment, &settings.skipped_entries, &flaws));
+        }
+    }
+}
+
+fn summary(last: Index, stamp: Stamp) -> String {
+    let text = format!("this backup has the keys as they were before entry {}", last.next().0);
+    match stamp {
+        Stamp::NONE => text,
+        _ => format!("{text}; its last entry is {}, of {stamp}", last.0),
+    }
+}
+
+fn refusal(timeline: &Timeline, until: &str, moment: Moment, skipped: &BTreeSet<Index>, flaws: &[String]) -> String {
+    let until = match moment {
+        Moment::Time(time) if time.to_string() != until => format!("--until {time}"),
+        _ => format!("--until {}", until.trim()),
+    };
+    let problem = match skipped.first() {
+        None => format!("{until}: the history does not cover that moment"),
+        Some(first) => format!("--skip-entry {}: the history does not lead from before that entry to {until}", first.0),
+    };
+    let hint = match moment {
+        Moment::Index(index) if index.0 >= UNIX_TIMES => ". A Unix time needs an @ before it",
+        _ => "",
+    };
+    let flaws: Vec<String> = flaws.iter().map(|flaw| format!("\n  {flaw}")).collect();
+    let (coverage, flaws) = (Coverage::of(timeline), flaws.concat());
+    format!("{problem}. It covers:{coverage}{flaws}\nAnother member's history may cover it{hint}")
+}
+
+/// Waits until the log is written again. Returns `false` if its member seems to have stopped.
+fn await_write(timeline: &Timeline, modified: Option<SystemTime>) -> bool {
+    let silence = modified.map_or(MAX_SILENCE, |at| at.elapsed().unwrap_or_default());
+    let deadline = Instant::now() + MAX_SILENCE.saturating_sub(silence);
+    while Instant::now() < deadline {
+        thread::sleep(POLL_INTERVAL);
+        if timeline.files.modified() != modified {
+            return true;
+        }
+    }
+    false
+}
+
+pub(super) fn find_index(timeline: &Timeline, last: Index) -> Place {
+    let covered = || Place { last: Some(last), ..Place::default() };
+    let place = timeline.walk(timeline.start(last), |event| match event {
+        Event::Snapshot(index, _) if index == last => Break(covered()),
+        Event::Snapshot(index, _) if index > last => Break(Place::default()),
+        Event::Entry(step) if !step.is_reachable => Break(Place::default()),
+        Event::Entry(step) if step.index >= last && step.is_committed => Break(covered()),
+        Event::Entry(step) if step.index >= last => Break(Place { awaited: Some(last), ..Place::default() }),
+        _ => Continue(()),
+    });
+    place.unwrap_or_default()
+}
+
+/// `is_complete` says that the member has no later entries than these.
+fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Place {
+    // The last entry so far, if the keys after it can be rebuilt, and its time.
+    let (mut last, mut stamp) = (None, Stamp::NONE);
+    let (mut is_committed, mut is_sole_voter, mut first_at_time) = (true, false, None);
+    let later = timeline.walk(Index::ZERO, |event| {
+        match event {
+            Event::Snapshot(_, at) if at > time => return Break(false),
+            Event::Snapshot(index, at) => {
+                (last, stamp, is_sole_voter) = (Some(index), at, timeline.is_sole_voter_at(index))
+            }
+            Event::Entry(step) if step.stamp > time => return Break(step.is_reachable && stamp != Stamp::NONE),
+            Event::Entry(step) => {
+                (last, stamp, is_committed) = (step.is_reachable.then_some(step.index), step.stamp, step.is_committed);
+                is_sole_voter = step.is_sole_voter;
+                first_at_time = first_at_time.or((stamp == time && has_writes(&step)).then_some(step.index));
+            }
+            Event::Flaw(_) => {}
+        }
+        Continue(())
+    });
+    let remark = first_at_time.map(|Index(index)| {
+        format!("entry {index} has exactly this time, so it is included. --until {index} leaves it out")
+    });
+    match later {
+        Some(true) if is_committed => Place { last, awaited: None, remark },
+        Some(true) => Place { awaited: last, ..Place::default() },
+        None if time > Stamp::now() || stamp == Stamp::NONE => Place::default(),
+        // An idle server appends nothing if it is the only voter.
+        None if is_complete && is_sole_voter => Place { last, awaited: None, remark },
+        None => Place { awaited: last, ..Place::default() },
+        Some(false) => Place::default(),
+    }
+}
+
+fn find_end(timeline: &Timeline) -> Place {
+    let mut place = Place::default();
+    timeline.walk(timeline.start(Index(u64::MAX)), |event| {
+        match event {
+            Event::Snapshot(index, _) => place.last = Some(index),
+            Event::Entry(step) if !step.is_reachable => place = Place::default(),
+            Event::Entry(step) if step.is_committed => place.last = Some(step.index),
+            Event::Entry(step) if has_writes(&step) => place.awaited = Some(step.index),
+            Event::Entry(_) => {}
+            Event::Flaw(flaw) => place.remark = Some(format!("warning: {flaw}")),
+        }
+        Continue::<()>(())
+    });
+    if let (Some(Index(index)), None) = (place.awaited, &place.remark) {
+        place.remark =
+            Some(format!("later writes, through entry {index}, are not known to be committed, and are left out"));
+    }
+    place
+}
+
+fn has_writes(step: &Step<'_>) -> bool {
+    matches!(step.payload, Payload::Command(batch) if batch.part().is_some() || batch.requests().next().is_some())
+}
+
+/// Returns the keys after the entry `last`, and descriptions of the skipped entries. `None` if the files do not lead there.
+pub(super) fn rebuild(
+    timeline: &Timeline,
+    last: Index,
+    skipped: &BTreeSet<Index>,
+    flaws: &mut Vec<String>,
+) -> Result<Option<(Keyspace, Vec<String>)>, String> {
+    if let Some(late) = skipped.last().filter(|index| **index > last) {
+        return Err(format!("--skip-entry {}: it cannot be skipped: the backup ends with entry {}", late.0, last.0));
+    }
+    let limit = skipped.first().map_or(last, |first| Index(first.0.saturating_sub(1)));
+    // An older snapshot can stand in for a damaged one.
+    let mut loaded = timeline.starts(limit).map(|start| timeline.load(start).map(|keys| (start, keys)));
+    let Some((start, mut keys)) = loaded.find_map(|it| it.map_err(|flaw| flaws.push(flaw)).ok()) else {
+        return Ok(None);
+    };
+    let mut found = Found::default();
+    let is_reached = timeline.walk(start, |event| match event {
+        Event::Snapshot(index, _) if index != start || start == last => Break(index == start),
+        Event::Entry(step) if !(step.is_reachable && step.is_committed) => Break(false),
+        Event::Entry(step) => {
+            if step.index <= last {
+                found.note(step.index, step.payload, skipped);
+                apply(&mut keys, &step, skipped);
+            }
+            if step.index < last { Continue(()) } else { Break(true) }
+        }
+        Event::Snapshot(..) | Event::Flaw(_) => Continue(()),
+    });
+    if is_reached != Some(true) {
+        return Ok(None);
+    }
+    Ok(Some((keys, skipped.iter().map(|index| found.describe(*index)).collect::<Result<_, _>>()?)))
+}
+
+fn apply(keys: &mut Keyspace, step: &Step<'_>, skipped: &BTreeSet<Index>) {
+    match step.payload {
+        Payload::Command(batch) if skipped.contains(&step.index) => {
+            run_without_replies(keys, &skipping::without_requests(batch));
+        }
+        Payload::Command(batch) => run_without_replies(keys, batch),
+        Payload::Noop | Payload::Configuration(_) => {}
+    }
+}
