@@ -8,9 +8,8 @@ for _, name in ipairs({ "dofile", "getfenv", "loadfile", "newproxy", "print", "s
 end
 
 redis.call, redis.pcall = own.call, own.pcall
--- Valkey's names. Their values are those of `HELLO`.
+-- Valkey's name.
 server = redis
-server.SERVER_NAME, server.VALKEY_VERSION, server.VALKEY_VERSION_NUM = "redis", redis.REDIS_VERSION, redis.REDIS_VERSION_NUM
 math.random, math.randomseed = own.random, own.randomseed
 string.rep = own.rep
 loadstring = own.loadstring

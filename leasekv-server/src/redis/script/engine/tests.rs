@@ -102,8 +102,6 @@ fn a_chunk_keeps_its_name_while_garbage_is_collected() {
 #[test]
 fn server_is_another_name_of_redis() {
     assert_eq!(shown("server == redis and server.call('get', 1) .. server.pcall('get', 2)"), "get 1get 2");
-    assert_eq!(shown("server.SERVER_NAME .. ' ' .. server.VALKEY_VERSION"), "redis 7.0.15");
-    assert_eq!(shown("server.VALKEY_VERSION_NUM == redis.REDIS_VERSION_NUM"), "true");
     assert!(eval("server.call = nil").contains("readonly table"));
     assert_eq!(eval("local server = 1 return server"), ":1");
 }

@@ -216,9 +216,8 @@ fn the_range_of_unpack_does_not_overflow() {
 }
 
 #[test]
-fn the_names_of_valkey_do_not_exist() {
+fn the_name_server_does_not_exist() {
     assert!(eval("return server").contains("nonexistent global variable 'server'"));
-    assert_eq!(eval("return redis.SERVER_NAME or redis.VALKEY_VERSION or redis.VALKEY_VERSION_NUM"), "$-1");
 }
 
 #[test]
