@@ -69,15 +69,18 @@ impl Coverage {
         self.0.contains_key(&case)
     }
 
-    /// Asserts that the runs have met all cases of scripts, and those of connections if they had such faults.
-    pub(crate) fn assert_complete(&self, has_connection_faults: bool) {
-        println!("{self:?}");
+    /// Whether the runs have met all cases of scripts, and those of connections if they had such faults.
+    pub(crate) fn is_complete(&self, has_connection_faults: bool) -> bool {
         let last = match has_connection_faults {
             true => Case::SlowWrites,
             false => Case::ResignationBetweenParts,
         };
-        let met = self.0.range(..=last).count();
-        assert_eq!(met, last as usize + 1, "a case is missing from {self:?}");
+        self.0.range(..=last).count() == last as usize + 1
+    }
+
+    pub(crate) fn assert_complete(&self, has_connection_faults: bool) {
+        println!("{self:?}");
+        assert!(self.is_complete(has_connection_faults), "a case is missing from {self:?}");
     }
 }
 

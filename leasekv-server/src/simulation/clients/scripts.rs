@@ -333,6 +333,13 @@ fn scripts_run_entirely_and_once_or_not_at_all_whatever_breaks() {
     let mut coverage = assert_no_violations(0..10, &plan(3, false));
     coverage.add(&assert_no_violations(10..12, &plan(1, false)));
     coverage.add(&assert_no_violations(12..16, &plan(3, true)));
+    // Some cases are so rare that these runs may have none.
+    for seed in 16..100 {
+        if coverage.is_complete(false) {
+            break;
+        }
+        coverage.add(&assert_no_violations(seed..seed + 1, &plan(3, false)));
+    }
     coverage.assert_complete(false);
 }
 
