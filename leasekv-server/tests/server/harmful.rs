@@ -14,6 +14,13 @@ fn small_cluster(options: &[&str]) -> Cluster {
 fn restart_all(cluster: &mut Cluster) {
     (0..3).for_each(|position| cluster.kill(position));
     (0..3).for_each(|position| cluster.restart(position));
+    // A member that has not heard of the first leader may replace it at once.
+    wait_until("all members are ready", || {
+        let is_ready = |position| {
+            cluster.log(position).rsplit("] restarting in ").next().is_some_and(|it| it.contains("] ready: "))
+        };
+        (0..3).all(is_ready).then_some(())
+    });
 }
 
 /// Sends requests at once, and returns all replies.

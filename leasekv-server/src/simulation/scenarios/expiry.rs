@@ -147,12 +147,12 @@ fn a_restarted_leaders_time_of_day_ends_no_key_while_a_member_has_never_stopped(
         world.send(client, "SET other value");
         world.run_for(SECOND / 10);
         [leader, restarted].into_iter().for_each(|index| world.cluster.crash(index));
-        world.cluster.break_connections(witness);
+        // The witness closes its silent connections, so the last entry never reaches it.
+        world.run_for(5 * SECOND);
         world.cluster.heal();
-        world.run_for(3 * SECOND);
         world.cluster.machines[restarted].host.wall_clock.ahead_ms = 3_600_000;
         world.cluster.start(restarted);
-        let downtime = if has_later_term { 3 * SECOND } else { Duration::ZERO };
+        let downtime = if has_later_term { 5 * SECOND } else { Duration::ZERO };
         assert_eq!(assert_ends(&mut world, end..end + downtime + TOLERANCE), restarted);
     }
 }

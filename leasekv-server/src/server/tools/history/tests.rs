@@ -15,8 +15,9 @@ use super::timeline::Timeline;
 use crate::member::{Batch, ConnectionId, Member, Options, Request, run_without_replies};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::{Keyspace, Protocol, find};
+use crate::server::config::safeguards::Retention;
 use crate::server::storage::guarded::GuardedFiles;
-use crate::server::storage::history::{HISTORY, Retention};
+use crate::server::storage::history::HISTORY;
 use leasekv::consensus::{Entry, Index, Payload, Time};
 use leasekv::disk::header::LATEST_FORMAT;
 use leasekv::disk::{self, Directory, DirectoryOwner, Writer};
@@ -198,7 +199,7 @@ fn check(data: &Path, states: &[Vec<u8>], only_ends: bool) -> (usize, usize) {
 #[test]
 fn the_keys_at_every_offered_index_are_the_committed_ones() {
     let (mut replaced_tails, mut gaps) = (0, 0);
-    for seed in 0..4 {
+    for seed in 0..12 {
         let root = tempfile::tempdir().expect("a directory");
         let mut run = Run {
             rng: StdRng::seed_from_u64(seed),
