@@ -13,6 +13,7 @@ use leasekv_server::server::backup::reading::{self, Flaw, Summary};
 use leasekv_server::server::config::command_line::{self, Arguments, Invocation};
 use leasekv_server::server::config::manuals;
 use leasekv_server::server::config::options::{GivenOptions, SKIP_ENTRY};
+use leasekv_server::server::config::safeguards::Safeguards;
 use leasekv_server::server::config::settings::{
     ADDRESSES, Purpose, Settings, read_address, read_addresses, read_id, read_indices,
 };
@@ -43,7 +44,7 @@ fn main() -> ExitCode {
 
 /// Runs a server, `--dump`, `--list-writes` or `--check-backup`.
 fn server(arguments: Arguments) -> ExitCode {
-    let settings = match read(arguments) {
+    let (settings, safeguards) = match read(arguments) {
         Ok(Task::CheckBackup(file)) => return check_backup(&file),
         Ok(Task::Dump { settings, at, timeout }) => return dump(&settings, at, timeout),
         Ok(Task::DumpUntil { settings, until }) => {
@@ -57,14 +58,14 @@ fn server(arguments: Arguments) -> ExitCode {
                 std::io::stdout().lock(),
             ));
         }
-        Ok(Task::Serve(settings)) => settings,
+        Ok(Task::Serve(settings, safeguards)) => (settings, safeguards),
         Err(problem) => return complain(&problem, 2),
     };
     let _log = logging::start();
     if let Some(warning) = marker::warning(&settings) {
         log::warn!("{warning}");
     }
-    match event_loop::serve(settings) {
+    match event_loop::serve_with(settings, safeguards) {
         Ok(()) => ExitCode::SUCCESS,
         Err(event_loop::Problem::Unusable(problem)) => complain(&problem, 2),
         Err(event_loop::Problem::Failed(problem)) => complain(&problem, 1),
@@ -73,7 +74,7 @@ fn server(arguments: Arguments) -> ExitCode {
 
 /// What the command line asks for.
 enum Task {
-    Serve(Settings),
+    Serve(Settings, Safeguards),
     Dump { settings: Settings, at: Option<Vec<String>>, timeout: Duration },
     DumpUntil { settings: Settings, until: String },
     ListWrites { settings: Settings, since: Option<String>, until: Option<String> },
@@ -83,7 +84,7 @@ enum Task {
 /// Chooses the task, and reads the settings that it needs.
 fn read(mut arguments: Arguments) -> Result<Task, String> {
     read_config_file(&mut arguments)?;
-    let Arguments { given, own: found, .. } = arguments;
+    let Arguments { mut given, own: found, .. } = arguments;
     if ["list-writes", "since", "until"].iter().any(|name| found.contains_key(name)) {
         return read_history_task(given, &found);
     }
@@ -103,7 +104,10 @@ fn read(mut arguments: Arguments) -> Result<Task, String> {
         }
         (None, false) => match ["at", "timeout"].into_iter().find(|name| found.contains_key(name)) {
             Some(name) => Err(format!("--{name} works only with --dump, or after `member` or `import`")),
-            None => read_settings(given, &found, Purpose::Serve).map(Task::Serve),
+            None => {
+                let safeguards = Safeguards::take(&mut given)?;
+                Ok(Task::Serve(read_settings(given, &found, Purpose::Serve)?, safeguards))
+            }
         },
     }
 }

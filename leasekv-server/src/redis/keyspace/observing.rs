@@ -113,6 +113,10 @@ impl Keyspace {
         self.local.refuses_flushes = is_refused;
     }
 
+    pub(crate) fn refuses_flushes(&self) -> bool {
+        self.local.refuses_flushes
+    }
+
     /// Begins or ends the recording of changes. Those of trials are never recorded.
     pub(crate) fn record_changes(&mut self, is_on: bool) {
         self.replicated.databases.all_mut().for_each(|items| items.activity.changes = is_on.then(Changes::default));

@@ -7,10 +7,12 @@
 //! | [`manuals`] | the man page and the shell completions |
 //! | `released` | functions of earlier releases that the program no longer calls |
 //! | [`settings`] | the checked values of the options |
+//! | [`safeguards`] | the same for the history and for flushes |
 
 pub mod command_line;
 pub mod manuals;
 pub mod options;
 pub(crate) mod password;
 mod released;
+pub mod safeguards;
 pub mod settings;

@@ -23,9 +23,6 @@ pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
 /// The same for the standalone port.
 pub const STANDALONE_PASSWORD_VARIABLE: &str = "LEASEKV_STANDALONE_PASSWORD";
 
-/// The default of `--keep-history`.
-pub(crate) const KEEP_HISTORY: Duration = Duration::from_secs(24 * 3_600);
-
 /// The error message when a cluster member has TLS enabled but no CA file.
 pub const NEEDS_AUTHORITIES: &str = "--tls-ca FILE is needed: members check each other's certificates";
 
@@ -79,12 +76,6 @@ pub struct Settings {
     /// The disk space in bytes that must stay free in addition to the space for the next snapshot. `None` chooses the
     /// default.
     pub disk_reserve: Option<u64>,
-    /// For how long replaced snapshots and segments are kept. Zero keeps none.
-    pub keep_history: Duration,
-    /// The most bytes of those files. `None` chooses the default.
-    pub max_history: Option<u64>,
-    /// Whether `FLUSHALL` and `FLUSHDB` are refused.
-    pub refuses_flush: bool,
     pub ends_with_parent: bool,
     /// Whether to keep the cluster's present data format, so that a rollback to the previous release stays possible.
     pub holds_version: bool,
@@ -146,11 +137,6 @@ impl Settings {
         purpose: Purpose,
     ) -> Result<Settings, String> {
         let file = "the path of a file";
-        let flag = |value: &str| match value {
-            "yes" => Some(true),
-            "no" => Some(false),
-            _ => None,
-        };
         let path = |value: &str| (!value.is_empty()).then(|| PathBuf::from(value));
         let id = given.take("id", "one to four hexadecimal digits, not ffff", read_id)?;
         let socket = "IP:PORT, such as 127.0.0.1:7001";
@@ -185,7 +171,7 @@ impl Settings {
             }
             false => Vec::new(),
         };
-        let is_insecure = given.take("insecure", "yes or no", flag)?.unwrap_or(false);
+        let is_insecure = given.take("insecure", "yes or no", read_flag)?.unwrap_or(false);
         let certificates = given.take("tls-cert", file, path)?;
         let key = given.take("tls-key", file, path)?;
         let authorities = given.take("tls-ca", file, path)?;
@@ -211,13 +197,9 @@ impl Settings {
         let max_memory = max_memory.filter(|bytes| *bytes > 0);
         let max_outcome = given.take("max-outcome", size, read_bytes)?;
         let disk_reserve = given.take("disk-reserve", size, read_bytes)?;
-        let keep_history =
-            given.take("keep-history", "a time with its unit, such as 30s, 90m, 24h or 7d, or 0", read_time)?;
-        let max_history = given.take("max-history", size, read_bytes)?;
-        let refuses_flush = given.take("refuse-flush", "yes or no", flag)?;
-        let ends_with_parent = given.take("end-with-parent", "yes or no", flag)?;
-        let is_learner = given.take("learner", "yes or no", flag)?;
-        let holds_version = given.take("hold-version", "yes or no", flag)?;
+        let ends_with_parent = given.take("end-with-parent", "yes or no", read_flag)?;
+        let is_learner = given.take("learner", "yes or no", read_flag)?;
+        let holds_version = given.take("hold-version", "yes or no", read_flag)?;
 
         let mut members = members.unwrap_or_default();
         if !members.is_empty() && purpose == Purpose::Serve {
@@ -305,9 +287,6 @@ impl Settings {
             has_default_buffers: max_buffers.is_none(),
             max_memory,
             disk_reserve: disk_reserve.map(|bytes| bytes as u64),
-            keep_history: keep_history.unwrap_or(KEEP_HISTORY),
-            max_history: max_history.map(|bytes| bytes as u64),
-            refuses_flush: refuses_flush.unwrap_or(false),
             ends_with_parent: ends_with_parent.unwrap_or(false),
             holds_version: holds_version.unwrap_or(false),
             skipped_entries: BTreeSet::new(),
@@ -383,8 +362,16 @@ pub fn read_id(text: &str) -> Option<Id> {
     (!text.is_empty() && !id.is_unknown()).then_some(id)
 }
 
+pub(super) fn read_flag(text: &str) -> Option<bool> {
+    match text {
+        "yes" => Some(true),
+        "no" => Some(false),
+        _ => None,
+    }
+}
+
 /// Parses a number of bytes with an optional unit, as in Redis: `k` means 1,000 bytes and `kb` 1,024 bytes.
-fn read_bytes(text: &str) -> Option<usize> {
+pub(super) fn read_bytes(text: &str) -> Option<usize> {
     let digits = text.len() - text.trim_start_matches(|digit: char| digit.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);
     let unit = match unit.to_ascii_lowercase().as_str() {
@@ -404,21 +391,6 @@ fn read_bytes(text: &str) -> Option<usize> {
 fn read_seconds(text: &str) -> Option<Duration> {
     let time = Duration::try_from_secs_f64(text.parse().ok()?).ok()?;
     (!time.is_zero() && time <= Duration::from_secs(1_000_000)).then_some(time)
-}
-
-/// Parses a time such as `90m` or `1.5 hours`. Only zero needs no unit, because `24` could be meant as hours or as seconds.
-fn read_time(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
-    let number: f64 = number.parse().ok()?;
-    let seconds = match unit.trim_start().to_ascii_lowercase().as_str() {
-        "" if number == 0.0 => 0.0,
-        "s" | "sec" | "second" | "seconds" => 1.0,
-        "m" | "min" | "minute" | "minutes" => 60.0,
-        "h" | "hour" | "hours" => 3_600.0,
-        "d" | "day" | "days" => 86_400.0,
-        _ => return None,
-    };
-    Duration::try_from_secs_f64(number * seconds).ok()
 }
 
 /// Parses a list of members and their addresses. Returns `None` if the list is invalid or contains an ID twice.
@@ -540,24 +512,6 @@ pub fn is_local(address: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_time_needs_its_unit() {
-        let times = ["0", "30s", "90m", "1.5 Hours", "7d"].map(|text| read_time(text).map(|it| it.as_secs()));
-        assert_eq!(times, [0, 30, 5_400, 5_400, 604_800].map(Some));
-        for text in ["", "24", "h", "-1h", "1h30m", "1..2h", "1e9d", "1 ä", &format!("{}d", "9".repeat(400))] {
-            assert_eq!(read_time(text), None, "{text}");
-        }
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn a_time_is_its_number_times_its_unit(number: u16, unit in 0..4_usize, rest in "\\PC*") {
-            let (name, seconds) = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)][unit];
-            assert_eq!(read_time(&format!("{number}{name}")), Some(Duration::from_secs(u64::from(number) * seconds)));
-            assert_eq!(read_time(&format!("{number}{name}?{rest}")), None);
-        }
-    }
 
     fn read(line: &str, password: Option<&str>) -> Result<Settings, String> {
         let mut said = GivenOptions::default();

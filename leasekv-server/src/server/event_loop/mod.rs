@@ -46,6 +46,7 @@ use log::{error, info, warn};
 use mio::Token;
 
 use crate::member::peers::REJOIN;
+use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::Settings;
 use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
 use crate::server::process::links::Links;
@@ -103,9 +104,18 @@ pub enum Problem {
 ///
 /// If the server cannot start, or its disk fails.
 pub fn serve(settings: Settings) -> Result<(), Problem> {
+    serve_with(settings, Safeguards::default())
+}
+
+/// Like [`serve`], with other safeguards than the default ones.
+///
+/// # Errors
+///
+/// If the server cannot start, or its disk fails.
+pub fn serve_with(settings: Settings, safeguards: Safeguards) -> Result<(), Problem> {
     let signals = EarlySignals::catch().map_err(|error| Problem::Unusable(error.to_string()))?;
     settings.password_warnings().for_each(|warning| warn!("{warning}"));
-    let Some(mut server) = Server::open(settings, &signals).map_err(Problem::Unusable)? else {
+    let Some(mut server) = Server::open(settings, safeguards, &signals).map_err(Problem::Unusable)? else {
         info!("ending");
         return Ok(());
     };
@@ -168,7 +178,7 @@ struct Turn {
 
 impl Server {
     /// Starts the server. `None` if a stop is requested before it has an identity.
-    fn open(mut settings: Settings, early: &EarlySignals) -> Result<Option<Server>, String> {
+    fn open(mut settings: Settings, safeguards: Safeguards, early: &EarlySignals) -> Result<Option<Server>, String> {
         let system = |error: io::Error| error.to_string();
         if settings.ends_with_parent {
             machine::end_with_parent()?;
@@ -199,7 +209,7 @@ impl Server {
         }
         let signals = Signals::listen(ports.poll.registry(), SIGNALS).map_err(system)?;
         let disk_waker = Arc::clone(&ports.waker);
-        let node = Node::start(&settings, move || {
+        let node = Node::start_with(&settings, safeguards, move || {
             if let Err(error) = disk_waker.wake() {
                 warn!("cannot wake the event loop: {error}");
             }

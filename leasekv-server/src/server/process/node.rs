@@ -19,9 +19,9 @@ use crate::member::peers::handshake::{DiskState, Status};
 use crate::member::{Batch, Member, Options, Peers, Recovered};
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION};
 use crate::redis::{RequestLimits, Stopwatch};
+use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::server::storage::directory::Ticket;
-use crate::server::storage::history::Retention;
 use crate::server::storage::identity::Identity;
 use leasekv::consensus::message::Body;
 use leasekv::consensus::{Envelope, LogId, Message, Term, Time};
@@ -106,9 +106,17 @@ impl Node {
     ///
     /// An error message: the reason why the directory cannot be used.
     pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
+        Node::start_with(settings, Safeguards::default(), wake)
+    }
+
+    /// Like [`start`](Self::start), with other safeguards than the default ones.
+    pub(crate) fn start_with(
+        settings: &Settings,
+        Safeguards { retention, refuses_flush }: Safeguards,
+        wake: impl Fn() + Send + 'static,
+    ) -> Result<Node, String> {
         let clock = Clock::start();
         let identity = Identity::read(settings)?;
-        let retention = Retention { time: settings.keep_history, max_bytes: settings.max_history };
         let (woken, wakes) = sync_channel(1);
         let (directory, recovered) =
             Directory::open_with_limits(&settings.data, settings.disk_reserve, retention, &identity, move || {
@@ -124,6 +132,7 @@ impl Node {
             false => LATEST_VERSION,
         };
         let (mut node, record) = Node::new(settings, clock, identity, directory, recovered, options, version)?;
+        node.member.refuse_flushes(refuses_flush);
         loop {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();
@@ -161,7 +170,6 @@ impl Node {
             stopwatch: system::stopwatch(),
             outcome_bytes: settings.max_outcome_bytes,
         });
-        member.refuse_flushes(settings.refuses_flush);
         member.keyspace().statistics().set_stopwatch(Stopwatch::new(move || clock.now().since_epoch()));
         member.observer = directory.marker.take().map(|it| Box::new(it) as _);
         let metadata = std::mem::take(&mut directory.metadata);

@@ -9,11 +9,11 @@ use log::{info, warn};
 
 use super::disk_space::{DiskSpace, Reserve};
 use super::guarded::{Guard, GuardedFiles};
-use super::history::Retention;
 use super::identity::Identity;
 use super::replay::Replay;
 use super::replay::marker::Marker;
 use crate::member::{Member, Recovered};
+use crate::server::config::safeguards::Retention;
 use leasekv::consensus::Time;
 use leasekv::disk::{self, Failure, Job, Writer};
 use leasekv::stored::opening::{self, Contents};

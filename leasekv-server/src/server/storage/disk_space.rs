@@ -20,10 +20,9 @@ use std::time::Duration;
 
 use log::{info, warn};
 
-use super::guarded::Guard;
+use super::guarded::{Guard, lock};
 use super::history::Extent;
 use crate::redis::DiskRoom;
-use crate::server::process::keep_alive::lock;
 use leasekv::disk::Failure;
 
 /// The interval between checks of the free disk space.

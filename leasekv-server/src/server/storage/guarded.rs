@@ -12,8 +12,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use log::{error, warn};
 
-use super::history::{self, Extent, HISTORY, History, Retention};
+use super::history::{self, Extent, HISTORY, History};
 use super::read_only::LOCK;
+use crate::server::config::safeguards::Retention;
 use crate::server::process::machine;
 use leasekv::disk::Files;
 use leasekv::disk::real::RealFiles;
@@ -43,7 +44,7 @@ struct Live {
     new_lock: Option<RealFiles>,
 }
 
-fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -330,7 +331,7 @@ mod tests {
         assert!(!store.guard.prune(0));
         assert_eq!(files(&history), "header log-1 log-2 log-3 log-4 log-5 log-6 log-7 log-8 snapshot-3 snapshot-6");
         assert!(store.guard.prune(1));
-        assert_eq!(files(&history), "header log-3 log-4 log-5 log-6 log-7 log-8 snapshot-3 snapshot-6");
+        assert_eq!(files(&history), "header log-4 log-5 log-6 log-7 log-8 snapshot-3 snapshot-6");
         assert!(store.guard.prune(u64::MAX) && !store.guard.prune(u64::MAX));
         assert_eq!((files(&history), store.extent().bytes), (files(data.path()), 0));
     }
@@ -343,12 +344,13 @@ mod tests {
         let first = File::options().write(true).open(history.join("snapshot-000000000003")).expect("it is kept");
         first.set_modified(SystemTime::now() - 2 * DAY).expect("a file");
         store.guard.prune(0);
-        assert!(files(&history).starts_with("header log-3 "));
-        assert_eq!(store.extent().reach(machine::unix_time()).as_secs() / DAY.as_secs(), 2);
+        assert!(files(&history).starts_with("header log-4 "));
+        let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
+        assert_eq!(store.extent().reach(now).as_secs() / DAY.as_secs(), 2);
         let bytes = store.extent().bytes;
         drop(store);
         Store::open(data.path(), DAY, Some(bytes - 1), 9).guard.prune(0);
-        assert_eq!(files(&history), "header log-6 log-7 log-8 log-9 snapshot-6 snapshot-9");
+        assert_eq!(files(&history), "header log-7 log-8 log-9 snapshot-6 snapshot-9");
         Store::open(data.path(), Duration::ZERO, None, 9);
         assert!(!history.exists());
     }

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use log::{info, warn};
 
 use super::read_only::ReadOnly;
-use crate::server::config::settings::KEEP_HISTORY;
+use crate::server::config::safeguards::Retention;
 use leasekv::disk::log::index_before;
 
 /// The name of the subdirectory.
@@ -27,21 +27,6 @@ const SNAPSHOT: &str = "snapshot-";
 /// size of the present keys would not do, because a flush empties them.
 const DEFAULT_BYTES: u64 = 4 << 30;
 const DEFAULT_SNAPSHOTS: u64 = 4;
-
-/// How much history is kept.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Retention {
-    /// For how long a generation is kept after its end. Zero switches the history off.
-    pub time: Duration,
-    /// The limit for the retired files; `None` chooses the default.
-    pub max_bytes: Option<u64>,
-}
-
-impl Default for Retention {
-    fn default() -> Retention {
-        Retention { time: KEEP_HISTORY, max_bytes: None }
-    }
-}
 
 /// What a history holds.
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Recovered};
+use crate::server::config::safeguards::Retention;
 use crate::server::storage::directory::Ticket;
 use crate::server::storage::disk_space::DiskSpace;
-use crate::server::storage::history::Retention;
 use crate::server::storage::identity::Identity;
 use crate::server::storage::replay::marker::Marker;
 use leasekv::consensus::Time;

@@ -97,7 +97,7 @@ pub fn flush_refusal(client: &Client, spec: &Spec, args: &[&[u8]]) -> Option<Err
 /// Whether `--refuse-flush` forbids a request. The leader's trial checks the calls of a script. Before log version 5 there
 /// are no trials, so a script is refused if it names a flush.
 pub(in crate::server::session) fn is_forbidden_flush(spec: &Spec, args: &[&[u8]], shared: &Shared) -> bool {
-    shared.settings.refuses_flush && {
+    shared.member().keyspace().refuses_flushes() && {
         let (spec, args) = spec.inner(args);
         spec.is_flush() || spec.command == Command::Eval && !supports_version_5(shared) && names_flush(args)
     }
