@@ -8,6 +8,7 @@
 //! | [`journal`] | all messages, if they are kept |
 //! | [`exchange`] | the texts of the messages between replicas, to explain a failure |
 //! | [`observed`] | observations that help to explain the result |
+//! | `sight` | the lines and variables of Python replicas in virtual time |
 //! | [`host_delays`] | delays of the machine, in real time |
 //! | [`status`] | the present state of a run |
 //! | [`time`] | times in files |
@@ -22,6 +23,7 @@ pub mod host_delays;
 pub mod journal;
 pub mod observed;
 pub mod run_data;
+pub(crate) mod sight;
 pub mod stats;
 pub mod status;
 pub mod time;

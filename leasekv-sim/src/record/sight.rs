@@ -1,0 +1,326 @@
+//! What the bench saw inside Python replicas in virtual time: the lines that sent, read and waited, and in a watched
+//! replay the variables. All names are the program's own, and nothing here says what a variable means.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::exchange::{Datagram, Exchange};
+use super::journal::MessageNumber;
+use leasekv::id::Id;
+
+/// An index into [`Sight::stacks`].
+pub(crate) type StackNumber = usize;
+
+/// The position of a send or read among all sends and reads of its replica. Unlike times, it tells what came first.
+pub(crate) type Order = usize;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Sight {
+    /// The program's own files, without libraries.
+    pub sources: Vec<Source>,
+    /// Each distinct call stack, the innermost place first. It is empty if no code of the program was running.
+    pub stacks: Vec<Vec<Place>>,
+    /// By the replica's index.
+    pub replicas: Vec<Replica>,
+    /// Up to when the variables of all replicas are known; `None` without a watched replay.
+    pub watched_until: Option<Duration>,
+    pub gaps: Vec<Gap>,
+    /// The run's exchange, which its report does not keep.
+    pub exchange: Option<Exchange>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Source {
+    /// The path from the program's directory, such as `raft/log.py`.
+    pub name: String,
+    /// `None` if the file is too large, or cannot be read.
+    pub text: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Place {
+    /// An index into [`Sight::sources`].
+    pub source: usize,
+    /// From 1.
+    pub line: u32,
+    /// `<module>` outside of functions.
+    pub function: Arc<str>,
+}
+
+/// What is missing because of a limit. `Display` gives a sentence for the user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gap {
+    /// Sends and reads are missing from this time on.
+    Places(Duration),
+    /// The replay reached its limit of processor time at this time of the run.
+    Time(Duration),
+    /// The replay reached its limit of size at this time of the run.
+    Size(Duration),
+    /// The replay sent other messages than the first play, so no variables are known.
+    Differs,
+}
+
+/// What one replica did, across its restarts. Each list is in the order in which things happened.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Replica {
+    pub sends: Vec<Sent>,
+    pub reads: Vec<Read>,
+    /// Its last call that waited or polled.
+    pub wait: Option<Wait>,
+    /// Without a watched replay, only the one that ended the program or was being handled when it exited. With one,
+    /// also the last one that was raised at each place and caught, except for timeouts and empty polls of sockets.
+    pub exceptions: Vec<Exception>,
+    /// Where the program called `sys.exit` or `os._exit`.
+    pub exit: Option<(Duration, StackNumber)>,
+    /// Where it hangs.
+    pub hang: Option<StackNumber>,
+    /// This and the following lists are empty without a watched replay.
+    pub variables: Vec<Variable>,
+    pub changes: Vec<Change>,
+    /// The branches that never ran although their condition was tested, in the order of the first test.
+    pub untaken: Vec<Branch>,
+}
+
+/// A datagram that a replica sent.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Sent {
+    pub order: Order,
+    pub time: Duration,
+    /// When the simulation got it, which is its time in the exchange and the trace. `None` if it never did.
+    pub handled: Option<Duration>,
+    /// Its numbers in the trace, of which a broadcast has several. Empty if the run keeps no messages.
+    pub numbers: Range<MessageNumber>,
+    /// The receiver and the `type`; `None` if it is malformed or was never handled.
+    pub header: Option<(Id, Arc<str>)>,
+    pub text: Arc<str>,
+    pub stack: StackNumber,
+    /// Where it was put into a list or queue, from which `stack` sent it later. Known only from a watched replay.
+    pub queued: Option<StackNumber>,
+}
+
+/// A datagram that a replica took from its socket.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Read {
+    pub order: Order,
+    pub time: Duration,
+    /// Its number in the trace; `None` if the run keeps no messages.
+    pub number: Option<MessageNumber>,
+    /// The whole datagram. The program got only the first `size` bytes.
+    pub text: Arc<str>,
+    /// The size that the program passed to `recv`.
+    pub size: usize,
+    pub stack: StackNumber,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Wait {
+    pub time: Duration,
+    pub stack: StackNumber,
+    /// Whether a datagram ends the wait, as with `recv` or `select`, and unlike `sleep`.
+    pub is_for_socket: bool,
+    /// `false` if only a datagram ends it.
+    pub has_timeout: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Exception {
+    /// The last time that it was raised there.
+    pub time: Duration,
+    /// Such as `KeyError: 'term'`. Only the name of the class, if the text would take the program's own code.
+    pub text: String,
+    /// Where it was raised, or where the program called the library that raised it.
+    pub stack: StackNumber,
+    pub count: u64,
+    /// `false` if it ended the program with a traceback.
+    pub is_caught: bool,
+    /// Whether the program ended because of it, or exited after it without another wait.
+    pub is_last: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Variable {
+    /// As the program writes it: `self.log`, `self.state.votes` or `current_term`. An object of the program's own
+    /// class has its name as its value, and a variable for each attribute.
+    pub name: String,
+    pub scope: Scope,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Attribute,
+    Global,
+    /// A local of a function that was running when the program waited, such as its main loop.
+    Local,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Change {
+    /// The order of the replica's next send or read.
+    pub order: Order,
+    pub time: Duration,
+    /// An index into [`Replica::variables`].
+    pub variable: usize,
+    /// The line that made the change; `None` if it was noticed only later, at the next wait or read.
+    pub stack: Option<StackNumber>,
+    pub edit: Edit,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Edit {
+    Set(Value),
+    /// In a [`Value::List`], `removed` items from `at` on are replaced by `inserted`.
+    Splice {
+        at: usize,
+        removed: usize,
+        inserted: Vec<Value>,
+    },
+    /// In a [`Value::Dict`], entries are added or replaced, and keys are removed.
+    Update {
+        set: Vec<(Value, Value)>,
+        removed: Vec<Value>,
+    },
+    /// The variable no longer exists, for example because its object was replaced, or the replica restarted.
+    Gone,
+}
+
+/// A copy of a Python value. `Display` writes it as Python would, on one line.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Value {
+    /// `None`, `True`, a number, a member of an enum such as `Role.LEADER`, or `<socket>` for what is not looked into.
+    /// `...` stands for what is too deep or too long.
+    Plain(Arc<str>),
+    /// A string, or the text of bytes.
+    Text(Arc<str>),
+    /// A list, tuple, set or deque, with the name of its type.
+    List(Arc<str>, Vec<Value>),
+    Dict(Vec<(Value, Value)>),
+    /// An object of the program's own class inside a list or dict, such as an entry of a log.
+    Object(Arc<str>, Vec<(Arc<str>, Value)>),
+}
+
+/// A branch of an `if`, `while`, `for` or `match`.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Branch {
+    /// The line of the condition.
+    pub test: Place,
+    /// The first line of the branch.
+    pub line: u32,
+    /// How often the condition's line ran.
+    pub tests: u64,
+    /// How many datagrams the replica had read when that line first ran.
+    pub reads_before: usize,
+}
+
+impl Sight {
+    pub(crate) fn replica(&self, id: Id) -> Option<&Replica> {
+        self.replicas.get(usize::from(id.0))
+    }
+
+    /// The send of a message in the trace.
+    pub(crate) fn send_of_message(&self, from: Id, number: MessageNumber) -> Option<&Sent> {
+        let sends = &self.replica(from)?.sends;
+        sends.get(sends.partition_point(|it| it.numbers.end <= number)).filter(|it| it.numbers.contains(&number))
+    }
+
+    /// The send of a message in the exchange.
+    pub(crate) fn send_of_datagram(&self, datagram: &Datagram) -> Option<&Sent> {
+        let sends = &self.replica(datagram.from)?.sends;
+        let earlier = sends[..sends.partition_point(|it| it.time <= datagram.time)].iter().rev();
+        earlier.filter(|it| it.handled == Some(datagram.time)).find(|it| it.text == datagram.text)
+    }
+}
+
+impl Replica {
+    /// The value of each of [`Replica::variables`] just before a send or read; `None` where it does not exist then.
+    pub(crate) fn values_at(&self, order: Order) -> Vec<Option<Value>> {
+        let mut values = vec![None; self.variables.len()];
+        for change in self.changes.iter().take_while(|it| it.order <= order) {
+            change.edit.apply(&mut values[change.variable]);
+        }
+        values
+    }
+}
+
+impl Edit {
+    pub(crate) fn apply(&self, value: &mut Option<Value>) {
+        match (self, &mut *value) {
+            (Edit::Set(new), _) => *value = Some(new.clone()),
+            (Edit::Gone, _) => *value = None,
+            (Edit::Splice { at, removed, inserted }, Some(Value::List(_, items))) => {
+                let end = at.saturating_add(*removed).min(items.len());
+                items.splice(end.min(*at)..end, inserted.iter().cloned());
+            }
+            (Edit::Update { set, removed }, Some(Value::Dict(entries))) => {
+                entries.retain(|(key, _)| !removed.contains(key));
+                for (key, new) in set {
+                    match entries.iter_mut().find(|(it, _)| it == key) {
+                        Some((_, old)) => *old = new.clone(),
+                        None => entries.push((key.clone(), new.clone())),
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Value {
+    /// Calls `visit` with each string in the value, at any depth.
+    pub(crate) fn for_each_text<'v>(&'v self, visit: &mut impl FnMut(&'v str)) {
+        match self {
+            Value::Plain(_) => {}
+            Value::Text(text) => visit(text),
+            Value::List(_, items) => items.iter().for_each(|it| it.for_each_text(visit)),
+            Value::Dict(entries) => {
+                for (key, value) in entries {
+                    key.for_each_text(visit);
+                    value.for_each_text(visit);
+                }
+            }
+            Value::Object(_, fields) => fields.iter().for_each(|(_, it)| it.for_each_text(visit)),
+        }
+    }
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let join = |parts: Vec<String>| parts.join(", ");
+        match self {
+            Value::Plain(text) => f.write_str(text),
+            Value::Text(text) => write!(f, "'{}'", text.escape_debug().to_string().replace("\\\"", "\"")),
+            Value::List(kind, items) => {
+                let text = join(items.iter().map(Value::to_string).collect());
+                match &**kind {
+                    "list" => write!(f, "[{text}]"),
+                    "tuple" if items.len() == 1 => write!(f, "({text},)"),
+                    "tuple" => write!(f, "({text})"),
+                    "set" if items.is_empty() => f.write_str("set()"),
+                    "set" => write!(f, "{{{text}}}"),
+                    _ => write!(f, "{kind}([{text}])"),
+                }
+            }
+            Value::Dict(entries) => {
+                write!(f, "{{{}}}", join(entries.iter().map(|(key, value)| format!("{key}: {value}")).collect()))
+            }
+            Value::Object(class, fields) => {
+                write!(f, "{class}({})", join(fields.iter().map(|(name, value)| format!("{name}={value}")).collect()))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (what, time, why) = match self {
+            Gap::Places(time) => ("The lines that sent and read messages", time, "there were too many messages"),
+            Gap::Time(time) => ("Variables", time, "watching them took too long"),
+            Gap::Size(time) => ("Variables", time, "they changed too much"),
+            Gap::Differs => {
+                return f.write_str("Variables are missing: the program sent other messages when it was run again.");
+            }
+        };
+        write!(f, "{what} are missing after {:.3} s: {why}.", time.as_secs_f64())
+    }
+}
