@@ -17,7 +17,7 @@ const MAX_EVIDENCE: usize = 3;
 /// At most this many causes are shown for a failed run.
 const MAX_CAUSES: usize = 4;
 /// Longer texts are truncated to this many characters for display.
-const MAX_CHARACTERS: usize = 800;
+const MAX_CHARACTERS: usize = 2_000;
 
 /// Writes the causes of a failure with their evidence, the root cause first. If `quote` is set, also quotes the last
 /// lines that a dead replica printed. Pass `false` if the user has already seen them.

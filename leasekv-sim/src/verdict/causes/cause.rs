@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
-
+use super::guess::defused;
 use crate::config::Config;
 use crate::record::observed::Observed;
 use crate::record::run_data::Evidence as Found;
@@ -18,51 +17,47 @@ const MAX_EVIDENCE: usize = 50;
 const IN_FLIGHT: Duration = Duration::from_secs(1);
 
 /// A reason why something is wrong with a run.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Cause {
     /// A machine-readable name, such as `crash_at_start`.
     pub kind: &'static str,
-    /// A description in one sentence, without a full stop.
+    /// What the run proves, and then each guess as a sentence `Guess, assuming that ...`. It has no final full stop.
     pub text: String,
-    /// Whether this is only a hint: a guess, or a real problem that does not explain a failure.
+    /// Whether this is only a hint: a problem that is not known to explain a failure.
     pub hint: bool,
     /// The observations that support this diagnosis.
     pub evidence: Vec<Evidence>,
     /// The number of items omitted from `evidence` to keep that list short.
     pub left_out: u64,
     /// The relevant lines of a replica's output, such as its last lines before a crash.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub quote: Vec<String>,
 }
 
 /// A piece of evidence for a cause.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Evidence {
     /// The time in nanoseconds since the start of the run, if the evidence belongs to a point in time.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub time_ns: Option<u64>,
     /// The replica involved, if any.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub replica: Option<Id>,
     /// The sequence number of the client request involved, if any.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<u32>,
     /// A description in one sentence.
     pub text: String,
 }
 
 impl Cause {
-    pub(super) fn new(kind: &'static str, text: String) -> Cause {
-        Cause { kind, text, hint: false, evidence: Vec::new(), left_out: 0, quote: Vec::new() }
+    pub(crate) fn new(kind: &'static str, text: String) -> Cause {
+        Cause { kind, text: defused(&text), hint: false, evidence: Vec::new(), left_out: 0, quote: Vec::new() }
     }
 
-    pub(super) fn hint(kind: &'static str, text: String) -> Cause {
+    pub(crate) fn hint(kind: &'static str, text: String) -> Cause {
         Cause { hint: true, ..Cause::new(kind, text) }
     }
 
     /// Attaches up to `MAX_EVIDENCE` pieces of evidence. `count` is how many exist in total, so that the report can say
     /// how many were left out.
-    pub(super) fn with_evidence(mut self, evidence: impl Iterator<Item = Evidence>, count: u64) -> Cause {
+    pub(crate) fn with_evidence(mut self, evidence: impl Iterator<Item = Evidence>, count: u64) -> Cause {
         self.evidence = evidence.take(MAX_EVIDENCE).collect();
         self.left_out = count.saturating_sub(self.evidence.len() as u64);
         self
@@ -86,11 +81,11 @@ impl Cause {
 }
 
 impl Evidence {
-    pub(super) fn at(time: Duration, replica: Option<Id>, request: Option<u32>, text: String) -> Evidence {
+    pub(crate) fn at(time: Duration, replica: Option<Id>, request: Option<u32>, text: String) -> Evidence {
         Evidence { time_ns: Some(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)), replica, request, text }
     }
 
-    pub(super) fn without_time(text: String) -> Evidence {
+    pub(crate) fn without_time(text: String) -> Evidence {
         Evidence { time_ns: None, replica: None, request: None, text }
     }
 }

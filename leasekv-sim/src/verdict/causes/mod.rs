@@ -7,6 +7,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `cause` | causes, and the data that rules evaluate; no rules |
+//! | `guess` | how a cause keeps guesses apart from facts, in its text and in JSON; no rules |
 //! | `starting` | rules about crashes, hellos and restarts |
 //! | `hanging` | the rule about a replica that hangs |
 //! | `answers` | rules about invalid and early answers, and repeated redirects |
@@ -28,6 +29,7 @@ mod cause;
 mod elections;
 mod entries;
 mod fields;
+mod guess;
 mod hanging;
 mod late_puts;
 mod reading;
@@ -46,6 +48,7 @@ use reading::Reading;
 pub(crate) use cause::plural;
 pub use cause::{Cause, Evidence, RuleInput};
 pub(super) use cause::{join_with_and, milliseconds, seconds};
+pub(crate) use guess::Guess;
 pub(super) use late_puts::blame_late_puts;
 pub(super) use traffic::by_count;
 
