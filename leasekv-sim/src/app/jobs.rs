@@ -176,6 +176,7 @@ fn run_one(
     let keep_recording = settings.keep_failed || task.trace_files.are_wanted();
     let mut written = Written::default();
     let mut aborted = None;
+    let mut sight = None;
     let (report, recording, broken_invariant) = match settings.replicas {
         ReplicaMode::Processes(program) => {
             let name = format!("{}.seed-{}", task.config.name, task.seed);
@@ -209,8 +210,9 @@ fn run_one(
                 show_notes: settings.show_notes,
                 show_output: settings.show_output,
             };
-            let run = python::run::run(&spec, context);
-            let (report, recording) = run.map_err(|why| task.refusal_message(&why, program))?;
+            let run = python::run::run_seen(&spec, context);
+            let (report, recording, seen) = run.map_err(|why| task.refusal_message(&why, program))?;
+            sight = Some(seen);
             (report, recording, None)
         }
         ReplicaMode::Embedded(options) => {

@@ -60,6 +60,8 @@ pub(crate) enum Gap {
     Size(Duration),
     /// The replay sent other messages than the first play, so no variables are known.
     Differs,
+    /// A replica could not be watched from this time on.
+    Lost(Duration),
 }
 
 /// What one replica did, across its restarts. Each list is in the order in which things happened.
@@ -67,7 +69,7 @@ pub(crate) enum Gap {
 pub(crate) struct Replica {
     pub sends: Vec<Sent>,
     pub reads: Vec<Read>,
-    /// Its last call that waited or polled.
+    /// The call in which it waited or polled at the end of the run, or when it was killed.
     pub wait: Option<Wait>,
     /// Without a watched replay, only the one that ended the program or was being handled when it exited. With one,
     /// also the last one that was raised at each place and caught, except for timeouts and empty polls of sockets.
@@ -79,8 +81,8 @@ pub(crate) struct Replica {
     /// This and the following lists are empty without a watched replay.
     pub variables: Vec<Variable>,
     pub changes: Vec<Change>,
-    /// The branches that never ran although their condition was tested, in the order of the first test.
-    pub untaken: Vec<Branch>,
+    /// The branches whose condition was tested, in the order of the first test.
+    pub branches: Vec<Branch>,
 }
 
 /// A datagram that a replica sent.
@@ -200,15 +202,21 @@ pub(crate) enum Value {
     Object(Arc<str>, Vec<(Arc<str>, Value)>),
 }
 
-/// A branch of an `if`, `while`, `for` or `match`.
+/// A branch of an `if`, `while`, `for` or `match`. The rest of a block is one too, if it follows an `if` that ends with
+/// `return`, `continue`, `break` or `raise`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Branch {
     /// The line of the condition.
     pub test: Place,
     /// The first line of the branch.
     pub line: u32,
+    /// Its last line.
+    pub end: u32,
     /// How often the condition's line ran.
     pub tests: u64,
+    pub last_test: Duration,
+    /// `None` if the branch never ran.
+    pub last_run: Option<Duration>,
     /// How many datagrams the replica had read when that line first ran.
     pub reads_before: usize,
 }
@@ -317,6 +325,7 @@ impl fmt::Display for Gap {
             Gap::Places(time) => ("The lines that sent and read messages", time, "there were too many messages"),
             Gap::Time(time) => ("Variables", time, "watching them took too long"),
             Gap::Size(time) => ("Variables", time, "they changed too much"),
+            Gap::Lost(time) => ("Variables", time, "the program could no longer be traced"),
             Gap::Differs => {
                 return f.write_str("Variables are missing: the program sent other messages when it was run again.");
             }

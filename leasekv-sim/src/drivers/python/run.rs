@@ -31,6 +31,7 @@ use crate::protocol::stderr::Tail;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, MessageNumber};
 use crate::record::run_data::RunData;
+use crate::record::sight::Sight;
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
 use crate::verdict::report::Report;
@@ -71,6 +72,14 @@ pub struct RunSpec<'o> {
 ///
 /// A one-line message if the program cannot run in virtual time, or the run cannot be set up.
 pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), String> {
+    run_seen(spec, context).map(|(report, recording, _)| (report, recording))
+}
+
+/// Like [`run`], and also returns what was seen inside the replicas.
+pub(crate) fn run_seen(
+    spec: &RunSpec<'_>,
+    context: &mut RunContext<'_>,
+) -> Result<(Report, Option<Recording>, Sight), String> {
     let tag = context.watchdog.next_run_tag();
     let directories = Directories::temporary(context.watchdog.tag(), &tag);
     let directories = directories.map_err(|error| error.to_string())?;
@@ -85,11 +94,11 @@ pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, 
     context.terminal.end_progress();
     // Killing a shell script does not end the processes that it has started.
     strays::kill(&tag);
-    let (mut report, recording) = result?;
+    let (mut report, recording, sight) = result?;
     // If the user pressed Ctrl-C, mark the run as interrupted. The signal may have killed a replica during its startup,
     // and that must not count as a failed run.
     report.complete &= !context.signals.stop_requested();
-    Ok((report, recording))
+    Ok((report, recording, sight))
 }
 
 struct Replica {
@@ -491,7 +500,7 @@ impl<'o> Driver<'o> {
     }
 
     /// Ends all processes, and judges the run.
-    fn finish(self) -> (Report, Option<Recording>) {
+    fn finish(self) -> (Report, Option<Recording>, Sight) {
         drop(self.replicas);
         let mut simulation = self.simulation;
         let recording = simulation.take_journal().zip(self.states);
@@ -510,6 +519,7 @@ impl<'o> Driver<'o> {
         for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
             replica.printed = printed;
         }
-        (Report::of(ended), recording)
+        let sight = Sight { exchange: ended.observed.exchange.clone(), ..Sight::default() };
+        (Report::of(ended), recording, sight)
     }
 }
