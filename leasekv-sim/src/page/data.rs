@@ -10,6 +10,7 @@ use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::bands::{self, Band};
+use super::code::Code;
 use super::printed::{self, Output};
 use crate::record::journal::Message;
 use crate::record::timeline::{Claims, Fault, Leader, Note, Reign};
@@ -56,6 +57,9 @@ struct Data<'a> {
     faults: &'a [Fault],
     notes: &'a [Note],
     violations: &'a [Violation],
+    /// A Python program's source and variables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<&'a RawValue>,
 }
 
 /// A table of messages, stored by column: message `i` is `from[i]`, `to[i]`, and so on. Senders, receivers, message
@@ -85,6 +89,9 @@ struct Messages<'a> {
     /// into `Attempts`.
     related: BTreeMap<usize, Vec<usize>>,
     data: Vec<Cow<'a, RawValue>>,
+    /// Where a Python program sent and read each message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<Value>,
 }
 
 /// A table of attempts, stored by column. An attempt is one transmission of a client's request: the first or a retry.
@@ -124,11 +131,12 @@ struct Budget {
 }
 
 /// Converts a trace to the JSON for its HTML page. `term_key` names the message field that holds the Raft term.
-pub(super) fn to_json(trace: &Trace, term_key: &str) -> String {
+pub(super) fn to_json(trace: &Trace, term_key: &str, code: Option<Code<'_>>) -> String {
+    let program = code.map(|it| to_raw_value(&it.to_json()).expect("plain data can be written to memory"));
     let mut budget = INITIAL_BUDGET;
     loop {
-        let data = to_json_within(trace, term_key, budget);
-        if data.len() <= MAX_BYTES || budget.messages <= MIN_MESSAGES {
+        let data = to_json_within(trace, term_key, code.zip(program.as_deref()), budget);
+        if super::size(&data) <= MAX_BYTES || budget.messages <= MIN_MESSAGES {
             return data;
         }
         // Truncate datagrams first: the end of a long datagram is the least useful data on the page.
@@ -141,7 +149,8 @@ pub(super) fn to_json(trace: &Trace, term_key: &str) -> String {
     }
 }
 
-fn to_json_within(trace: &Trace, term_key: &str, budget: Budget) -> String {
+/// `code` comes with its [`Code::to_json`].
+fn to_json_within(trace: &Trace, term_key: &str, code: Option<(Code<'_>, &RawValue)>, budget: Budget) -> String {
     let parties: Vec<Id> = trace.start.replicas.iter().chain(&trace.start.clients).copied().collect();
     let number: HashMap<Id, i32> = parties.iter().copied().zip(0..).collect();
     let party = |id: Id| number.get(&id).copied().unwrap_or(-1);
@@ -164,6 +173,7 @@ fn to_json_within(trace: &Trace, term_key: &str, budget: Budget) -> String {
     if trace.states.is_empty() {
         messages.term = terms(&shown, term_key);
     }
+    messages.code = code.map(|(code, _)| code.of_messages(&shown, &trace.start.replicas));
     let data = Data {
         start: &trace.start,
         end: &trace.end,
@@ -180,6 +190,7 @@ fn to_json_within(trace: &Trace, term_key: &str, budget: Budget) -> String {
         faults: &trace.faults,
         notes: &trace.notes,
         violations: &trace.violations,
+        code: code.map(|(_, program)| program),
     };
     serde_json::to_string(&data).expect("plain data can be written to memory")
 }
@@ -477,7 +488,7 @@ mod tests {
             "aaabcdea".chars().zip(0..).map(|(kind, number)| Message { number, ..message(kind.to_string()) });
         trace.messages = messages.collect();
         let budget = Budget { messages: 2, ..INITIAL_BUDGET };
-        let data: Value = serde_json::from_str(&to_json_within(&trace, "term", budget)).unwrap();
+        let data: Value = serde_json::from_str(&to_json_within(&trace, "term", None, budget)).unwrap();
         assert_eq!(data["bands"].to_string(), "[]");
         assert_eq!(data["messages"]["number"].to_string(), "[0,3,4,5]");
     }

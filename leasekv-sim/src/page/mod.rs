@@ -7,6 +7,9 @@
 //! | `data` | a trace in the page's compact form |
 //! | `bands` | selects the messages that are shown separately, and groups the others into bands |
 //! | `printed` | the replicas' output |
+//! | `code` | a Python program's source, and the lines of its messages |
+//! | `variables` | a Python program's variables over time |
+//! | `legible` | writes source and values as one visible line |
 //! | `sweep` | the data of a page about many runs |
 //! | `assets/model.js` | the run's data for the other scripts: replicas' states over time, the messages of a request |
 //! | `assets/reigns.js` | who led when, also at the same time |
@@ -17,23 +20,31 @@
 //! | `assets/plots.js` | plots over time |
 //! | `assets/violation.js` | operations and logs side by side |
 //! | `assets/causes.js` | the causes of the result, and the replicas' output, as text |
+//! | `assets/source.js` | source files and excerpts |
+//! | `assets/variables.js` | the table of a replica's variables |
+//! | `assets/code.js` | a replica's line and variables at a message or a time |
 //! | `assets/story.js` | the verdict as text |
 //! | `assets/page.js` | filters, details and keyboard control |
 //! | `assets/sweep.js` | distributions and worst seeds of many runs |
 //!
-//! This module uses only the contents of a [`Trace`] or of the results of many runs. It must not use other data about a
-//! run, and must never write a file.
+//! This module uses only a [`Trace`], what was seen inside Python replicas, or the results of many runs. It must never
+//! write a file.
 
 mod bands;
+mod code;
 mod data;
+mod legible;
 mod printed;
 mod sweep;
+mod variables;
+
+pub(crate) use code::Code;
 
 use crate::trace::Trace;
 use crate::verdict::samples::Sweep;
 
 const STYLE: &str = include_str!("assets/style.css");
-const RUN_SCRIPTS: [&str; 11] = [
+const RUN_SCRIPTS: [&str; 14] = [
     include_str!("assets/theme.js"),
     include_str!("assets/reigns.js"),
     include_str!("assets/model.js"),
@@ -43,6 +54,9 @@ const RUN_SCRIPTS: [&str; 11] = [
     include_str!("assets/plots.js"),
     include_str!("assets/violation.js"),
     include_str!("assets/causes.js"),
+    include_str!("assets/source.js"),
+    include_str!("assets/variables.js"),
+    include_str!("assets/code.js"),
     include_str!("assets/story.js"),
     include_str!("assets/page.js"),
 ];
@@ -50,9 +64,14 @@ const SWEEP_SCRIPTS: [&str; 2] = [include_str!("assets/theme.js"), include_str!(
 
 /// Creates the HTML page for one run. Each message's Raft term is read from the JSON field `term_key`, if present.
 pub fn of_run(trace: &Trace, term_key: &str) -> String {
+    with_code(trace, term_key, None)
+}
+
+/// Like [`of_run`], with the source and the variables of a Python program.
+pub(crate) fn with_code(trace: &Trace, term_key: &str, code: Option<Code<'_>>) -> String {
     let name = trace.start.config["name"].as_str().unwrap_or("a run");
     let title = format!("{name}, seed {}", trace.start.seed);
-    assemble(&title, &data::to_json(trace, term_key), &RUN_SCRIPTS)
+    assemble(&title, &data::to_json(trace, term_key, code), &RUN_SCRIPTS)
 }
 
 /// Creates the HTML page that summarises many runs. `sweeps` holds the results for each config. `planned` is the number
@@ -84,6 +103,11 @@ fn assemble(title: &str, data: &str, scripts: &[&str]) -> String {
     scripts.iter().for_each(|script| page.push_str(script));
     page.push_str("</script>\n</body>\n</html>\n");
     page
+}
+
+/// Returns the number of bytes that some JSON takes in a page.
+fn size(json: &str) -> usize {
+    json.len() + json.matches('<').count() * ("\\u003c".len() - 1)
 }
 
 #[cfg(test)]

@@ -13,17 +13,21 @@ L.causes = (model, hooks) => {
   const isWrongValue = (cause) => ["incorrect", "not_linearizable"].includes(cause.kind)
     && (cause.evidence ?? []).some((it) => it.time_ns !== undefined);
 
+  // A guess is set apart from what the run proves. Older results have only a text.
+  const guess = ({ assumes, text }) => el("div", { class: "guess" }, el("i", {}, `Guess, assuming that ${assumes}:`), ` ${text}`);
   // Builds the list item for a cause and its evidence. A quote from a replica is shown in full.
   const item = (cause, index) => {
-    const evidence = (cause.evidence ?? []).map((it) => el("li", {},
+    const evidence = (cause.evidence ?? []).map((it) => el("li", { class: it.guess ? "guessed" : null },
       it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], it.text, request(it.request)));
     if (cause.left_out) evidence.push(el("li", {}, `and ${cause.left_out} more like these`));
     const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, cause.quote.join("\n")) : null;
-    const more = evidence.length || quote ? el("details", { open: index === 0 && !cause.hint && evidence.length < 6 && !isWrongValue(cause) },
+    const more = evidence.length || quote ? el("details", { open: index === 0 && !cause.hint && !crash && evidence.length < 6 && !isWrongValue(cause) },
       el("summary", {}, "evidence"), quote, el("ul", {}, evidence)) : null;
     const explains = failed && !isHint(cause);
     const mark = !explains ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
-    return el("li", { class: explains ? "bad cause" : "hint" }, `${mark}${cause.text}`, more);
+    const guesses = Array.isArray(cause.guesses) ? cause.guesses : [];
+    const fact = guesses.length ? cause.fact : cause.text;
+    return el("li", { class: explains ? "bad cause" : "hint" }, fact ? `${mark}${fact}` : null, guesses.map(guess), more);
   };
   // A hint is a cause that is only probable. If a failed run has no certain cause, its hints are shown first.
   const failed = data.end.complete && (!(data.end.passed || results.excused) || data.violations.length > 0) && causes.length > 0;
@@ -43,6 +47,24 @@ L.causes = (model, hooks) => {
   const isStory = failed && isWrongValue(causes[0]);
   const began = times.length ? Math.min(...times) : undefined;
   const when = isStory ? Math.max(...times) : began;
+
+  // The first replica that crashed or hangs, if that is the main cause.
+  const [ending] = failed && ["crash", "crash_at_start", "hang"].includes(causes[0].kind)
+    ? (causes[0].evidence ?? []).filter((it) => model.isReplica(model.number.get(it.replica)) && Number.isFinite(it.time_ns)) : [];
+  const isHang = causes[0]?.kind === "hang";
+  const death = ending && data.faults.find((it) => it.kind === "died" && it.replica === ending.replica);
+  const crash = ending && { replica: model.number.get(ending.replica), time: isHang ? end : death?.time_ns ?? ending.time_ns, isHang };
+  // Returns what that replica printed last. If the page lacks its output, the cause's quote stands in.
+  const lastWords = () => {
+    const MOST = 40;
+    const restart = model.lives[crash.replica].downs.find(([, up]) => up > crash.time)?.[1] ?? Infinity;
+    const lines = model.printed[crash.replica].filter((it) => it.time < restart).slice(-MOST);
+    const quote = (causes[0].quote ?? []).map((text) => ({ text, error: true }));
+    const isWhole = !model.unprinted[crash.replica][1] && quote.slice(-1).every((last) => lines.some((it) => last.text.startsWith(it.text)));
+    const shown = isWhole || !quote.length ? lines : quote;
+    return shown.length ? el("pre", { id: "last-words", class: "quote", tabindex: "0" }, shown.map((it) => el("span", { class: it.error ? "bad" : null }, `${it.text}\n`)))
+      : el("p", { class: "soft" }, "Nothing.");
+  };
 
   // Tables that break down the run's metrics, to show why it missed a performance tier.
   const table = (head, rows) => el("table", { class: "numbers" }, el("thead", {}, el("tr", {}, head.map((text) => el("th", { scope: "col" }, text)))),
@@ -99,5 +121,5 @@ L.causes = (model, hooks) => {
     ["the others", "are in the trace only"],
   ];
   const clamp = (time) => Math.min(Math.max(time, 0), end);
-  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, began, when, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
+  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, began, when, crash, lastWords, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
 };

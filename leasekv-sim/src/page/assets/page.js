@@ -48,12 +48,14 @@
     follow: (attempt) => followAttempts(model.requests.get(attempts.request[attempt]).attempts, true),
   });
 
+  const goToTime = (time, replica) => {
+    if (time < diagram.view.from || time > diagram.view.to || diagram.view.to - diagram.view.from > 2e9) diagram.fit(time - 5e7, time + 5e7);
+    if (replica >= 0) showLane(replica, time);
+    else diagram.mark(time);
+  };
+  const code = L.code(model, { goToTime });
   const words = L.causes(model, {
-    goToTime: (time, replica) => {
-      if (time < diagram.view.from || time > diagram.view.to || diagram.view.to - diagram.view.from > 2e9) diagram.fit(time - 5e7, time + 5e7);
-      if (replica >= 0) showLane(replica, time);
-      else diagram.mark(time);
-    },
+    goToTime,
     followRequest: (id) => followAttempts(model.requests.get(id).attempts),
     messageLink: (n, text) => messageLink(n, text),
   });
@@ -107,7 +109,7 @@
       }
     }
     const took = messages.fate[n] === 0 ? L.duration(messages.end[n] - messages.sent[n]) : null;
-    fill(summary(n),
+    fill(summary(n), code.ofMessage(n),
       rows([
         ["sent", L.seconds(messages.sent[n], 1)],
         ["fate", messages.fate[n] === 0 ? `arrived ${L.seconds(messages.end[n], 1)}, after ${took}` : FATE_TEXTS[messages.fate[n]]],
@@ -132,7 +134,7 @@
   }
   function showBand(band) {
     diagram.select(null);
-    fill(words.bandTitle(band), rows(words.bandFacts(band)));
+    fill(words.bandTitle(band), code.section && [el("h3", {}, "The first of them"), code.ofMessage(band.first)], rows(words.bandFacts(band)));
     say(words.bandTitle(band));
   }
   const bringIntoView = (n) => {
@@ -157,7 +159,7 @@
     const id = model.name(replica);
     if (!told) {
       fill(`${id} at ${L.seconds(time, 1)}`, rows([["state", alive]]),
-        el("p", { class: "soft" }, "This replica does not report its state; only what the bench sees is known."),
+        code.ofLane(replica, time) ?? el("p", { class: "soft" }, "This replica does not report its state; only what the bench sees is known."),
         words.printedAt(replica, time));
       say(`${id} is ${alive}`);
       return;
@@ -174,6 +176,7 @@
         ["commit", String(told.commit)], ["lease", lease],
         ["queue", `${told.waiting} requests wait outside of the log, ${told.owed} puts that it added to the log are not applied yet`],
       ]),
+      code.ofLane(replica, time),
       el("h3", {}, "Log tail"),
       el("table", { class: "logs" }, el("tbody", {}, tail.map((entry, offset) => {
         const index = told.log.length - tail.length + offset + 1;
@@ -208,6 +211,7 @@
     diagram.follow(set);
     diagram.select(null);
     diagram.mark(null);
+    code.clear();
     if (!steps.length) return;
     const times = steps.flatMap((s) => [s.time, s.message === undefined ? s.time : model.finish[s.message]]);
     // Zoom to the time from the request until the client got its answer. Leave out later steps, because followers may
@@ -253,6 +257,7 @@
   function showOverview(event) {
     state.selected = null;
     diagram.select(null);
+    code.clear();
     fill(event ? event.text : "Details",
       event ? rows([["at", L.seconds(event.time, 1)], ["shown", `${L.seconds(event.from, 1)} – ${L.seconds(event.to, 1)}`]]) : null,
       el("p", { class: "soft" }, "Choose a message or a place on a lane in the diagram, or follow a request."),
@@ -408,6 +413,10 @@
       })));
   };
 
+  const crashSection = ({ replica, isHang }) => el("section", { id: "crash", "aria-label": isHang ? "hang" : "crash" },
+    el("div", {}, el("h2", {}, `What ${model.name(replica)} printed last`), words.lastWords()),
+    code.endOf(replica) && el("div", {}, el("h2", {}, `Where it ${isHang ? "hangs" : "ended"}`), code.endOf(replica).view()));
+
   const [tone, word] = verdict();
   const violations = L.violations(model, {
     goTo, followAttempts,
@@ -434,9 +443,11 @@
         + `${model.replicas} replicas · ${model.requests.size} requests · ${model.total} messages · ${L.seconds(end, 3e10)}`),
       el("button", { id: "theme", "aria-label": "Light or dark", onclick: () => L.theme.toggle() }, "Light / dark")),
     el("main", {},
+      code.notice(),
       el("section", { class: "summary", "aria-label": "verdict" },
         el("div", {}, el("dl", { class: "metrics" }, metrics()), el("p", { id: "led", class: "soft" }, whoLed())),
         el("div", {}, el("ul", { id: "story" }, story()), el("div", { class: "costs" }, words.costs()))),
+      words.crash && crashSection(words.crash),
       untold.slice(0, 1).map(violations.section),
       el("section", { "aria-label": "overview" }, overviewCanvas),
       el("nav", { class: "events", "aria-label": "faults, elections and violations" }, [...distinct.slice(0, MOST_EVENTS), ...others.slice(0, MOST_EVENTS)].map(eventButton),
@@ -449,8 +460,10 @@
             el("div", { class: "row kinds", role: "group", "aria-label": "types of messages" }, kindFilter),
             el("div", { class: "row" }, el("span", { class: "group", role: "group", "aria-label": "replicas" }, replicaFilter),
               clientFilter, reset, el("span", { class: "spring" }), shownCount)),
-          el("p", { id: "keys", class: "soft keys" }, "Wheel or + − zoom, drag or ← → pan, Home shows all, N P messages, F follow its request, L replicas’ states, Esc clears the selection.")),
+          el("p", { id: "keys", class: "soft keys" }, "Wheel or + − zoom, drag or ← → pan, Home shows all, N P messages, F follow its request, L replicas’ states, ",
+            code.section && "S to the source and back, ", "Esc clears the selection.")),
         panel),
+      code.section,
       untold.slice(1).map(violations.section),
       told.length ? violations.appendix(told) : null,
       el("section", { class: "plots", "aria-label": "plots" },
@@ -474,12 +487,24 @@
       Home: () => diagram.setView(0, end), End: () => diagram.setView(0, end),
       n: () => next(1), p: () => next(-1), N: () => next(1), P: () => next(-1),
       l: () => nextLane(1), L: () => nextLane(-1), f: followSelected, F: followSelected,
+      s: code.focus, S: code.focus,
       Escape: () => (state.followed ? unfollow() : showOverview()),
     };
     if (keys[event.key]) {
       event.preventDefault();
       keys[event.key]();
     }
+  });
+  code.section?.addEventListener("keydown", (event) => {
+    if (event.ctrlKey || event.metaKey || event.altKey || event.target.tagName === "SELECT") return;
+    const stay = (act) => () => {
+      act();
+      code.focus();
+    };
+    const back = () => canvas.focus();
+    const act = { n: stay(() => next(1)), p: stay(() => next(-1)), l: stay(() => nextLane(1)), s: back, escape: back }[event.key.toLowerCase()];
+    if (act) event.preventDefault();
+    act?.();
   });
   // Shows the state of the next or previous replica, like a click on its lane. Keeps the selected time if it is in
   // view, and otherwise uses the middle of the view.
@@ -522,7 +547,10 @@
   const [standstill] = model.standstills.filter((it) => when === undefined || isLate(it))
     .sort((a, b) => b.to - b.from - (a.to - a.from));
   const hasFailed = data.end.complete && !data.end.passed && !data.end.results?.excused;
-  if (first && when === undefined) {
+  if (words.crash && !first) {
+    showAround(words.clamp(words.crash.time));
+    showLane(words.crash.replica, words.crash.time);
+  } else if (first && when === undefined) {
     diagram.fit(first.from, first.to);
     diagram.mark(first.time);
     if (first.mids.length) followAttempts(attemptsOf(first.mids.map((mid) => attempts.request[model.byMid.get(mid)])), false);
@@ -541,6 +569,8 @@
   } else {
     diagram.setView(0, end);
   }
+  const lastWords = document.getElementById("last-words");
+  if (lastWords) lastWords.scrollTop = lastWords.scrollHeight;
   // Exposes the internals to tests and to the browser's console.
   window.leasekv = { data, model, diagram, plots, state, showMessage, showBand, showLane, followAttempts, goTo, unfollow, style: L.theme.style };
 })();
