@@ -1,5 +1,6 @@
 //! Summarizes a batch of runs: as a final line of output, as an HTML page, and as Gradescope or JUnit files.
 
+use std::borrow::Cow;
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use super::plan::Grades;
 use super::replay;
 use crate::grading::{gradescope, junit};
 use crate::page;
+use crate::trace::without_source;
 use crate::verdict::causes::plural;
 use crate::verdict::samples::Sweep;
 
@@ -32,6 +34,10 @@ impl Summary<'_> {
 
     fn runs(&self) -> usize {
         self.sweeps.iter().map(|sweep| sweep.samples.len()).sum()
+    }
+
+    fn allowed_in(&self, target: &OutputFile) -> Cow<'_, [Sweep]> {
+        if target.allows_source { Cow::Borrowed(self.sweeps) } else { Cow::Owned(without_source::sweeps(self.sweeps)) }
     }
 
     /// The last line of output: the number of runs, of failures, of violations, and of excused runs if there are any.
@@ -61,7 +67,7 @@ impl Summary<'_> {
         if self.runs() == 0 {
             return Ok(None);
         }
-        let page = page::of_sweeps(self.sweeps, self.planned);
+        let page = page::of_sweeps(&self.allowed_in(&target), self.planned);
         target.write(|to| to.write_all(page.as_bytes()))
     }
 
@@ -79,12 +85,12 @@ impl Summary<'_> {
             if self.sweeps.iter().any(|it| it.command != it.config && !replay::names_other_replica(&it.command)) {
                 notes.push("These are grades of the built-in replica leasekv, not of a submission.".to_owned());
             }
-            let file = gradescope::results(self.sweeps, &points, self.took, &notes.join(" "));
+            let file = gradescope::results(&self.allowed_in(&target), &points, self.took, &notes.join(" "));
             let file = file.and_then(|file| target.write(|to| to.write_all(file.as_bytes())));
             written.note("grades", file);
         }
         if let Some(target) = grades.junit {
-            let file = junit::xml(self.sweeps, self.took);
+            let file = junit::xml(&self.allowed_in(&target), self.took);
             written.note("JUnit", target.write(|to| to.write_all(file.as_bytes())));
         }
     }

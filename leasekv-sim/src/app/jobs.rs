@@ -13,10 +13,12 @@ use super::output_files::Written;
 use super::plan::{ReplicaMode, Task};
 use crate::drivers::real::processes::{self, RunContext, RunError};
 use crate::drivers::{python, virtual_time};
+use crate::page::Code;
 use crate::record::history;
 use crate::show::terminal::Terminal;
 use crate::trace::compile::{Invocation, compile};
 use crate::trace::{self, Trace};
+use crate::verdict::causes::Cause;
 use crate::verdict::report::Report;
 use crate::verdict::violation::{Violation, violation};
 
@@ -236,7 +238,9 @@ fn run_one(
     let mut trace = None;
     if keep || task.trace_files.are_wanted() {
         let compiled = compile(&report, recording, violations.clone(), &circumstances);
-        std::mem::take(&mut task.trace_files).save(&compiled, &mut written);
+        let moment_ns = report.causes.first().and_then(Cause::seen_ns);
+        let code = sight.as_ref().map(|sight| Code { sight, moment_ns });
+        std::mem::take(&mut task.trace_files).save_with_code(&compiled, code, &mut written);
         trace = keep.then_some(compiled);
     }
     Ok(FinishedRun { task, report, broken_invariant, aborted, violations, circumstances, written, trace })

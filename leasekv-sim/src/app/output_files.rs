@@ -17,6 +17,8 @@ pub struct OutputFile {
     pub path: PathBuf,
     /// The open handle, kept only for special files such as pipes, which cannot be opened twice.
     opened: Option<File>,
+    /// Whether the file may contain a program's source code and variables.
+    pub(super) allows_source: bool,
 }
 
 impl OutputFile {
@@ -42,7 +44,7 @@ impl OutputFile {
             true => Path::new("standard output"),
             false => path,
         };
-        Ok(OutputFile { path: path.to_owned(), opened })
+        Ok(OutputFile { path: path.to_owned(), opened, allows_source: true })
     }
 
     /// Creates the file, or empties an existing one.
@@ -99,6 +101,10 @@ impl IncrementalFile {
     /// Wraps `target`. The file is not created until the first write.
     pub fn new(target: OutputFile) -> IncrementalFile {
         IncrementalFile { is_file: target.opened.is_none(), target, file: None, is_broken: false }
+    }
+
+    pub(super) fn allows_source(&self) -> bool {
+        self.target.allows_source
     }
 
     /// Appends `lines`, which must end with a newline. A write error is recorded in `written`.

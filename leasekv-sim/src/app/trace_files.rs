@@ -1,12 +1,13 @@
 //! Saves a run as a trace file or an HTML page. Can also convert an existing trace file to a page.
 
+use std::borrow::Cow;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::output_files::{OutputFile, Written};
 use crate::input;
-use crate::page;
-use crate::trace::{Trace, file};
+use crate::page::{self, Code};
+use crate::trace::{Trace, file, without_source};
 
 /// The files for a run's trace and HTML page, if they are requested.
 #[derive(Debug, Default)]
@@ -26,17 +27,33 @@ impl TraceFiles {
 
     /// Writes the requested files.
     pub fn save(self, trace: &Trace, written: &mut Written) {
+        self.save_with_code(trace, None, written);
+    }
+
+    /// Like [`TraceFiles::save`]. Only the page gets `code`.
+    pub(super) fn save_with_code(self, trace: &Trace, code: Option<Code<'_>>, written: &mut Written) {
         if let Some(target) = self.trace {
-            written.note("trace", target.write(|to| file::write(trace, to)));
+            let trace = allowed_in(&target, trace);
+            written.note("trace", target.write(|to| file::write(&trace, to)));
         }
         if let Some(target) = self.report {
-            written.note("report", write_page(target, trace, &self.term_key));
+            written.note("report", write_page(target, trace, code, &self.term_key));
         }
     }
 }
 
-fn write_page(target: OutputFile, trace: &Trace, term_key: &str) -> Result<Option<PathBuf>, String> {
-    target.write(|to| to.write_all(page::of_run(trace, term_key).as_bytes()))
+fn allowed_in<'t>(target: &OutputFile, trace: &'t Trace) -> Cow<'t, Trace> {
+    if target.allows_source { Cow::Borrowed(trace) } else { Cow::Owned(without_source::trace(trace)) }
+}
+
+fn write_page(
+    target: OutputFile,
+    trace: &Trace,
+    code: Option<Code<'_>>,
+    term_key: &str,
+) -> Result<Option<PathBuf>, String> {
+    let page = page::with_code(&allowed_in(&target, trace), term_key, code.filter(|_| target.allows_source));
+    target.write(|to| to.write_all(page.as_bytes()))
 }
 
 /// Creates the HTML page for a trace file, and returns the page's path. `term_key` names the JSON field that holds the
@@ -46,7 +63,12 @@ fn write_page(target: OutputFile, trace: &Trace, term_key: &str) -> Result<Optio
 ///
 /// An error message in one line, if one of the files cannot be read or written.
 pub fn trace_to_page(from: &Path, to: &Path, term_key: &str) -> Result<Option<PathBuf>, String> {
+    draw(from, OutputFile::check_writable(to)?, term_key)
+}
+
+/// Like [`trace_to_page`], for a file that has been checked.
+pub(super) fn draw(from: &Path, to: OutputFile, term_key: &str) -> Result<Option<PathBuf>, String> {
     let trace = file::read(input::open(from)?);
     let trace = trace.map_err(|error| format!("{}: {error}", input::name(from)))?;
-    write_page(OutputFile::check_writable(to)?, &trace, term_key)
+    write_page(to, &trace, None, term_key)
 }

@@ -11,6 +11,7 @@
 //! | [`validate`] | checks whether records are consistent |
 //! | [`run_results`] | reads the output of `--json` |
 //! | [`results`] | the results of a run as one JSON object, for `--json` and for a trace's last line |
+//! | `without_source` | removes source code and variables from traces and results |
 //!
 //! This module must not depend on the replica's code, except for the formats of its messages and state reports
 //! ([`course::state`](leasekv::course::state)). Rendering belongs in other modules.
@@ -22,6 +23,7 @@ pub mod recording;
 pub mod results;
 pub mod run_results;
 pub mod validate;
+pub(crate) mod without_source;
 
 pub use record::{End, Output, Record, Start, State, Trace, Violation};
 pub use recording::Recording;

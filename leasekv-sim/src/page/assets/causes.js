@@ -17,7 +17,9 @@ L.causes = (model, hooks) => {
   const guess = ({ assumes, text }) => el("div", { class: "guess" }, el("i", {}, `Guess, assuming that ${assumes}:`), ` ${text}`);
   // Builds the list item for a cause and its evidence. A quote from a replica is shown in full.
   const item = (cause, index) => {
-    const evidence = (cause.evidence ?? []).map((it) => el("li", { class: it.guess ? "guessed" : null },
+    const isSeen = (it) => String(it.text).startsWith("seen: ");
+    const seen = (cause.evidence ?? []).filter(isSeen).map((it) => el("div", { class: "seen" }, it.text));
+    const evidence = (cause.evidence ?? []).filter((it) => !isSeen(it)).map((it) => el("li", { class: it.guess ? "guessed" : null },
       it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], it.text, request(it.request)));
     if (cause.left_out) evidence.push(el("li", {}, `and ${cause.left_out} more like these`));
     const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, cause.quote.join("\n")) : null;
@@ -27,7 +29,7 @@ L.causes = (model, hooks) => {
     const mark = !explains ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
     const guesses = Array.isArray(cause.guesses) ? cause.guesses : [];
     const fact = guesses.length ? cause.fact : cause.text;
-    return el("li", { class: explains ? "bad cause" : "hint" }, fact ? `${mark}${fact}` : null, guesses.map(guess), more);
+    return el("li", { class: explains ? "bad cause" : "hint" }, fact ? `${mark}${fact}` : null, seen, guesses.map(guess), more);
   };
   // A hint is a cause that is only probable. If a failed run has no certain cause, its hints are shown first.
   const failed = data.end.complete && (!(data.end.passed || results.excused) || data.violations.length > 0) && causes.length > 0;
