@@ -120,11 +120,11 @@ fn the_users_configs_win_over_the_built_in_ones() {
 
 fn the_program_calls_itself_as_the_user_does() {
     let installed = Installed::new();
-    let usage = "Usage: leasekv-sim [OPTIONS] TEST\n       leasekv-sim --from TRACE --report FILE\n";
+    let usage = "Usage: leasekv-sim [OPTIONS] TEST...\n       leasekv-sim --from TRACE --report FILE\n";
     assert!(installed.expect_success("leasekv-sim --help").contains(usage));
     assert!(installed.expect_refusal("leasekv-sim --bogus").contains(usage));
     let script = "LEASEKV_COMMAND=../project/run leasekv-sim --help";
-    assert!(installed.expect_success(script).contains("Usage: ../project/run [OPTIONS] TEST\n"));
+    assert!(installed.expect_success(script).contains("Usage: ../project/run [OPTIONS] TEST...\n"));
 }
 
 fn the_verdict_says_that_the_built_in_replica_stood_in() {

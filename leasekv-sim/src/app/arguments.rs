@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use clap::Parser;
 use leasekv::disk::header::{FIRST_FORMAT, LATEST_FORMAT};
 
+use super::configs::DIRECTORY_VARIABLE;
 use super::replay;
 use super::seeds::Seeds;
 use crate::config::built_in;
@@ -22,7 +23,7 @@ const MAX_JOBS: u64 = 32;
 
 /// The usage lines in `--help`, without the program's name.
 const USAGES: [&str; 5] = [
-    "[OPTIONS] TEST",
+    "[OPTIONS] TEST...",
     "--from TRACE --report FILE",
     "--check FILE",
     "--disk DIRECTORY",
@@ -30,10 +31,11 @@ const USAGES: [&str; 5] = [
 ];
 
 /// The examples in `--help`: arguments, and what they do.
-const EXAMPLES: [(&str, &str); 11] = [
+const EXAMPLES: [(&str, &str); 12] = [
     ("simple-1", "one test of the course"),
     ("-r ./3700kvstore -s advanced-4", "another replica, with its output hidden"),
     ("-r ./3700kvstore all --virtual", "your replica in Python, fast and repeatable"),
+    ("simple-1 simple-2 'crash-*'", "several tests, by names or patterns"),
     ("all --json results.jsonl", "the seventeen tests of the course"),
     ("all --jobs 9", "the same, nine at a time, in a minute and a half"),
     ("crash-3 --runs 20 --jobs 8", "how often a test fails, and why"),
@@ -101,7 +103,7 @@ pub struct Options {
     #[arg(short, long, value_name = "PATH", help_heading = "Replica")]
     pub(super) replica: Option<PathBuf>,
 
-    /// Hide the replicas' output (it is always hidden with `all` and in repeated runs)
+    /// Hide the replicas' output (it is always hidden with several tests and in repeated runs)
     #[arg(short, long, help_heading = "Replica")]
     pub(super) silence: bool,
 
@@ -117,17 +119,17 @@ pub struct Options {
         long = "config_directory",
         visible_alias = "config-directory",
         value_name = "DIR",
-        env = "LEASEKV_CONFIG_DIRECTORY",
+        env = DIRECTORY_VARIABLE,
         help_heading = "Tests and runs"
     )]
     pub(super) config_directory: Option<PathBuf>,
 
-    /// The seed of all random choices; the tests of `all` get N, N+1, N+2 and so on [default: the
+    /// The seed of all random choices; several tests get N, N+1, N+2 and so on [default: the
     /// config's, else a random one]
     #[arg(long, value_name = "N", help_heading = "Tests and runs")]
     pub(super) seed: Option<u64>,
 
-    /// Run the test, or each test of `all`, N times, and show how often it failed, and why; the
+    /// Run each test N times, and show how often it failed, and why; the
     /// seed grows by 1 from run to run
     #[arg(
         long,
@@ -195,7 +197,7 @@ pub struct Options {
     pub(super) gradescope: Option<PathBuf>,
 
     /// With --gradescope: the points of each test, such as {"crash-3": 10, "default": 2} [default:
-    /// 1 each]. The keys `tiers` and `early_acknowledgements` make those count
+    /// 1 each]. The keys `tiers`, `early_acknowledgements` and `no_recovery` make those count
     #[arg(long, value_name = "FILE", requires = "gradescope", help_heading = "Results")]
     pub(super) points: Option<PathBuf>,
 
@@ -203,18 +205,18 @@ pub struct Options {
     #[arg(long, value_name = "FILE", help_heading = "Results")]
     pub(super) junit: Option<PathBuf>,
 
-    /// Write what the clients saw into FILE: one line of JSON for each event. `all`
-    /// writes a file for each config, with the config's name before the extension
+    /// Write what the clients saw into FILE: one line of JSON for each event. Several tests
+    /// get a file each, with the config's name before the extension
     #[arg(long, value_name = "FILE", help_heading = "Traces and reports")]
     pub(super) history: Option<PathBuf>,
 
     /// Write everything that happened into FILE, one line of JSON for each message, fault and change
-    /// of state; `all` writes a file for each config, with the config's name before the extension
+    /// of state; several tests get a file each, with the config's name before the extension
     #[arg(long, value_name = "FILE", conflicts_with = "seeds", help_heading = "Traces and reports")]
     pub(super) trace: Option<PathBuf>,
 
-    /// Draw everything that happened into FILE, an HTML page; `all` writes a page for each config, and
-    /// --seeds one page for all runs
+    /// Draw everything that happened into FILE, an HTML page; several tests get a page each, and
+    /// --seeds writes one page for all runs
     #[arg(long, value_name = "FILE", help_heading = "Traces and reports")]
     pub(super) report: Option<PathBuf>,
 
@@ -230,7 +232,7 @@ pub struct Options {
         requires = "report",
         conflicts_with_all = [
             "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
-            "junit", "history", "trace", "check", "merge", "test"
+            "junit", "history", "trace", "check", "merge", "tests"
         ],
         help_heading = "Without a run"
     )]
@@ -243,7 +245,7 @@ pub struct Options {
         value_name = "FILE",
         conflicts_with_all = [
             "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
-            "junit", "history", "trace", "report", "merge", "test"
+            "junit", "history", "trace", "report", "merge", "tests"
         ],
         help_heading = "Without a run"
     )]
@@ -256,7 +258,7 @@ pub struct Options {
         value_name = "DIRECTORY",
         conflicts_with_all = [
             "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "baseline", "json", "gradescope",
-            "junit", "history", "trace", "report", "check", "from", "merge", "test"
+            "junit", "history", "trace", "report", "check", "from", "merge", "tests"
         ],
         help_heading = "Without a run"
     )]
@@ -269,15 +271,16 @@ pub struct Options {
         value_name = "FILE",
         num_args = 1..,
         conflicts_with_all = [
-            "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "json", "history", "trace", "test"
+            "replica", "silence", "seed", "virtual", "seeds", "runs", "jobs", "directories", "json", "history", "trace", "tests"
         ],
         help_heading = "Without a run"
     )]
     pub(super) merge: Vec<PathBuf>,
 
-    /// A config file, its name, or `all` for the seventeen tests of the course
+    /// One or more of: a config file, its name, a pattern in quotes such as 'crash-*', or `all` for
+    /// the seventeen tests of the course. They are run in this order, each once
     #[arg(value_name = "TEST", required_unless_present_any = ["check", "disk", "from", "merge"])]
-    pub(super) test: Option<PathBuf>,
+    pub(super) tests: Vec<PathBuf>,
 }
 
 #[cfg(test)]

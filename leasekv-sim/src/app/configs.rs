@@ -1,15 +1,19 @@
-//! Finds and reads the config for a TEST argument: in the user's files, or else among the built-in ones.
+//! Finds and reads the config for a name or a path: in the user's files, or else among the built-in ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
+use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::config::Config;
 use crate::config::built_in::{self, BuiltIn};
+use crate::config::{self, Config};
 use crate::input;
+use leasekv::text::printable;
 
 /// The directory that is searched for config files if the user names none.
-const DEFAULT_DIRECTORY: &str = "configs";
+pub(super) const DEFAULT_DIRECTORY: &str = "configs";
+/// The environment variable that stands for `--config_directory`.
+pub(super) const DIRECTORY_VARIABLE: &str = "LEASEKV_CONFIG_DIRECTORY";
 /// The maximum edit distance for a "did you mean" suggestion of a config name.
 const MAX_TYPOS: usize = 3;
 
@@ -19,6 +23,47 @@ pub struct FoundConfig {
     pub config: Config,
     /// The path of the config's file. For a built-in config, its name.
     pub display_name: String,
+}
+
+/// The place of a config.
+#[derive(Debug)]
+pub(super) enum Source {
+    File(PathBuf),
+    BuiltIn(&'static BuiltIn),
+}
+
+impl Source {
+    /// The path of the file. For a built-in config, that of the file which would replace it.
+    pub(super) fn path(&self) -> PathBuf {
+        match self {
+            Source::File(file) => file.clone(),
+            Source::BuiltIn(it) => Path::new(DEFAULT_DIRECTORY).join(format!("{}.json", it.path)),
+        }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        !matches!(self, Source::File(file) if !file.exists())
+    }
+
+    /// Returns the config, and its warnings with the name of the file.
+    pub(super) fn read(&self) -> Result<(FoundConfig, Vec<String>), String> {
+        let file = match self {
+            Source::File(file) => file,
+            Source::BuiltIn(it) => return Ok((parse(it)?, Vec::new())),
+        };
+        let (config, text) = Config::load_with_text(file).map_err(|error| error.to_string())?;
+        let warnings = config::warnings(&config, &text).into_iter().map(|it| format!("{self}: {it}")).collect();
+        Ok((FoundConfig { config, display_name: input::name(file) }, warnings))
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::File(file) => f.write_str(&printable(&input::name(file))),
+            Source::BuiltIn(it) => write!(f, "the built-in {}", it.path),
+        }
+    }
 }
 
 /// Finds and reads the config for the command-line argument TEST. `-` means stdin. The search order is:
@@ -32,8 +77,13 @@ pub struct FoundConfig {
 /// If the config is invalid, or there is none. For an unknown name, the message lists all configs, and suggests a
 /// similar name if there is one.
 pub fn find(test: &Path, directory: Option<&Path>) -> Result<FoundConfig, String> {
+    Ok(locate(test, directory)?.read()?.0)
+}
+
+/// Like [`find`], but reads nothing.
+pub(super) fn locate(test: &Path, directory: Option<&Path>) -> Result<Source, String> {
     if input::is_stdio(test) {
-        return read(test);
+        return Ok(Source::File(test.to_owned()));
     }
     let search_directory = directory.unwrap_or(Path::new(DEFAULT_DIRECTORY));
     let mut named = test.as_os_str().to_owned();
@@ -44,13 +94,13 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<FoundConfig, String
         candidates.extend([directory.join(test), directory.join(&named)]);
     }
     if let Some(file) = candidates.into_iter().find(|candidate| candidate.is_file()) {
-        return read(&file);
+        return Ok(Source::File(file));
     }
     if let Some(config) = built_in(test).filter(|_| directory.is_none()) {
-        return parse(config);
+        return Ok(Source::BuiltIn(config));
     }
     match test.exists() || directory.is_some_and(|directory| !directory.is_dir()) {
-        true => read(test),
+        true => Ok(Source::File(test.to_owned())),
         false => Err(unknown(test, &names(search_directory, directory.is_none()))),
     }
 }
@@ -62,16 +112,17 @@ pub fn find(test: &Path, directory: Option<&Path>) -> Result<FoundConfig, String
 ///
 /// If the file cannot be read, or the config is invalid.
 pub fn of_suite(name: &str, directory: Option<&Path>) -> Result<FoundConfig, String> {
+    Ok(locate_in_suite(name, directory).read()?.0)
+}
+
+/// Like [`of_suite`], but reads nothing.
+pub(super) fn locate_in_suite(name: &str, directory: Option<&Path>) -> Source {
     let directory_or_default = directory.unwrap_or(Path::new(DEFAULT_DIRECTORY));
     let file = directory_or_default.join(format!("{name}.json"));
     match built_in(Path::new(name)) {
-        Some(config) if directory.is_none() && !file.exists() => parse(config),
-        _ => read(&file),
+        Some(config) if directory.is_none() && !file.exists() => Source::BuiltIn(config),
+        _ => Source::File(file),
     }
-}
-
-fn read(file: &Path) -> Result<FoundConfig, String> {
-    Ok(FoundConfig { config: Config::load(file).map_err(|error| error.to_string())?, display_name: input::name(file) })
 }
 
 fn parse(found: &BuiltIn) -> Result<FoundConfig, String> {
@@ -141,7 +192,16 @@ fn unknown(test: &Path, names: &Names) -> String {
     let all = names.values().flatten().map(String::as_str);
     let nearest = std::iter::once("all").chain(all).min_by_key(near).filter(|it| near(it) <= MAX_TYPOS);
     let hint = nearest.map_or_else(String::new, |it| format!("; did you mean {it}?"));
-    let mut text = format!("{}: there is no such config{hint}\n  all", test.display());
+    format!("{}: there is no such config{hint}{}", test.display(), lines(names))
+}
+
+/// Lists the names of all configs, in indented lines that continue an error message.
+pub(super) fn list(directory: Option<&Path>) -> String {
+    lines(&names(directory.unwrap_or(Path::new(DEFAULT_DIRECTORY)), directory.is_none()))
+}
+
+fn lines(names: &Names) -> String {
+    let mut text = "\n  all".to_owned();
     for (group, names) in names {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let title = match group.is_empty() {

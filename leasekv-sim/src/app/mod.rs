@@ -22,7 +22,9 @@
 //! | [`check`] | `--check`: checks a history file |
 //! | [`disk`] | `--disk`: describes a replica's directory |
 //! | [`trace_files`] | writes traces and HTML pages, and converts a trace to a page |
-//! | [`configs`] | finds the config for a TEST argument |
+//! | `selection` | turns the TEST arguments into a list of tests |
+//! | [`configs`] | finds the config for a name or a path |
+//! | `pattern` | matches names and paths with patterns such as `crash-*` |
 //! | [`program`] | finds the replica's program, and checks that it can be started |
 //! | [`output_files`] | opens the files to be written |
 //! | [`replay`] | suggests shell commands that repeat a run or convert a trace to a page |
@@ -42,6 +44,7 @@ pub mod merge;
 pub mod narrator;
 pub mod output_files;
 pub mod panics;
+mod pattern;
 pub mod perform;
 pub mod plan;
 pub mod prepare;
@@ -49,6 +52,7 @@ pub mod program;
 pub mod replay;
 pub mod runner;
 pub mod seeds;
+mod selection;
 pub mod shrink;
 pub mod sweep;
 pub mod trace_files;

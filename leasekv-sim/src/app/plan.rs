@@ -2,6 +2,7 @@
 //!
 //! It is complete and checked before the first run. This module must never run anything.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use super::program;
 use super::replay;
 use super::trace_files::TraceFiles;
 use crate::config::Config;
-use crate::config::suite::Test;
+use crate::config::suite::{TESTS, Test};
 use crate::drivers::python::timings::MachineLoad;
 use crate::drivers::real::children::BUILT_IN_REPLICA;
 use crate::drivers::virtual_time;
@@ -28,7 +29,7 @@ use leasekv::replica::Options;
 /// task, which `perform::run` plays with every seed.
 #[derive(Debug)]
 pub struct Task {
-    /// The course's test that this task runs. `None` unless the user has asked for `all`.
+    /// The course's test that this task runs. `None` for other configs, and unless the runs are a suite.
     pub test: Option<&'static Test>,
     pub config: Arc<Config>,
     /// The path of the config file, or the name of a built-in config.
@@ -145,9 +146,18 @@ pub struct Plan {
 impl Plan {
     /// Returns the heading that is printed before a batch of runs.
     pub fn heading(&self, paint: Paint) -> String {
-        let single = self.tasks.first().filter(|_| !self.is_suite);
-        let config = single.map_or("all", |task| &task.display_name);
-        output::heading(config, &self.replicas.description(), None, paint)
+        const MAX_NAMED: usize = 5;
+        let mut seen = HashSet::new();
+        let names = self.tasks.iter().map(|task| task.config.name.as_str());
+        // Repeated runs are planned in rounds, so the first round has each test once.
+        let names: Vec<&str> = names.take_while(|name| seen.insert(*name)).collect();
+        let config = match self.tasks.first() {
+            Some(task) if !self.is_suite => task.display_name.clone(),
+            _ if names == TESTS.map(|test| test.name) => "all".to_owned(),
+            _ if names.len() <= MAX_NAMED => names.join(", "),
+            _ => format!("{} tests", names.len()),
+        };
+        output::heading(&config, &self.replicas.description(), None, paint)
     }
 }
 

@@ -2,19 +2,20 @@
 //!
 //! This module must never start a run or truncate a file.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::arguments::Options;
 use super::baseline::Baseline;
-use super::configs::{self, FoundConfig};
+use super::configs;
 use super::output_files::{self, OutputFile};
 use super::plan::{BatchOutputs, Grades, Plan, ReplicaMode, Task};
 use super::program;
+use super::selection::{self, Selected, Selection};
 use super::trace_files::TraceFiles;
-use crate::config::Config;
-use crate::config::suite::{TESTS, Test};
+use crate::config::{Config, repeated_keys};
 use crate::drivers::python::timings::MachineLoad;
 use crate::grading::points::Points;
 use crate::input;
@@ -32,9 +33,13 @@ const STAND_IN: &str = "This verdict is about the built-in replica leasekv. To t
 ///
 /// A description of the invalid option, in one line.
 pub fn plan(options: &Options) -> Result<Plan, String> {
-    let test = options.test.as_deref().unwrap_or(Path::new(""));
-    let is_suite = test.as_os_str() == "all";
-    let mut tasks = if is_suite { all_tasks(options)? } else { vec![single_task(test, options)?] };
+    let Selection { tests, is_suite } = selection::select(&options.tests, options.config_directory.as_deref())?;
+    tests.iter().flat_map(|test| &test.warnings).for_each(|warning| warn(warning));
+    let files = tests.iter().map(|test| Path::new(".").join(test.source.path()));
+    let folders: BTreeSet<PathBuf> =
+        files.filter(|it| it.is_file()).filter_map(|it| Some(it.parent()?.to_owned())).collect();
+    let mut tasks: Vec<Task> =
+        tests.into_iter().enumerate().map(|(position, it)| task(position, it, options)).collect();
     let replicas = replicas(options)?;
     if !matches!(replicas, ReplicaMode::Embedded(_)) {
         tasks.iter().try_for_each(|task| refuse_disks(&task.config))?;
@@ -60,7 +65,9 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     ];
     let is_piped = |path: &&PathBuf| is_suite && input::is_stdio(path);
     if let Some((name, _)) = per_task.iter().find(|(_, path)| path.as_ref().is_some_and(is_piped)) {
-        return Err(format!("{name} -: `all` writes a file for each test, so it needs a file name"));
+        return Err(format!(
+            "{name} -: `all`, a pattern or several tests write a file for each test, so it needs a file name"
+        ));
     }
     for task in &tasks {
         let wanted = per_task.iter().filter_map(|&(name, path)| Some((name, of_task(path?, task))));
@@ -80,9 +87,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
         // One file of points may serve several commands, so it may name tests that are not played now.
         let mut tests = configs::all_names(options.config_directory.as_deref());
         tests.extend(tasks.iter().map(|task| task.config.name.clone()));
-        if test.is_file() {
-            tests.extend(configs::all_names(Path::new(".").join(test).parent()));
-        }
+        tests.extend(folders.iter().flat_map(|folder| configs::all_names(Some(folder))));
         points.check_names(&tests)?;
     }
     for task in &mut tasks {
@@ -158,7 +163,9 @@ fn points(options: &Options) -> Result<Points, String> {
     let mut text = Vec::new();
     let read = input::open(path)?.take(MAX_POINTS_BYTES).read_to_end(&mut text);
     read.map_err(|error| wrong(error.to_string()))?;
-    Points::read(&text).map_err(wrong)
+    let points = Points::read(&text).map_err(wrong)?;
+    repeated_keys(&text).into_iter().for_each(|warning| warn(&wrong(warning)));
+    Ok(points)
 }
 
 fn check_writable(path: Option<&PathBuf>) -> Result<Option<OutputFile>, String> {
@@ -221,30 +228,24 @@ fn replicas(options: &Options) -> Result<ReplicaMode, String> {
     Ok(ReplicaMode::Processes(program))
 }
 
-fn all_tasks(options: &Options) -> Result<Vec<Task>, String> {
-    let task = |(index, test): (usize, &'static Test)| {
-        let found = configs::of_suite(test.name, options.config_directory.as_deref())?;
-        let given = options.seed.map(|seed| seed.wrapping_add(index as u64));
-        Ok(task(Some(test), found, test.name, given))
-    };
-    TESTS.iter().enumerate().map(task).collect()
-}
-
-fn single_task(test: &Path, options: &Options) -> Result<Task, String> {
-    let found = configs::find(test, options.config_directory.as_deref())?;
-    Ok(task(None, found, &test.to_string_lossy(), options.seed))
-}
-
-fn task(test: Option<&'static Test>, found: FoundConfig, config_argument: &str, seed: Option<u64>) -> Task {
+/// Makes the task for the test at this position of the selection.
+fn task(position: usize, selected: Selected, options: &Options) -> Task {
+    let Selected { found, argument, test, .. } = selected;
+    let given = options.seed.map(|seed| seed.wrapping_add(position as u64));
     // Keep random seeds to 32 bits, so that they are short enough to retype.
     let drawn = || u64::from(rand::random::<u32>());
     Task {
         test,
-        seed: seed.or(found.config.seed).unwrap_or_else(drawn),
+        seed: given.or(found.config.seed).unwrap_or_else(drawn),
         config: Arc::new(found.config),
         display_name: found.display_name,
-        config_argument: config_argument.to_owned(),
+        config_argument: argument,
         history: None,
         trace_files: TraceFiles::default(),
     }
+}
+
+fn warn(warning: &str) {
+    // Ignore write errors: stderr may be a closed pipe.
+    let _ = writeln!(std::io::stderr(), "warning: {warning}");
 }

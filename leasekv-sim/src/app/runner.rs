@@ -21,6 +21,10 @@ use crate::show::{output, strip, summary, table};
 use crate::trace::{file, results};
 use crate::verdict::report::Report;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
+use leasekv::text::excerpt;
+
+/// The characters of a config's purpose that fit into its line in a suite.
+const MAX_PURPOSE: usize = 53;
 
 /// The outcome of all planned runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -180,14 +184,14 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
 /// gets one per group of tests. There are no headings if tests are repeated.
 fn headings(plan: &Plan) -> Vec<Option<Heading>> {
     let mut last_group = "";
-    let heading = |task: &Task| match task.test {
+    let heading = |task: &Task| match task.test.map_or("Other", |test| test.group) {
         _ if plan.is_repeated => None,
-        Some(test) if test.group == last_group => None,
-        Some(test) => {
-            last_group = test.group;
-            Some(Heading::Group(test.group))
+        group if group == last_group => None,
+        group if plan.is_suite => {
+            last_group = group;
+            Some(Heading::Group(group))
         }
-        None => Some(Heading::Single {
+        _ => Some(Heading::Single {
             display_name: task.display_name.clone(),
             program: plan.replicas.description(),
             seed: task.seed,
@@ -305,15 +309,17 @@ impl ResultCollector<'_> {
             terminal.text(output::interrupted_line(report));
             return;
         }
-        let description = finished.task.test.map_or("", |test| test.description);
-        terminal.text(match (finished.task.test, finished.aborted) {
-            (Some(_), Some(why)) => output::aborted_line(report, why, paint),
-            (None, Some(why)) => output::aborted_report(report, why, paint),
-            _ if self.is_repeated && report.complete => output::test_line(description, report, paint),
-            (Some(_), None) if report.complete => output::test_line(description, report, paint),
+        let purpose = report.config.purpose.as_deref().filter(|_| self.is_suite).unwrap_or_default();
+        let description = finished.task.test.map_or_else(|| excerpt(purpose, MAX_PURPOSE), |it| it.description.into());
+        terminal.text(match finished.aborted {
+            Some(why) if self.is_suite => output::aborted_line(report, why, paint),
+            Some(why) => output::aborted_report(report, why, paint),
+            None if (self.is_suite || self.is_repeated) && report.complete => {
+                output::test_line(&description, report, paint)
+            }
             _ => output::report(report, self.shows_output, paint),
         });
-        if finished.task.test.is_none() && !self.is_repeated {
+        if !self.is_suite && !self.is_repeated {
             terminal.text(self.caveat.to_owned());
             let look = strip::ChartStyle { columns: terminal.columns(), unicode: strip::supports_unicode(), paint };
             terminal.text(strip::chart(report, look));

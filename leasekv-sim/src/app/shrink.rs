@@ -44,7 +44,7 @@ pub fn applies_to(report: &Report) -> bool {
 /// A one-line message if the plan has several tests, or the original run cannot be made.
 pub fn run(plan: &Plan) -> Result<Outcome, String> {
     let [task] = plan.tasks.as_slice() else {
-        return Err("--shrink needs a single test and a seed that fails in it, not `all`".to_owned());
+        return Err("--shrink needs a single test and a seed that fails in it, not `all` or several tests".to_owned());
     };
     let path = plan.failed_runs_directory.join(format!("{}.seed-{}.shrunk.json", task.config.name, task.seed));
     runner::with_context(|context| {

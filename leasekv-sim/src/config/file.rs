@@ -11,7 +11,7 @@
 //! - grading thresholds that decrease or are negative
 //! - more than 1,000 events, events of an unknown type, and events at a negative time
 //!
-//! An event that is scheduled after the end of the run is accepted, but never happens.
+//! What is odd but can be played, such as an event after the end of the run, gets a warning from the module `warnings`.
 
 use std::io::Read;
 use std::path::Path;
@@ -97,6 +97,11 @@ impl Config {
     ///
     /// If the file cannot be read, is larger than 1 MiB, or is not a valid config.
     pub fn load(file: &Path) -> Result<Config, ConfigError> {
+        Config::load_with_text(file).map(|(config, _)| config)
+    }
+
+    /// Like [`Config::load`], but also returns the file's contents.
+    pub(crate) fn load_with_text(file: &Path) -> Result<(Config, Vec<u8>), ConfigError> {
         let shown = input::name(file);
         // Count the bytes while reading, because a pipe does not report its length.
         let mut text = Vec::new();
@@ -112,7 +117,7 @@ impl Config {
             true => "stdin".to_owned(),
             false => (file.file_stem().unwrap_or_default()).to_string_lossy().into(),
         };
-        Config::parse(&text, &shown, name)
+        Ok((Config::parse(&text, &shown, name)?, text))
     }
 
     /// Parses a config. `file` is used only in error messages.

@@ -9,8 +9,10 @@
 //! | `disk` | faults of the replicas' disks |
 //! | `faults` | network and clock faults that last for the whole run |
 //! | `metric` | the metrics by which runs are judged |
+//! | `repeated_keys` | finds the keys that a file has twice |
 //! | `section` | reads one object of a config file: types, ranges, error messages |
 //! | [`suite`] | the seventeen tests: their order, groups and descriptions |
+//! | `warnings` | what a valid config asks for in vain |
 //!
 //! This module must not depend on how a run proceeds, nor on how it is judged.
 
@@ -20,8 +22,10 @@ mod events;
 mod faults;
 mod file;
 mod metric;
+mod repeated_keys;
 mod section;
 pub mod suite;
+mod warnings;
 
 pub use disk::DEFAULT_DISK_FAULTS;
 pub use events::PlannedEvent;
@@ -30,4 +34,6 @@ pub use faults::{DRIFT_BOUND_PPM, Faults, Latency};
 pub(crate) use file::tests;
 pub use file::{Config, MIN_LIFETIME_SECONDS};
 pub use metric::Metric;
+pub(crate) use repeated_keys::repeated_keys;
 pub use section::ConfigError;
+pub(crate) use warnings::warnings;

@@ -205,7 +205,7 @@ fn help_shows_as_required_only_what_is_and_git_does_not_show_what_is_kept() {
     command.arg("--help").env("LEASEKV_COMMAND", "./run");
     let output = command.output().unwrap();
     let help = stdout(&output);
-    let usage = "\nUsage: ./run [OPTIONS] TEST\n       ./run --from TRACE --report FILE\n";
+    let usage = "\nUsage: ./run [OPTIONS] TEST...\n       ./run --from TRACE --report FILE\n";
     assert!(help.contains(usage), "{help}");
     let kept = help.split("[default:").find_map(|rest| {
         let value = rest.split(']').next()?.trim();
