@@ -1,4 +1,4 @@
-//! Repeats failed runs of Python replicas to check that they are reproducible.
+//! Repeats failed runs of Python replicas to check that they are reproducible, and to watch those of a series.
 //!
 //! A seed normally determines the whole run. But a program may depend on things that the simulator does not control,
 //! such as object addresses or files.
@@ -6,10 +6,13 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use super::jobs::{RunSettings, run_all};
+use super::jobs::{RunSettings, run_all_looking};
 use super::plan::Task;
+use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
-use crate::trace::file;
+use crate::show::output;
+use crate::show::paint::Paint;
+use crate::trace::{Trace, file};
 use crate::verdict::report::Report;
 use crate::verdict::samples::Sweep;
 use crate::world::simulation::STORM_RETRIES;
@@ -29,6 +32,13 @@ pub struct FailedRun {
     /// The run's settings, such as its config and seed. Output files are turned off.
     pub task: Task,
     pub digest: u64,
+}
+
+/// A digest of what happened in a run. It leaves out the results, whose causes depend on whether the run was watched.
+pub(super) fn digest(trace: &Trace) -> u64 {
+    let mut trace = trace.clone();
+    trace.end.results.take();
+    file::digest(&trace)
 }
 
 /// Returns shell commands for rerunning the failed seeds, one command per config.
@@ -62,20 +72,35 @@ pub fn check_reproducible(
     settings: RunSettings<'_>,
     context: &mut RunContext<'_>,
 ) -> Result<String, String> {
+    repeat(failed, settings, Look::Places, context)
+}
+
+/// Like [`check_reproducible`]. With [`Look::Variables`], the text also explains each failure.
+pub(super) fn repeat(
+    failed: Vec<FailedRun>,
+    settings: RunSettings<'_>,
+    look: Look,
+    context: &mut RunContext<'_>,
+) -> Result<String, String> {
+    let paint = Paint::new(context.terminal.colour());
     let settings = RunSettings { show_notes: false, show_output: false, ..settings };
     let key = |task: &Task| (task.config.name.clone(), task.seed);
     let before: HashMap<_, u64> = failed.iter().map(|run| (key(&run.task), run.digest)).collect();
     let tasks = failed.into_iter().map(|run| run.task).collect();
     let mut text = String::new();
-    run_all(tasks, settings, context, |_, finished| {
+    run_all_looking(tasks, settings, look, context, |_, finished| {
         let (config, seed) = key(&finished.task);
-        let now = finished.trace.map(|trace| file::digest(&trace));
+        let now = finished.trace.as_ref().map(digest);
         if finished.report.complete && now.as_ref() != before.get(&(config.clone(), seed)) {
             let line = format!(
                 "Note: {config} with seed {seed} behaved differently when it was run again. The program depends on \
                  something that the seed does not decide, such as the order of a set of objects, or a file.\n"
             );
             text.push_str(&line);
+        } else if finished.report.complete && look == Look::Variables {
+            let (found, command) = (finished.violations.first(), &finished.circumstances.command);
+            text += &format!("\n{config} with seed {seed}, played again with its variables watched:");
+            text += &output::failure_explanation(&finished.report, found, command, paint);
         }
     })?;
     Ok(text)

@@ -13,6 +13,7 @@ use super::replay;
 use super::seeds::Seeds;
 use crate::config::built_in;
 use crate::config::suite::TESTS;
+use crate::drivers::python::debugger::Breakpoint;
 use crate::trace::record;
 
 /// The largest number of runs of each test.
@@ -181,6 +182,17 @@ pub struct Options {
         help_heading = "Virtual time"
     )]
     pub(super) shrink: bool,
+
+    /// With --virtual, a --seed and a replica in Python: open Python's debugger in that replica at that
+    /// second of the run, as in 0004@10.19
+    #[arg(
+        long,
+        value_name = "ID@TIME",
+        value_parser = Breakpoint::parse,
+        conflicts_with_all = ["seeds", "runs", "shrink", "check", "disk", "from", "merge"],
+        help_heading = "Virtual time"
+    )]
+    pub(super) r#break: Option<Breakpoint>,
 
     /// Compare the results with FILE, an earlier --json output of the same tests, and show the
     /// differences that are larger than noise

@@ -106,7 +106,15 @@ fn run(options: &Options) -> Result<u8, String> {
     if is_series && options.history.is_some() {
         return Err("--history needs a single seed".to_owned());
     }
+    if options.r#break.is_some() && !options.r#virtual {
+        return Err(
+            "--break needs --virtual and a replica in Python: in real time, no replica can wait for you".to_owned()
+        );
+    }
     let plan = plan(options)?;
+    if let Some(breakpoint) = options.r#break {
+        return Ok(status(&runner::run_to_breakpoint(plan, breakpoint)?));
+    }
     let outcome = match (&options.seeds, &plan.replicas) {
         _ if options.shrink => shrink::run(&plan)?,
         (Some(seeds), ReplicaMode::Embedded(_)) => perform::run(plan, seeds)?,

@@ -11,6 +11,7 @@ use std::{thread, vec};
 
 use super::output_files::Written;
 use super::plan::{ReplicaMode, Task};
+use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::{self, RunContext, RunError};
 use crate::drivers::{python, virtual_time};
 use crate::page::Code;
@@ -82,6 +83,17 @@ pub fn run_all(
     tasks: Vec<Task>,
     settings: RunSettings<'_>,
     context: &mut RunContext<'_>,
+    on_result: impl FnMut(&mut Terminal, FinishedRun),
+) -> Result<(), String> {
+    run_all_looking(tasks, settings, Look::Places, context, on_result)
+}
+
+/// Like [`run_all`]. `look` applies to Python replicas in virtual time.
+pub(super) fn run_all_looking(
+    tasks: Vec<Task>,
+    settings: RunSettings<'_>,
+    look: Look,
+    context: &mut RunContext<'_>,
     mut on_result: impl FnMut(&mut Terminal, FinishedRun),
 ) -> Result<(), String> {
     let total = tasks.len();
@@ -104,7 +116,7 @@ pub fn run_all(
             let work = move || {
                 let (mut signals, mut terminal) = (signals, terminal);
                 let mut context = RunContext { watchdog, signals: &mut signals, terminal: &mut terminal };
-                run_worker(queue, start_lock, settings, &mut context, &sender);
+                run_worker(queue, start_lock, settings, look, &mut context, &sender);
             };
             let started = thread::Builder::new().name("run".to_owned()).spawn_scoped(scope, work);
             started.map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -147,13 +159,14 @@ fn run_worker(
     queue: &Mutex<vec::IntoIter<(usize, Task)>>,
     start_lock: &Mutex<()>,
     settings: RunSettings<'_>,
+    look: Look,
     context: &mut RunContext<'_>,
     sender: &Sender<(usize, Result<FinishedRun, String>)>,
 ) {
     while !context.signals.stop_requested() && !context.terminal.is_closed() {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         let Some((number, task)) = next else { return };
-        let finished = run_one(task, start_lock, settings, context);
+        let finished = run_one(task, start_lock, settings, look, context);
         if finished.is_err() {
             // The run could not be executed. The other runs would hit the same error, so stop them.
             context.signals.cancel_all();
@@ -173,6 +186,7 @@ fn run_one(
     mut task: Task,
     start_lock: &Mutex<()>,
     settings: RunSettings<'_>,
+    look: Look,
     context: &mut RunContext<'_>,
 ) -> Result<FinishedRun, String> {
     let keep_recording = settings.keep_failed || task.trace_files.are_wanted();
@@ -212,8 +226,11 @@ fn run_one(
                 show_notes: settings.show_notes,
                 show_output: settings.show_output,
             };
-            let run = python::run::run_seen(&spec, context);
-            let (report, recording, seen) = run.map_err(|why| task.refusal_message(&why, program))?;
+            let run = python::run::run_seen(&spec, look, context);
+            let (report, recording, seen) = run.map_err(|error| match error {
+                python::run::Error::Refused(why) => task.refusal_message(&why, program),
+                python::run::Error::NoBreak(why) => why,
+            })?;
             sight = Some(seen);
             (report, recording, None)
         }

@@ -6,19 +6,21 @@ use std::time::Instant;
 
 use super::again;
 use super::batch_outputs::Summary;
-use super::jobs::{FinishedRun, RunSettings, run_all};
+use super::jobs::{FinishedRun, RunSettings, run_all_looking};
 use super::narrator;
 use super::output_files::{IncrementalFile, Written};
 use super::plan::{Plan, ReplicaMode, Task};
 use super::program;
 use super::worst_runs::WorstRuns;
+use crate::drivers::python::debugger::Breakpoint;
+use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
 use crate::drivers::real::signals::Signals;
 use crate::drivers::real::watchdog::Watchdog;
 use crate::show::paint::Paint;
 use crate::show::terminal::Terminal;
 use crate::show::{output, strip, summary, table};
-use crate::trace::{file, results};
+use crate::trace::results;
 use crate::verdict::report::Report;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
 use leasekv::text::excerpt;
@@ -56,7 +58,31 @@ pub enum BatchStatus {
 ///
 /// An error message in one line, if no more runs can be made.
 pub fn run(plan: Plan) -> Result<Outcome, String> {
-    with_context(|context| perform(plan, context))
+    // A series shows only the worst failure of each kind in full, and `again` watches those.
+    let look = if plan.is_repeated { Look::Places } else { Look::Variables };
+    with_context(|context| perform(plan, look, context))
+}
+
+/// Executes the planned run, and stops one of its replicas in the debugger.
+pub(super) fn run_to_breakpoint(plan: Plan, breakpoint: Breakpoint) -> Result<Outcome, String> {
+    let [task] = plan.tasks.as_slice() else {
+        return Err("--break needs a single test, not `all` or several tests".to_owned());
+    };
+    if !matches!(plan.replicas, ReplicaMode::Python(..)) {
+        return Err("--break needs a replica in Python, in virtual time: add --virtual and -r PATH".to_owned());
+    }
+    let last = task.config.roster().replica(task.config.replicas - 1);
+    if breakpoint.replica > last {
+        return Err(format!("--break: there is no replica {}. This test has 0000 to {last}", breakpoint.replica));
+    }
+    with_context(|context| {
+        let mut outcome = perform(plan, Look::Break(breakpoint), context)?;
+        // The user has quit the debugger.
+        if outcome.status == BatchStatus::OutputClosed && !context.terminal.is_closed() {
+            outcome.status = BatchStatus::Passed;
+        }
+        Ok(outcome)
+    })
 }
 
 /// Sets up the signal handlers, the watchdog and the terminal for `work`, and closes the terminal after it.
@@ -75,7 +101,7 @@ pub(super) fn with_context(
     Ok(outcome)
 }
 
-fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> {
+fn perform(plan: Plan, look: Look, context: &mut RunContext<'_>) -> Result<Outcome, String> {
     let started = Instant::now();
     let total = plan.tasks.len();
     let is_python = matches!(plan.replicas, ReplicaMode::Python(..));
@@ -116,8 +142,15 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
         narrator::start(context.terminal.lines());
     }
     collector.print_next_heading(context.terminal);
-    run_all(plan.tasks, settings, context, |terminal, made| {
-        collector.record(made, terminal);
+    let is_debugged = matches!(look, Look::Break(_));
+    run_all_looking(plan.tasks, settings, look, context, |terminal, made| {
+        match is_debugged && made.was_interrupted() {
+            true => terminal.text(format!(
+                "The run was ended at {:.3} s, without a verdict.\n",
+                made.report.duration.as_secs_f64()
+            )),
+            false => collector.record(made, terminal),
+        }
     })?;
     let ResultCollector {
         paint,
@@ -155,8 +188,9 @@ fn perform(plan: Plan, context: &mut RunContext<'_>) -> Result<Outcome, String> 
         context.terminal.text(format!("{}{}", plan.outputs.caveat, batch.last_line()));
         failed.retain(|run| worst_runs.is_worst(&run.task.config.name, run.task.seed));
     }
-    if is_python && complete == total {
-        let text = again::check_reproducible(failed, settings, context)?;
+    if is_python && complete == total && !is_debugged {
+        let look = if plan.is_repeated { Look::Variables } else { Look::Places };
+        let text = again::repeat(failed, settings, look, context)?;
         context.terminal.text(text);
     }
     if let Some(target) = plan.outputs.report {
@@ -272,7 +306,7 @@ impl ResultCollector<'_> {
             && again::is_cheap(&report)
             && matches!(self.replicas, ReplicaMode::Python(..))
         {
-            self.failed.push(again::FailedRun { task: task.with_seed(task.seed), digest: file::digest(trace) });
+            self.failed.push(again::FailedRun { task: task.with_seed(task.seed), digest: again::digest(trace) });
         }
         if let Some(trace) = trace.filter(|_| self.is_repeated) {
             let cause = output::cause(&report, violations.first());

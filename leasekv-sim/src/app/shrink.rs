@@ -16,10 +16,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::jobs::{FinishedRun, RunSettings, run_all};
+use super::jobs::{FinishedRun, RunSettings, run_all_looking};
 use super::plan::{Plan, ReplicaMode, Task};
 use super::runner::{self, BatchStatus, Outcome};
 use crate::config::Config;
+use crate::drivers::python::run::Look;
 use crate::drivers::real::processes::RunContext;
 use crate::show::output;
 use crate::show::paint::Paint;
@@ -223,6 +224,12 @@ impl Search<'_, '_> {
 
     /// Makes a run. Returns `None` if it was interrupted.
     fn play(&mut self, task: Task) -> Result<Option<FinishedRun>, String> {
+        let finished = self.play_looking(task, Look::Places)?;
+        self.runs += usize::from(finished.is_some());
+        Ok(finished)
+    }
+
+    fn play_looking(&mut self, task: Task, look: Look) -> Result<Option<FinishedRun>, String> {
         let settings = RunSettings {
             replicas: self.replicas,
             at_a_time: 1,
@@ -232,13 +239,17 @@ impl Search<'_, '_> {
             directories: None,
         };
         let mut finished = None;
-        run_all(vec![task], settings, self.context, |_, run| finished = Some(run))?;
-        let finished = finished.filter(|run| !run.was_interrupted());
-        self.runs += usize::from(finished.is_some());
-        Ok(finished)
+        run_all_looking(vec![task], settings, look, self.context, |_, run| finished = Some(run))?;
+        Ok(finished.filter(|run| !run.was_interrupted()))
     }
 
+    /// Prints why a run fails. Only this run of a Python replica is watched.
     fn explain(&mut self, run: &FinishedRun) {
+        let is_python = matches!(self.replicas, ReplicaMode::Python(..));
+        let again = is_python.then(|| self.play_looking(run.task.with_seed(run.task.seed), Look::Variables));
+        let kind = |run: &FinishedRun| run.report.main_cause().map(|cause| cause.kind);
+        let watched = again.and_then(|it| it.ok().flatten()).filter(|it| kind(it) == kind(run));
+        let run = watched.as_ref().unwrap_or(run);
         let command = &run.circumstances.command;
         let text = output::failure_explanation(&run.report, run.violations.first(), command, self.paint);
         self.context.terminal.text(text);

@@ -5,14 +5,15 @@ calls. Program and bench take turns: the program runs until it waits for somethi
 sent and how long it waits. The bench answers with the new time and the datagrams that have arrived.
 
 LEASEKV_VIRTUAL_TIME holds the settings: the port passed to the program, the replica's index, a seed, the start time,
-the clock drift in parts per billion, and the mean time by which a wait ends late. Standard input is the connection to
-the bench.
+the clock drift in parts per billion, and the mean time by which a wait ends late. LEASEKV_LOOK is `watch` in a watched
+replay, or the time at which to stop in the debugger. Standard input is the connection to the bench.
 """
 
 from __future__ import annotations
 
 import _thread
 import atexit
+import builtins
 import collections
 import datetime
 import errno
@@ -34,6 +35,8 @@ import uuid
 from collections.abc import Callable, Iterable
 from typing import Any, NoReturn
 
+from leasekv_places import Places, is_program
+
 # The terminal sends Ctrl-C to the replicas too, but only the bench should handle it.
 signal.signal(signal.SIGINT, signal.SIG_IGN)
 
@@ -54,7 +57,9 @@ MAX_DATAGRAM = 65_507
 # Longer lines of output are truncated to this length.
 MAX_LINE = 4_096
 # The kinds of report that this process sends to the bench.
-WAITS, ENDS, REFUSES, DEBUGS, HANGS, BINDS = range(6)
+WAITS, ENDS, REFUSES, DEBUGS, HANGS, BINDS, NOTES, PROMPTS, QUITS = range(9)
+# In place of a number of datagrams: the bench is about to end the process, and asks for its last notes.
+STOP = 2**32 - 1
 REPORT, RESUMPTION = struct.Struct("<BQQII"), struct.Struct("<QI")
 # A program hangs if it does not wait for this many seconds of real time. Starting may take longer on a busy machine.
 HANG_SECONDS, STARTUP_SECONDS = 10, 25
@@ -65,7 +70,6 @@ KEPT_OF_HANG = 100
 # A port this close to the bench's is taken to be computed from it. In real time it differs between the replicas.
 NEAR_PORTS = 1_000
 DIRECTORY = os.path.dirname(__file__)
-LIBRARY = os.path.dirname(os.__file__) + os.sep
 
 
 class _Bench:
@@ -91,6 +95,10 @@ class _Bench:
         self.active = START_NS
         self.sent: list[bytes] = []
         self.printed: list[bytes] = []
+        self.notes: list[str] = []
+        # The present or last wait: its beginning, the test for its end, and its timeout.
+        self.waiting: tuple[int, Callable[[], bool], float | None] = START_NS, bool, None
+        self.stopped_at = 0
         self.received: collections.deque[bytes] = collections.deque()
         self.home: int | None = None
         self.poll_ns = FIRST_POLL_NS
@@ -121,14 +129,45 @@ class _Bench:
         self.printed.append(struct.pack("<QBI", self.now, stream, len(data)) + data)
 
     def tell(self, kind: int, until: int) -> None:
+        self.write(self.report(kind, until))
+
+    def report(self, kind: int, until: int) -> bytes:
         self.busy_seconds = None
         head = REPORT.pack(kind, max(self.now, self.resumed), until, len(self.sent), len(self.printed))
-        try:
-            self.stream.sendall(b"".join([head, *self.sent, *self.printed]))
-        except OSError:
-            os._exit(0)  # the run is over
+        report = b"".join([head, *self.sent, *self.printed])
         self.sent.clear()
         self.printed.clear()
+        return report
+
+    def write(self, report: bytes) -> None:
+        """Sends the notes, and then a report."""
+        if self.notes:
+            notes = "\n".join(self.notes).encode("utf-8", "replace")
+            report = b"".join([bytes([NOTES]), struct.pack("<I", len(notes)), notes, report])
+            self.notes.clear()
+        try:
+            self.stream.sendall(report)
+        except OSError:
+            _real_exit(0)  # the run is over
+
+    def prompt(self, text: str | None) -> str:
+        """Shows the debugger's text, and returns the line that the user types. `None` ends the run."""
+        self.busy_seconds = None
+        data = (text or "").encode("utf-8", "replace")
+        self.write(struct.pack("<BI", QUITS if text is None else PROMPTS, len(data)) + data)
+        line = self.read(*struct.unpack("<I", self.read(4)))
+        self.busy_seconds = 0
+        return line.decode("utf-8", "replace")
+
+    def stop(self, now: int) -> NoReturn:
+        """Reports where the program waits, and waits for the end of the process."""
+        self.stopped_at = now
+        since, is_ready, timeout = self.waiting
+        self.received.append(b"")
+        places.is_stopped(sys._getframe(), since, is_ready(), timeout is not None)
+        self.tell(WAITS, FOREVER)
+        self.read(1)
+        _real_exit(0)
 
     def read(self, size: int) -> bytes:
         try:
@@ -136,7 +175,7 @@ class _Bench:
         except OSError:
             data = b""
         if len(data) < size:
-            os._exit(0)  # the run is over
+            _real_exit(0)  # the run is over
         return data
 
     def wait(self, until: int) -> None:
@@ -157,8 +196,14 @@ class _Bench:
         stride = until - self.now + LATE_NS
         more = min((self.now - self.active) // LAG_SHARE, LONGEST_LAG_NS) // stride
         until += more * stride if more > 1 else 0
-        self.tell(WAITS, until)
-        self.resumed, count = RESUMPTION.unpack(self.read(RESUMPTION.size))
+        if places.follows_turns:
+            places.before_turn(sys._getframe())
+        # Not `tell`: with one more call on the stack, a program would reach the recursion limit earlier.
+        self.write(self.report(WAITS, until))
+        resumed, count = RESUMPTION.unpack(self.read(RESUMPTION.size))
+        if count == STOP:
+            self.stop(resumed)
+        self.resumed = resumed
         # The bench resumes a paused program later than it has asked for. That time is not caught up.
         self.granted = min(self.resumed, until) if more > 1 else 0
         if 2 * stride > LONGEST_LAG_NS:
@@ -177,6 +222,7 @@ class _Bench:
 
     def wait_for(self, is_ready: Callable[[], bool], timeout: float | None) -> bool:
         """Waits until something is ready, at most for `timeout` seconds of the program's clock."""
+        self.waiting = self.now, is_ready, timeout
         if timeout is not None and timeout <= 0:
             if not is_ready():
                 self.wait(self.now + self.poll_ns)
@@ -201,27 +247,21 @@ class _Bench:
         frames = _program_frames(sys._getframe())
         self.print(2, f"{why}, at {_place(frames[0], frames[0].f_lineno)}" if frames else why)
         self.tell(REFUSES, 0)
-        os._exit(3)
+        _real_exit(3)
 
     def hang(self, how: str) -> NoReturn:
         """Tells the bench that the program will never wait again. `how` continues the words "0000 hangs"."""
         del self.sent[KEPT_OF_HANG:], self.printed[KEPT_OF_HANG:]
         self.print(2, how)
         self.tell(HANGS, 0)
-        os._exit(3)
-
-
-def _is_program(frame: Any) -> bool:
-    """Whether a frame runs the program's own code, and not that of a library or of this module."""
-    path = frame.f_code.co_filename
-    return not path.startswith((DIRECTORY + os.sep, LIBRARY, "<frozen")) and "site-packages" not in path
+        _real_exit(3)
 
 
 def _program_frames(frame: Any) -> list[Any]:
     """The frames on the stack that run the program's own code, the innermost first."""
     frames = []
     while frame:
-        if _is_program(frame):
+        if is_program(frame.f_code.co_filename):
             frames.append(frame)
         frame = frame.f_back
     return frames
@@ -270,6 +310,7 @@ class _HangWatch:
         if self.frames:
             depth, line = min(self.lines, default=(-1, self.frames[-1].f_lineno))
             place = f" at {_place(self.frames[depth], line)}"
+            places.hangs(self.frames[depth], line)
         bench.hang(f"{place}: it has not waited for a message or a timeout in {HANG_SECONDS} s of real time")
 
 
@@ -286,6 +327,7 @@ class _Lock:
         if blocking and timeout < 0:
             frames = _program_frames(sys._getframe())
             place = f" at {_place(frames[0], frames[0].f_lineno)}" if frames else ""
+            places.hangs(sys._getframe(), 0)
             bench.hang(f"{place}: it waits without a timeout for another thread, and there is none")
         if blocking and timeout > 0:
             _sleep(timeout)
@@ -416,6 +458,10 @@ class _Socket(socket.socket):
             # that receives all datagrams from the bench.
             bench.home = self.fileno() if bench.home is None else bench.home
             bench.post(datagram)
+            try:
+                places.sent(sys._getframe(1), datagram)
+            except RecursionError:  # the program must reach that limit by itself
+                pass
         return len(datagram)
 
     def send(self, data: Any, flags: int = 0) -> int:
@@ -443,7 +489,9 @@ class _Socket(socket.socket):
             raise socket.timeout("timed out")
         if flags & socket.MSG_PEEK:
             return bench.received[0][:size]
-        return bench.received.popleft()[:size]
+        datagram = bench.received.popleft()
+        places.read(sys._getframe(1), datagram, size if type(size) is int else len(datagram))
+        return datagram[:size]
 
     def recv(self, bufsize: int, flags: int = 0) -> bytes:
         return self._take(bufsize, flags)
@@ -556,6 +604,11 @@ class _Output:
             keyboard.terminal.write(new)
             keyboard.terminal.flush()
             return len(text)
+        if sys.exc_info()[0]:
+            try:
+                places.prints(sys._getframe())
+            except RecursionError:
+                pass
         *lines, rest = new.split("\n")
         for line in lines:
             bench.print(self.stream, (self.part + line)[:MAX_LINE])
@@ -722,7 +775,36 @@ def _end() -> None:
     _real_setitimer(signal.ITIMER_REAL, 0)
     outputs[0].finish()
     outputs[1].finish()
+    places.ends()
     bench.tell(ENDS, 0)
+
+
+def _noting_exit(function: Callable[..., NoReturn]) -> Callable[..., NoReturn]:
+    def exit(*arguments: Any, **options: Any) -> NoReturn:
+        places.exits(sys._getframe())
+        function(*arguments, **options)
+
+    return exit
+
+
+def _exit_at_once(status: int) -> NoReturn:
+    """`os._exit`. The datagrams and printed lines of this turn are lost."""
+    places.exits(sys._getframe())
+    places.ends()
+    bench.write(b"")
+    _real_exit(status)
+
+
+def _places(look: str) -> Places:
+    if look == "watch":
+        from leasekv_watch import Watch
+
+        return Watch(bench)
+    if look:
+        from leasekv_debugger import Debugger
+
+        return Debugger(bench, int(look))
+    return Places(bench)
 
 
 def _replace(module: Any, **values: Any) -> None:
@@ -737,15 +819,18 @@ def _replace(module: Any, **values: Any) -> None:
 
 
 _RealSocket, _real_select, _real_write, _real_setitimer = socket.socket, select.select, os.write, signal.setitimer
-_real_process_time = time.process_time
+_real_process_time, _real_exit = time.process_time, os._exit
 bench = _Bench()
+places = _places(os.environ.pop("LEASEKV_LOOK", ""))
 outputs = _Output(1), _Output(2)
 keyboard = _Keyboard()
 signal.signal(signal.SIGALRM, _HangWatch().tick)
 signal.setitimer(signal.ITIMER_REAL, 1, 1)
 atexit.register(_end)
 _replace(sys, stdin=keyboard, stdout=outputs[0], stderr=outputs[1], __stdout__=outputs[0], __stderr__=outputs[1])
-_replace(os, write=_write)
+_replace(os, write=_write, _exit=_exit_at_once)
+for _module, _name in ((sys, "exit"), (builtins, "exit"), (builtins, "quit")):
+    _replace(_module, **{_name: _noting_exit(getattr(_module, _name))})
 
 _replace(socket, socket=_Socket, SocketType=_Socket)
 _replace(select, select=_select, poll=_Poll, epoll=_Epoll)

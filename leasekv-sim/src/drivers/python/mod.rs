@@ -9,12 +9,26 @@
 //! | --- | --- |
 //! | `sitecustomize.py` | loads the next file into the replica's process, or says why it cannot |
 //! | `leasekv_virtual_time.py` | the simulated clocks, random numbers and sockets |
+//! | `leasekv_places.py` | notes the lines that send, read, wait and crash |
+//! | `leasekv_watch.py` | traces the program in a watched replay |
+//! | `leasekv_statements.py` | what each statement of a file may change, and its branches |
+//! | `leasekv_variables.py` | the variables by name, and their changes |
+//! | `leasekv_values.py` | copies and compares values without running the program's code |
+//! | `leasekv_queues.py` | the line that queued a message |
+//! | `leasekv_debugger.py`, `debugger` | `--break`, in the replica and in the bench |
+//! | `notes` | the format of the notes |
+//! | `recorder` | makes a `Sight` of the notes |
+//! | `replay` | the end and the limits of a watched replay |
 //! | `raw_output` | what a process writes past Python's `sys.stdout` and `sys.stderr` |
 //! | [`timings`] | simulated execution times |
 //! | `process` | one replica's process, and the connection to it |
 //! | [`run`] | makes one run: the main loop in virtual time |
 
+pub(crate) mod debugger;
+mod notes;
 mod process;
 mod raw_output;
+mod recorder;
+mod replay;
 pub mod run;
 pub mod timings;

@@ -3,14 +3,17 @@
 //! The process and the simulator take turns. The process runs until it blocks. It then reports its datagrams, its
 //! printed lines and its wake-up time. `leasekv_virtual_time.py` implements the Python side of the connection.
 
+use std::cell::RefCell;
 use std::fs;
 use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::debugger::Console;
 use super::raw_output::RawOutput;
 use crate::drivers::real::replica_process::ExitEvent;
 use crate::drivers::real::strays::{self, ProcessTag};
@@ -20,14 +23,25 @@ use leasekv::course::state;
 use leasekv::id::Id;
 
 /// The names and sources of the modules that Python loads into each replica's process to put it on virtual time.
-pub(super) const MODULES: [(&str, &str); 2] = [
+pub(super) const MODULES: [(&str, &str); 9] = [
     ("sitecustomize.py", include_str!("sitecustomize.py")),
     ("leasekv_virtual_time.py", include_str!("leasekv_virtual_time.py")),
+    ("leasekv_places.py", include_str!("leasekv_places.py")),
+    ("leasekv_watch.py", include_str!("leasekv_watch.py")),
+    ("leasekv_statements.py", include_str!("leasekv_statements.py")),
+    ("leasekv_variables.py", include_str!("leasekv_variables.py")),
+    ("leasekv_values.py", include_str!("leasekv_values.py")),
+    ("leasekv_queues.py", include_str!("leasekv_queues.py")),
+    ("leasekv_debugger.py", include_str!("leasekv_debugger.py")),
 ];
 /// The file, next to the modules, in which `sitecustomize.py` says why it could not set up virtual time.
 const REFUSAL_FILE: &str = "refusal";
 /// The environment variable that passes the virtual-time settings to a replica's process.
 const VARIABLE: &str = "LEASEKV_VIRTUAL_TIME";
+/// The environment variable that asks for more than places.
+const LOOK_VARIABLE: &str = "LEASEKV_LOOK";
+/// In place of a number of datagrams: asks the process for its last notes.
+const STOP: u32 = u32::MAX;
 /// A replica counts as hung if it does not block for this much real time. Normally its process reports the hang
 /// earlier, with the line. It cannot do so while it is stuck in native code.
 const HANG_TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,6 +74,8 @@ pub(super) struct Turn {
     /// The datagrams that the replica has sent since it last blocked, each with its send time.
     pub sent: Vec<(Duration, Vec<u8>)>,
     pub printed: Vec<Printed>,
+    /// See [`super::notes`].
+    pub notes: Vec<u8>,
     pub next: Next,
 }
 
@@ -96,6 +112,10 @@ pub(super) struct Settings<'s> {
     pub reports_state: bool,
     /// A unique tag in the process's environment, by which leftover processes can be found and killed.
     pub tag: ProcessTag,
+    /// Whether the program's variables are watched.
+    pub is_watched: bool,
+    /// The debugger in which the program is to stop.
+    pub console: Option<Rc<RefCell<Console>>>,
 }
 
 /// A replica's process. Dropping this value kills the process.
@@ -114,6 +134,13 @@ pub(super) struct Process {
     has_begun: bool,
     /// Whether the process has exceeded [`MAX_OUTPUTS_PER_TURN`].
     has_flooded: bool,
+    /// Whether its last report was that it waits.
+    is_waiting: bool,
+    /// Whether the program has opened a debugger by itself.
+    pub has_debugged: bool,
+    /// The notes of the present turn.
+    notes: Vec<u8>,
+    console: Option<Rc<RefCell<Console>>>,
 }
 
 impl Process {
@@ -137,6 +164,11 @@ impl Process {
         if settings.reports_state {
             command.env(state::VARIABLE, "1");
         }
+        match &settings.console {
+            Some(console) => command.env(LOOK_VARIABLE, nanoseconds(console.borrow().breakpoint.time).to_string()),
+            None if settings.is_watched => command.env(LOOK_VARIABLE, "watch"),
+            None => command.env_remove(LOOK_VARIABLE),
+        };
         let (stdout, their_stdout) = RawOutput::create(settings.module_directory)?;
         let (stderr, their_stderr) = RawOutput::create(settings.module_directory)?;
         let child = command
@@ -161,6 +193,10 @@ impl Process {
             refusal_file: settings.module_directory.join(REFUSAL_FILE),
             has_begun: false,
             has_flooded: false,
+            is_waiting: false,
+            has_debugged: false,
+            notes: Vec::new(),
+            console: settings.console.clone(),
         })
     }
 
@@ -178,6 +214,16 @@ impl Process {
         self.wait_for_turn(now)
     }
 
+    /// Ends the process at virtual time `now`. Returns its last notes.
+    pub(super) fn stop(mut self, now: Duration) -> Vec<u8> {
+        let frame = [&nanoseconds(now).to_le_bytes()[..], &STOP.to_le_bytes()].concat();
+        if self.is_waiting && self.stream.get_ref().write_all(&frame).is_ok() {
+            // Without an answer, only notes are missing.
+            let _ = self.read_kind();
+        }
+        std::mem::take(&mut self.notes)
+    }
+
     /// Waits until the process blocks or exits, and returns what it did. `now` is the virtual time at which it was
     /// started or resumed.
     ///
@@ -185,7 +231,7 @@ impl Process {
     ///
     /// A one-line message if the program cannot run in virtual time.
     pub(super) fn wait_for_turn(&mut self, now: Duration) -> Result<Turn, String> {
-        let without_report = |next| Turn { now, sent: Vec::new(), printed: Vec::new(), next };
+        let without_report = |next| Turn { now, sent: Vec::new(), printed: Vec::new(), notes: Vec::new(), next };
         let mut turn = match self.read_turn(now) {
             Ok(turn) => turn?,
             Err(error) => {
@@ -214,6 +260,8 @@ impl Process {
             self.add_raw_output(&mut turn, now);
         }
         self.has_begun = true;
+        self.is_waiting = matches!(turn.next, Next::Waits(_));
+        turn.notes = std::mem::take(&mut self.notes);
         Ok(turn)
     }
 
@@ -268,7 +316,7 @@ impl Process {
                 return Ok(Err(why.unwrap_or_default()));
             }
         };
-        Ok(Ok(Turn { now, sent, printed, next }))
+        Ok(Ok(Turn { now, sent, printed, notes: Vec::new(), next }))
     }
 
     /// Reads the type byte of the next message from the process. While the program is stopped in a debugger, this waits
@@ -280,18 +328,42 @@ impl Process {
                 [3] => {
                     self.read_array::<24>()?;
                     self.set_timeout(None)?;
+                    self.has_debugged = true;
                 }
                 // The program wants to bind a port, and waits until it is the only replica that runs.
                 [5] => {
                     self.read_array::<24>()?;
                     self.stream.get_ref().write_all(&[0])?;
                 }
+                // Notes.
+                [6] => {
+                    let notes = self.read_bytes()?;
+                    self.notes.extend(notes);
+                    self.notes.push(b'\n');
+                }
+                // The debugger of `--break` asks for a line (7), or the user has quit it (8).
+                [kind @ (7 | 8)] => self.answer_debugger(kind == 8)?,
                 [kind] => {
                     self.set_timeout(Some(HANG_TIMEOUT))?;
                     return Ok(kind);
                 }
             }
         }
+    }
+
+    fn answer_debugger(&mut self, has_quit: bool) -> io::Result<()> {
+        let text = self.read_bytes()?;
+        let line = self.console.as_ref().and_then(|console| {
+            let mut console = console.borrow_mut();
+            console.has_quit |= has_quit;
+            if has_quit { None } else { console.ask(&String::from_utf8_lossy(&text)) }
+        });
+        let Some(line) = line else {
+            self.child.kill()?;
+            return Err(ErrorKind::UnexpectedEof.into());
+        };
+        self.set_timeout(None)?;
+        self.stream.get_ref().write_all(&[&(line.len() as u32).to_le_bytes()[..], &line].concat())
     }
 
     fn set_timeout(&mut self, timeout: Option<Duration>) -> io::Result<()> {
@@ -376,6 +448,10 @@ mod tests {
             refusal_file: directory.path().join(REFUSAL_FILE),
             has_begun: true,
             has_flooded: false,
+            is_waiting: false,
+            has_debugged: false,
+            notes: Vec::new(),
+            console: None,
         };
         // Send the start of a report that announces one datagram too many. The 17 bytes before that number are the
         // report's type (1 byte) and two times (8 bytes each).

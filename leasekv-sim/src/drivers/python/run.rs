@@ -3,6 +3,7 @@
 //! Replicas take turns: each one runs until it blocks. A datagram that arrives during a replica's turn waits for that
 //! replica's next turn. Starting up, receiving datagrams and waiting take virtual time; computation takes none.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fs;
 use std::path::Path;
@@ -12,7 +13,10 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt;
 
+use super::debugger::{Breakpoint, Console};
 use super::process::{self, Next, Process, Settings, Turn};
+use super::recorder::Recorder;
+use super::replay::{self, Replay, Watched};
 use super::timings::{MachineLoad, Timings};
 use crate::config::Config;
 use crate::drivers::real::directories::Directories;
@@ -26,18 +30,20 @@ use crate::drivers::virtual_time::oversleep::Oversleep;
 use crate::drivers::virtual_time::queue::Queue;
 use crate::fault::FaultKind;
 use crate::protocol::datagram::{self, DecodeError};
+use crate::protocol::message::Body;
 use crate::protocol::roster::Roster;
 use crate::protocol::stderr::Tail;
 use crate::record::host_delays::HostDelays;
 use crate::record::journal::{Fate, MessageNumber};
 use crate::record::run_data::RunData;
-use crate::record::sight::Sight;
+use crate::record::sight::{Gap, Sight};
 use crate::trace::Recording;
 use crate::trace::recording::to_raw_json;
 use crate::verdict::report::Report;
 use crate::world::interface::{Action, Input};
 use crate::world::random::{Stream, StreamRng};
 use crate::world::simulation::Simulation;
+use leasekv::id::Id;
 
 /// The shortest and the longest time that a datagram takes between a replica and the simulator.
 const HOP: [Duration; 2] = [Duration::from_micros(20), Duration::from_micros(50)];
@@ -72,14 +78,71 @@ pub struct RunSpec<'o> {
 ///
 /// A one-line message if the program cannot run in virtual time, or the run cannot be set up.
 pub fn run(spec: &RunSpec<'_>, context: &mut RunContext<'_>) -> Result<(Report, Option<Recording>), String> {
-    run_seen(spec, context).map(|(report, recording, _)| (report, recording))
+    match run_seen(spec, Look::Places, context) {
+        Ok((report, recording, _)) => Ok((report, recording)),
+        Err(Error::Refused(why) | Error::NoBreak(why)) => Err(why),
+    }
+}
+
+/// Why a run has no report. Each text is one line.
+#[derive(Debug)]
+pub(crate) enum Error {
+    /// The program cannot run in virtual time, or the run cannot be set up.
+    Refused(String),
+    /// The replica of `--break` does not run at that time.
+    NoBreak(String),
+}
+
+impl From<String> for Error {
+    fn from(why: String) -> Error {
+        Error::Refused(why)
+    }
+}
+
+/// How closely the bench looks into the replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Look {
+    /// Only at the lines that send, read, wait and crash.
+    Places,
+    /// A failed run is also replayed, with its variables watched.
+    Variables,
+    /// One replica stops in the debugger.
+    Break(Breakpoint),
 }
 
 /// Like [`run`], and also returns what was seen inside the replicas.
 pub(crate) fn run_seen(
     spec: &RunSpec<'_>,
+    look: Look,
     context: &mut RunContext<'_>,
-) -> Result<(Report, Option<Recording>, Sight), String> {
+) -> Result<(Report, Option<Recording>, Sight), Error> {
+    let console = match look {
+        Look::Break(breakpoint) => Some(Console::new(breakpoint, context).map_err(|error| error.to_string())?),
+        _ => None,
+    };
+    let console = console.map(|it| Rc::new(RefCell::new(it)));
+    let played = drive(spec, None, console.clone(), context, Driver::finish)?;
+    let Played { mut report, recording, mut sight, used, repeatable_until } = played;
+    // If the user pressed Ctrl-C, mark the run as interrupted. The signal may have killed a replica during its startup,
+    // and that must not count as a failed run.
+    report.complete &= !context.signals.stop_requested() && !console.is_some_and(|it| it.borrow().has_quit);
+    let until = replay::failure_time(&report).min(repeatable_until);
+    if look == Look::Variables && report.complete && !report.earns_credit() && !until.is_zero() {
+        let silent = RunSpec { show_notes: false, show_output: false, ..spec.clone() };
+        let watched = drive(&silent, Some(Replay::new(&sight, until, used)), None, context, Driver::finish_replay);
+        watched.unwrap_or(Watched::Nothing(Gap::Lost(Duration::ZERO))).add_to(&mut sight);
+    }
+    Ok((report, recording, sight))
+}
+
+/// Plays a run or a replay in a directory of its own, and returns what `finish` makes of it.
+fn drive<'o, T>(
+    spec: &'o RunSpec<'o>,
+    replay: Option<Replay<'o>>,
+    console: Option<Rc<RefCell<Console>>>,
+    context: &mut RunContext<'_>,
+    finish: impl FnOnce(Driver<'o>) -> T,
+) -> Result<T, Error> {
     let tag = context.watchdog.next_run_tag();
     let directories = Directories::temporary(context.watchdog.tag(), &tag);
     let directories = directories.map_err(|error| error.to_string())?;
@@ -87,23 +150,35 @@ pub(crate) fn run_seen(
         let module = directories.path().join(name);
         fs::write(&module, source).map_err(|error| format!("{}: {error}", module.display()))?;
     }
-    let result = Driver::new(spec, tag.clone(), directories, context).and_then(|mut driver| {
-        driver.play(context)?;
-        Ok(driver.finish())
-    });
+    let result = Driver::new(spec, tag.clone(), directories, replay, console, context).map_err(Error::from).and_then(
+        |mut driver| {
+            driver.play(context)?;
+            (0..driver.replicas.len()).for_each(|index| driver.stop(index));
+            driver.check_breakpoint(driver.simulation.is_finished())?;
+            Ok(finish(driver))
+        },
+    );
     context.terminal.end_progress();
     // Killing a shell script does not end the processes that it has started.
     strays::kill(&tag);
-    let (mut report, recording, sight) = result?;
-    // If the user pressed Ctrl-C, mark the run as interrupted. The signal may have killed a replica during its startup,
-    // and that must not count as a failed run.
-    report.complete &= !context.signals.stop_requested();
-    Ok((report, recording, sight))
+    result
+}
+
+/// The first play of a run.
+struct Played {
+    report: Report,
+    recording: Option<Recording>,
+    sight: Sight,
+    /// The replicas' processor time.
+    used: Duration,
+    repeatable_until: Duration,
 }
 
 struct Replica {
     /// The process; `None` after its end.
     process: Option<Process>,
+    /// When its process ended; `None` while it has one.
+    ended_at: Option<Duration>,
     /// How many times this replica has been started so far.
     start_count: u32,
     /// The virtual time until which the replica is busy. Datagrams that arrive earlier have to wait.
@@ -143,7 +218,8 @@ struct Driver<'o> {
     states: Option<StateLines>,
     directories: Directories,
     queue: Queue<(usize, Event)>,
-    inboxes: Inboxes<Vec<u8>>,
+    /// Each datagram has its position among its replica's sends in the sight, if there was room for it.
+    inboxes: Inboxes<(Vec<u8>, Option<usize>)>,
     hop_rng: StreamRng,
     drift_rng: StreamRng,
     timings: Timings,
@@ -153,6 +229,12 @@ struct Driver<'o> {
     now: Duration,
     /// Whether a replica hangs. No replica runs after that, because each further hang would cost real time.
     has_hang: bool,
+    recorder: Recorder,
+    /// `None` in the first play.
+    replay: Option<Replay<'o>>,
+    /// A replay must end before this time, at which a replica hangs or opens a debugger.
+    repeatable_until: Duration,
+    console: Option<Rc<RefCell<Console>>>,
 }
 
 impl<'o> Driver<'o> {
@@ -160,6 +242,8 @@ impl<'o> Driver<'o> {
         spec: &'o RunSpec<'o>,
         tag: ProcessTag,
         directories: Directories,
+        replay: Option<Replay<'o>>,
+        console: Option<Rc<RefCell<Console>>>,
         context: &mut RunContext<'_>,
     ) -> Result<Driver<'o>, String> {
         let roster = spec.config.roster();
@@ -188,10 +272,15 @@ impl<'o> Driver<'o> {
             oversleep: (!spec.config.punctual).then(|| Oversleep::new(spec.seed)),
             now: Duration::ZERO,
             has_hang: false,
+            recorder: replay.as_ref().map_or_else(|| Recorder::new(roster.replicas()), Replay::recorder),
+            replay,
+            repeatable_until: Duration::MAX,
+            console,
         };
         for index in 0..roster.replicas() {
             driver.replicas.push(Replica {
                 process: None,
+                ended_at: None,
                 start_count: 0,
                 busy_until: Duration::ZERO,
                 waits_until: Duration::ZERO,
@@ -213,7 +302,7 @@ impl<'o> Driver<'o> {
     }
 
     /// Executes the run to its end, or until the simulator is asked to stop.
-    fn play(&mut self, context: &mut RunContext<'_>) -> Result<(), String> {
+    fn play(&mut self, context: &mut RunContext<'_>) -> Result<(), Error> {
         let mut turns = 0;
         let mut looked = Instant::now();
         while !self.simulation.is_finished() {
@@ -233,14 +322,19 @@ impl<'o> Driver<'o> {
             };
             let (replica_at, replica) = self.next_replica();
             let next = event_at.min(inbox_at).min(fires_at).min(replica_at);
+            let is_replayed = self.replay.as_ref().is_some_and(|it| it.gap.is_some() || next.max(self.now) >= it.until);
+            if is_replayed || self.console.as_ref().is_some_and(|it| it.borrow().has_quit) {
+                return Ok(());
+            }
             self.now = self.now.max(next);
+            self.check_breakpoint(false)?;
             if event_at == next {
                 self.handle_next_event();
                 self.carry_out(context)?;
             } else if inbox_at == next {
                 for replica in 0..self.roster.replicas() {
-                    if let Some(bytes) = self.inboxes.take(replica, self.now) {
-                        self.receive(replica, &bytes, context)?;
+                    if let Some((bytes, position)) = self.inboxes.take(replica, self.now) {
+                        self.receive(replica, &bytes, position, context)?;
                     }
                 }
                 self.fire(context)?;
@@ -252,12 +346,38 @@ impl<'o> Driver<'o> {
             } else {
                 turns += 1;
                 if turns > MAX_TURNS {
-                    return Err(self.refusal("it never waits for longer than a moment"));
+                    return Err(self.refusal("it never waits for longer than a moment").into());
                 }
                 self.take_turn(replica)?;
             }
         }
         Ok(())
+    }
+
+    /// Returns an error if the replica of `--break` can no longer stop at its moment.
+    fn check_breakpoint(&self, has_ended: bool) -> Result<(), Error> {
+        let Some(console) = self.console.as_ref().map(|it| it.borrow()).filter(|it| !it.has_stopped()) else {
+            return Ok(());
+        };
+        let Breakpoint { replica, time } = console.breakpoint;
+        let (what, end) = match self.replicas[console.breakpoint.index()].ended_at {
+            Some(end) if self.now >= time => ("it is dead by then. Its process", end),
+            _ if has_ended => ("the run", self.now),
+            _ => return Ok(()),
+        };
+        let (time, end) = (time.as_secs_f64(), end.as_secs_f64());
+        Err(Error::NoBreak(format!("--break: {replica} cannot stop at {time} s: {what} ends at {end:.6} s")))
+    }
+
+    /// Ends a replica's process, and takes its last notes.
+    fn stop(&mut self, index: usize) {
+        let replica = &mut self.replicas[index];
+        if let Some(process) = replica.process.take() {
+            replica.ended_at = Some(self.now);
+            let has_quit = self.console.as_ref().is_some_and(|it| it.borrow().has_quit);
+            let notes = if has_quit { Vec::new() } else { process.stop(self.now) };
+            self.recorder.note_turn(index, self.now, &notes, &[]);
+        }
     }
 
     /// Finds the replica that runs next. Returns its wake-up time and its index.
@@ -322,7 +442,8 @@ impl<'o> Driver<'o> {
         }
         let received: Vec<(Rc<[u8]>, MessageNumber)> = replica.waiting.drain(..).collect();
         let mut now = self.now;
-        for (_, number) in &received {
+        for (bytes, number) in &received {
+            self.recorder.note_delivered(index, Rc::clone(bytes), self.spec.keep_recording.then_some(*number));
             now += self.timings.processing_time();
             if let Some(journal) = self.simulation.journal() {
                 journal.note_arrived(*number, self.now);
@@ -348,9 +469,23 @@ impl<'o> Driver<'o> {
 
     fn note_turn(&mut self, index: usize, turn: Result<Turn, String>) -> Result<(), String> {
         let turn = turn.map_err(|why| self.refusal(&why))?;
+        let hangs = matches!(turn.next, Next::Hangs(_));
+        if hangs || self.replicas[index].process.as_ref().is_some_and(|it| it.has_debugged) {
+            self.repeatable_until = self.repeatable_until.min(self.now);
+        }
+        if let Some(replay) = self.replay.as_mut().filter(|_| hangs) {
+            // This turn did not hang in the first play, so watching has made it too slow.
+            replay.end(Gap::Time(self.now));
+            self.has_hang = true;
+            return Ok(());
+        }
+        let mut positions = self.recorder.note_turn(index, self.now, &turn.notes, &turn.sent);
+        if let Some(replay) = &mut self.replay {
+            replay.check_turn(&self.recorder, index, self.now, turn.notes.len());
+        }
         for (time, datagram) in turn.sent {
             let hop = self.draw_hop();
-            self.inboxes.put(index, time + hop, datagram);
+            self.inboxes.put(index, time + hop, (datagram, positions.next()));
         }
         let output = self.outputs.of(index);
         let replica = &mut self.replicas[index];
@@ -382,7 +517,7 @@ impl<'o> Driver<'o> {
                 self.queue.push(turn.now + AFTER_HANG, (index, Event::Hung(turn.now, how)));
             }
             Next::Ends(how) => {
-                replica.process = None;
+                (replica.process, replica.ended_at) = (None, Some(turn.now));
                 // Report the exit with a delay, so that the replica's last datagrams arrive first.
                 let known_at = turn.now + 2 * HOP[1];
                 self.queue.push(known_at, (index, Event::Died(how)));
@@ -400,14 +535,39 @@ impl<'o> Driver<'o> {
         format!("replica {program} cannot run in virtual time: {why}")
     }
 
-    fn receive(&mut self, from: usize, bytes: &[u8], context: &mut RunContext<'_>) -> Result<(), String> {
-        let input = match datagram::decode(bytes, &self.roster) {
+    fn receive(
+        &mut self,
+        from: usize,
+        bytes: &[u8],
+        position: Option<usize>,
+        context: &mut RunContext<'_>,
+    ) -> Result<(), String> {
+        let decoded = datagram::decode(bytes, &self.roster);
+        let header = decoded.as_ref().ok().and_then(|envelope| {
+            let to = match &envelope.body {
+                Body::Hello | Body::Broadcast(_) => Id::BROADCAST,
+                Body::Unicast(to, _) => self.roster.replica(*to),
+                Body::Answer(answer) => self.roster.client(answer.client),
+                Body::Invalid(_) => return None,
+            };
+            Some((to, Arc::from(&*envelope.kind)))
+        });
+        let input = match decoded {
             Err(DecodeError::Unreadable(why)) => Input::Unreadable(from, why),
             Err(DecodeError::Malformed(why)) => Input::Malformed(from, why),
             Ok(envelope) => Input::Message(from, to_owned_envelope(envelope)),
         };
+        let first = self.next_number();
         self.simulation.step(self.now, input);
+        if let Some(position) = position {
+            let numbers = first..self.next_number();
+            self.recorder.note_handled((from, position), self.now, numbers, header);
+        }
         self.carry_out(context)
+    }
+
+    fn next_number(&mut self) -> MessageNumber {
+        self.simulation.journal().map_or(0, |journal| journal.next_number())
     }
 
     /// Starts a replica's process, with an empty directory if `wiped` is set.
@@ -435,13 +595,19 @@ impl<'o> Driver<'o> {
             directory: self.spec.config.has_disks().then(|| self.directories.of(id)),
             reports_state: self.spec.keep_recording,
             tag: self.tag.for_replica(id, start_count),
+            is_watched: self.replay.is_some(),
+            console: self
+                .console
+                .clone()
+                .filter(|it| it.borrow().breakpoint.replica == id && !it.borrow().has_stopped()),
         });
         let process = process.map_err(|error| {
             let program = self.spec.program.display();
             format!("replica {program}: cannot be started: {error}")
         })?;
         let replica = &mut self.replicas[index];
-        replica.process = Some(process);
+        (replica.process, replica.ended_at) = (Some(process), None);
+        self.recorder.note_start(index, self.now);
         replica.start_count += 1;
         replica.busy_until = at;
         replica.is_paused = false;
@@ -459,7 +625,7 @@ impl<'o> Driver<'o> {
                 }
                 Action::Fault(replica, fault) => match fault {
                     FaultKind::Kill { .. } => {
-                        self.replicas[replica].process = None;
+                        self.stop(replica);
                         self.replicas[replica].waiting.clear();
                         self.inboxes.close(replica);
                     }
@@ -499,8 +665,13 @@ impl<'o> Driver<'o> {
         self.queue.push(at, (to, Event::Datagram(bytes, number)));
     }
 
-    /// Ends all processes, and judges the run.
-    fn finish(self) -> (Report, Option<Recording>, Sight) {
+    fn finish_replay(self) -> Watched {
+        let replay = self.replay.expect("this is a replay");
+        replay.finish(self.recorder.finish(), self.now)
+    }
+
+    /// Judges the run.
+    fn finish(self) -> Played {
         drop(self.replicas);
         let mut simulation = self.simulation;
         let recording = simulation.take_journal().zip(self.states);
@@ -519,7 +690,8 @@ impl<'o> Driver<'o> {
         for (replica, printed) in ended.observed.replicas.iter_mut().zip(printed) {
             replica.printed = printed;
         }
-        let sight = Sight { exchange: ended.observed.exchange.clone(), ..Sight::default() };
-        (Report::of(ended), recording, sight)
+        let used = self.recorder.used;
+        let sight = Sight { exchange: ended.observed.exchange.clone(), ..self.recorder.finish() };
+        Played { report: Report::of(ended), recording, sight, used, repeatable_until: self.repeatable_until }
     }
 }

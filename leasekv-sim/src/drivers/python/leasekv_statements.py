@@ -1,0 +1,206 @@
+"""Reads from a source file what each statement may change, and which branches there are."""
+
+from __future__ import annotations
+
+import ast
+import re
+import sys
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+# The library's methods that change their container, and its functions that change their first argument.
+_METHODS = re.compile(
+    r"add|append(left)?|clear|discard|extend(left)?|(get|put)(_nowait)?|insert|move_to_end|pop(item|left)?|remove"
+    r"|reverse|rotate|setdefault|sort|subtract|((symmetric_)?difference_|intersection_)?update"
+)
+_FUNCTIONS = re.compile(r"(del|set)attr|heap(ify|pop|push|pushpop|replace)|insort|shuffle")
+_LOOPS = (ast.While, ast.For, ast.AsyncFor)
+_FUNCTION_DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+_JUMPS = (ast.Return, ast.Continue, ast.Break, ast.Raise)
+# Statements for which Python may report no line, although they run.
+_SILENT: tuple[type, ...] = (ast.Global, ast.Nonlocal)
+if sys.version_info < (3, 10):
+    _SILENT += (ast.Pass, ast.Continue, ast.Break)
+
+
+class Target(NamedTuple):
+    """An object that a statement may change."""
+
+    # A name and its attributes, such as `self.log`.
+    path: tuple[str, ...]
+    # Whether the object lies somewhere inside what the path names, as in `self.log[i]`.
+    is_inside: bool
+    # The attribute that is assigned, if it is known.
+    attribute: str | None = None
+
+
+class Statement:
+    """A simple statement, or the head of a compound one. It also counts how often it has run."""
+
+    def __init__(self, line: int, function: str, is_in_loop: bool) -> None:
+        self.line, self.function, self.is_in_loop = line, function, is_in_loop
+        # The names that it binds, by their scope.
+        self.locals: list[str] = []
+        self.nonlocals: list[str] = []
+        self.globals: list[str] = []
+        self.targets: list[Target] = []
+        self.may_change = False
+        self.runs = self.last_run = 0
+        # When it first ran: the number of statements that had run before, and of datagrams that had been read.
+        self.first_run = (0, 0)
+
+
+class Branch(NamedTuple):
+    test: Statement
+    line: int
+    end: int
+    body: list[Statement]
+
+
+class _Scope(NamedTuple):
+    function: str = "<module>"
+    # The enclosing class, whose name Python puts before private attributes.
+    owner: str = ""
+    globals: frozenset[str] = frozenset()
+    nonlocals: frozenset[str] = frozenset()
+    is_in_loop: bool = False
+
+
+def _is_block(value: object) -> bool:
+    return isinstance(value, list) and bool(value) and (isinstance(value[0], ast.stmt) or hasattr(value[0], "guard"))
+
+
+def _head(node: ast.AST) -> Iterator[ast.AST]:
+    """The nodes of a statement, without those of the blocks in it."""
+    yield node
+    for field, value in ast.iter_fields(node):
+        if field != "handlers" and not _is_block(value):
+            for child in value if isinstance(value, list) else [value]:
+                if isinstance(child, ast.AST):
+                    yield from _head(child)
+
+
+def _is_silent(node: ast.stmt) -> bool:
+    is_constant = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+    return is_constant or isinstance(node, _SILENT) or isinstance(node, ast.AnnAssign) and not node.value
+
+
+def _mangled(name: str, scope: _Scope) -> str:
+    is_private = scope.owner and name.startswith("__") and not name.endswith("__")
+    return f"_{scope.owner.lstrip('_')}{name}" if is_private else name
+
+
+def _targets(node: ast.AST, scope: _Scope, attribute: str | None = None) -> list[Target]:
+    path: list[str] = []
+    is_inside = False
+    while not isinstance(node, ast.Name):
+        if isinstance(node, ast.Attribute):
+            path.append(_mangled(node.attr, scope))
+            node = node.value
+        elif isinstance(node, (ast.Subscript, ast.Call)):
+            path, is_inside = [], True
+            node = node.func if isinstance(node, ast.Call) else node.value
+        else:
+            return []
+    return [Target((node.id, *path[::-1]), is_inside, None if is_inside else attribute)]
+
+
+def _add_effects(statement: Statement, nodes: Iterable[ast.AST], scope: _Scope) -> None:
+    for node in nodes:
+        is_stored = isinstance(getattr(node, "ctx", None), (ast.Store, ast.Del))
+        if isinstance(node, ast.Name) and is_stored:
+            if scope.function == "<module>" or node.id in scope.globals:
+                statement.globals.append(node.id)
+            else:
+                (statement.nonlocals if node.id in scope.nonlocals else statement.locals).append(node.id)
+        elif isinstance(node, ast.Attribute) and is_stored:
+            statement.targets += _targets(node.value, scope, _mangled(node.attr, scope))
+        elif isinstance(node, ast.Subscript) and is_stored:
+            statement.targets += _targets(node.value, scope)
+        elif isinstance(node, ast.AugAssign) and not isinstance(node.value, ast.Constant):
+            statement.targets += _targets(node.target, scope)
+        elif isinstance(node, ast.Call):
+            if isinstance(node.func, ast.Attribute) and _METHODS.fullmatch(node.func.attr):
+                # With arguments, `get` is that of a dict and not of a queue.
+                if node.func.attr != "get" or not node.args:
+                    statement.targets += _targets(node.func.value, scope)
+            elif node.args and _FUNCTIONS.fullmatch(getattr(node.func, "attr", getattr(node.func, "id", ""))):
+                statement.targets += _targets(node.args[0], scope)
+    statement.may_change = bool(statement.locals or statement.nonlocals or statement.globals or statement.targets)
+
+
+class Outline:
+    """The statements of a file by line, and its branches. Statements on one line count as one."""
+
+    def __init__(self, text: str | None) -> None:
+        self.statements: dict[int, Statement] = {}
+        self.branches: list[Branch] = []
+        try:
+            self.add_block(ast.parse(text or "").body, _Scope())
+        except (SyntaxError, ValueError, RecursionError):
+            self.statements, self.branches = {}, []
+
+    def add_block(self, block: list[Any], scope: _Scope) -> None:
+        for node in block:
+            self.add(node, scope)
+        for at, node in enumerate(block):
+            if isinstance(node, ast.If) and not node.orelse and isinstance(node.body[-1], _JUMPS):
+                self.add_branch(node.lineno, block[at + 1 :])
+
+    def add_head(self, node: ast.AST, line: int, scope: _Scope) -> None:
+        statement = self.statements.get(line) or Statement(line, scope.function, scope.is_in_loop)
+        nodes = list(_head(node))
+        own = nodes[1:] if _has_blocks(node) else nodes
+        last = max((getattr(it, "end_lineno", None) or line for it in own), default=line)
+        for each in range(line, last + 1):
+            self.statements.setdefault(each, statement)
+        _add_effects(statement, nodes, scope)
+
+    def add(self, node: Any, scope: _Scope) -> None:
+        self.add_head(node, node.lineno, scope._replace(is_in_loop=scope.is_in_loop or isinstance(node, _LOOPS)))
+        inner = scope
+        if isinstance(node, _FUNCTION_DEFINITIONS):
+            inner = _Scope(node.name, scope.owner, _declared(node, ast.Global), _declared(node, ast.Nonlocal))
+        elif isinstance(node, ast.ClassDef):
+            inner = _Scope(node.name, node.name)
+        elif isinstance(node, _LOOPS):
+            inner = scope._replace(is_in_loop=True)
+        for field in ("body", "orelse", "finalbody"):
+            self.add_block(getattr(node, field, []), inner)
+        for handler in getattr(node, "handlers", []):
+            self.add_head(handler, handler.lineno, scope)
+            self.add_block(handler.body, scope)
+        for case in getattr(node, "cases", []):
+            self.add_head(case, case.pattern.lineno, scope)
+            self.add_block(case.body, scope)
+            self.add_branch(case.pattern.lineno, case.body)
+        if isinstance(node, (ast.If, *_LOOPS)):
+            self.add_branch(node.lineno, node.body)
+        # An `elif` has branches of its own.
+        if isinstance(node, ast.If) and node.orelse and node.orelse[0].col_offset != node.col_offset:
+            self.add_branch(node.lineno, node.orelse)
+
+    def add_branch(self, test_line: int, block: list[ast.stmt]) -> None:
+        if all(map(_is_silent, block)):
+            return
+        line, end = block[0].lineno, block[-1].end_lineno or block[-1].lineno
+        test = self.statements[test_line]
+        body = [self.statements[each] for each in range(line, end + 1) if each in self.statements]
+        # Lines cannot tell whether a branch on the line of its condition ran.
+        if test not in body:
+            self.branches.append(Branch(test, line, end, body))
+
+
+def _has_blocks(node: ast.AST) -> bool:
+    return any(_is_block(value) for _, value in ast.iter_fields(node))
+
+
+def _declared(node: ast.AST, kind: Any) -> frozenset[str]:
+    """The names that a function declares as `global` or as `nonlocal`."""
+    names: set[str] = set()
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, kind):
+            names.update(child.names)
+        elif not isinstance(child, (*_FUNCTION_DEFINITIONS, ast.ClassDef, ast.expr)):
+            names |= _declared(child, kind)
+    return frozenset(names)

@@ -1,0 +1,286 @@
+//! Builds a [`Sight`] from the notes of the replicas' processes, and from what the run does with their datagrams.
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::notes::{self, Note};
+use crate::record::journal::MessageNumber;
+use crate::record::sight::{
+    Branch, Change, Edit, Exception, Gap, Order, Place, Read, Replica, Sent, Sight, Source, StackNumber, Variable, Wait,
+};
+use leasekv::id::Id;
+
+/// The most bytes that the sends and reads of a run take.
+const MAX_MESSAGE_BYTES: usize = 128 << 20;
+/// The number of the stack without places.
+const NO_STACK: StackNumber = 0;
+
+#[derive(Debug)]
+pub(super) struct Recorder {
+    pub sight: Sight,
+    stacks: HashMap<Vec<Place>, StackNumber>,
+    processes: Vec<Process>,
+    message_bytes: usize,
+    /// The processor time that all processes have reported.
+    pub used: Duration,
+}
+
+/// What is needed to read the notes of a replica's present process.
+#[derive(Debug, Default)]
+struct Process {
+    /// These three translate the process's numbers into those of the sight.
+    sources: Vec<usize>,
+    stacks: Vec<StackNumber>,
+    variables: Vec<usize>,
+    /// The datagrams that it has been given and has not read.
+    unread: VecDeque<(Rc<[u8]>, Option<MessageNumber>)>,
+    /// The reads of the replica's earlier processes.
+    earlier_reads: usize,
+    used: Duration,
+}
+
+impl Recorder {
+    pub(super) fn new(replicas: usize) -> Recorder {
+        Recorder::sharing(&Sight { stacks: vec![Vec::new()], ..Sight::default() }, replicas)
+    }
+
+    /// A recorder that gives the files and stacks of `earlier` the same numbers.
+    pub(super) fn sharing(earlier: &Sight, replicas: usize) -> Recorder {
+        Recorder {
+            sight: Sight {
+                sources: earlier.sources.clone(),
+                stacks: earlier.stacks.clone(),
+                replicas: vec![Replica::default(); replicas],
+                ..Sight::default()
+            },
+            stacks: earlier.stacks.iter().cloned().zip(0..).collect(),
+            processes: (0..replicas).map(|_| Process::default()).collect(),
+            message_bytes: 0,
+            used: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn note_start(&mut self, index: usize, time: Duration) {
+        let replica = &mut self.sight.replicas[index];
+        let mut exists = vec![false; replica.variables.len()];
+        for change in &replica.changes {
+            exists[change.variable] = change.edit != Edit::Gone;
+        }
+        let order = next_order(replica);
+        let gone = (0..exists.len()).filter(|&variable| exists[variable]);
+        replica.changes.extend(gone.map(|variable| Change { order, time, variable, stack: None, edit: Edit::Gone }));
+        replica.wait = None;
+        self.processes[index] = Process { earlier_reads: replica.reads.len(), ..Process::default() };
+    }
+
+    pub(super) fn note_delivered(&mut self, index: usize, datagram: Rc<[u8]>, number: Option<MessageNumber>) {
+        if self.has_room() {
+            // A program that never reads must not fill the memory.
+            self.message_bytes += size_of::<Read>() + datagram.len();
+            self.processes[index].unread.push_back((datagram, number));
+        }
+    }
+
+    /// Takes the notes and the datagrams of a turn that began at `start`. The datagrams get the positions in
+    /// [`Replica::sends`] that are returned; past the limit there are none.
+    pub(super) fn note_turn(
+        &mut self,
+        index: usize,
+        start: Duration,
+        notes: &[u8],
+        sent: &[(Duration, Vec<u8>)],
+    ) -> Range<usize> {
+        let has_room = self.has_room();
+        if !has_room && !self.sight.gaps.iter().any(|gap| matches!(gap, Gap::Places(_))) {
+            self.sight.gaps.push(Gap::Places(start));
+        }
+        let sent = if has_room { sent } else { &[] };
+        let first = self.sight.replicas[index].sends.len();
+        for note in notes::parse(notes) {
+            match note {
+                Note::Send(position, stack, queued) if position < sent.len() => {
+                    self.add_sends(index, first, &sent[..=position]);
+                    let (stack, queued) = (self.stack(index, stack), self.known_stack(index, queued));
+                    let send = &mut self.sight.replicas[index].sends[first + position];
+                    (send.stack, send.queued) = (stack, queued);
+                }
+                Note::Read(..) if !has_room => {}
+                other => self.add(index, start, other),
+            }
+        }
+        self.add_sends(index, first, sent);
+        first..first + sent.len()
+    }
+
+    /// Notes that the simulation has got a datagram, and which numbers it gave out for it.
+    pub(super) fn note_handled(
+        &mut self,
+        (index, position): (usize, usize),
+        time: Duration,
+        numbers: Range<MessageNumber>,
+        header: Option<(Id, Arc<str>)>,
+    ) {
+        let send = &mut self.sight.replicas[index].sends[position];
+        (send.handled, send.numbers, send.header) = (Some(time), numbers, header);
+    }
+
+    pub(super) fn finish(mut self) -> Sight {
+        for replica in &mut self.sight.replicas {
+            // The numbers must be in order, also those of a datagram that never arrived.
+            let mut end = 0;
+            for send in &mut replica.sends {
+                if send.handled.is_none() {
+                    send.numbers = end..end;
+                }
+                end = send.numbers.end;
+            }
+        }
+        self.sight
+    }
+
+    fn has_room(&self) -> bool {
+        self.message_bytes < MAX_MESSAGE_BYTES
+    }
+
+    /// Adds those datagrams of a turn that are still missing. `first` is the position of the turn's first one.
+    fn add_sends(&mut self, index: usize, first: usize, sent: &[(Duration, Vec<u8>)]) {
+        let replica = &mut self.sight.replicas[index];
+        for (time, bytes) in sent.iter().skip(replica.sends.len() - first) {
+            self.message_bytes += size_of::<Sent>() + bytes.len();
+            replica.sends.push(Sent {
+                order: next_order(replica),
+                time: *time,
+                handled: None,
+                numbers: 0..0,
+                header: None,
+                text: String::from_utf8_lossy(bytes).into(),
+                stack: NO_STACK,
+                queued: None,
+            });
+        }
+    }
+
+    fn stack(&self, index: usize, number: usize) -> StackNumber {
+        self.known_stack(index, number).unwrap_or(NO_STACK)
+    }
+
+    fn known_stack(&self, index: usize, number: usize) -> Option<StackNumber> {
+        self.processes[index].stacks.get(number.checked_sub(1)?).copied()
+    }
+
+    fn place(&self, index: usize, (source, line, function): notes::Place) -> Option<Place> {
+        Some(Place { source: *self.processes[index].sources.get(source)?, line, function: function.into() })
+    }
+
+    fn add(&mut self, index: usize, start: Duration, note: Note) {
+        let at = Duration::from_nanos;
+        match note {
+            Note::Source(name, text) => {
+                let sources = &mut self.sight.sources;
+                let known = sources.iter().position(|it| it.name == name);
+                self.processes[index].sources.push(known.unwrap_or(sources.len()));
+                sources.extend(known.is_none().then_some(Source { name, text }));
+            }
+            Note::Stack(places) => {
+                let places: Vec<Place> = places.into_iter().filter_map(|it| self.place(index, it)).collect();
+                let stacks = &mut self.sight.stacks;
+                let number = *self.stacks.entry(places).or_insert_with_key(|places| {
+                    stacks.push(places.clone());
+                    stacks.len() - 1
+                });
+                self.processes[index].stacks.push(number);
+            }
+            Note::Send(..) => {}
+            Note::Read(time, size, stack) => {
+                let stack = self.stack(index, stack);
+                let replica = &mut self.sight.replicas[index];
+                if let Some((bytes, number)) = self.processes[index].unread.pop_front() {
+                    let text = String::from_utf8_lossy(&bytes).into();
+                    replica.reads.push(Read { order: next_order(replica), time: at(time), number, text, size, stack });
+                }
+            }
+            Note::Wait(time, stack, is_for_socket, has_timeout) => {
+                let stack = self.stack(index, stack);
+                self.sight.replicas[index].wait = Some(Wait { time: at(time), stack, is_for_socket, has_timeout });
+            }
+            Note::Ending(time, text, stack, is_caught) => {
+                let stack = self.stack(index, stack);
+                self.add_exception(
+                    index,
+                    Exception { time: at(time), text, stack, count: 1, is_caught, is_last: true },
+                );
+            }
+            Note::Caught(time, text, stack, count) => {
+                let stack = self.stack(index, stack);
+                let caught = Exception { time: at(time), text, stack, count, is_caught: true, is_last: false };
+                self.add_exception(index, caught);
+            }
+            Note::Exit(time, stack) => self.sight.replicas[index].exit = Some((at(time), self.stack(index, stack))),
+            Note::Hang(stack) => self.sight.replicas[index].hang = Some(self.stack(index, stack)),
+            Note::Used(time) => {
+                let before = std::mem::replace(&mut self.processes[index].used, at(time));
+                self.used += at(time).saturating_sub(before);
+            }
+            Note::Variable(name, scope) => {
+                let (variables, variable) =
+                    (&mut self.sight.replicas[index].variables, Variable { name, scope: scope.into() });
+                let known = variables.iter().position(|it| *it == variable);
+                self.processes[index].variables.push(known.unwrap_or(variables.len()));
+                variables.extend(known.is_none().then_some(variable));
+            }
+            Note::Change(time, variable, stack, edit) => {
+                let stack = self.known_stack(index, stack);
+                let replica = &mut self.sight.replicas[index];
+                if let Some(&variable) = self.processes[index].variables.get(variable) {
+                    let (order, time) = (next_order(replica), at(time));
+                    // The last change of a restless variable is noted late.
+                    let later = replica.changes.iter().rev().take_while(|it| it.order == order && it.time > time);
+                    let position = replica.changes.len() - later.count();
+                    replica.changes.insert(position, Change { order, time, variable, stack, edit: edit.into() });
+                }
+            }
+            Note::Branch(test, line, end, tests, reads, last_test, last_run) => {
+                if let Some(test) = self.place(index, test) {
+                    let reads_before = reads.saturating_add(self.processes[index].earlier_reads);
+                    let (last_test, last_run) = (at(last_test), last_run.map(at));
+                    self.add_branch(index, Branch { test, line, end, tests, last_test, last_run, reads_before });
+                }
+            }
+            Note::Full => self.sight.gaps.push(Gap::Size(start)),
+            Note::Lost => self.sight.gaps.push(Gap::Lost(start)),
+        }
+    }
+
+    fn add_exception(&mut self, index: usize, new: Exception) {
+        let Sight { stacks, replicas, .. } = &mut self.sight;
+        let exceptions = &mut replicas[index].exceptions;
+        // The exception that ends a watched program has been noted before, as if it had been caught.
+        let is_same = |it: &&mut Exception| {
+            !it.is_last && it.text == new.text && stacks[it.stack].first() == stacks[new.stack].first()
+        };
+        match exceptions.iter_mut().rev().find(is_same).filter(|_| new.is_last) {
+            Some(old) => *old = Exception { count: old.count, ..new },
+            None => exceptions.push(new),
+        }
+        exceptions.sort_by_key(|it| it.time);
+    }
+
+    /// Adds a branch, or adds to what the replica's earlier processes have reported of it.
+    fn add_branch(&mut self, index: usize, new: Branch) {
+        let branches = &mut self.sight.replicas[index].branches;
+        match branches.iter_mut().find(|it| it.line == new.line && it.test == new.test) {
+            Some(old) => {
+                old.tests = old.tests.saturating_add(new.tests);
+                (old.last_test, old.last_run) = (new.last_test, new.last_run.or(old.last_run));
+            }
+            None => branches.push(new),
+        }
+    }
+}
+
+fn next_order(replica: &Replica) -> Order {
+    replica.sends.len() + replica.reads.len()
+}

@@ -1,0 +1,134 @@
+//! Decides how far a failed run is replayed with its variables watched, and whether the replay counts.
+
+use std::time::Duration;
+
+use super::recorder::Recorder;
+use crate::record::sight::{Gap, Replica, Sight};
+use crate::verdict::report::Report;
+
+/// The replay goes on for this long after a failure that has a moment.
+const AFTER_FAILURE: Duration = Duration::from_millis(100);
+/// The replicas may use this much processor time in a replay, and [`SLOWDOWN`] times that of the first play.
+const BASE_TIME: Duration = Duration::from_secs(15);
+const SLOWDOWN: u32 = 3;
+const MAX_TIME: Duration = Duration::from_secs(90);
+/// The most bytes of notes in a replay.
+const MAX_BYTES: usize = 32 << 20;
+
+/// Follows a watched replay.
+#[derive(Debug)]
+pub(super) struct Replay<'s> {
+    first: &'s Sight,
+    /// Nothing that happens from this time on is played.
+    pub until: Duration,
+    max_time: Duration,
+    bytes: usize,
+    /// For each replica, how many sends and reads have been compared with the first play's.
+    compared: Vec<(usize, usize)>,
+    /// Why the replay has ended early.
+    pub gap: Option<Gap>,
+}
+
+/// Up to when a failed run is watched.
+pub(super) fn failure_time(report: &Report) -> Duration {
+    let wrong_value = report.observed.wrong_value.as_ref().map(|it| it.time);
+    let moment = report.main_cause().and_then(|cause| {
+        let seen = cause.seen_ns().map(Duration::from_nanos);
+        match cause.kind {
+            "crash" | "crash_at_start" => seen,
+            "incorrect" | "not_linearizable" => seen.max(wrong_value),
+            "early_answer" => wrong_value,
+            _ => None,
+        }
+    });
+    moment.map_or(Duration::MAX, |time| time + AFTER_FAILURE)
+}
+
+impl<'s> Replay<'s> {
+    /// `used` is the processor time of the first play's replicas.
+    pub(super) fn new(first: &'s Sight, until: Duration, used: Duration) -> Replay<'s> {
+        let known_until =
+            first.gaps.iter().find_map(|gap| if let Gap::Places(time) = gap { Some(*time) } else { None });
+        Replay {
+            first,
+            until: until.min(known_until.unwrap_or(until)),
+            max_time: BASE_TIME.saturating_add(used.saturating_mul(SLOWDOWN)).min(MAX_TIME),
+            bytes: 0,
+            compared: vec![(0, 0); first.replicas.len()],
+            gap: None,
+        }
+    }
+
+    pub(super) fn recorder(&self) -> Recorder {
+        Recorder::sharing(self.first, self.first.replicas.len())
+    }
+
+    /// Checks a replica's turn at `now`, which `recorder` has taken with `bytes` of notes.
+    pub(super) fn check_turn(&mut self, recorder: &Recorder, index: usize, now: Duration, bytes: usize) {
+        self.bytes += bytes;
+        let (first, again) = (&self.first.replicas[index], &recorder.sight.replicas[index]);
+        let (sends, reads) = std::mem::replace(&mut self.compared[index], (again.sends.len(), again.reads.len()));
+        let mut sends = again.sends.iter().enumerate().skip(sends);
+        let mut reads = again.reads.iter().enumerate().skip(reads);
+        let is_same = sends.all(|(at, new)| {
+            first.sends.get(at).is_some_and(|old| (old.order, old.time, &old.text) == (new.order, new.time, &new.text))
+        }) && reads
+            .all(|(at, new)| first.reads.get(at).is_some_and(|old| (old.order, old.time) == (new.order, new.time)));
+        if !is_same {
+            self.gap = Some(Gap::Differs);
+        } else if self.bytes > MAX_BYTES {
+            self.end(Gap::Size(now));
+        } else if recorder.used > self.max_time {
+            self.end(Gap::Time(now));
+        } else if let Some(gap) = recorder.sight.gaps.first() {
+            self.end(*gap);
+        }
+    }
+
+    pub(super) fn end(&mut self, gap: Gap) {
+        self.gap.get_or_insert(gap);
+    }
+
+    /// Returns what the replay has seen up to `now`, or nothing but a gap if it has left out a message.
+    pub(super) fn finish(self, mut seen: Sight, now: Duration) -> Watched {
+        let lacks_a_send = |(first, again): (&Replica, &Replica)| {
+            first.sends.get(again.sends.len()).is_some_and(|next| next.handled.is_some_and(|time| time < now))
+        };
+        if self.gap == Some(Gap::Differs) || self.first.replicas.iter().zip(&seen.replicas).any(lacks_a_send) {
+            return Watched::Nothing(Gap::Differs);
+        }
+        (seen.watched_until, seen.gaps) = (Some(now), Vec::from_iter(self.gap));
+        Watched::Seen(Box::new(seen))
+    }
+}
+
+/// The result of a watched replay.
+#[derive(Debug)]
+pub(super) enum Watched {
+    Seen(Box<Sight>),
+    Nothing(Gap),
+}
+
+impl Watched {
+    /// Adds the result to the sight of the first play.
+    pub(super) fn add_to(self, sight: &mut Sight) {
+        let seen = match self {
+            Watched::Seen(seen) => *seen,
+            Watched::Nothing(gap) => return sight.gaps.push(gap),
+        };
+        (sight.sources, sight.stacks, sight.watched_until) = (seen.sources, seen.stacks, seen.watched_until);
+        sight.gaps.extend(seen.gaps);
+        for (first, again) in sight.replicas.iter_mut().zip(seen.replicas) {
+            for (old, new) in first.sends.iter_mut().zip(again.sends) {
+                old.queued = new.queued;
+            }
+            // The first play may have gone on to an end that the replay has not reached.
+            let reached = again.exceptions.iter().rfind(|it| it.is_last).map(|it| it.time);
+            let later =
+                first.exceptions.drain(..).filter(|it| reached.is_none_or(|time| it.time > time + AFTER_FAILURE));
+            first.exceptions = again.exceptions.iter().cloned().chain(later).collect();
+            first.exit = first.exit.or(again.exit);
+            (first.variables, first.changes, first.branches) = (again.variables, again.changes, again.branches);
+        }
+    }
+}
