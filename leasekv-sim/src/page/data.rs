@@ -52,8 +52,8 @@ struct Data<'a> {
     states: States<'a>,
     output: Output<'a>,
     leaders: &'a [Leader],
-    /// When each replica named itself as the leader. Filled only if the trace has no replica states.
-    claims: Vec<Reign>,
+    /// When each replica named itself as the leader. `None` if none did, or if the trace has replica states.
+    claims: Option<Vec<Reign>>,
     faults: &'a [Fault],
     notes: &'a [Note],
     violations: &'a [Violation],
@@ -186,7 +186,7 @@ fn to_json_within(trace: &Trace, term_key: &str, code: Option<(Code<'_>, &RawVal
         states: states(&trace.states, &party, &position, budget.states),
         output: printed::trim(&trace.output, &trace.start.replicas, budget.output_bytes),
         leaders: &trace.leaders,
-        claims: if trace.states.is_empty() { claims(trace) } else { Vec::new() },
+        claims: if trace.states.is_empty() { claims(trace) } else { None },
         faults: &trace.faults,
         notes: &trace.notes,
         violations: &trace.violations,
@@ -196,7 +196,7 @@ fn to_json_within(trace: &Trace, term_key: &str, code: Option<(Code<'_>, &RawVal
 }
 
 /// Returns when each replica named itself as the leader, as far as the trace has messages.
-fn claims(trace: &Trace) -> Vec<Reign> {
+fn claims(trace: &Trace) -> Option<Vec<Reign>> {
     #[derive(Deserialize)]
     struct Named {
         leader: Id,
@@ -206,12 +206,16 @@ fn claims(trace: &Trace) -> Vec<Reign> {
         if let Ok(Named { leader }) = serde_json::from_str(message.data.get())
             && trace.start.replicas.contains(&message.from)
         {
-            let note = if message.mid.is_some() { Claims::note_answer } else { Claims::note };
-            note(&mut claims, Duration::from_nanos(message.time_ns), message.from, leader);
+            let time = Duration::from_nanos(message.time_ns);
+            match message.mid {
+                Some(_) => claims.note_answer(time, message.from, leader, message.kind == "ok"),
+                None => claims.note(time, message.from, leader),
+            }
         }
     }
     let last = trace.messages.last().filter(|_| trace.end.left_out > 0);
-    claims.reigns(&trace.faults, Duration::from_nanos(last.map_or(trace.end.time_ns, |it| it.time_ns)))
+    let end = Duration::from_nanos(last.map_or(trace.end.time_ns, |it| it.time_ns));
+    (!claims.is_empty()).then(|| claims.reigns(&trace.faults, end))
 }
 
 /// Returns each message's Raft term, read from the JSON field `key`. The term is -1 for a client message or if the

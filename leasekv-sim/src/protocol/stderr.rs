@@ -1,12 +1,20 @@
-//! Finds the error in what a crashed replica printed on stderr.
+//! Finds the error in what a crashed replica printed on stderr, or else on stdout.
 //!
 //! Only Python ends with the error's line. Most runtimes print a stack trace after it, and some a footer. So lines are
 //! read in order, and the last error counts, unless the program went on to print other things.
 
+mod place;
+
 use std::collections::VecDeque;
+
+pub(crate) use place::place;
 
 /// The number of last lines that are kept.
 const LAST_LINES: usize = 60;
+/// The same for stdout.
+const LAST_STDOUT_LINES: usize = 30;
+/// Among the kept lines, those of stdout follow this one.
+const STDOUT: &str = "(stdout)";
 /// The number of an error's first lines that are kept, however long its stack trace is.
 const FIRST_LINES: usize = 10;
 /// A program has survived an error if it prints more ordinary lines than this after its stack trace.
@@ -58,6 +66,7 @@ const CAUSE: &str = "Caused by: ";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tail {
     last: VecDeque<String>,
+    stdout: VecDeque<String>,
     /// The number of all lines so far.
     count: usize,
     error: Option<Error>,
@@ -92,7 +101,15 @@ impl Tail {
         self.count += 1;
     }
 
-    /// Returns the kept lines. If some are missing between an error and the last lines, a line says so.
+    pub(crate) fn push_stdout(&mut self, line: String) {
+        if self.stdout.len() == LAST_STDOUT_LINES {
+            self.stdout.pop_front();
+        }
+        self.stdout.push_back(line);
+    }
+
+    /// Returns the kept lines. If some are missing between an error and the last lines, a line says so. If stderr has
+    /// no stack trace, the last lines of stdout follow; see [`split`].
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if let Some(error) = &self.error {
@@ -103,6 +120,10 @@ impl Tail {
             }
         }
         lines.extend(self.last.iter().cloned());
+        if !self.stdout.is_empty() && !self.error.as_ref().is_some_and(|it| it.has_trace) {
+            lines.push(STDOUT.to_owned());
+            lines.extend(self.stdout.iter().cloned());
+        }
         lines
     }
 
@@ -152,11 +173,26 @@ impl Tail {
     }
 }
 
-/// Returns the error in `lines`, as one line. Without a known form of error, returns the last line that says something.
-pub(crate) fn error_line(lines: &[String]) -> Option<String> {
+/// Splits the result of [`Tail::lines`] into the lines of stderr and those of stdout.
+pub(crate) fn split(lines: &[String]) -> (&[String], &[String]) {
+    lines.iter().position(|line| line == STDOUT).map_or((lines, &[]), |at| (&lines[..at], &lines[at + 1..]))
+}
+
+fn find_error(lines: &[String]) -> Option<Error> {
     let mut tail = Tail::default();
     lines.iter().for_each(|line| tail.push(line.clone()));
-    let Some(error) = tail.error else {
+    tail.error
+}
+
+pub(crate) fn has_error(lines: &[String]) -> bool {
+    find_error(lines).is_some()
+}
+
+/// Returns the error in `lines`, as one line. Without a known form of error, returns the last line that says something.
+/// Lines of stdout count only if they have the only error.
+pub(crate) fn error_line(lines: &[String]) -> Option<String> {
+    let (lines, stdout) = split(lines);
+    let Some(error) = find_error(lines).or_else(|| find_error(stdout)) else {
         let mut said = lines.iter().filter(|line| !line.trim().is_empty());
         let telling = said.clone().rfind(|line| !is_frame(line) && !is_footer(line));
         return telling.or(said.next_back()).map(|line| line.trim().to_owned());

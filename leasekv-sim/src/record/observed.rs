@@ -176,7 +176,8 @@ pub struct Death {
     pub exit_code: Option<i32>,
     /// Whether the simulator killed the replica for sending an unreadable datagram.
     pub sent_unreadable: bool,
-    /// The last lines of the replica's stderr.
+    /// The last lines of the replica's stderr. If they have no stack trace, a line `(stdout)` and the last lines of its
+    /// stdout follow.
     pub stderr_tail: Vec<String>,
 }
 

@@ -45,6 +45,10 @@ pub struct Leader {
 ///
 /// A replica leads from a message in which it names itself until a message to a peer in which it does not. If it falls
 /// silent instead, it leads until the next claim of another replica.
+///
+/// Some programs name themselves without leading, for example in requests for votes. That shows as rival claims of
+/// which one is never *backed*: its replica answers no client with `ok`, and no other replica names it. In such a run
+/// only the replica that was backed last leads.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Claims {
@@ -52,6 +56,10 @@ pub struct Claims {
     series: Vec<Series>,
     /// The indices of the series whose replica has not named another leader since.
     open: Vec<usize>,
+    /// The replica that was backed last, unless it has named another leader since.
+    backed: Option<Id>,
+    /// At most `MAX_LEADERS` series of the claims that a replica made while it was `backed`. Only the last can be open.
+    of_backed: Vec<Series>,
 }
 
 /// Consecutive messages in which a replica names itself.
@@ -61,6 +69,7 @@ struct Series {
     first: Duration,
     last: Duration,
     end: Option<Duration>,
+    is_backed: bool,
 }
 
 /// A time in which a living replica claimed to lead.
@@ -75,9 +84,20 @@ pub(crate) struct Reign {
 
 impl Claims {
     /// Records that an answer to a client names `leader`. That ends no reign, since a leader may send clients elsewhere.
-    pub(crate) fn note_answer(&mut self, time: Duration, sender: Id, leader: Id) {
+    pub(crate) fn note_answer(&mut self, time: Duration, sender: Id, leader: Id, is_ok: bool) {
         if leader == sender {
+            self.backed = if is_ok { Some(sender) } else { self.backed };
             self.note(time, sender, leader);
+        }
+        if leader != sender || is_ok {
+            self.back(leader);
+        }
+    }
+
+    fn back(&mut self, leader: Id) {
+        if let Some(&at) = self.open.iter().find(|&&at| self.series[at].leader == leader) {
+            self.series[at].is_backed = true;
+            self.backed = Some(leader);
         }
     }
 
@@ -85,6 +105,11 @@ impl Claims {
     pub(crate) fn note(&mut self, time: Duration, sender: Id, leader: Id) {
         let own = self.open.iter().position(|&at| self.series[at].leader == sender);
         if leader != sender {
+            self.backed.take_if(|it| *it == sender);
+            if let Some(series) = self.of_backed.last_mut().filter(|it| it.leader == sender) {
+                series.end.get_or_insert(time);
+            }
+            self.back(leader);
             if let Some(own) = own {
                 self.series[self.open.swap_remove(own)].end.get_or_insert(time);
             }
@@ -98,16 +123,44 @@ impl Claims {
                 series.end.get_or_insert(time);
             }
         }
+        let new = Series { leader, first: time, last: time, end: None, is_backed: false };
         if own.is_none() && self.series.len() < MAX_LEADERS {
             self.open.push(self.series.len());
-            self.series.push(Series { leader, first: time, last: time, end: None });
+            self.series.push(new.clone());
         }
+        if self.backed == Some(sender) {
+            match self.of_backed.last_mut().filter(|it| it.end.is_none()) {
+                Some(series) if series.leader == sender => return series.last = time,
+                Some(series) => series.end = Some(time),
+                None => {}
+            }
+            if self.of_backed.len() < MAX_LEADERS {
+                self.of_backed.push(new);
+            }
+        }
+    }
+
+    /// Whether no replica ever named itself.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.series.is_empty()
+    }
+
+    /// Whether a series that was never backed overlaps another.
+    fn has_empty_claims(&self) -> bool {
+        let mut latest = None;
+        self.series.iter().enumerate().any(|(at, it)| {
+            let overlaps =
+                latest >= Some(it.first) || self.series.get(at + 1).is_some_and(|next| next.first <= it.last);
+            latest = latest.max(Some(it.last));
+            overlaps && !it.is_backed
+        })
     }
 
     /// Returns the reigns of a run that ended at `end`, in the order of their beginnings. A death ends a reign.
     pub(crate) fn reigns(&self, faults: &[Fault], end: Duration) -> Vec<Reign> {
         let mut reigns = Vec::new();
-        for &Series { leader, first, last, end: until } in &self.series {
+        let series = if self.has_empty_claims() { &self.of_backed } else { &self.series };
+        for &Series { leader, first, last, end: until, .. } in series {
             let until = until.unwrap_or(end).min(end);
             let mut from = Some(first);
             let later = &faults[faults.partition_point(|it| it.time < first)..];
@@ -243,7 +296,7 @@ mod tests {
 
     #[test]
     fn a_deposed_leader_leads_until_it_names_another() {
-        let messages = [(1, 0, 0), (5, 1, 1), (6, 0, 0), (7, 2, 1), (9, 0, 1), (10, 1, 1)];
+        let messages = [(1, 0, 0), (2, 2, 0), (5, 1, 1), (6, 0, 0), (7, 2, 1), (9, 0, 1), (10, 1, 1)];
         assert_eq!(reigns(&messages, &[]), [(Id(0), 1, 9), (Id(1), 5, 20)]);
     }
 
@@ -256,9 +309,17 @@ mod tests {
     fn a_leader_that_redirects_a_client_still_leads() {
         let s = Duration::from_secs;
         let mut claims = Claims::default();
-        claims.note_answer(s(1), Id(0), Id(0));
-        claims.note_answer(s(2), Id(0), Id(1));
+        claims.note_answer(s(1), Id(0), Id(0), true);
+        claims.note_answer(s(2), Id(0), Id(1), false);
         assert_eq!(claims.reigns(&[], s(9)), [Reign { leader: Id(0), from: s(1), to: s(9) }]);
+    }
+
+    #[test]
+    fn replicas_that_only_name_themselves_do_not_lead() {
+        let mut messages: Vec<_> = (1..15).map(|time| (time, time as u16 % 5, time as u16 % 5)).collect();
+        assert_eq!(reigns(&messages, &[]), []);
+        messages.extend([(15, 2, 3), (16, 3, 3), (17, 4, 4)]);
+        assert_eq!(reigns(&messages, &[]), [(Id(3), 16, 20)]);
     }
 
     #[test]

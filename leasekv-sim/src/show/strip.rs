@@ -129,9 +129,8 @@ fn symbol(replica: u32) -> char {
 
 /// Returns who claimed to lead. If no replica ever named itself, returns whom the others named.
 fn reigns(timeline: &Timeline, end: Duration) -> Vec<Reign> {
-    let claimed = timeline.claims.reigns(&timeline.faults, end);
-    if !claimed.is_empty() {
-        return claimed;
+    if !timeline.claims.is_empty() {
+        return timeline.claims.reigns(&timeline.faults, end);
     }
     let ends = timeline.leaders.iter().skip(1).map(|next| next.time).chain([end]);
     timeline.leaders.iter().zip(ends).map(|(it, to)| Reign { leader: it.leader, from: it.time, to }).collect()
@@ -319,6 +318,7 @@ unanswered: requests that wait for 50 ms or more, + from 10 on
             for (id, leads) in [(0, 2..16), (1, 6..20), (2, 9..12)] {
                 let named = if leads.contains(&second) { Id(id) } else { Id::UNKNOWN };
                 report.timeline.claims.note(Duration::from_secs(second), Id(id), named);
+                report.timeline.claims.note(Duration::from_secs(second), Id(4), named);
             }
         }
         let slices = Slices { count: 20, total: Duration::from_secs(20) };

@@ -405,8 +405,8 @@ impl<P: Clone> Simulation<P> {
             return;
         }
         let (claims, sender) = (&mut self.output.timeline.claims, self.roster.replica(from));
-        match body {
-            Body::Answer(_) => claims.note_answer(self.output.now, sender, leader),
+        match &body {
+            Body::Answer(it) => claims.note_answer(self.output.now, sender, leader, it.kind == AnswerKind::Ok),
             _ => claims.note(self.output.now, sender, leader),
         }
         // The simulator learns who leads from the `leader` field of each message, unless the sender is cut off from the

@@ -33,7 +33,8 @@ fn three_leaders_at_once_are_three_turns() {
     let leaders = ["0000", "0001", "0002"];
     for line in lines.iter_mut().filter(|line| line["event"] == "message" && line["request"].is_null()) {
         let leads = leaders.iter().any(|it| line["from"] == *it);
-        line["data"]["leader"] = if leads { line["from"].clone() } else { json!("FFFF") };
+        line["data"]["leader"] =
+            if leads { line["from"].clone() } else { json!(leaders[line["number"].as_u64().unwrap() as usize % 3]) };
         line["data"]["term"] = json!(1);
     }
     browser.open(&played.render(&lines));

@@ -3,6 +3,7 @@
 //!
 //! `raft.py` is the bug-free replica. `replica.py` has a subclass of it for each bug.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +16,15 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
     let mut all = Vec::from(trials!(
         python,
-        [a_deposed_leader_answers_a_get, a_refused_put_takes_effect, an_unclear_reply_is_no_confirmation]
+        [
+            a_deposed_leader_answers_a_get,
+            a_refused_put_takes_effect,
+            an_unclear_reply_is_no_confirmation,
+            a_candidate_that_names_itself_does_not_lead,
+            a_silent_replica_is_not_called_blocked,
+            redirects_between_replicas_are_called_so,
+            an_exit_shows_what_was_printed_on_stdout
+        ]
     ));
     let long = trials!(
         python,
@@ -83,18 +92,25 @@ fn check(changes: &Value, mistakes: &[Mistake]) {
         for part in *says {
             assert!(text.contains(part), "{mistake}: {part:?} is not in {text:?}");
         }
+        assert_only_facts(cause);
         assert_eq!(text.contains("at random"), *mistake == "SameTimeout", "{mistake}: {text}");
         if *kind == "message_storm" {
             let mut others = result["causes"].as_array().unwrap().iter().skip(1);
             assert!(others.all(|it| it["hint"] == true), "requests in flight are no cause: {result:#}");
         }
-        if text.contains(" received that put at ") {
+        if text.contains(" was sent that put's value in ") {
             let story = cause["evidence"].to_string();
             for part in ["from its client", "is confirmed by", "acknowledges put", "begins to lead", "answers get"] {
                 assert!(story.contains(part), "{mistake}: {part:?} is not in {story}");
             }
         }
     }
+}
+
+/// Checks that the fact of a cause has none of the words that need a reading of the replicas' own messages.
+fn assert_only_facts(cause: &Value) {
+    let fact = cause["fact"].as_str().unwrap();
+    assert_says(fact, &[], &["in term", "index", "vote", "commit", " led ", "to lead", "heartbeat", "its log"]);
 }
 
 fn mistakes_in_the_hello() {
@@ -124,7 +140,7 @@ fn mistakes_in_answers() {
             ("WrongType", "incorrect", &["`success` is not ok, redirect or fail"]),
             ("NoValue", "incorrect", &["without a string as `value`"]),
             ("LeaderAsNumber", "incorrect", &["`leader` is not a string: {"]),
-            ("AnswersOnlyPuts", "unanswered", &["answers puts, but left "]),
+            ("AnswersOnlyPuts", "unanswered", &["left no put but "]),
         ],
     );
 }
@@ -143,7 +159,7 @@ fn mistakes_in_replication() {
             ("RepeatsPuts", "incorrect", &["the old value of put #", "applied an old put again"]),
             ("ManyHeartbeats", "message_storm", &["which ended the run; 50 % `append` mostly by "]),
             ("SameTimeout", "no_answers", &["draw each election timeout at random"]),
-            ("Exits", "crash", &[" without an error: a replica must run until it is killed"]),
+            ("Exits", "crash", &[" with status 0, though a replica must run until it is killed"]),
         ],
     );
     let killed = json!({"events": [{"type": "kill_non_leader", "time": 1}]});
@@ -154,7 +170,7 @@ fn mistakes_in_replication() {
     let again: Mistake = ("SendsOnce", "unanswered", &["must be sent again"]);
     check(&json!({"drops": 0.2}), &[again]);
     let slow = json!({"latency": {"type": "exponential", "mean_ms": 5, "max_ms": 200}});
-    let two: Mistake = ("QuorumOfTwo", "early_answer", &["only 0002 and 0003 can have had it"]);
+    let two: Mistake = ("QuorumOfTwo", "early_answer", &["only 0002 and 0003 can have confirmed it"]);
     check(&slow, &[two]);
 }
 
@@ -163,14 +179,14 @@ fn mistakes_in_elections() {
         &json!({"events": [{"type": "kill_leader", "time": 4}]}),
         &[
             ("NoElections", "no_recovery", &["must start an election"]),
-            ("ForgetsLog", "incorrect", &["an empty value", "a new leader must keep its log"]),
-            ("OtherNames", "incorrect", &[" received that put at ", "began to lead in term 2"]),
+            ("ForgetsLog", "incorrect", &["an empty value", "it dropped the entry"]),
+            ("OtherNames", "incorrect", &[" was sent that put's value in ", "began to lead in term 2"]),
             ("VotesOnceEver", "no_recovery", &["nobody answered `elect`", "a new vote in each new term"]),
             ("IgnoresClients", "unanswered", &["a non-leader must answer, too, with `redirect`"]),
             ("ErrorInSecondElection", "crash", &["KeyError: 'lastTerm'"]),
         ],
     );
-    let rare: Mistake = ("RareHeartbeats", "silent_leader", &["leaders may send too few heartbeats"]);
+    let rare: Mistake = ("RareHeartbeats", "silent_leader", &["leaders send too few heartbeats"]);
     check(&json!({"requests": 4, "mix": 0}), &[rare]);
 }
 
@@ -185,8 +201,6 @@ fn other_styles_of_messages() {
     ] {
         assert_says(&why(mistake, &json!({})), parts, &["count the votes", "name itself"]);
     }
-    let busy = json!({"requests": 200});
-    assert_says(&why("ReadsShortDatagrams", &busy), &["bytes got no answer", "`recv`"], &["election timer"]);
     let killed = json!({"events": [{"type": "kill_non_leader", "time": 1}]});
     for mistake in ["NamesNoLeader", "AlwaysNamesItself"] {
         assert_says(&why(mistake, &killed), &["without waiting for dead replicas"], &["claimed", "two leaders"]);
@@ -217,7 +231,7 @@ fn a_deposed_leader_answers_a_get() {
     ]});
     let why = why_wrong("NeverStepsDown", &changes);
     let parts = [" still leads in term 1, though ", " has led in term ", "must hear from a majority"];
-    assert_says(&why, &parts, &["without that put", "vote"]);
+    assert_says(&why, &parts, &["without that put", "vote only", "no vote"]);
 }
 
 fn an_earlier_leader_lacked_a_put() {
@@ -230,7 +244,7 @@ fn an_earlier_leader_lacked_a_put() {
         assert_says(
             result["causes"][0]["text"].as_str().unwrap(),
             &parts,
-            &["must keep its log", "go back in its log"],
+            &["dropped the entry", "go back in its log"],
         );
     }
 }
@@ -253,11 +267,49 @@ fn an_inherited_put_is_never_answered() {
     let changes =
         json!({"seed": 3, "requests": 200, "clients": 1, "mix": 0.5, "events": [{"type": "kill_leader", "time": 2}]});
     let why = why_wrong("AnswersNothingInherited", &changes);
-    let parts = [" took effect, but nobody answered it; ", " inherited it when it began to lead in term 2"];
+    let parts = ["; nobody ever acknowledged it. ", " began to lead in term 2", "its client was not told"];
     assert_says(&why, &parts, &["in the order", "redirect"]);
 }
 
 fn a_refused_put_takes_effect() {
     let why = why_wrong("FailsButStores", &json!({"requests": 200, "clients": 1, "mix": 0.5, "max_packets": 500}));
-    assert_says(&why, &["answered with redirect or fail must have no effect"], &["nobody answered"]);
+    assert_says(&why, &["answered with redirect or fail must have no effect"], &["nobody ever"]);
+}
+
+fn a_candidate_that_names_itself_does_not_lead() {
+    let (result, said) =
+        play_with_output("NamesItselfToVoters", &json!({"events": [{"type": "kill_leader", "time": 2}]}));
+    let cause = &result["causes"][0];
+    assert_only_facts(cause);
+    let guess = &cause["guesses"][0];
+    assert_says(guess["assumes"].as_str().unwrap(), &["`request_rpc` asks for votes"], &[]);
+    assert_says(guess["text"].as_str().unwrap(), &["nobody answered `request_rpc`"], &[]);
+    assert_says(&said, &[], &["to lead in", "two leaders", "\nalso "]);
+    let chart = said.lines().find_map(|line| line.strip_prefix("leader   ")).unwrap();
+    let drawn: BTreeSet<char> = chart.chars().filter(char::is_ascii_digit).collect();
+    assert_eq!(drawn.len(), 1, "{said}");
+}
+
+fn a_silent_replica_is_not_called_blocked() {
+    let result = play("StaysCandidate", &json!({}));
+    let cause = &result["causes"][0];
+    let parts = [" has answered nothing since ", "its last message to a replica was `elect` at "];
+    assert_says(cause["fact"].as_str().unwrap(), &parts, &[]);
+    assert_says(cause["text"].as_str().unwrap(), &[], &["blocked", "socket", "recv"]);
+}
+
+fn redirects_between_replicas_are_called_so() {
+    let result = play("RedirectsReplicas", &json!({"max_packets": 500}));
+    assert_says(result["causes"][0]["fact"].as_str().unwrap(), &["`redirect` messages go to replicas"], &[]);
+}
+
+fn an_exit_shows_what_was_printed_on_stdout() {
+    let folder = tempfile::tempdir().unwrap();
+    let program = folder.path().join("replica.py");
+    crate::programs::write(&program, "#!/usr/bin/env python3\nprint('cannot read', 'term')\nexit(1)\n", 0o755);
+    for time in [None, Some("--virtual")] {
+        let mut bench = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
+        let output = bench.args(["election", "--silence", "-r"]).arg(&program).args(time).output().unwrap();
+        assert_says(&String::from_utf8_lossy(&output.stdout), &["it last printed on stdout: cannot read term"], &[]);
+    }
 }

@@ -398,19 +398,6 @@ class KeepsItsTimer(Raft):
         self.patience = patience
 
 
-class ReadsShortDatagrams(Raft):
-    """Passes a small size to `recv`, and ignores what it cannot decode. Sends entries only with heartbeats."""
-
-    def receive(self, message):
-        if len(json.dumps(message)) <= 600:
-            super().receive(message)
-
-    def replicate(self, others):
-        if time.monotonic() >= self.beat:
-            self.next = {other: self.has[other] + 1 for other in others}
-            super().replicate(others)
-
-
 class RefusesByIndex(Raft):
     """Never goes back in its log. A refusal differs from a confirmation only in the name of its index."""
 
@@ -451,6 +438,44 @@ class NamesNoLeader(WaitsForAll):
 class AlwaysNamesItself(NamesNoLeader):
     def named(self):
         return self.id
+
+
+class NamesItselfToVoters(VotesOnceEver):
+    """Gives its request for votes a type that does not tell its purpose, and puts its own ID into `leader`."""
+
+    def send(self, dst, kind, **keys):
+        if kind == "elect":
+            kind, keys["leader"] = "request_rpc", self.id
+        super().send(dst, kind, **keys)
+
+    def on_request_rpc(self, message, current):
+        self.on_elect(message, current)
+
+
+class StaysCandidate(Raft):
+    """The first leader stands again after a while. It then reads all messages, but has no timeout and handles none."""
+
+    is_stuck = False
+
+    def tick(self, now):
+        if self.is_stuck:
+            self.patience = now + 1
+        elif self.leader == self.id and self.term == 1 and len(self.log) > 10:
+            self.is_stuck = True
+            self.stand()
+        else:
+            super().tick(now)
+
+    def receive(self, message):
+        if not self.is_stuck:
+            super().receive(message)
+
+
+class RedirectsReplicas(Raft):
+    """Takes every message for a request."""
+
+    def receive(self, message):
+        self.send(message["src"], "redirect", MID=message.get("MID"))
 
 
 if __name__ == "__main__":

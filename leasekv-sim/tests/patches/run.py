@@ -56,6 +56,8 @@ def judge(bench: Path, mistake: Mistake, harmless: Harmless | None) -> tuple[str
     status, why = play(bench, source, mistake.test, mistake.seed)
     if status != 1:
         return "BROKEN", f"the run must fail, but its status is {status}: {why}"
+    # What a guess assumes names no mistake.
+    why = re.sub(r"Guess, assuming that .*?: ", "Guess: ", why)
     is_named = re.search(mistake.names, why, re.IGNORECASE)
     # A claim about the harmless mistake is true, but must not stand alone.
     never = [it for it in mistake.never if not harmless or it != harmless.names]

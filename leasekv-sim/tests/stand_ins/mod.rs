@@ -90,7 +90,11 @@ const ALL: [StandIn; 13] = [
         ..stand_in(
             "crash_later",
             "crash",
-            &["replica 0001 crashed at ", "AttributeError: 'CrashLater' object has no attribute 'log'"],
+            &[
+                "replica 0001 crashed at ",
+                " of crash_later.py: ",
+                "AttributeError: 'CrashLater' object has no attribute 'log'",
+            ],
         )
     },
     StandIn {
@@ -102,7 +106,7 @@ const ALL: [StandIn; 13] = [
         ..stand_in(
             "no_heartbeats",
             "silent_leader",
-            &["leaders may send too few heartbeats: 000", " sent nothing for "],
+            &[" did not name itself as `leader` ", "leaders send too few heartbeats"],
         )
     },
     StandIn { fails: None, ..stand_in("storm", "message_storm", &["message storm: ", " % `echo` by all"]) },
@@ -111,7 +115,7 @@ const ALL: [StandIn; 13] = [
         ..stand_in(
             "answer_early",
             "early_answer",
-            &["acknowledged before a quorum can have had them: replica 0000 answered"],
+            &["acknowledged before a quorum can have confirmed them: replica 0000 answered"],
         )
     },
     StandIn {
@@ -127,7 +131,8 @@ const ALL: [StandIn; 13] = [
             "incorrect",
             &[
                 " had acknowledged put #",
-                "replicas 0000, 0001, 0002, 0003 and 0004 had restarted, and acknowledged puts must survive a restart",
+                "replicas 0000, 0001, 0002, 0003 and 0004 had restarted",
+                "acknowledged puts must survive a restart",
             ],
         )
     },

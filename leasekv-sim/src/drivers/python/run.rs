@@ -504,6 +504,8 @@ impl<'o> Driver<'o> {
             output.record(printed.time, printed.stream, &printed.text);
             if is_stderr {
                 replica.stderr_tail.push(printed.text);
+            } else {
+                replica.stderr_tail.push_stdout(printed.text);
             }
         }
         replica.busy_until = turn.now;

@@ -17,7 +17,7 @@ const MAX_LINE_BYTES: u64 = 4096;
 /// The state shared with the threads that read a replica's stdout and stderr.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PipeState {
-    /// The last lines that the process has printed on stderr.
+    /// The last lines that the process has printed.
     tail: Arc<Mutex<Tail>>,
     /// The number of pipes that are still being read.
     open_pipes: Arc<AtomicUsize>,
@@ -28,7 +28,7 @@ impl PipeState {
         self.open_pipes.load(Ordering::Acquire) > 0
     }
 
-    /// Returns the last lines of stderr so far.
+    /// Returns the last lines so far, as [`Tail::lines`] does.
     pub(super) fn stderr_tail(&self) -> Vec<String> {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner).lines()
     }
@@ -77,9 +77,8 @@ impl Reader {
                 continue;
             }
             self.output.record(self.began.elapsed(), stream, &line);
-            if is_stderr {
-                tail.lock().unwrap_or_else(PoisonError::into_inner).push(line);
-            }
+            let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
+            if is_stderr { tail.push(line) } else { tail.push_stdout(line) }
         }
     }
 }

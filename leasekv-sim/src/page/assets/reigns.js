@@ -32,9 +32,9 @@ L.reigns = (data, run) => {
   const reported = () => roles.flatMap((own, leader) => own.filter((it) => it.role === "leader")
     .map(({ from, to, term }) => ({ leader, from, to: Math.min(to, death(leader, from)), told: term })));
   const fromMessages = () => {
-    const claimed = data.claims.map((it) => ({ ...it, leader: number.get(it.leader) }));
+    const claimed = (data.claims ?? []).map((it) => ({ ...it, leader: number.get(it.leader) }));
     // If no replica names itself, or where the trace has no more messages, use the leader that the others name.
-    const since = claimed.length && !data.end.left_out ? end : claimed.reduce((most, it) => Math.max(most, it.to), 0);
+    const since = data.claims && !data.end.left_out ? end : claimed.reduce((most, it) => Math.max(most, it.to), 0);
     const named = data.leaders.flatMap((change, index) => {
       const leader = number.get(change.leader);
       if (!lives[leader]) return [];

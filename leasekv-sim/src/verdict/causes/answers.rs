@@ -37,7 +37,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
     let (count, replicas) = (early.count, input.config.replicas);
     let had: Vec<String> = first.holders.iter().map(Id::to_string).collect();
     let text = format!(
-        "{} acknowledged before a quorum can have had {}: replica {} answered #{} when {}, at {}; {} of {replicas} \
+        "{} acknowledged before a quorum can have confirmed {}: replica {} answered #{} when {}, at {}; {} of {replicas} \
          replicas must have a put before it is acknowledged",
         format_args!("{} {}", plural(count, "put"), if count == 1 { "was" } else { "were" }),
         if count == 1 { "it" } else { "them" },
@@ -45,7 +45,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
         first.request,
         match had.len() {
             0 | 1 => "no other replica can have confirmed it".to_owned(),
-            _ => format!("only {} can have had it", join_with_and(&had)),
+            _ => format!("only {} can have confirmed it", join_with_and(&had)),
         },
         seconds(first.time),
         replicas / 2 + 1,
@@ -53,7 +53,7 @@ pub(super) fn early_answer(input: &RuleInput<'_>, reading: Option<&Reading<'_>>)
     let evidence = early.examples.iter().map(|it| {
         let text = match it.holders.len() {
             0 | 1 => format!("{} acknowledged #{} alone", it.by, it.request),
-            had => format!("{} acknowledged #{} with {had} of {replicas} replicas", it.by, it.request),
+            had => format!("{} acknowledged #{} with at most {had} of {replicas} replicas", it.by, it.request),
         };
         Evidence::at(it.time, Some(it.by), Some(it.request), text)
     });
@@ -192,14 +192,15 @@ pub(super) fn redirects_to_itself(input: &RuleInput<'_>, reading: Option<&Readin
         _ => return None,
     };
     let text = format!(
-        "{id} redirects to itself, {} times in all, and request #{} has been redirected since {}; {why}",
+        "{id} redirects to itself, {} times in all, and request #{} has been redirected since {}",
         redirects.count,
         most.request,
         seconds(most.first),
     );
     let evidence = format!("#{} is redirected, the first of {} times", most.request, most.count);
     let evidence = Evidence::at(most.first, Some(id), Some(most.request), evidence);
-    Some(Cause::new("redirects_in_a_circle", text).with_evidence([evidence].into_iter(), 0))
+    let cause = Cause::new("redirects_in_a_circle", text).with_guess(reading.guess(why));
+    Some(cause.with_evidence([evidence].into_iter(), 0))
 }
 
 /// Finds a request that was redirected again and again among living replicas.

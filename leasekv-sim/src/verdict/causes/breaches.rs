@@ -1,4 +1,4 @@
-//! Finds the breaches of Raft's rules about terms and votes that the messages prove, with their times and replicas.
+//! Finds the breaches of Raft's rules about terms and votes that the messages suggest, with their times and replicas.
 //!
 //! A breach explains a failure only if it belongs to it. Otherwise it is a hint.
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::guess::defused;
+use super::guess::{Guess, defused};
 use crate::config::Config;
 use crate::record::observed::Observed;
 use crate::record::run_data::Evidence as Found;
@@ -53,6 +53,11 @@ impl Cause {
 
     pub(crate) fn hint(kind: &'static str, text: String) -> Cause {
         Cause { hint: true, ..Cause::new(kind, text) }
+    }
+
+    /// A hint of which nothing is proven.
+    pub(super) fn guessed(kind: &'static str, guess: Guess) -> Cause {
+        Cause::hint(kind, String::new()).with_guess(guess)
     }
 
     /// Attaches up to `MAX_EVIDENCE` pieces of evidence. `count` is how many exist in total, so that the report can say
@@ -150,7 +155,11 @@ pub(crate) fn milliseconds(time: Duration) -> String {
 
 /// Formats a duration in milliseconds, or in microseconds if it is shorter than one.
 pub(super) fn interval(time: Duration) -> String {
-    if time < Duration::from_millis(1) { format!("{} µs", time.as_micros()) } else { milliseconds(time) }
+    match time.as_micros() {
+        0 => "less than 1 µs".to_owned(),
+        micros @ 1..1_000 => format!("{micros} µs"),
+        _ => milliseconds(time),
+    }
 }
 
 /// Formats a number with its noun, in the singular or the plural.

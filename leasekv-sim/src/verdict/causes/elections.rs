@@ -1,11 +1,10 @@
-//! What the messages prove about elections: why nobody leads, and why leaders change.
+//! What the messages suggest about elections: why nobody leads, and why leaders change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::cause::{RuleInput, interval, list, milliseconds, plural, seconds};
 use super::reading::{Election, Message, Reading, Reign, Role, in_term, senders};
-use super::replication;
 use leasekv::id::Id;
 
 /// Candidates that ask within this time of each other have timed out together.
@@ -187,7 +186,7 @@ pub(super) fn impatient(reading: &Reading<'_>, since: Duration) -> Option<String
     let hasty: Vec<_> = pairs.filter(|(first, next)| next.time < first.time + TOGETHER).collect();
     let (first, next) = hasty.first().filter(|_| 2 * hasty.len() > elections.len())?;
     Some(format!(
-        "{} sent `{}`{} at {}, and asked again{} only {} later, as in most elections: a candidate must reset its timer \
+        "{} sent `{}`{} at {}, and asked again{} {} later, as in most elections: a candidate must reset its timer \
          when it starts an election, and wait for the votes",
         first.candidate,
         reading.request_kind(first),
@@ -226,21 +225,18 @@ pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>, since: Dura
     found.sort_by_key(|it| it.0);
     let (gap, election, last) = found[found.len() / 2];
     let (leader, kind, candidate) = (last.from, &last.kind, election.candidate);
-    // A follower that cannot read the leader's messages times out, too.
-    let unread = replication::too_long(reading).filter(|_| candidate != leader);
-    let what = match (unread, gap < MIN_TIMEOUT) {
-        (Some(why), _) => format!("and {why}"),
+    let what = match gap < MIN_TIMEOUT {
         _ if candidate == leader => {
             "though it was the leader itself, and nobody had a higher term: a leader has no election timeout, and \
              steps down only for a higher term"
                 .to_owned()
         }
-        (None, true) => format!(
+        true => format!(
             "only {} after it was sent `{kind}` by the leader {leader}: each heartbeat must reset the election timer, \
              and the timeout must be several heartbeats long",
             milliseconds(gap)
         ),
-        (None, false) => format!(
+        false => format!(
             "after the leader {leader} had sent it no `{kind}` for {}: heartbeats must come well within the election \
              timeout",
             milliseconds(gap)
@@ -254,7 +250,7 @@ pub(super) fn needless(input: &RuleInput<'_>, reading: &Reading<'_>, since: Dura
     ))
 }
 
-/// The answers that certainly were votes for the leader of `reign`.
+/// The answers that read as votes for the leader of `reign`.
 pub(super) fn votes_for<'a>(reading: &'a Reading<'a>, reign: &Reign) -> Vec<&'a Message<'a>> {
     let election = reign.election.map(|at| &reading.elections[at]);
     election.iter().flat_map(|it| reading.answers(it).into_iter().filter(|answer| answer.grants(it.term))).collect()

@@ -21,6 +21,11 @@ pub(crate) struct Guess {
 }
 
 impl Guess {
+    /// Advice that holds for Raft, whatever the replica's messages mean.
+    pub(super) fn for_raft(text: impl AsRef<str>) -> Guess {
+        Guess::new("the replica is meant to work like Raft", text)
+    }
+
     pub(crate) fn new(assumes: &str, text: impl AsRef<str>) -> Guess {
         Guess { text: defused(text.as_ref()), assumes: defused(&assumes.replace(": ", ":\u{a0}")) }
     }

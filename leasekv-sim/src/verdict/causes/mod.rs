@@ -1,8 +1,9 @@
 //! Explains what is wrong with a run: a list of causes, the most basic one first.
 //!
 //! Each rule looks for one kind of problem. Root causes are checked before their symptoms: for example, a crash at
-//! startup before unanswered requests. A cause that is only likely is marked as a *hint*. A text says first what
-//! was seen, and gives advice only where the evidence tells causes apart.
+//! startup before unanswered requests. A cause that is only likely is marked as a *hint*. A text states only what
+//! the course's protocol or the process proves. All that comes from a `Reading` of the replicas' own messages, and all
+//! advice, follows as a `Guess`.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -88,6 +89,7 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     let has_no_role = to_itself.is_some();
     let circle = circle.filter(|_| to_itself.is_none());
     let [explained, unexplained, unanswered] = [explained, unexplained, unanswered].map(|it| it.filter(|_| is_open));
+    let names_tell_leaders = reading.is_none_or(Reading::only_leaders_name_themselves);
     let found = [
         hanging::hang(input),
         starting::crash_at_start(input),
@@ -113,8 +115,8 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
         unexplained,
         unanswered,
         traffic::traffic_spike(input),
-        traffic::two_leaders(input),
-        traffic::silent_leader(input).filter(|_| !is_deaf),
+        traffic::two_leaders(input).filter(|_| names_tell_leaders),
+        traffic::silent_leader(input).filter(|_| names_tell_leaders && !is_deaf),
         starting::ignores_sigterm(input),
     ];
     let mut found: Vec<Cause> = found.into_iter().flatten().collect();
@@ -146,7 +148,7 @@ pub fn causes(input: &RuleInput<'_>) -> Vec<Cause> {
     found
 }
 
-/// Returns a hint for each kind of mistake that the messages prove, whether or not the run failed because of it.
+/// Returns a hint for each kind of mistake that the messages suggest, whether or not the run failed because of it.
 /// `has_no_role` is whether a winner does not act as the leader, which makes it start further elections.
 fn other_mistakes(input: &RuleInput<'_>, reading: &Reading<'_>, has_no_role: bool) -> Vec<Cause> {
     let mut texts: Vec<String> = Vec::new();
@@ -163,11 +165,12 @@ fn other_mistakes(input: &RuleInput<'_>, reading: &Reading<'_>, has_no_role: boo
     }
     texts.extend(elections::impatient(reading, Duration::ZERO));
     texts.extend(elections::needless(input, reading, Duration::ZERO).filter(|_| !has_no_role));
-    let mut hints: Vec<Cause> = texts.into_iter().map(|text| Cause::hint("election_rule", text)).collect();
+    let mut hints: Vec<Cause> =
+        texts.into_iter().map(|text| Cause::guessed("election_rule", reading.guess(text))).collect();
     let put = reading.requests.iter().find(|it| it.value.is_some() && it.ok.is_some());
     let trail = put.filter(|_| input.config.replicas > 1).map(|put| trail::Trail::new(reading, put, Duration::MAX));
     let unstored = trail.and_then(|it| replication::not_stored(input, &it));
-    hints.extend(unstored.map(|text| Cause::hint("not_replicated", text)));
+    hints.extend(unstored.map(|text| Cause::guessed("not_replicated", reading.guess(text))));
     hints
 }
 

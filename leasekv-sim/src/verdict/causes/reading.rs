@@ -1,14 +1,16 @@
 //! Reads the messages between replicas, whose types and fields each author names differently.
 //!
 //! A type's role follows from how it is used: who sends it, and whether it begins a term. A put is recognised by its
-//! key and value. What cannot be recognised stays unknown, and the rules then say nothing about it.
+//! key and value. What cannot be recognised stays unknown, and the rules then say nothing about it. All of
+//! this can be wrong, so rules pass what they conclude through [`Reading::guess`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::cause::seconds;
+use super::cause::{join_with_and, seconds};
 use super::entries::{Layout, has_value, has_word};
 use super::fields::{Fields, has_part, is_term};
+use super::guess::Guess;
 use crate::record::exchange::{Datagram, Exchange, Request};
 use crate::record::journal::Fate;
 use leasekv::id::Id;
@@ -19,6 +21,10 @@ pub(super) const REPLY_TIME: Duration = Duration::from_millis(25);
 const OPEN_TIME: Duration = Duration::from_secs(1);
 /// The copies of one request to several replicas are sent within this time.
 const BURST_TIME: Duration = Duration::from_millis(5);
+/// A leader repeats its heartbeat at least this often in a term.
+const MIN_BEATS: usize = 3;
+/// A guess names at most this many types that leaders send.
+const MAX_KINDS: usize = 3;
 
 /// A message between replicas, as far as it is understood.
 #[derive(Debug)]
@@ -100,9 +106,10 @@ impl<'a> Reading<'a> {
         let (looped, between): (Vec<_>, Vec<_>) = exchange.datagrams.iter().partition(|it| it.from == it.to);
         let mut messages: Vec<Message<'a>> = between.into_iter().map(Message::new).collect();
         find_terms(&mut messages);
+        forget_constants(&mut messages);
         find_replies(&mut messages);
         let has_led = exchange.requests.iter().any(|it| it.value.is_some() && it.ok.is_some());
-        find_roles(&mut messages, has_led);
+        find_roles(&mut messages, has_led, replicas);
         let (reigns, elections) = find_reigns(&messages);
         let layout = Layout::new(&messages, &exchange.requests);
         Reading {
@@ -114,6 +121,25 @@ impl<'a> Reading<'a> {
             majority: replicas / 2 + 1,
             layout,
         }
+    }
+
+    /// Words `text` as a guess that names the roles which the types were given, so that a wrong one is obvious.
+    pub(super) fn guess(&self, text: impl AsRef<str>) -> Guess {
+        let kinds = |role| {
+            let kinds: BTreeSet<&str> = self.messages.iter().filter(|it| it.role == role).map(|it| &*it.kind).collect();
+            let quoted: Vec<String> = kinds.iter().take(MAX_KINDS).map(|kind| format!("`{kind}`")).collect();
+            (!quoted.is_empty()).then(|| quoted.join(" or "))
+        };
+        let mut assumed = Vec::new();
+        assumed.extend(kinds(Role::Asks).map(|kind| format!("{kind} asks for votes")));
+        assumed.extend(kinds(Role::Leads).map(|kinds| format!("only a leader sends {kinds}")));
+        assumed.push("the messages work as in Raft".to_owned());
+        Guess::new(&join_with_and(&assumed), text)
+    }
+
+    /// Whether a replica's own ID in `leader` tells that it leads. Some put it into each request for votes.
+    pub(super) fn only_leaders_name_themselves(&self) -> bool {
+        !self.messages.iter().any(|it| it.role == Role::Asks && it.names_itself)
     }
 
     /// The messages from `since` to `until`, both included.
@@ -167,7 +193,7 @@ impl<'a> Reading<'a> {
     }
 
     /// The first message with `put` that each replica was passed by `until` and did not refuse, and its next message
-    /// to the sender.
+    /// to the sender. A replica that is not listed lacks the put. One that is listed may have ignored the message.
     pub(super) fn deliveries(&self, put: &Request, until: Duration) -> Vec<(&Message<'a>, Option<&Message<'a>>)> {
         let messages = self.during(put.time, until);
         let mut found: Vec<(&Message<'a>, Option<&Message<'a>>)> = Vec::new();
@@ -284,6 +310,24 @@ fn find_terms(messages: &mut [Message<'_>]) {
     }
 }
 
+/// Drops each number that is the same in all messages of its type. It counts nothing, whatever its name says.
+fn forget_constants(messages: &mut [Message<'_>]) {
+    let mut values: BTreeMap<(&str, &str), Option<i64>> = BTreeMap::new();
+    for message in messages.iter() {
+        for (name, number) in &message.numbers {
+            values.entry((&message.kind, name)).or_insert(Some(*number)).take_if(|first| first != number);
+        }
+    }
+    let mut changing: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for ((kind, name), _) in values.into_iter().filter(|(_, constant)| constant.is_none()) {
+        changing.entry(kind.to_owned()).or_default().insert(name.to_owned());
+    }
+    for message in messages {
+        let names = changing.get(&message.kind);
+        message.numbers.retain(|(name, _)| names.is_some_and(|it| it.contains(name)));
+    }
+}
+
 /// Marks the replies of replicas that give them the types of their requests.
 fn find_replies(messages: &mut [Message<'_>]) {
     // Whether a message is one of several that its sender sent to different replicas at once.
@@ -323,7 +367,7 @@ fn find_replies(messages: &mut [Message<'_>]) {
 
 /// Finds the types that leaders send, and the type that asks for votes: the one that most often begins a term.
 /// `has_led` is whether a put was acknowledged.
-fn find_roles(messages: &mut [Message<'_>], has_led: bool) {
+fn find_roles(messages: &mut [Message<'_>], has_led: bool, replicas: usize) {
     #[derive(Default)]
     struct Use {
         all: usize,
@@ -332,6 +376,8 @@ fn find_roles(messages: &mut [Message<'_>], has_led: bool) {
         /// Who sent and who got this type, in each term.
         senders: BTreeSet<(Option<i64>, Id)>,
         receivers: BTreeSet<(Option<i64>, Id)>,
+        links: BTreeSet<(Option<i64>, Id, Id)>,
+        is_first: bool,
     }
     let mut uses: BTreeMap<String, Use> = BTreeMap::new();
     let mut highest = None;
@@ -342,16 +388,27 @@ fn find_roles(messages: &mut [Message<'_>], has_led: bool) {
         used.begins_term += usize::from(at == 0 || message.term > highest);
         used.senders.insert((message.term, message.from));
         used.receivers.insert((message.term, message.to));
+        used.links.insert((message.term, message.from, message.to));
+        used.is_first |= at == 0;
         highest = highest.max(message.term);
     }
     // A type that many send to one is a reply, even if its senders put their own IDs into `leader`.
     let of_leaders = |used: &Use| 5 * used.as_leader > 4 * used.all && used.senders.len() <= used.receivers.len();
     let is_named = |kind: &str| has_part(kind, &["vote", "elect", "candida"]);
-    let asking = uses.iter().filter(|(kind, used)| used.begins_term > 0 && (!of_leaders(used) || is_named(kind)));
+    let fans_out = |used: &Use| replicas <= 2 || 2 * used.links.len() >= 3 * used.senders.len();
+    // Candidates may name themselves, too. Unlike a heartbeat, their type is not repeated, or another one follows it.
+    let has_several = uses.values().filter(|used| of_leaders(used) && fans_out(used)).count() > 1;
+    let is_heartbeat = |used: &Use| {
+        let is_followed = has_several && used.is_first && used.begins_term > 1;
+        of_leaders(used) && used.all >= MIN_BEATS * used.links.len() && !is_followed
+    };
+    let asking = uses.iter().filter(|(kind, used)| used.begins_term > 0 && (!is_heartbeat(used) || is_named(kind)));
     let asking = asking.max_by_key(|(kind, used)| (used.begins_term, is_named(kind))).map(|(kind, _)| kind);
     // Some leaders name themselves only to clients. Their types are those that one replica sends to many.
     let are_unnamed =
         has_led && highest.is_some() && !uses.iter().any(|(kind, used)| Some(kind) != asking && of_leaders(used));
+    // Only a type that goes to many begins a reign. Others may be the votes of replicas that always name themselves.
+    let mut leading = BTreeSet::new();
     for message in messages.iter_mut().filter(|it| it.role != Role::Polls && !it.is_reply) {
         let used = &uses[&message.kind];
         let leads = match are_unnamed {
@@ -362,7 +419,8 @@ fn find_roles(messages: &mut [Message<'_>], has_led: bool) {
         };
         if Some(&message.kind) == asking {
             message.role = Role::Asks;
-        } else if leads {
+        } else if leads && (fans_out(used) || leading.contains(&(message.term, message.from))) {
+            leading.insert((message.term, message.from));
             message.role = Role::Leads;
         }
     }

@@ -1,10 +1,10 @@
-//! What the messages prove about replication: where a put got stuck, and what keeps a storm going.
+//! What the messages suggest about replication: where a put got stuck, and what keeps a storm going.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::cause::{RuleInput, interval, list, seconds};
-use super::reading::{Message, REPLY_TIME, Reading, Role, senders};
+use super::reading::{Message, Reading, Role, senders};
 use super::standstill::BEFORE_KILL;
 use super::trail::Trail;
 use super::wrong_value;
@@ -17,8 +17,6 @@ const MIN_REFUSALS: usize = 10;
 const AT_ONCE: Duration = Duration::from_millis(2);
 /// At most this many leaders are checked for a missing put.
 const MAX_REIGNS: usize = 4;
-/// No usual buffer for `recv` is smaller than this many bytes.
-const MIN_BUFFER: usize = 512;
 
 /// Explains why the leader that got `put` from its client did not acknowledge it.
 pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request) -> Option<String> {
@@ -38,6 +36,10 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
         format!("{got}, and {who} replied to its `{}` by {}", deliveries[0].0.kind, replies[0].quoted())
     };
     let trail = Trail::new(reading, put, Duration::MAX);
+    // Where logs disagree about the put's place, replies and commit indices say nothing about it.
+    if trail.is_moved {
+        return None;
+    }
     if let Some(why) = trail.committed().is_none().then(|| not_stored(input, &trail)).flatten() {
         return Some(format!("{got}; {why}"));
     }
@@ -53,7 +55,7 @@ pub(super) fn why_stuck(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Requ
             },
         ));
     }
-    if let Some(why) = endless_refusals(reading, leader, time).or_else(|| too_long(reading)) {
+    if let Some(why) = endless_refusals(reading, leader, time) {
         return Some(format!("{got}; {why}"));
     }
     if has_majority {
@@ -103,52 +105,6 @@ fn advice_on_commits(input: &RuleInput<'_>, reading: &Reading<'_>, leader: Id, t
         true => "commit and acknowledge a put when a majority has it, without waiting for dead replicas",
         false => "a put that a majority has must be committed, and its client answered",
     }
-}
-
-/// Describes followers that answer short messages with puts, but none above some length.
-pub(super) fn too_long(reading: &Reading<'_>) -> Option<String> {
-    let mut links: BTreeMap<(Id, Id), Vec<&Message<'_>>> = BTreeMap::new();
-    for message in &reading.messages {
-        match message.role {
-            Role::Leads | Role::Asks if message.passed => {
-                links.entry((message.from, message.to)).or_default().push(message)
-            }
-            Role::Other => links.entry((message.to, message.from)).or_default().push(message),
-            _ => {}
-        }
-    }
-    // A reply certainly belongs to a message only if it is next, and no other came shortly before.
-    let (mut answered, mut unanswered) = (Vec::new(), Vec::new());
-    for link in links.values() {
-        let mut reply = None;
-        for (at, &message) in link.iter().enumerate().rev() {
-            let is_alone = (at == 0 || link[at - 1].time + REPLY_TIME < message.time)
-                && link.get(at + 1).is_some_and(|next| next.role == Role::Other);
-            match message.role {
-                Role::Other => reply = Some(message.time),
-                Role::Asks => reply = None,
-                _ if reply.is_none_or(|time| time > message.time + REPLY_TIME) => unanswered.push(message),
-                _ if is_alone => answered.push(message),
-                _ => {}
-            }
-        }
-    }
-    let has_put = |message: &&Message<'_>| reading.requests.iter().any(|put| message.carries(put));
-    let longest = answered.into_iter().max_by_key(|it| it.text.len()).filter(has_put)?;
-    let (kind, size) = (&longest.kind, longest.text.len().max(MIN_BUFFER));
-    unanswered.retain(|it| it.kind == *kind);
-    let (long, short): (Vec<&Message<'_>>, Vec<_>) = unanswered.into_iter().partition(|it| it.text.len() > size);
-    let first = long.iter().min_by_key(|it| it.time)?;
-    // Followers that refuse by silence leave short messages unanswered, too.
-    let is_rule = long.len() >= MIN_REFUSALS && long.iter().any(|it| it.to != first.to) && !short.iter().any(has_put);
-    is_rule.then(|| {
-        format!(
-            "from {} on, {} `{kind}` of more than {size} bytes got no answer, though shorter ones with puts did: `recv` \
-             cuts a datagram that is longer than its argument, which should be 65535",
-            seconds(first.time),
-            long.len(),
-        )
-    })
 }
 
 /// Describes a follower whose last replies to `leader` after `since` were all refusals.
@@ -219,7 +175,8 @@ pub(super) fn why_storm(input: &RuleInput<'_>, reading: &Reading<'_>, recent: &[
     gaps.sort_unstable();
     let gap = gaps[gaps.len() / 2];
     let repeated = sent.windows(2).filter(|it| it[0].text == it[1].text).count();
-    let seen = format!("in the end, {leader} sent {follower} `{}` every {}", last.kind, interval(gap));
+    let (count, span) = (sent.len(), interval(last.time.saturating_sub(sent[0].time)));
+    let seen = format!("in the end, {leader} sent {follower} {count} `{}` within {span}", last.kind);
     Some(match 2 * repeated > sent.len() {
         true if gap < AT_ONCE => format!(
             "{seen}, mostly the same message: send heartbeats by a timer, and answer a reply only if entries are missing"

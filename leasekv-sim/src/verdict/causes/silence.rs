@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, plural, seconds};
-use super::reading::{REPLY_TIME, Reading, Role, in_term};
+use super::guess::Guess;
+use super::reading::{Message, REPLY_TIME, Reading, Role, in_term};
 use super::standstill::{BEFORE_KILL, NEAR};
 use super::{elections, replication};
 use crate::protocol::message::Op;
@@ -29,15 +30,12 @@ pub(super) fn misdirected(input: &RuleInput<'_>) -> Option<Cause> {
     if answers || !input.failed() {
         return None;
     }
-    let text = format!(
-        "replica {} sent a `{}` to itself at {}: the `dst` of an answer must be the `src` of the request",
-        first.by,
-        first.kind,
-        seconds(first.time),
-    );
+    let (by, kind, time) = (first.by, &first.kind, seconds(first.time));
+    let text = format!("replica {by} sent a `{kind}` to itself at {time}, and answered no client");
+    let guess = Guess::new("it was meant for a client", "the `dst` of an answer must be the `src` of the request");
     let evidence = format!("{} sends a `{}` to itself", first.by, first.kind);
     let evidence = Evidence::at(first.time, Some(first.by), None, evidence);
-    Some(Cause::new("misdirected_answer", text).with_evidence([evidence].into_iter(), 1))
+    Some(Cause::new("misdirected_answer", text).with_guess(guess).with_evidence([evidence].into_iter(), 1))
 }
 
 /// The requests that reached `replica` well before its end, and that it never answered.
@@ -63,7 +61,7 @@ pub(super) fn deaf(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Opti
     });
     let mute: Vec<_> = mute.collect();
     let has_most = 2 * mute.iter().map(|it| it.3.len()).sum::<usize>() >= total;
-    let (replica, since, why, waiting) = mute.into_iter().min_by_key(|it| it.3[0].time)?;
+    let (replica, since, (last, guess), waiting) = mute.into_iter().min_by_key(|it| it.3[0].time)?;
     let last_put = input.observed.last_put.filter(|time| *time <= since + REPLY_TIME);
     let begins_standstill = last_put.is_some_and(|time| waiting[0].time <= time + NEAR);
     if !has_most && !begins_standstill {
@@ -71,13 +69,16 @@ pub(super) fn deaf(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Opti
     }
     let (id, count) = (replica.id, waiting.len() as u64);
     let text = format!(
-        "{id} has answered nothing since {}, though it got {} more{}; {why}",
+        "{id} has answered nothing since {}, though it got {} more{}; its last message to a replica was `{}` at {}",
         seconds(since),
         plural(count, "request"),
         replica.down_since().map_or_else(String::new, |end| format!(" before it ended at {}", seconds(end))),
+        last.kind,
+        seconds(last.time),
     );
+    let cause = Cause::new("unanswered", text).with_guess(guess).with_evidence(evidence(id, &waiting), count);
     let explains = input.has_too_many_unanswered() || begins_standstill;
-    Some(Cause { hint: !explains, ..Cause::new("unanswered", text).with_evidence(evidence(id, &waiting), count) })
+    Some(Cause { hint: !explains, ..cause })
 }
 
 /// Whether the `wrong` value is that of a put which waits for the `deaf` replica.
@@ -87,21 +88,20 @@ pub(super) fn left_open(input: &RuleInput<'_>, deaf: &Cause, wrong: Option<&Caus
     is_pending && story.any(|told| deaf.evidence.iter().any(|it| it.request == told.request))
 }
 
-/// Says what shows that `id` does not read its messages any more. Returns `None` if it may be waiting for others.
-fn inactivity(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Unanswered]) -> Option<String> {
+/// Returns the last message of `id` to a replica, and a guess if it went on sending. Returns `None` if it seems to react
+/// to messages, or may be waiting for others.
+fn inactivity<'a>(
+    input: &RuleInput<'_>,
+    reading: &'a Reading<'a>,
+    id: Id,
+    waiting: &[&Unanswered],
+) -> Option<(&'a Message<'a>, Option<Guess>)> {
     let began = waiting.first()?.time;
     let later = reading.during(began + REPLY_TIME, Duration::MAX);
     let Some(last) = later.iter().rfind(|it| it.from == id) else {
         let last = reading.messages.iter().rfind(|it| it.from == id)?;
         let ignored = later.iter().filter(|it| it.to == id && it.passed && it.role == Role::Leads).count();
-        return (last.role == Role::Leads || ignored >= MAX_FOLLOWED).then(|| {
-            format!(
-                "its last message to a replica was `{}` at {}: since then it has been blocked, or in a loop that \
-                 does not read its socket",
-                last.kind,
-                seconds(last.time),
-            )
-        });
+        return (last.role == Role::Leads || ignored >= MAX_FOLLOWED).then_some((last, None));
     };
     let puts = waiting.iter().filter(|it| it.op == Op::Put).filter_map(|it| reading.requests.get(it.request as usize));
     let puts: Vec<_> = puts.take(MAX_FOLLOWED).collect();
@@ -117,12 +117,9 @@ fn inactivity(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&
     let may_wait = own().any(|it| it.carries(first))
         && (replies.count() + 1 < reading.majority || deaths.any(|it| it.abs_diff(began) < NEAR));
     (reading.shows_puts() && reading.is_led(id, began, BEFORE_KILL) && !reacts && !may_wait).then(|| {
-        format!(
-            "it sent `{}` until {}, but never with the later puts: check that it still reads its socket, and that \
-             requests do not wait behind one that is never finished",
-            last.kind,
-            seconds(last.time),
-        )
+        let text = "it went on leading, but never sent the later puts: it does not handle them, or they wait behind a \
+                    request that is never finished";
+        (last, Some(reading.guess(text)))
     })
 }
 
@@ -148,25 +145,29 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     let silent = waiting.iter().filter(|it| it.time >= since).count();
     let puts = waiting.iter().filter(|it| it.op == Op::Put).count();
     let id = worst.id;
+    let mut advice = None;
     let text = if worst.answers == 0 {
         let mute = living.iter().filter(|(it, _)| it.answers == 0);
         let mute: Vec<_> = mute.filter(|(_, left)| !left.is_empty()).collect();
         let ids: Vec<Id> = mute.iter().map(|(it, _)| it.id).collect();
-        let advice = match worst.last_leader_claim.is_none() && all_replicas.iter().any(|it| it.answers > 0) {
-            true => ": a non-leader must answer, too, with `redirect` and the leader's ID",
-            false => "",
-        };
+        if worst.last_leader_claim.is_none() && all_replicas.iter().any(|it| it.answers > 0) {
+            let text = "a non-leader must answer, too, with `redirect` and the leader's ID";
+            advice = Some(Guess::new(&format!("{id} did not lead"), text));
+        }
         let requests = mute.iter().map(|(it, _)| it.requests).sum();
         format!(
-            "{} answered no client, and got {} from {} on{advice}",
+            "{} answered no client, and got {} from {} on",
             format_replicas(&ids),
             plural(requests, "request"),
             seconds(first.time),
         )
     } else if silent >= MIN_UNANSWERED && 2 * silent >= waiting.len() {
         let still = match worst.last_message {
-            Some(last) if last > since + STILL_ACTIVE_AFTER => "though it went on sending messages to other replicas",
-            _ => "and fell silent towards other replicas, too",
+            Some(last) if last > since + STILL_ACTIVE_AFTER => {
+                "though it went on sending messages to other replicas".to_owned()
+            }
+            Some(last) => format!("and sent its last message to a replica at {}", seconds(last)),
+            None => "and never sent a message to a replica".to_owned(),
         };
         format!(
             "replica {id} has answered no client since {}, {still}; {} wait for it",
@@ -175,7 +176,7 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
         )
     } else if puts == 0 && input.evidence.any_put_acknowledged {
         format!(
-            "replica {id} answers puts, but left {} unanswered, the first at {}",
+            "replica {id} left no put but {} unanswered, the first at {}",
             plural(count, "get"),
             seconds(first.time)
         )
@@ -186,18 +187,14 @@ pub(super) fn unanswered(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
             seconds(first.time),
         )
     };
-    let why = reading.filter(|_| worst.answers > 0).and_then(|reading| explain(input, reading, id, waiting));
-    let text = why.map_or_else(|| text.clone(), |why| format!("{text}; {why}"));
-    Some(Cause::new("unanswered", text).with_evidence(evidence(id, waiting), count))
+    let why = reading.filter(|_| worst.answers > 0).and_then(|it| Some(it.guess(explain(input, it, id, waiting)?)));
+    Some(Cause::new("unanswered", text).with_guess(why.or(advice)).with_evidence(evidence(id, waiting), count))
 }
 
 /// Says what the requests that `id` left unanswered have in common, if the messages show it.
 fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, id: Id, waiting: &[&Unanswered]) -> Option<String> {
     let led = |it: &Unanswered| reading.reign_of(id, it.time).filter(|reign| reign.until >= it.time);
     let (as_leader, as_other): (Vec<&Unanswered>, Vec<&Unanswered>) = waiting.iter().partition(|it| led(it).is_some());
-    if let Some(why) = replication::too_long(reading) {
-        return Some(why);
-    }
     // Elections explain only the requests that came shortly before or during one.
     let is_calm = |it: &&&Unanswered| {
         reading.reigns.iter().any(|reign| reign.since <= it.time && it.time + BEFORE_KILL <= reign.until)

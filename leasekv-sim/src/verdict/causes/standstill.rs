@@ -25,7 +25,7 @@ const MAX_FOLLOWED: usize = 10;
 /// A standstill, and how much is known about it.
 pub(super) struct Standstill {
     pub cause: Cause,
-    /// Whether the messages show where the cluster is stuck.
+    /// Whether the cause says or guesses where the cluster is stuck.
     pub is_explained: bool,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn standstill(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     let mut cause = if !input.evidence.any_put_acknowledged {
         Cause::new("no_answers", never_acknowledged(input, first_time)?)
     } else if let Some((time, id)) = kill {
-        let led = input.observed.unended_outages.contains(&(time, id));
+        let led = input.observed.unended_outages.contains(&(time, id)) && was_last_to_serve(input, id);
         let killed = format!("{} {id}", if led { "the leader" } else { "replica" });
         evidence.insert(0, Evidence::at(time, Some(id), None, format!("the bench kills {killed}")));
         let text = format!(
@@ -64,11 +64,25 @@ pub(super) fn standstill(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -
     } else {
         return None;
     };
-    let why = reading.and_then(|reading| explain(input, reading, &waiting));
-    if let Some(why) = &why {
-        cause.text = format!("{}; {why}", cause.text);
+    let is_split = reading.is_some() && lacks_majority(input);
+    if is_split {
+        let majority = input.config.replicas / 2 + 1;
+        cause.add_fact(&format!("; in the end, no {majority} living replicas could reach each other"));
     }
-    Some(Standstill { cause: cause.with_evidence(evidence.into_iter(), 0), is_explained: why.is_some() })
+    let why = reading.and_then(|it| Some(it.guess(explain(input, it, &waiting)?)));
+    let is_explained = is_split || why.is_some();
+    Some(Standstill { cause: cause.with_guess(why).with_evidence(evidence.into_iter(), 0), is_explained })
+}
+
+/// Whether `id` acknowledged the last put, as far as that is known. The course takes whoever was named last for the
+/// leader, which may be a candidate.
+fn was_last_to_serve(input: &RuleInput<'_>, id: Id) -> bool {
+    let puts = input.observed.exchange.iter().flat_map(|it| &it.requests).filter(|it| it.op == Op::Put);
+    puts.filter_map(|it| it.ok).max().is_none_or(|(_, by)| by == id)
+}
+
+fn lacks_majority(input: &RuleInput<'_>) -> bool {
+    input.observed.replicas.iter().filter(|it| it.is_alive() && !it.cut_off).count() <= input.config.replicas / 2
 }
 
 /// Reports a run without requests that failed because no leader was named at its end.
@@ -84,7 +98,8 @@ pub(super) fn no_leader(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) ->
             needless.or_else(|| obstruction(input, reading, (since, input.duration), &all))?
         }
     };
-    Some(Cause::new("no_leader", format!("nobody leads when the run ends at {}; {why}", seconds(input.duration))))
+    let text = format!("no leader is named when the run ends at {}", seconds(input.duration));
+    Some(Cause::new("no_leader", text).with_guess(reading.guess(why)))
 }
 
 /// The kill with which the standstill began, if it began with one. `first` is the time of the first waiting put.
@@ -146,8 +161,8 @@ fn explain(input: &RuleInput<'_>, reading: &Reading<'_>, waiting: &[(Duration, u
     {
         return Some(why);
     }
-    if all.iter().filter(|it| is_usable(it.id)).count() < reading.majority {
-        return Some(format!("in the end, no {} living replicas could reach each other", reading.majority));
+    if lacks_majority(input) {
+        return None;
     }
     if !reading.reigns.iter().any(|it| is_usable(it.leader) && it.until >= acknowledged) {
         let Some(last) = reading.reigns.iter().max_by_key(|it| it.until) else {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, plural, seconds};
+use super::guess::Guess;
 use crate::protocol::stderr;
 use crate::record::observed::{Death, ObservedReplica};
 use leasekv::id::Id;
@@ -23,10 +24,10 @@ pub(super) fn crash_at_start(input: &RuleInput<'_>) -> Option<Cause> {
         false => "at startup",
     };
     let text = format!(
-        "replica {}{others} crashed {start}, before sending a hello ({}): {}",
+        "replica {}{others} crashed {start}, before sending a hello ({}){}",
         first.id,
         death.reason,
-        most_relevant_line(death),
+        last_words(death),
     );
     Some(crash_cause("crash_at_start", text, &crashed))
 }
@@ -44,11 +45,12 @@ pub(super) fn crash(input: &RuleInput<'_>) -> Option<Cause> {
     let text = match death.sent_unreadable {
         true => format!("replica {} was closed at {at}{others}: its datagram is {}", first.id, death.reason),
         false if death.exit_code == Some(0) => format!(
-            "replica {} exited at {at}{others}, without an error: a replica must run until it is killed",
-            first.id
+            "replica {} exited at {at}{others} with status 0, though a replica must run until it is killed{}",
+            first.id,
+            last_words(death),
         ),
         false => {
-            format!("replica {} crashed at {at}{others} ({}): {}", first.id, death.reason, most_relevant_line(death))
+            format!("replica {} crashed at {at}{others} ({}){}", first.id, death.reason, last_words(death))
         }
     };
     Some(crash_cause("crash", text, &crashed))
@@ -146,10 +148,13 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
     let (first, hello, early, by) = late.first()?;
     let ids: Vec<Id> = late.iter().map(|it| it.0.id).collect();
     let speaker = input.observed.replicas.iter().any(|it| it.id == *by);
-    let text = match speaker && hello.saturating_sub(first.started) < SLOW_START {
+    let is_hasty = speaker && hello.saturating_sub(first.started) < SLOW_START;
+    let advice = "wait a second before the first message after the hello";
+    let guess = is_hasty.then(|| Guess::new("the others only need time to start", advice));
+    let text = match is_hasty {
         true => format!(
-            "replica {by} sent a message too early: to {} at {}, whose hello came at {}; the others need time to start, \
-             so wait a second before the first message after the hello. A replica that is sent a message before its hello counts as dead, here {}",
+            "replica {by} sent a message too early: to {} at {}, whose hello came at {}. A replica that is sent a \
+             message before its hello counts as dead, here {}",
             first.id,
             seconds(*early),
             seconds(*hello),
@@ -171,7 +176,7 @@ pub(super) fn late_hello(input: &RuleInput<'_>) -> Option<Cause> {
         Evidence::at(*early, Some(replica.id), None, text)
     });
     let count = late.len() as u64;
-    Some(Cause::new("late_hello", text).with_evidence(evidence, count))
+    Some(Cause::new("late_hello", text).with_guess(guess).with_evidence(evidence, count))
 }
 
 /// Returns the replicas that died unexpectedly and pass the filter `which`, earliest death first.
@@ -183,15 +188,25 @@ fn dead<'a>(input: &RuleInput<'a>, which: impl Fn(&ObservedReplica) -> bool) -> 
     dead
 }
 
-/// Returns the error on stderr that explains a replica's death.
-fn most_relevant_line(death: &Death) -> String {
-    stderr::error_line(&death.stderr_tail).unwrap_or_else(|| "nothing on stderr".to_owned())
+/// Says what a replica printed before its death, with the leading punctuation: the error and its place, or else the last
+/// line of each stream.
+fn last_words(death: &Death) -> String {
+    let (on_stderr, on_stdout) = stderr::split(&death.stderr_tail);
+    let place = |lines| stderr::place(lines).map(|it| format!("at line {} of {}", it.line, it.file));
+    let error = stderr::error_line(on_stderr).unwrap_or_else(|| "nothing on stderr".to_owned());
+    let printed = stderr::error_line(on_stdout).map(|line| match place(on_stdout) {
+        Some(place) => format!("; it printed on stdout an error {place}: {line}"),
+        None if stderr::has_error(on_stdout) => format!("; it printed on stdout: {line}"),
+        None => format!("; it last printed on stdout: {line}"),
+    });
+    let place = place(on_stderr).map_or_else(String::new, |it| format!(", {it}"));
+    format!("{place}: {error}{}", printed.unwrap_or_default())
 }
 
-/// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the first crashed replica's stderr.
+/// Builds the diagnosis for crashed replicas. It lists each crash, and quotes the first crashed replica's last output.
 fn crash_cause(kind: &'static str, text: String, crashed: &[(&ObservedReplica, &Death)]) -> Cause {
     let evidence = crashed.iter().map(|(replica, death)| {
-        let said = match death.stderr_tail.len() {
+        let said = match stderr::split(&death.stderr_tail).0.len() {
             0 => "nothing on stderr".to_owned(),
             count => format!("{} on stderr", plural(count as u64, "last line")),
         };

@@ -201,7 +201,8 @@ fn where_replicas_have_started_again_they_may_have_forgotten_something() {
     };
     let said = "what the clients saw is not linearizable: get returned \"\" although";
     assert_eq!(violated(0), said);
-    let more = "; replica 0003 had restarted: acknowledged puts must survive a restart, in the replica's directory";
+    let more = "; replica 0003 had restarted. Guess, assuming that the restart lost data: acknowledged puts must survive a \
+                restart, in the replica's directory";
     assert_eq!(violated(9), format!("{said}{more}"));
 }
 
@@ -308,8 +309,8 @@ fn what_is_only_likely_says_so_and_comes_first_if_nothing_is_sure() {
         scene.observed.replicas[3].printed = Printed { lines: 1_000_000, bytes: 507_000_000 };
     });
     assert_eq!(kinds(&found), ["prints_without_end?", "silent_leader?", "rule"]);
-    assert!(found[1].text.contains("0001 sent nothing for 310.0 ms, then 0002 led"));
-    assert!(found[1].text.ends_with("that was seen once"));
+    assert!(found[1].fact().contains("to any replica for 310.0 ms, then 0002 named itself"));
+    assert!(found[1].fact().ends_with("that was seen once"));
     assert!(found[0].text.contains("507 MB in 1000000 lines"));
 }
 
@@ -409,6 +410,10 @@ impl Script {
     }
 }
 
+fn guessed_story(cause: &Cause) -> Vec<&str> {
+    cause.evidence.iter().filter(|it| it.is_guess()).filter_map(|it| Some(it.text.split_once(": ")?.1)).collect()
+}
+
 /// 0000 sends put #1 at index 2 only to 0001. Then 0002 leads, and at last 0001.
 fn after_a_partition(is_replaced: bool) -> Cause {
     let mut script = Script::default();
@@ -432,21 +437,24 @@ fn after_a_partition(is_replaced: bool) -> Cause {
 fn a_put_whose_index_went_to_another_entry_was_applied_without_being_committed() {
     let cause = after_a_partition(true);
     let parts = [
-        "put #1 was never committed: 0000 sent it at index 2 in term 1, and 0001 took it; 0002, the leader in term 2",
+        "put #1 was never committed: 0000 sent it at index 2 in term 1; 0002, the leader in term 2",
         "`Commit: 2` of 0002 first covered it at 6.000 s",
         "a follower must check that its log matches",
     ];
     assert!(parts.iter().all(|it| cause.text.contains(it)), "{}", cause.text);
-    let story: Vec<&str> = cause.evidence.iter().map(|it| &*it.text).collect();
+    assert!(!cause.fact().contains(['`']) && !cause.fact().contains("index"), "{}", cause.fact());
+    let assumes = "`vote` asks for votes, only a leader sends `ae` and the messages work as in Raft";
+    assert_eq!(cause.guesses()[0].assumes, assumes);
+    let story = guessed_story(&cause);
     assert!(story.contains(&"`ae` of 0000 in term 1 carries its value at index 2 to 0001"), "{story:?}");
     assert!(story.contains(&"`ae` of 0002 in term 2 has another entry at index 2"), "{story:?}");
 }
 
 #[test]
-fn a_put_that_a_successor_commits_must_be_answered() {
+fn a_put_that_a_successor_seems_to_commit_may_also_be_in_a_wrong_log() {
     let text = after_a_partition(false).text;
     assert!(text.contains("`Commit: 2` of 0001 first covered that at 7.100 s"), "{text}");
-    assert!(text.contains("must answer the client"), "{text}");
+    assert!(text.contains("as happens if logs differ, or it was committed and its client was not told"), "{text}");
 }
 
 #[test]
@@ -465,4 +473,69 @@ fn a_value_is_said_to_be_missing_only_if_no_message_can_hide_it() {
     for encoded in [json!("eJyr".repeat(20)), json!(vec![120; 40])] {
         assert!(!why(encoded).contains("no message"));
     }
+}
+
+/// 0000 acknowledges put #0, and 0001 succeeds it and answers a get without it. `between` adds messages before that.
+fn after_a_succession(between: impl Fn(&mut Script, &Value)) -> Cause {
+    let mut script = Script::default();
+    script.elect(1_000, 0, 1, &[1, 2, 3, 4]);
+    let entry = script.put(2_000, 0, true);
+    script.append(2_000, 0, &[1, 2, 3, 4], [1, 0, 0], &entry);
+    script.0.datagrams.retain(|it| it.time < s(2) || it.from != Id(1));
+    script.0.datagrams.iter_mut().filter(|it| it.time == s(2) && it.to == Id(1)).for_each(|it| it.fate = Fate::Cut);
+    between(&mut script, &entry);
+    script.elect(7_000, 1, 2, &[2, 3, 4]);
+    script.append(7_100, 1, &[2, 3, 4], [2, 1, 1], &json!([]));
+    script.read_wrongly(Origin::Empty)
+}
+
+#[test]
+fn a_message_with_a_value_need_not_deliver_the_put() {
+    let cause = after_a_succession(|script, entry| {
+        script.send(3_000, 0, &[1, 2, 3, 4], 0, &json!({"type": "news", "Term": 1, "Done": entry}));
+    });
+    let guess = &cause.guesses()[0].text;
+    assert!(guess.contains("in `news` at 3.000 s") && guess.contains("do not show whether it stored"), "{guess}");
+}
+
+#[test]
+fn a_story_tells_when_a_value_got_past_a_cut() {
+    let cause = after_a_succession(|script, entry| script.append(3_000, 0, &[1], [1, 0, 1], entry));
+    let story = guessed_story(&cause);
+    assert_eq!(story[0], "`ae` of 0000 in term 1 carries its value at index 1 to 0002, 0003 and 0004; it misses 0001");
+    let late = cause.evidence.iter().find(|it| it.text.ends_with("carries its value to 0001"));
+    assert_eq!(late.unwrap().time_ns, Some(3_000_000_000));
+}
+
+#[test]
+fn a_put_is_not_told_at_two_indices() {
+    let cause = after_a_succession(|script, entry| script.append(3_000, 0, &[1, 2], [1, 5, 1], entry));
+    assert!(!format!("{cause:?}").contains("index 6"), "{cause:?}");
+}
+
+#[test]
+fn a_constant_field_is_no_index() {
+    let cause = after_a_succession(|script, entry| {
+        script.append(3_000, 0, &[1], [1, 0, 1], entry);
+        script.send(4_000, 1, &[0], 0, &json!({"type": "pong", "Term": 1, "Applied": 7}));
+    });
+    assert!(!format!("{cause:?}").contains("Applied"), "{cause:?}");
+}
+
+#[test]
+fn a_crash_has_its_place_or_else_what_was_printed_on_stdout() {
+    let why = |code, words: &[&str]| {
+        let found = diagnose(|scene| {
+            scene.observed.replicas[2].death = Some(Death { exit_code: Some(code), ..death(s(12), words) });
+        });
+        found[0].fact().split_once("12.000 s").unwrap().1.to_owned()
+    };
+    let traceback = ["Traceback:", "  File \"/app/raft.py\", line 3, in f", "KeyError: 'x'"];
+    assert_eq!(why(1, &traceback), " (exit status 1), at line 3 of raft.py: KeyError: 'x'");
+    assert_eq!(
+        why(1, &["(stdout)", "up", "'x'"]),
+        " (exit status 1): nothing on stderr; it last printed on stdout: 'x'"
+    );
+    let printed = why(0, &[&["(stdout)"], &traceback[..], &["bye"]].concat());
+    assert!(printed.ends_with("it printed on stdout an error at line 3 of raft.py: KeyError: 'x'"), "{printed}");
 }

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use super::cause::{Cause, Evidence, RuleInput, join_with_and, milliseconds, plural, seconds};
+use super::guess::Guess;
 use super::reading::{Reading, Role, senders};
 use super::{elections, replication, standstill};
+use crate::protocol::message::AnswerKind;
 use crate::record::observed::MessageTypeCounts;
 use leasekv::text::printable;
 
@@ -24,6 +26,7 @@ const STORM_MESSAGES_PER_REQUEST: f64 = 20.0;
 const SHOWN_TYPES: usize = 3;
 /// Elections belong to one storm if each follows the one before within this time.
 const STORM_GAP: Duration = Duration::from_millis(100);
+const ONLY_LEADERS: &str = "only a leader puts its own ID into `leader`";
 
 /// Reports a run that ended because the replicas had sent more messages than the config allows.
 pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
@@ -31,18 +34,28 @@ pub(super) fn storm(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Opt
     if total < input.config.max_packets {
         return None;
     }
-    let why = reading.and_then(|reading| explain_storm(input, reading));
-    let why = why.map_or_else(String::new, |why| format!("; {why}"));
+    let why = misplaced_answers(input).or_else(|| reading.and_then(|it| Some(it.guess(explain_storm(input, it)?))));
     let text = format!(
-        "message storm: {total} messages by {}, which ended the run; {}{why}",
+        "message storm: {total} messages between replicas by {}, which ended the run; {}",
         seconds(input.duration),
         describe_types(input),
     );
-    let mut cause = with_storm_evidence(Cause::new("message_storm", text), input);
+    let mut cause = with_storm_evidence(Cause::new("message_storm", text).with_guess(why), input);
     if let Some((busiest, time)) = cause.evidence.first_mut().zip(reading.and_then(|it| storm_start(input, it))) {
         *busiest = Evidence::at(time, None, None, std::mem::take(&mut busiest.text));
     }
     Some(Cause { hint: !input.failed(), ..cause })
+}
+
+/// The most frequent type between replicas, if the course's protocol has it for refusing a client.
+fn refusal_in_storm(input: &RuleInput<'_>) -> Option<&'static str> {
+    let most = by_count(&input.observed.types).into_iter().next()?;
+    [AnswerKind::Redirect, AnswerKind::Fail].map(AnswerKind::name).into_iter().find(|name| *name == most.kind)
+}
+
+fn misplaced_answers(input: &RuleInput<'_>) -> Option<Guess> {
+    let assumes = format!("`{}` is meant for clients", refusal_in_storm(input)?);
+    Some(Guess::new(&assumes, "a replica takes another replica's message for a client's request, and answers it"))
 }
 
 /// The time within the busiest second from which messages came at the rate of a storm.
@@ -63,7 +76,6 @@ fn explain_storm(input: &RuleInput<'_>, reading: &Reading<'_>) -> Option<String>
     let obstruction = || standstill::obstruction(input, reading, (since, input.duration), &senders(recent));
     if 5 * recent.iter().filter(|it| it.role == Role::Asks).count() < recent.len() {
         return obstruction()
-            .or_else(|| replication::too_long(reading))
             .or_else(|| replication::why_storm(input, reading, recent))
             .or_else(|| elections::needless(input, reading, since));
     }
@@ -89,11 +101,11 @@ pub(super) fn traffic_spike(input: &RuleInput<'_>) -> Option<Cause> {
         return None;
     }
     let text = format!(
-        "message storm: {count} messages in second {second} alone, where {requests:.0} requests \
+        "message storm: {count} messages between replicas in second {second} alone, where {requests:.0} requests \
          a second were made; {}",
         describe_types(input),
     );
-    Some(with_storm_evidence(Cause::hint("message_storm", text), input))
+    Some(with_storm_evidence(Cause::hint("message_storm", text).with_guess(misplaced_answers(input)), input))
 }
 
 /// Returns the run's busiest second, as (seconds since the start, message count).
@@ -112,7 +124,11 @@ fn describe_types(input: &RuleInput<'_>) -> String {
         let share = it.count() as f64 / total.max(1) as f64 * 100.0;
         format!("{share:.0} % `{}`{}", printable(&it.kind), describe_main_sender(input, it))
     });
-    join_with_and(&types.collect::<Vec<_>>())
+    let types = join_with_and(&types.collect::<Vec<_>>());
+    match refusal_in_storm(input) {
+        Some(kind) => format!("{types}; these `{kind}` messages go to replicas, not to clients"),
+        None => types,
+    }
 }
 
 /// Adds evidence to the report of a message storm: the busiest second, and the message count per type.
@@ -159,16 +175,16 @@ pub(super) fn two_leaders(input: &RuleInput<'_>) -> Option<Cause> {
     }
     let (one, other) = (first.one.min(first.other), first.one.max(first.other));
     let text = format!(
-        "there may be two leaders: {one} and {other} took turns claiming to lead, {} from {} on, \
-         without a partition",
+        "{one} and {other} took turns naming themselves as `leader`, {} from {} on, without a partition",
         times(two.count),
         seconds(first.time),
     );
     let evidence = two.examples.iter().map(|it| {
-        let text = format!("{} claims to lead, as did {} just before", it.one, it.other);
+        let text = format!("{} names itself, as did {} just before", it.one, it.other);
         Evidence::at(it.time, Some(it.one), None, text)
     });
-    Some(Cause::hint("two_leaders", text).with_evidence(evidence, two.count))
+    let guess = Guess::new(ONLY_LEADERS, "there are two leaders");
+    Some(Cause::hint("two_leaders", text).with_guess(guess).with_evidence(evidence, two.count))
 }
 
 /// Finds healthy leaders that were replaced because they sent nothing for too long.
@@ -184,8 +200,8 @@ pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Cause> {
         return None;
     }
     let text = format!(
-        "leaders may send too few heartbeats: {} sent nothing for {}, then {} led though nothing had \
-         happened to {}; that was seen {}",
+        "{} did not name itself as `leader` to any replica for {}, then {} named itself though no fault had hit {}; \
+         that was seen {}",
         first.from,
         milliseconds(first.silence),
         first.to,
@@ -194,10 +210,11 @@ pub(super) fn silent_leader(input: &RuleInput<'_>) -> Option<Cause> {
     );
     let evidence = silent.iter().map(|it| {
         let silence = milliseconds(it.silence);
-        let text = format!("{} leads after {silence} of silence of {}", it.to, it.from);
+        let text = format!("{} names itself {silence} after {} last did", it.to, it.from);
         Evidence::at(it.time, Some(it.to), None, text)
     });
-    Some(Cause::hint("silent_leader", text).with_evidence(evidence, silent.len() as u64))
+    let guess = Guess::new(ONLY_LEADERS, "leaders send too few heartbeats");
+    Some(Cause::hint("silent_leader", text).with_guess(guess).with_evidence(evidence, silent.len() as u64))
 }
 
 /// Reports replicas that print so much that it may slow them down. If the run failed and such a replica left requests
@@ -208,7 +225,7 @@ pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Cause> {
     let loud: Vec<_> = loud.collect();
     let most = loud.iter().max_by_key(|it| it.printed.bytes)?;
     let text = format!(
-        "replica {} prints excessively: {:.0} MB in {}; that may be what it spends its time on",
+        "replica {} prints excessively: {:.0} MB in {}",
         most.id,
         most.printed.bytes as f64 / 1e6,
         plural(most.printed.lines, "line"),
@@ -219,7 +236,8 @@ pub(super) fn excessive_output(input: &RuleInput<'_>) -> Option<Cause> {
     });
     let mut unanswered = input.observed.unanswered.iter();
     let explains = input.failed() && unanswered.any(|it| loud.iter().any(|loud| it.to == Some(loud.id)));
-    let cause = Cause::new("prints_without_end", text).with_evidence(evidence, loud.len() as u64);
+    let guess = Guess::new("printing is slow", "that is what it spends its time on");
+    let cause = Cause::new("prints_without_end", text).with_guess(guess).with_evidence(evidence, loud.len() as u64);
     Some(Cause { hint: !explains, ..cause })
 }
 

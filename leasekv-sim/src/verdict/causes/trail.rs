@@ -1,6 +1,6 @@
 //! Follows one put through the messages: who sent it at which index, when that index was committed, and who applied it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::cause::{Evidence, list, seconds};
@@ -19,12 +19,14 @@ const MAX_PLAIN: usize = 40;
 const MATCH_FIRST: &str = "a follower must check that its log matches the leader's, and delete it from the first \
                            conflicting entry on, before it applies anything up to the commit index";
 
-/// The messages with which one replica sent a put in one term, at one index.
+/// The messages of one type with which one replica sent a put in one term, at one index.
 struct Leg<'a> {
     first: &'a Message<'a>,
     index: Option<i64>,
-    addressed: BTreeSet<Id>,
-    reached: BTreeSet<Id>,
+    /// The receivers that the network did not pass their first such message.
+    missed: BTreeSet<Id>,
+    /// When each receiver was first passed one.
+    reached: BTreeMap<Id, Duration>,
 }
 
 /// What the messages tell about a put, up to some time.
@@ -33,6 +35,8 @@ pub(super) struct Trail<'a> {
     put: &'a Request,
     until: Duration,
     legs: Vec<Leg<'a>>,
+    /// Whether the put seems to have different indices. Only the first one is kept.
+    pub is_moved: bool,
 }
 
 impl<'a> Trail<'a> {
@@ -46,20 +50,29 @@ impl<'a> Trail<'a> {
         // A client's open puts to one key have the same value. Once there are two, an index may be that of either.
         let mut twins = reading.requests.iter().filter(|it| it.number != put.number && it.key == put.key);
         let twin = twins.find(|it| it.value == put.value);
+        let mut is_moved = false;
         for first in sent {
             let is_known = |index: &i64| legs.first().is_some_and(|it| it.index == Some(*index));
             let index = reading.layout.as_ref().and_then(|it| it.index_of(first, put));
             let index = index.filter(|index| twin.is_none_or(|it| first.time < it.time) || is_known(index));
-            let is_same = |it: &Leg<'_>| (it.first.from, it.first.term, it.index) == (first.from, first.term, index);
+            let differs = |index: &i64| legs.first().is_some_and(|it| it.index.is_some()) && !is_known(index);
+            is_moved |= index.as_ref().is_some_and(differs);
+            let index = index.filter(|index| !differs(index));
+            let is_same = |it: &Leg<'_>| {
+                (it.first.from, it.first.term, &it.first.kind, it.index) == (first.from, first.term, &first.kind, index)
+            };
             if legs.len() < MAX_LEGS && !legs.iter().any(is_same) {
-                legs.push(Leg { first, index, addressed: BTreeSet::new(), reached: BTreeSet::new() });
+                legs.push(Leg { first, index, missed: BTreeSet::new(), reached: BTreeMap::new() });
             }
             if let Some(leg) = legs.iter_mut().find(|it| is_same(it)) {
-                leg.addressed.insert(first.to);
-                leg.reached.extend(first.passed.then_some(first.to));
+                if first.passed {
+                    leg.reached.entry(first.to).or_insert(first.time);
+                } else if !leg.reached.contains_key(&first.to) {
+                    leg.missed.insert(first.to);
+                }
             }
         }
-        Trail { reading, put, until, legs }
+        Trail { reading, put, until, legs, is_moved }
     }
 
     /// The index at which the put was first sent.
@@ -102,11 +115,7 @@ impl<'a> Trail<'a> {
     /// Says where the put went, in one clause.
     pub(super) fn summary(&self) -> Option<String> {
         let first = self.legs.first()?;
-        let mut text = format!("{} sent it{}{}", first.first.from, at_index(first.index), in_term(first.first.term));
-        let moved = self.legs.iter().find(|it| it.index.is_some() && first.index.is_some() && it.index != first.index);
-        if let Some(Leg { first: message, index, .. }) = moved {
-            text = format!("{text}, but {}{}{}", message.from, at_index(*index), in_term(message.term));
-        }
+        let text = format!("{} sent it{}{}", first.first.from, at_index(first.index), in_term(first.first.term));
         Some(match (self.committed(), self.uncommitted()) {
             (Some((message, field)), _) => {
                 format!("{text}, and {field} of {} first covered that at {}", message.from, seconds(message.time))
@@ -143,17 +152,15 @@ impl<'a> Trail<'a> {
             }
         };
         let has_followed = self.later().any(|it| (it.from, it.to, it.term, it.passed) == (leader, by, term, true));
-        let since = reading.reign_of(leader, self.until).map_or(self.until, |it| it.until);
         let had_put = by == first.from || holders.contains(&by);
         (had_put && has_followed && !has_sent(leader, term)).then(|| {
             format!(
-                "put #{} was never committed: {} sent it{}{}, and {} took it; {leader}, the leader{}, {instead}. {by} \
+                "put #{} was never committed: {} sent it{}{}; {leader}, the leader{}, {instead}. {by} \
                  applied the put nevertheless: {MATCH_FIRST}",
                 put.number,
                 first.from,
                 at_index(*index),
                 in_term(first.term),
-                ids(&reading.deliveries(put, since).iter().map(|it| it.0.to).collect()),
                 in_term(term),
             )
         })
@@ -168,7 +175,7 @@ impl<'a> Trail<'a> {
             .rfind(|it| (it.from == by || it.to == by && it.passed) && layout.has_other(it, index, self.put))
             .filter(|_| first.from != by)?;
         Some(format!(
-            "{}; {by} had another entry at that index, which {} sent{} at {}: {MATCH_FIRST}",
+            "{}; {by} may have kept another entry at that index, which {} sent{} at {}: {MATCH_FIRST}",
             self.summary()?,
             old.from,
             in_term(old.term),
@@ -208,15 +215,11 @@ impl<'a> Trail<'a> {
         let refusal = refusals.find(|it| answers(it, &follows_put));
         // Replies count entries in many ways, so only one that stays short by two is certain.
         let is_short = |it: &Message<'_>| reach_of(it).is_some_and(|reach| reach.1 < index.saturating_sub(1));
-        let never_moves = reach_of(confirmed).is_some_and(|it| it.1 < index)
-            && replies.iter().all(|it| reach_of(it) == reach_of(confirmed))
-            && replies.len() > 2;
         let mut own_term = later.iter().take_while(|it| it.role != Role::Leads || it.term <= sent.term);
         let stands = own_term.find(|it| it.from == follower && it.role == Role::Asks && it.time > confirmed.time);
         let shown = match (refusal, stands.filter(|it| is_short(it))) {
             (Some(it), _) => format!("at {} it refused the `{}` that follows that index", seconds(it.time), sent.kind),
             (_, Some(it)) => format!("its `{}` at {} had {}", it.kind, seconds(it.time), quoted(reach_of(it)?)),
-            _ if never_moves => format!("all its replies have {}", quoted(reach_of(confirmed)?)),
             _ => return None,
         };
         Some(format!(
@@ -263,16 +266,17 @@ impl<'a> Trail<'a> {
     pub(super) fn story(&self, reader: Id) -> Vec<Evidence> {
         let (reading, put) = (self.reading, self.put);
         let mut story = Vec::new();
-        let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(put.number), text));
-        for Leg { first, index, addressed, reached } in &self.legs {
-            let missed = addressed - reached;
-            let missed = if missed.is_empty() { String::new() } else { format!("; it misses {}", ids(&missed)) };
+        let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(put.number), text).guessed());
+        for Leg { first, index, missed, reached } in &self.legs {
+            let (at_once, later): (Vec<(&Id, &Duration)>, _) =
+                reached.iter().partition(|(id, time)| !missed.contains(id) && **time <= first.time + REPLY_TIME);
+            let to = ids(&at_once.iter().map(|it| *it.0).collect());
+            let missed = if missed.is_empty() { String::new() } else { format!("; it misses {}", ids(missed)) };
             let sent = format!("`{}` of {}{}", first.kind, first.from, in_term(first.term));
-            tell(
-                first.time,
-                first.from,
-                format!("{sent} carries its value{} to {}{missed}", at_index(*index), ids(reached)),
-            );
+            tell(first.time, first.from, format!("{sent} carries its value{} to {to}{missed}", at_index(*index)));
+            if let Some((_, time)) = later.iter().find(|it| *it.0 == reader) {
+                tell(**time, reader, format!("only now {sent} carries its value to {reader}"));
+            }
         }
         if let Some((time, id)) = put.received.filter(|it| self.legs.is_empty() && it.0 <= self.until) {
             let text = match self.uncarried() {
@@ -310,7 +314,8 @@ impl<'a> Trail<'a> {
         for get in reading.requests.iter().filter(|it| it.key == put.key) {
             let saw_it = get.result.as_ref().is_some_and(|it| Some(&*it.1) == put.value.as_deref());
             if let Some((time, id)) = get.ok.filter(|it| saw_it && it.0 < self.until && readers.insert(it.1)) {
-                tell(time, id, format!("{id} has applied it: it answers get #{} with its value", get.number));
+                let text = format!("{id} answers get #{} with its value", get.number);
+                story.push(Evidence::at(time, Some(id), Some(put.number), text));
             }
         }
         story

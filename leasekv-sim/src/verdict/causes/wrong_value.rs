@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::breaches::{self, Rule};
-use super::cause::{Cause, Evidence, RuleInput, format_replicas, list, milliseconds, seconds};
+use super::cause::{Cause, Evidence, RuleInput, format_replicas, list, seconds};
 use super::elections;
+use super::guess::Guess;
 use super::reading::{Message, REPLY_TIME, Reading, Reign, Role, in_term, senders};
 use super::trail::Trail;
 use crate::record::exchange::Request;
@@ -19,9 +20,9 @@ const MAX_REIGNS: usize = 4;
 pub(super) fn wrong_value(input: &RuleInput<'_>, reading: Option<&Reading<'_>>) -> Option<Cause> {
     let wrong = input.observed.wrong_value.as_ref().filter(|it| it.is_first)?;
     let wrong = WrongValue { origin: proven_origin(reading, wrong), ..wrong.clone() };
-    let (text, story) = describe(input, reading, &wrong);
+    let (text, guess, story) = describe(input, reading, &wrong);
     let count = story.len() as u64 + input.counters.incorrect.saturating_sub(1);
-    Some(Cause::new("incorrect", text).with_evidence(story.into_iter(), count))
+    Some(Cause::new("incorrect", text).with_guess(guess).with_evidence(story.into_iter(), count))
 }
 
 /// Finds the put whose value a get saw too early, and whether a refused attempt at it took effect. The clients cannot
@@ -57,16 +58,17 @@ pub(super) fn not_linearizable(input: &RuleInput<'_>, reading: Option<&Reading<'
     let stale = reading.filter(|_| input.observed.wrong_value.is_none()).and_then(|it| stale_get(it.requests));
     let restarted = input.observed.replicas.iter().filter(|it| !it.started.is_zero());
     let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
-    let (said, story) = match stale {
+    let (said, guess, story) = match stale {
         Some(wrong) => describe(input, reading, &wrong),
-        None if restarted.is_empty() => (said.clone(), Vec::new()),
-        None => {
-            let advice = "acknowledged puts must survive a restart, in the replica's directory";
-            (format!("{said}; {} had restarted: {advice}", format_replicas(&restarted)), Vec::new())
-        }
+        None if restarted.is_empty() => (said.clone(), None, Vec::new()),
+        None => (format!("{said}; {} had restarted", format_replicas(&restarted)), Some(lost_in_restart()), Vec::new()),
     };
     let text = format!("what the clients saw is not linearizable: {said}");
-    Some(Cause::new("not_linearizable", text).with_evidence(story.into_iter(), 0))
+    Some(Cause::new("not_linearizable", text).with_guess(guess).with_evidence(story.into_iter(), 0))
+}
+
+fn lost_in_restart() -> Guess {
+    Guess::new("the restart lost data", "acknowledged puts must survive a restart, in the replica's directory")
 }
 
 /// Finds the first get whose value had been overwritten, by an acknowledged put, before the get was made.
@@ -100,8 +102,12 @@ pub(super) fn stale_get(requests: &[Request]) -> Option<WrongValue> {
     })
 }
 
-/// Returns the description of a wrong answer, and its story.
-fn describe(input: &RuleInput<'_>, reading: Option<&Reading<'_>>, wrong: &WrongValue) -> (String, Vec<Evidence>) {
+/// Returns the description of a wrong answer, a guess at its cause, and its story.
+fn describe(
+    input: &RuleInput<'_>,
+    reading: Option<&Reading<'_>>,
+    wrong: &WrongValue,
+) -> (String, Option<Guess>, Vec<Evidence>) {
     let (by, get, current) = (wrong.by, wrong.request, wrong.expected_put);
     let value = match wrong.origin {
         Origin::Empty => "an empty value".to_owned(),
@@ -119,7 +125,7 @@ fn describe(input: &RuleInput<'_>, reading: Option<&Reading<'_>>, wrong: &WrongV
         (_, None) => (current, format!(", though put #{current} had been acknowledged")),
     };
     let put = reading.and_then(|it| Some((it, it.requests.get(subject as usize)?)));
-    let why = explain(input, wrong, put).map_or_else(String::new, |why| format!(": {why}"));
+    let (why, guess) = explain(input, wrong, put);
     let text = format!("at {} replica {by} answered get #{get} with {value}{though}{why}", seconds(wrong.time));
     let mut story = put.map_or_else(Vec::new, |(reading, put)| story(reading, put, wrong));
     if let Some((time, id)) = wrong.acknowledged.filter(|_| subject == current) {
@@ -127,7 +133,7 @@ fn describe(input: &RuleInput<'_>, reading: Option<&Reading<'_>>, wrong: &WrongV
     }
     story.push(Evidence::at(wrong.time, Some(by), Some(get), format!("{by} answers get #{get} with {value}")));
     story.sort_by_key(|it| it.time_ns);
-    (text, story)
+    (text, guess, story)
 }
 
 /// Tells who received `put`, where it went, who confirmed it, and who led until the wrong answer.
@@ -136,14 +142,12 @@ fn story(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Vec<Eviden
     let mut story = Vec::new();
     let received = put.received.filter(|(time, _)| *time <= wrong.time);
     if let Some((time, id)) = received {
-        let reign = reading.reign_of(id, time).filter(|it| it.until >= time);
-        let leads = reign.map_or_else(String::new, |it| format!(", the leader{},", in_term(it.term)));
-        let text = format!("{id}{leads} receives put #{number} from its client");
+        let text = format!("{id} receives put #{number} from its client");
         story.push(Evidence::at(time, Some(id), Some(number), text));
     }
     let deliveries = reading.deliveries(put, wrong.time);
     story.extend(Trail::new(reading, put, wrong.time).story(wrong.by));
-    let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(number), text));
+    let mut tell = |time, id, text| story.push(Evidence::at(time, Some(id), Some(number), text).guessed());
     let until = put.ok.map_or(wrong.time, |(time, _)| time.min(wrong.time));
     let replies: Vec<_> = deliveries.iter().filter_map(|it| it.1).filter(|it| it.passed && it.time <= until).collect();
     if let Some(last) = replies.iter().max_by_key(|it| it.time) {
@@ -159,62 +163,78 @@ fn story(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Vec<Eviden
             ref voters => format!(", with votes of {}", list(voters)),
         };
         let text = format!("{} begins to lead{}{votes}", reign.leader, in_term(reign.term));
-        story.push(Evidence::at(reign.since, Some(reign.leader), None, text));
+        story.push(Evidence::at(reign.since, Some(reign.leader), None, text).guessed());
     }
     story
 }
 
-/// Says what else the run proves about the wrong value. `put` is the one that the get missed, or saw too early.
-fn explain(input: &RuleInput<'_>, wrong: &WrongValue, put: Option<(&Reading<'_>, &Request)>) -> Option<String> {
+/// Returns what else the run proves about the wrong value, with its leading punctuation, and a guess. `put` is the one
+/// that the get missed, or saw too early.
+fn explain(
+    input: &RuleInput<'_>,
+    wrong: &WrongValue,
+    put: Option<(&Reading<'_>, &Request)>,
+) -> (String, Option<Guess>) {
     let since = wrong.acknowledged.map(|it| it.0);
     let all = input.observed.replicas.iter();
     let restarted = all.filter(|it| Some(it.started) > since && !it.started.is_zero() && it.started <= wrong.time);
     let restarted: Vec<Id> = restarted.map(|it| it.id).collect();
-    let displaced = || put.and_then(|(reading, put)| Trail::new(reading, put, wrong.time).displaced(wrong.by));
-    match wrong.origin {
-        Origin::Pending(_) | Origin::Refused(_) if displaced().is_some() => displaced(),
-        Origin::Pending(_) => put.map(|(reading, put)| unacknowledged(reading, put, wrong)),
-        Origin::Refused(_) => Some("a request that is answered with redirect or fail must have no effect".to_owned()),
-        Origin::OtherKey(_) | Origin::Unknown => {
-            Some("a get returns what the last put to the same key has stored".to_owned())
+    let displaced = || {
+        let (reading, put) = put?;
+        Some(reading.guess(Trail::new(reading, put, wrong.time).displaced(wrong.by)?))
+    };
+    match (wrong.origin, put) {
+        (Origin::Pending(_), Some((reading, put))) => {
+            let fate = match put.ok {
+                Some((time, id)) => format!("; {id} acknowledged it only at {}", seconds(time)),
+                None => "; nobody ever acknowledged it".to_owned(),
+            };
+            (fate, displaced().or_else(|| Some(unacknowledged(reading, put, wrong))))
         }
-        _ if restarted.contains(&wrong.by) => Some(format!(
-            "{} had restarted, and acknowledged puts must survive a restart, in the replica's directory",
-            format_replicas(&restarted)
-        )),
-        _ if wrong.named_leader != wrong.by => Some(format!(
-            "it is not the leader, since it named {} as the leader, and only the leader may answer a get; others \
-             must redirect",
-            wrong.named_leader
-        )),
-        _ => put.and_then(|(reading, put)| missed(input, reading, put, wrong)),
+        (Origin::Pending(_), None) => (String::new(), None),
+        (Origin::Refused(_), _) => {
+            let advice = "a request that is answered with redirect or fail must have no effect";
+            (String::new(), displaced().or_else(|| Some(Guess::new("the refused attempt stored the value", advice))))
+        }
+        (Origin::OtherKey(_) | Origin::Unknown, _) => {
+            (": a get returns what the last put to the same key has stored".to_owned(), None)
+        }
+        _ if restarted.contains(&wrong.by) => {
+            (format!("; {} had restarted", format_replicas(&restarted)), Some(lost_in_restart()))
+        }
+        _ if wrong.named_leader != wrong.by => {
+            let advice = "only the leader may answer a get; others must redirect";
+            let guess = Guess::new(&format!("{} was not the leader", wrong.by), advice);
+            (format!("; that answer has {} as `leader`", wrong.named_leader), Some(guess))
+        }
+        _ => (String::new(), put.and_then(|(reading, put)| Some(reading.guess(missed(input, reading, put, wrong)?)))),
     }
 }
 
 /// Explains a get that saw a put whose client was still waiting.
-fn unacknowledged(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> String {
-    let number = put.number;
-    if let Some((time, id)) = put.ok {
-        return format!(
-            "{id} acknowledged it only at {}; a get must see only committed puts, and answers must be sent in the \
-             order in which the requests take effect",
-            seconds(time)
+fn unacknowledged(reading: &Reading<'_>, put: &Request, wrong: &WrongValue) -> Guess {
+    if put.ok.is_some() {
+        return Guess::for_raft(
+            "a get must see only committed puts, and answers must be sent in the order in which the requests take effect",
         );
     }
     let trail = Trail::new(reading, put, wrong.time);
-    let went = trail.index().and(trail.summary()).map_or_else(String::new, |it| format!("; {it}"));
-    let seen = format!("put #{number} took effect, but nobody answered it{went}");
-    match (put.received, reading.reign_of(wrong.by, wrong.time)) {
-        (Some((time, id)), Some(reign)) if reign.since > time && trail.uncommitted().is_none() => format!(
-            "{seen}; {id} got it at {}, and {} inherited it when it began to lead{} at {}: a leader must answer the \
-             client of each put that it commits, also from an earlier term",
+    let went = trail.index().filter(|_| !trail.is_moved).and(trail.summary());
+    let went = went.map_or_else(String::new, |it| format!("{it}; "));
+    let inherited = match (put.received, reading.reign_of(wrong.by, wrong.time)) {
+        (Some((time, id)), Some(reign)) if reign.since > time => format!(
+            "{id} got it at {}, and {} began to lead{} at {}; ",
             seconds(time),
             wrong.by,
             in_term(reign.term),
             seconds(reign.since),
         ),
-        _ => format!("{seen}; a put may be seen only once it is committed, and then its client must be answered"),
-    }
+        _ => String::new(),
+    };
+    reading.guess(format!(
+        "{went}{inherited}either the put was applied without being committed, as happens if logs differ, or it was \
+         committed and its client was not told"
+    ))
 }
 
 /// Explains a leader's answer that lacks an acknowledged put.
@@ -287,35 +307,21 @@ fn missed(input: &RuleInput<'_>, reading: &Reading<'_>, put: &Request, wrong: &W
         return Some(why);
     }
     let deliveries = reading.deliveries(put, reign.since);
-    let delivery = deliveries.iter().find(|(it, _)| it.to == by);
-    if let Some(time) = delivery.map(|(it, _)| it.time).or(put.received.filter(|it| it.1 == by).map(|it| it.0)) {
+    let sent = deliveries.iter().find(|(it, _)| it.to == by);
+    let sent = sent.map(|(it, _)| format!("was sent that put's value in `{}` at {}", it.kind, seconds(it.time)));
+    let asked =
+        put.received.filter(|it| it.1 == by).map(|it| format!("got that put from its client at {}", seconds(it.0)));
+    if let Some(got) = sent.or(asked) {
         if let Some(why) = trail.unkept(by).or_else(|| trail.blocked(by)) {
             return Some(why);
         }
         let went = trail.index().and(trail.summary()).map_or_else(String::new, |it| format!("{it}; "));
-        let seen = format!("{went}{by} received that put at {}, and {leads}", seconds(time));
-        let is_unclear = acknowledged_by != by && delivery.is_some_and(|it| it.1.is_none_or(|reply| !reply.confirms()));
-        let unless = match is_unclear {
-            true => " (unless it refused the put, which the messages do not show; then it must not win an election)",
-            false => "",
-        };
-        let is_own = |(time, id): (Duration, Id)| id == by && reign.since <= time && time < wrong.time;
-        let own = reading
-            .requests
-            .iter()
-            .find(|it| it.value.is_some() && it.time >= reign.since && it.ok.is_some_and(is_own));
-        return Some(match (broken, own) {
-            (Some(broken), _) => format!("{seen}; {broken}"),
-            (None, Some(own)) => format!(
-                "{seen}; it had acknowledged the later put #{} by then, so it dropped or skipped the entry{unless}: a new \
-                 leader must keep its log, and every replica must apply each committed entry",
-                own.number
-            ),
-            (None, None) => format!(
-                "{seen}, {} before its answer, which lacked the put{unless}: a new leader must keep its log and \
-                 its store, and commit and apply the log before it answers a get; followers must apply committed \
-                 entries, too",
-                milliseconds(wrong.time.saturating_sub(reign.since))
+        let seen = format!("{went}{by} {got}, and {leads}");
+        return Some(match broken {
+            Some(broken) => format!("{seen}; {broken}"),
+            None => format!(
+                "{seen}. The messages do not show whether it stored the put. If not, it should have lost the election \
+                 for its incomplete log. If so, it dropped the entry, or had not applied it when it answered"
             ),
         });
     }
@@ -364,7 +370,7 @@ fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Optio
     };
     if holders(reign.since.max(acknowledged)).len() < reading.majority {
         return Some(format!(
-            "only {} had it when it was acknowledged: a majority must have a put before it is committed",
+            "only {} can have had it when it was acknowledged: a majority must have a put before it is committed",
             list(&holders(acknowledged))
         ));
     }
@@ -390,7 +396,7 @@ fn elected_without(reading: &Reading<'_>, put: &Request, reign: &Reign) -> Optio
     votes.retain(|it| it.from == by || holders.contains(&it.from));
     let kind = reading.request_kind(&reading.elections[reign.election?]);
     Some(format!(
-        "{} had received the put, and answered its `{kind}` by {}: vote only for a candidate whose log is at least as up \
+        "{} had confirmed the put, and answered its `{kind}` by {}: vote only for a candidate whose log is at least as up \
          to date, by the last entry's term and then the length",
         list(&senders(votes.iter().copied())),
         votes.first()?.quoted(),
