@@ -193,7 +193,13 @@ pub(crate) fn has_error(lines: &[String]) -> bool {
 pub(crate) fn error_line(lines: &[String]) -> Option<String> {
     let (lines, stdout) = split(lines);
     let Some(error) = find_error(lines).or_else(|| find_error(stdout)) else {
-        let mut said = lines.iter().filter(|line| !line.trim().is_empty());
+        // Python quotes the source below a warning or a frame.
+        let is_source = |at: usize| {
+            let above = at.checked_sub(1).map_or("", |above| lines[above].trim_start());
+            lines[at].starts_with(' ') && (above.contains("Warning: ") || above.starts_with("File \""))
+        };
+        let said = (0..lines.len()).filter(|&at| !is_source(at)).map(|at| &lines[at]);
+        let mut said = said.filter(|line| !line.trim().is_empty());
         let telling = said.clone().rfind(|line| !is_frame(line) && !is_footer(line));
         return telling.or(said.next_back()).map(|line| line.trim().to_owned());
     };

@@ -49,6 +49,7 @@ fn an_error_that_the_replica_survived_is_not_blamed() {
 #[test]
 fn without_a_known_error_the_last_line_counts() {
     assert_eq!(error_in("started\n2024/03/01 12:00:00 bad port\nexit status 1\n\n"), "2024/03/01 12:00:00 bad port");
+    assert_eq!(error_in("a.py:3: DeprecationWarning: old\n  call(old)\n"), "a.py:3: DeprecationWarning: old");
     assert_eq!(error_in("ééééé\n"), "ééééé");
     assert_eq!(error_line(&kept("\n \n")), None);
 }
