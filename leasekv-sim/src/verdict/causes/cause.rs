@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::guess::{Guess, defused};
+use super::guess::defused;
 use crate::config::Config;
 use crate::record::observed::Observed;
 use crate::record::run_data::Evidence as Found;
@@ -53,11 +53,6 @@ impl Cause {
 
     pub(crate) fn hint(kind: &'static str, text: String) -> Cause {
         Cause { hint: true, ..Cause::new(kind, text) }
-    }
-
-    /// A hint of which nothing is proven.
-    pub(super) fn guessed(kind: &'static str, guess: Guess) -> Cause {
-        Cause::hint(kind, String::new()).with_guess(guess)
     }
 
     /// Attaches up to `MAX_EVIDENCE` pieces of evidence. `count` is how many exist in total, so that the report can say

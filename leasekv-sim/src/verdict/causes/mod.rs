@@ -165,12 +165,14 @@ fn other_mistakes(input: &RuleInput<'_>, reading: &Reading<'_>, has_no_role: boo
     }
     texts.extend(elections::impatient(reading, Duration::ZERO));
     texts.extend(elections::needless(input, reading, Duration::ZERO).filter(|_| !has_no_role));
-    let mut hints: Vec<Cause> =
-        texts.into_iter().map(|text| Cause::guessed("election_rule", reading.guess(text))).collect();
+    let mut hints: Vec<Cause> = texts
+        .into_iter()
+        .map(|text| Cause::hint("election_rule", String::new()).with_guess(reading.guess(text)))
+        .collect();
     let put = reading.requests.iter().find(|it| it.value.is_some() && it.ok.is_some());
     let trail = put.filter(|_| input.config.replicas > 1).map(|put| trail::Trail::new(reading, put, Duration::MAX));
     let unstored = trail.and_then(|it| replication::not_stored(input, &it));
-    hints.extend(unstored.map(|text| Cause::guessed("not_replicated", reading.guess(text))));
+    hints.extend(unstored.map(|text| Cause::hint("not_replicated", String::new()).with_guess(reading.guess(text))));
     hints
 }
 
