@@ -1,12 +1,12 @@
 //! Tests of grading with replicas in Python. Most run the script `run_autograder` from `docs/bench/instructors.md`,
-//! with a temporary directory for `/autograder`, and one short test for `all`.
+//! with a temporary directory for `/autograder`, and one short test in place of `all`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::needs::{Need, trials};
@@ -16,12 +16,20 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let root = Need::new("root", rustix::process::geteuid().is_root())
         .and(&Need::program("make"))
         .and(&Need::probe("setpriv, and a python3 for all users", Command::new("setpriv").args(as_nobody)));
-    let mut all = Vec::from(trials!(Need::program("python3"), [early_acknowledgements_cost_points_on_request]));
+    let mut all = Vec::from(trials!(
+        Need::program("python3"),
+        [
+            early_acknowledgements_cost_points_on_request,
+            a_cluster_that_never_recovers_passes_and_is_told_so,
+            the_milestones_of_the_page_select_their_tests
+        ]
+    ));
     all.extend(trials!(
         root,
         [
             a_submission_is_built_and_graded_without_privileges,
             what_virtual_time_refuses_is_played_in_real_time,
+            a_milestone_is_graded_for_the_other_name_of_the_program,
             a_submission_that_cannot_be_built_is_told_why,
             a_submission_cannot_start_the_built_in_replica
         ]
@@ -30,6 +38,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
 }
 
 const BENCH: &str = env!("CARGO_BIN_EXE_leasekv-sim");
+const PAGE: &str = include_str!("../../docs/bench/instructors.md");
 const PUT: &str = include_str!("../../configs/start/put.json");
 const RAFT: &str = include_str!("mistakes/raft.py");
 const PREAMBLE: &str = "#!/usr/bin/env python3\nfrom raft import Raft\n";
@@ -64,13 +73,15 @@ impl Autograder {
     }
 
     fn grade(&self) -> Value {
-        let page = include_str!("../../docs/bench/instructors.md");
-        let script = page.split("`run_autograder`:\n\n```sh\n").nth(1).and_then(|rest| rest.split("```").next());
+        self.grade_with("tests=(configs/put.json)")
+    }
+
+    /// Runs the script with another line that sets its tests.
+    fn grade_with(&self, tests: &str) -> Value {
+        let script = PAGE.split("`run_autograder`:\n\n```sh\n").nth(1).and_then(|rest| rest.split("```").next());
         let script = script.expect("the page has the script");
-        assert!(script.contains("3700kvstore all "), "{script}");
-        let script = script
-            .replace("/autograder", self.0.path().to_str().unwrap())
-            .replace("3700kvstore all ", "3700kvstore configs/put.json ");
+        assert!(script.contains("\ntests=(all)\n"), "{script}");
+        let script = script.replace("/autograder", self.0.path().to_str().unwrap()).replace("tests=(all)", tests);
         let output = Command::new("bash").args(["-c", &script]).env_remove("LEASEKV_COMMAND").output().unwrap();
         assert!(output.status.success(), "{output:?}");
         self.results()
@@ -115,12 +126,108 @@ fn what_virtual_time_refuses_is_played_in_real_time() {
     assert!(output(&results["tests"][0]).contains(" of 3 runs passed."), "{results}");
 }
 
+fn names(results: &Value) -> Vec<&str> {
+    results["tests"].as_array().into_iter().flatten().filter_map(|test| test["name"].as_str()).collect()
+}
+
+fn a_milestone_is_graded_for_the_other_name_of_the_program() {
+    let autograder = Autograder::new();
+    autograder.write("source/points.json", r#"{"crash-1": 4, "advanced-4": 9, "default": 1}"#);
+    fs::create_dir(autograder.path("source/configs")).unwrap();
+    for name in ["simple-1", "simple-2", "crash-1"] {
+        autograder.write(&format!("source/configs/{name}.json"), PUT);
+        autograder.write(&format!("submission/{name}"), "not the instructor's test");
+    }
+    autograder.write("submission/main.py", &format!("{PREAMBLE}Raft().run()\n"));
+    autograder.write("submission/Makefile", "4730kvstore:\n\tcp main.py 4730kvstore\n");
+    let results =
+        autograder.grade_with(PAGE.lines().find_map(|it| it.strip_prefix("# For milestone 1 of CS 4730: ")).unwrap());
+    assert_eq!(names(&results), ["simple-1", "simple-2", "crash-1"], "{results}");
+    assert_eq!((&results["score"], output(&results)), (&6.0.into(), ""), "{results}");
+}
+
+/// Runs the page's commands with the built-in replica, one seed, and a short config under each name of the course.
+fn the_milestones_of_the_page_select_their_tests() {
+    let directory = TempDir::new().unwrap();
+    let groups = [("simple", 2), ("unreliable", 3), ("crash", 4), ("partition", 4), ("advanced", 4)];
+    let all = groups.into_iter().flat_map(|(group, count)| (1..=count).map(move |it| format!("{group}-{it}")));
+    let all: Vec<String> = all.collect();
+    for folder in ["configs", "target"] {
+        fs::create_dir(directory.path().join(folder)).unwrap();
+    }
+    for name in &all {
+        fs::write(directory.path().join(format!("configs/{name}.json")), PUT).unwrap();
+    }
+    let milestones = [&["simple-1", "simple-2", "crash-1"].map(String::from)[..], &all[..13], &all];
+    let commands: Vec<&str> = PAGE.lines().filter_map(|line| line.strip_prefix("./run -r ./4730kvstore ")).collect();
+    assert_eq!(commands.len(), milestones.len());
+    for (command, expected) in commands.into_iter().zip(milestones) {
+        let (tests, _) = command.split_once(" --").unwrap();
+        assert!(PAGE.contains(&format!("tests=({tests})\n")), "the script offers {tests}");
+        let line = format!("\"$0\" {}", command.replace("--seeds 10", "--seeds 1"));
+        let output = Command::new("sh").args(["-c", &line, BENCH]).current_dir(&directory).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let results = fs::read(directory.path().join("target/results.json")).unwrap();
+        assert_eq!(names(&serde_json::from_slice(&results).unwrap()), expected);
+    }
+}
+
+fn a_cluster_that_never_recovers_passes_and_is_told_so() {
+    let autograder = Autograder::new();
+    // Only 0000 ever stands for election. It stops for good once a majority has been silent for a second.
+    let fixed = "import time
+class Fixed(Raft):
+    heard = float('inf')
+    def stand(self):
+        self.patience = time.monotonic() + 1
+        if self.id == '0000' and self.term == 0:
+            super().stand()
+    def on_stored(self, message, current):
+        if time.monotonic() < self.heard + 1:
+            self.heard = time.monotonic()
+            super().on_stored(message, current)
+Fixed().run()
+";
+    crate::programs::write(&autograder.path("submission/4730kvstore"), &format!("{PREAMBLE}{fixed}"), 0o755);
+    autograder.write("source/points.json", r#"{"default": 8, "no_recovery": 0.25}"#);
+    let run = |arguments: &str| {
+        let mut command = Command::new(BENCH);
+        command.args(arguments.split(' ')).args(["--gradescope", "../results/results.json"]);
+        let output = command.current_dir(autograder.path("submission")).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        (String::from_utf8(output.stdout).unwrap(), autograder.results()["tests"][0].take())
+    };
+    let at = |kind: &str, time: f64| json!({"type": kind, "time": time});
+    for (events, is_to_blame) in [
+        (json!([at("kill_leader", 5.0)]), true),
+        (json!([at("isolate_leader", 4.0), at("part_end", 5.5)]), true),
+        (json!([at("kill_leader", 5.0), at("kill_non_leader", 5.0)]), false),
+        (json!([at("isolate_leader", 5.0)]), false),
+    ] {
+        let mut config: Value = serde_json::from_str(PUT).unwrap();
+        for (key, value) in
+            [("lifetime", json!(7)), ("requests", json!(35)), ("end_wait", json!(2)), ("events", events)]
+        {
+            config[key] = value;
+        }
+        config["tests"]["maximum_put_fail_fraction"] = json!(0.5);
+        autograder.write("submission/late.json", &config.to_string());
+        let (terminal, entry) = run("late.json --virtual --seed 1 --json runs");
+        assert_eq!((&entry["score"], &entry["status"]), (&json!(1.0), &json!("passed")), "{entry}");
+        assert_eq!(output(&entry).contains("\nSeed 1: the cluster did not recover"), is_to_blame, "{entry}");
+        let said = terminal.contains("\nCorrect by the course's rules, but the cluster did not recover.\n");
+        assert!(said == is_to_blame && !(said && terminal.contains("All correct")), "{terminal}");
+        let (_, entry) = run("--merge runs --points ../source/points.json");
+        assert_eq!(entry["score"], if is_to_blame { 2.0 } else { 8.0 }, "{entry}");
+    }
+}
+
 fn a_submission_that_cannot_be_built_is_told_why() {
     let autograder = Autograder::new();
     autograder.write("submission/Makefile", "3700kvstore: forgotten.c\n");
     let results = autograder.grade();
     assert_eq!(results["score"], 0);
-    for part in ["make failed", "forgotten.c", "3700kvstore: No such file"] {
+    for part in ["make failed", "forgotten.c", "3700kvstore: No such file", "3700kvstore or 4730kvstore"] {
         assert!(output(&results).contains(part), "{part}: {results}");
     }
     assert!(!output(&results).contains("real time"), "{results}");

@@ -1,16 +1,15 @@
 //! The file `results.json`, from which Gradescope reads the results of an autograder.
 //!
 //! A test's score is its points times the share of its runs that have passed or are excused. The points file can make
-//! tiers and early acknowledgements count as well.
+//! tiers, early acknowledgements and a cluster that never recovered count as well.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::points::Points;
-use super::{description, good_runs, is_good};
-use crate::verdict::causes::plural;
-use crate::verdict::samples::{Sample, Sweep};
+use super::{description, flaws, good_runs, is_good, rounded};
+use crate::verdict::samples::Sweep;
 
 /// Returns the contents of `results.json` for these results. `note` is shown above the tests; it may be empty.
 ///
@@ -25,15 +24,15 @@ pub fn results(sweeps: &[Sweep], points: &Points, took: Duration, note: &str) ->
         let (good, all) = (good_runs(sweep), sweep.samples.len());
         let earned = sweep.samples.iter().fold(0.0, |sum, run| sum + points.share(run));
         let score = rounded(max_score * earned / all.max(1) as f64);
-        let is_early = sweep.samples.iter().any(|run| points.early_factor(run).is_some());
+        let is_flawed = sweep.samples.iter().any(|run| points.flaw_factor(run) < 1.0);
         total += score;
         tests.push(json!({
             "name": sweep.config,
             "name_format": "text",
             "score": score,
             "max_score": max_score,
-            "status": if good == all && all > 0 && !is_early { "passed" } else { "failed" },
-            "output": description(sweep) + &factors(sweep, points),
+            "status": if good == all && all > 0 && !is_flawed { "passed" } else { "failed" },
+            "output": description(sweep) + &tiers(sweep, points) + &flaws(sweep, points),
             "output_format": "text",
         }));
     }
@@ -46,26 +45,15 @@ pub fn results(sweeps: &[Sweep], points: &Points, took: Duration, note: &str) ->
     })))
 }
 
-/// Explains what tiers and early acknowledgements do to the points of the runs that have passed.
-fn factors(sweep: &Sweep, points: &Points) -> String {
-    let good: Vec<&Sample> = sweep.samples.iter().filter(|run| is_good(run)).collect();
-    let percent = |factor: f64| rounded(factor * 100.0);
-    let mut text = String::new();
-    let tiers: Vec<f64> = good.iter().filter_map(|run| points.tier_factor(run)).collect();
-    if !tiers.is_empty() {
-        let mean = percent(tiers.iter().sum::<f64>() / tiers.len() as f64);
-        text += &format!("\nTiers count: on average, those of a run that passed are worth {mean} % of its points.\n");
+/// Explains what tiers do to the points of the runs that have passed.
+fn tiers(sweep: &Sweep, points: &Points) -> String {
+    let good = sweep.samples.iter().filter(|run| is_good(run));
+    let factors: Vec<f64> = good.filter_map(|run| points.tier_factor(run)).collect();
+    if factors.is_empty() {
+        return String::new();
     }
-    let mut early =
-        good.iter().filter_map(|run| Some((run.seed, run.early_answer.as_ref()?, points.early_factor(run)?)));
-    if let Some((seed, why, factor)) = early.next() {
-        let (lost, runs, command) = (percent(1.0 - factor), plural(1 + early.count() as u64, "run"), &sweep.command);
-        text += &format!(
-            "\nEarly acknowledgements cost {lost} % of the points of {runs} that passed.\n\
-             Seed {seed}: {why}\nRepeat it: {command} --seed {seed}\n"
-        );
-    }
-    text
+    let mean = rounded(factors.iter().sum::<f64>() / factors.len() as f64 * 100.0);
+    format!("\nTiers count: on average, those of a run that passed are worth {mean} % of its points.\n")
 }
 
 /// Returns the contents of `results.json` for a submission that cannot be tested at all: a score of 0, and the reason.
@@ -77,15 +65,12 @@ fn file(object: Value) -> String {
     format!("{object:#}\n")
 }
 
-/// Rounds to a hundredth of a point.
-fn rounded(score: f64) -> f64 {
-    (score * 100.0).round() / 100.0
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::grading::tests::examples;
+    use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
+    use crate::verdict::samples::main_cause;
     use crate::verdict::scoring::Tier;
 
     /// Grades two runs that have passed: one with each tier once, and one with full credit and an early answer.
@@ -112,6 +97,30 @@ mod tests {
             let test = graded(&rules);
             assert_eq!((&test["score"], &test["status"]), (&json!(score), &json!(status)), "{rules}");
             assert!(test["output"].as_str().unwrap().contains(said), "{test}");
+        }
+    }
+
+    #[test]
+    fn flaws_are_shown_also_if_they_cost_nothing_and_an_excuse_does_not_hide_them() {
+        let stuck = format!("{DID_NOT_RECOVER}: stuck");
+        let mut sweeps = examples();
+        let [passed, excused] = &mut sweeps[0].samples[..] else { panic!("two runs") };
+        let causes = [("storm", "a storm"), (NO_RECOVERY, stuck.as_str())];
+        passed.main_cause = main_cause(causes.into_iter(), true, false).unwrap();
+        passed.early_answer = Some("too soon".to_owned());
+        (excused.passed, excused.main_cause) = (false, main_cause(causes.into_iter(), false, true).unwrap());
+        for (rules, score, status, said) in [
+            ("", 8.0, "passed", "never recovered, in 2 runs that passed. The course's rules allow it"),
+            (r#", "no_recovery": 0.5"#, 4.0, "failed", "never recovered cost 50 % of the points of 2 runs"),
+            (r#", "no_recovery": 0.5, "early_acknowledgements": 0.5"#, 3.0, "failed", "1 run excused"),
+        ] {
+            let points = Points::read(format!(r#"{{"default": 8 {rules}}}"#).as_bytes()).unwrap();
+            let file: Value = serde_json::from_str(&results(&sweeps, &points, Duration::ZERO, "").unwrap()).unwrap();
+            let test = &file["tests"][0];
+            assert_eq!((&test["score"], &test["status"]), (&json!(score), &json!(status)), "{rules}");
+            for part in [said, &format!("\nSeed 5: {stuck}\nRepeat it: "), "\nSeed 5: too soon\n"] {
+                assert!(test["output"].as_str().unwrap().contains(part), "{part} in {test}");
+            }
         }
     }
 

@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::{EXCUSED, description, good_runs, is_good, why};
+use super::points::Points;
+use super::{EXCUSED, description, flaws, good_runs, is_good, why};
 use crate::verdict::samples::Sweep;
 
 /// Returns the results as XML, with a test case for each config. A case whose runs are all excused is skipped.
@@ -21,7 +22,8 @@ pub fn xml(sweeps: &[Sweep], took: Duration) -> String {
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n<testsuite name=\"leasekv\" {counts}>\n"
     );
     for sweep in sweeps {
-        let (name, details) = (escaped(&sweep.config), escaped(&description(sweep)));
+        let (name, details) =
+            (escaped(&sweep.config), escaped(&(description(sweep) + &flaws(sweep, &Points::default()))));
         let failed = sweep.samples.iter().find(|sample| !is_good(sample));
         let result = match failed.map(|sample| escaped(why(sample))) {
             None if sweep.samples.is_empty() => "<skipped/>".to_owned(),

@@ -20,12 +20,47 @@ use crate::config::Metric;
 use crate::verdict::causes::plural;
 use crate::verdict::samples::{Sample, Sweep};
 use crate::verdict::scoring::Tier;
+use points::Points;
 
 /// The largest number of failed runs that are described for each test.
 const MAX_DESCRIBED: usize = 10;
 /// Why a run is excused.
 const EXCUSED: &str = "the course would fail such a run, but no replica can pass its draw, because too many clients begin \
                        with a get";
+
+/// A problem with which a run can pass by the course's rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Flaw {
+    NoRecovery,
+    EarlyAcknowledgements,
+}
+
+impl Flaw {
+    const ALL: [Flaw; 2] = [Flaw::NoRecovery, Flaw::EarlyAcknowledgements];
+
+    /// Its key in the points file.
+    fn key(self) -> &'static str {
+        match self {
+            Flaw::NoRecovery => "no_recovery",
+            Flaw::EarlyAcknowledgements => "early_acknowledgements",
+        }
+    }
+
+    fn title(self) -> &'static str {
+        match self {
+            Flaw::NoRecovery => "A cluster that never recovered",
+            Flaw::EarlyAcknowledgements => "Early acknowledgements",
+        }
+    }
+
+    /// Describes the flaw, if `run` has it.
+    fn of(self, run: &Sample) -> Option<&str> {
+        match self {
+            Flaw::NoRecovery => run.no_recovery(),
+            Flaw::EarlyAcknowledgements => run.early_answer.as_deref(),
+        }
+    }
+}
 
 /// Whether a run passed or is excused, with no broken invariant, wrong answer or non-linearizable history.
 fn is_good(sample: &Sample) -> bool {
@@ -66,7 +101,9 @@ fn description(sweep: &Sweep) -> String {
     for sample in failed.take(MAX_DESCRIBED) {
         let (seed, why, command) = (sample.seed, why(sample), &sweep.command);
         let mark = if sample.incomplete { " (incomplete)" } else { "" };
-        write!(text, "\nSeed {seed}{mark}: {why}\nRepeat it: {command} --seed {seed}\n")
+        let early = sample.early_answer.as_ref().filter(|early| *early != why);
+        let also = early.map_or_else(String::new, |early| format!("Also: {early}\n"));
+        write!(text, "\nSeed {seed}{mark}: {why}\n{also}Repeat it: {command} --seed {seed}\n")
             .expect("writing to a string cannot fail");
     }
     if all - good > MAX_DESCRIBED {
@@ -77,6 +114,28 @@ fn description(sweep: &Sweep) -> String {
         text += &metrics(sweep);
     }
     text
+}
+
+/// Describes each flaw of the runs that have passed or are excused, with an example, and says what it costs.
+fn flaws(sweep: &Sweep, points: &Points) -> String {
+    let mut text = String::new();
+    for flaw in Flaw::ALL {
+        let mut runs =
+            sweep.samples.iter().filter(|run| is_good(run)).filter_map(|run| Some((run.seed, flaw.of(run)?)));
+        let Some((seed, why)) = runs.next() else { continue };
+        let (title, runs, command) = (flaw.title(), plural(1 + runs.count() as u64, "run"), &sweep.command);
+        let effect = match points.factor(flaw) {
+            Some(factor) => format!(" cost {} % of the points of {runs} that passed", rounded((1.0 - factor) * 100.0)),
+            None => format!(", in {runs} that passed. The course's rules allow it, but it is a bug"),
+        };
+        text += &format!("\n{title}{effect}.\nSeed {seed}: {why}\nRepeat it: {command} --seed {seed}\n");
+    }
+    text
+}
+
+/// Rounds to a hundredth.
+fn rounded(score: f64) -> f64 {
+    (score * 100.0).round() / 100.0
 }
 
 /// Formats one line per metric: its median over all runs, and the grade for that median, such as full credit.

@@ -2,7 +2,7 @@
 //!
 //! ```json
 //! {"simple-1": 5, "crash-3": 10, "default": 2,
-//!  "tiers": {"bonus": 1.1, "full": 1, "partial": 0.5, "none": 0}, "early_acknowledgements": 0}
+//!  "tiers": {"bonus": 1.1, "full": 1, "partial": 0.5, "none": 0}, "early_acknowledgements": 0, "no_recovery": 0.5}
 //! ```
 //!
 //! `default` applies to all unlisted tests. Without `default`, an unlisted test is an error.
@@ -13,7 +13,7 @@ use leasekv::text;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::is_good;
+use super::{Flaw, is_good};
 use crate::config::Metric;
 use crate::verdict::samples::Sample;
 use crate::verdict::scoring::Tier;
@@ -21,7 +21,6 @@ use crate::verdict::scoring::Tier;
 /// The JSON key that gives the points for all unlisted tests.
 const DEFAULT: &str = "default";
 const TIERS: &str = "tiers";
-const EARLY: &str = "early_acknowledgements";
 /// The largest factor of a tier. It refuses a percentage that stands for a factor.
 const MAX_TIER_FACTOR: f64 = 2.0;
 /// The largest edit distance for a "did you mean" suggestion.
@@ -31,8 +30,8 @@ const MAX_TYPOS: usize = 3;
 pub struct Points {
     tests: BTreeMap<String, f64>,
     tiers: Option<TierFactors>,
-    /// The factor for a run in which a put was acknowledged before a quorum can have had it.
-    early: Option<f64>,
+    /// The factor for a run that has passed with a flaw.
+    flaws: BTreeMap<Flaw, f64>,
 }
 
 /// What each tier is worth, as a factor of the points.
@@ -81,7 +80,7 @@ impl TierFactors {
 impl Default for Points {
     /// One point for each test.
     fn default() -> Points {
-        Points { tests: BTreeMap::from([(DEFAULT.to_owned(), 1.0)]), tiers: None, early: None }
+        Points { tests: BTreeMap::from([(DEFAULT.to_owned(), 1.0)]), tiers: None, flaws: BTreeMap::new() }
     }
 }
 
@@ -97,16 +96,20 @@ impl Points {
             serde_json::from_str(text::decode(bytes)?).map_err(|error| format!("{SHAPE}: {error}"))?;
         let tiers = keys.remove(TIERS).map(TierFactors::read).transpose();
         let tiers = tiers.map_err(|what| format!("{TIERS:?}: {}", text::printable(&what)))?;
-        let early = keys.remove(EARLY).map(|value| {
+        let mut flaws = BTreeMap::new();
+        for (flaw, value) in Flaw::ALL.into_iter().filter_map(|flaw| Some((flaw, keys.remove(flaw.key())?))) {
             let factor = value.as_f64().filter(|factor| (0.0..=1.0).contains(factor));
-            factor.ok_or_else(|| format!("{EARLY:?}: {value}: expected a factor from 0 to 1"))
-        });
+            flaws.insert(
+                flaw,
+                factor.ok_or_else(|| format!("{:?}: {value}: expected a factor from 0 to 1", flaw.key()))?,
+            );
+        }
         let tests = keys.into_iter().map(|(test, value)| match value.as_f64() {
             None => Err(format!("{SHAPE}: {test:?} has {value}")),
             Some(points) if points < 0.0 => Err(format!("{test:?}: {points}: expected 0 or more points")),
             Some(points) => Ok((test, points)),
         });
-        Ok(Points { tests: tests.collect::<Result<_, _>>()?, tiers, early: early.transpose()? })
+        Ok(Points { tests: tests.collect::<Result<_, _>>()?, tiers, flaws })
     }
 
     /// Returns how many points `test` is worth.
@@ -129,7 +132,7 @@ impl Points {
             return Ok(());
         };
         let stem = name.rsplit('/').next().unwrap_or(name).trim_end_matches(".json").to_lowercase();
-        let known = tests.iter().map(String::as_str).chain([DEFAULT, TIERS, EARLY]);
+        let known = tests.iter().map(String::as_str).chain([DEFAULT, TIERS]).chain(Flaw::ALL.map(Flaw::key));
         let nearest = known.map(|it| (strsim::damerau_levenshtein(&stem, it), it)).min();
         let hint = nearest.filter(|(typos, _)| *typos <= MAX_TYPOS).map(|(_, it)| format!("; did you mean {it:?}?"));
         Err(format!("the points name {name:?}, but there is no such test{}", hint.unwrap_or_default()))
@@ -138,7 +141,7 @@ impl Points {
     /// The share of its test's points that a run earns.
     pub(super) fn share(&self, run: &Sample) -> f64 {
         match is_good(run) {
-            true => self.tier_factor(run).unwrap_or(1.0) * self.early_factor(run).unwrap_or(1.0),
+            true => self.tier_factor(run).unwrap_or(1.0) * self.flaw_factor(run),
             false => 0.0,
         }
     }
@@ -148,9 +151,14 @@ impl Points {
         self.tiers.as_ref().map(|factors| factors.mean(run.tiers))
     }
 
-    /// What is left to a run after its early acknowledgements. `None` if it has none, or they cost nothing.
-    pub(super) fn early_factor(&self, run: &Sample) -> Option<f64> {
-        self.early.filter(|factor| *factor < 1.0 && run.early_answer.is_some())
+    /// What is left to a run with this flaw. `None` if the flaw costs nothing.
+    pub(super) fn factor(&self, flaw: Flaw) -> Option<f64> {
+        self.flaws.get(&flaw).copied().filter(|factor| *factor < 1.0)
+    }
+
+    /// What is left to a run after all of its flaws.
+    pub(super) fn flaw_factor(&self, run: &Sample) -> f64 {
+        Flaw::ALL.into_iter().filter(|flaw| flaw.of(run).is_some()).filter_map(|flaw| self.factor(flaw)).product()
     }
 }
 

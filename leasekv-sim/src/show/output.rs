@@ -18,6 +18,7 @@ use crate::record::time::nanoseconds;
 use crate::trace::Violation;
 use crate::verdict::causes::Cause;
 use crate::verdict::history_check::Linearizability;
+use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use crate::verdict::report::Report;
 use crate::verdict::scoring::UNPASSABLE;
 use leasekv::text::printable;
@@ -78,7 +79,7 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
     writeln!(text, "\n{}", paint.heading("## Correctness Checks"))?;
     write_errors(text, report, "", !output_shown, paint)?;
     if report.passed_without_violation() {
-        writeln!(text, "All correct.")?;
+        writeln!(text, "{}", correctness(report))?;
     } else if report.is_excused() {
         writeln!(text, "That is the only error, and it is not the replica's fault.")?;
     }
@@ -106,6 +107,20 @@ fn write_report(text: &mut String, report: &Report, output_shown: bool, paint: P
     }
     reasons::write_hints(text, report, "", paint)?;
     write_verdict(text, report, paint)
+}
+
+/// Sums up the checks of a run that has passed. The course's rules overlook some problems.
+fn correctness(report: &Report) -> String {
+    let overlooked = [(NO_RECOVERY, DID_NOT_RECOVER), ("early_answer", "puts were acknowledged too early")];
+    let found = overlooked.into_iter().filter(|(kind, _)| report.causes.iter().any(|cause| cause.kind == *kind));
+    let found: Vec<&str> = found.map(|(_, text)| text).collect();
+    match found.is_empty() {
+        false => format!("Correct by the course's rules, but {}.", found.join(", and ")),
+        true if report.causes.iter().any(|cause| !cause.hint) => {
+            "Correct by the course's rules, in spite of that.".to_owned()
+        }
+        true => "All correct.".to_owned(),
+    }
 }
 
 /// The caveat printed below latencies if the replicas' computing time was simulated rather than measured.

@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::config::Metric;
-use crate::verdict::samples::{RunMode, Sample, Sweep};
-use crate::verdict::scoring::{Tier, UNPASSABLE};
+use crate::verdict::samples::{RunMode, Sample, Sweep, main_cause};
+use crate::verdict::scoring::Tier;
 use leasekv::text::Lines;
 
 /// The maximum number of runs in all result files together. At this limit, the results take about 5 GB of memory.
@@ -193,6 +193,8 @@ fn sample(line: Line) -> Result<Sample, String> {
     let outages = line.outages_ms.into_iter().map(ms).collect::<Result<_, _>>();
     let not_linearizable = line.linearizable == Some(false);
     let violation = line.violation;
+    let causes = line.causes.iter().map(|cause| (cause.kind.as_str(), cause.text.as_str()));
+    let is_correct = line.passed && violation.is_none() && !not_linearizable;
     Ok(Sample {
         seed: line.seed,
         values,
@@ -201,10 +203,7 @@ fn sample(line: Line) -> Result<Sample, String> {
         passed: line.passed,
         incomplete: line.incomplete || !line.warnings.is_empty(),
         early_answer: line.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
-        main_cause: match line.excused {
-            true => UNPASSABLE.to_owned(),
-            false => (line.causes.into_iter().next()).map_or_else(|| line.errors.join("; "), |cause| cause.text),
-        },
+        main_cause: main_cause(causes, is_correct, line.excused).unwrap_or_else(|| line.errors.join("; ")),
         violation: violation.or_else(|| not_linearizable.then(|| "not linearizable".to_owned())),
         doomed: line.doomed,
         request_latency: latency,

@@ -7,6 +7,7 @@
 //! | [`history_check`] | the linearizability check of the clients' history |
 //! | [`violation`] | errors that fail every run, such as broken invariants and wrong answers |
 //! | [`causes`] | the causes of a failure |
+//! | `recovery` | decides whether a correct cluster never recovered from a fault |
 //! | [`costs`] | the reasons why a metric missed the best grade |
 //! | [`report`] | a run with all of these results |
 //! | [`samples`] | the results of many runs |
@@ -22,6 +23,7 @@ pub mod costs;
 pub(crate) mod draw;
 pub mod history_check;
 pub mod noise;
+pub(crate) mod recovery;
 pub mod report;
 pub mod samples;
 pub mod scoring;

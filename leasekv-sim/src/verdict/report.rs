@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::causes::{self, Cause, RuleInput};
 use super::draw::Draw;
 use super::history_check::Linearizability;
+use super::recovery;
 use super::scoring::{Verdict, judge_by_other_rules};
 use crate::config::Config;
 use crate::record::history::HistoryEvent;
@@ -78,6 +79,9 @@ impl Report {
             linearizability: &linearizability,
         };
         let mut causes = causes::causes(&input);
+        if is_otherwise_correct && input.verdict.passed() {
+            recovery::review(&input, &run.timeline.faults, &mut causes);
+        }
         if is_otherwise_correct && !verdict.passed() && !draw.is_unpassable() {
             causes::blame_late_puts(&input, run.seed, &run.timeline.requests, &mut causes);
         }

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use super::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use super::report::Report;
 use super::scoring::{Tier, UNPASSABLE, lost_tiers};
 use super::violation::{Violation, violation};
 use crate::config::{Config, Metric};
 use crate::record::history::HistoryEvent;
 use crate::record::stats::percentile;
+
+/// Joins the excuse of a run to its main problem.
+const AND: &str = "; and ";
 
 /// The results of one run.
 #[derive(Clone, Debug)]
@@ -26,6 +30,7 @@ pub struct Sample {
     /// Whether the run ended before its time, so that its figures cover only a part of the test.
     pub incomplete: bool,
     /// The main problem found in the run, or empty if there was none. For a failed run, this says why it failed.
+    /// For any other, a cluster that never recovered comes first.
     pub main_cause: String,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
@@ -76,10 +81,12 @@ impl Sample {
             reachable: report.verdict.reachable,
             passed: report.passed() && broken.is_none(),
             incomplete: report.ended_early() || !report.complete,
-            main_cause: match report.is_excused() && broken.is_none() {
-                true => UNPASSABLE.to_owned(),
-                false => report.causes.first().map_or_else(String::new, |cause| cause.text.clone()),
-            },
+            main_cause: main_cause(
+                report.causes.iter().map(|cause| (cause.kind, cause.text.as_str())),
+                report.passed_without_violation() && broken.is_none(),
+                report.is_excused() && broken.is_none(),
+            )
+            .unwrap_or_default(),
             violation: violation(report, broken),
             early_answer: report.causes.iter().find(|it| it.kind == "early_answer").map(|it| it.text.clone()),
             doomed: report.evidence.doomed,
@@ -115,7 +122,14 @@ impl Sample {
 
     /// Whether the course would fail the run only for its draw, which no replica can pass.
     pub(crate) fn is_excused(&self) -> bool {
-        !self.passed && self.violation.is_none() && self.main_cause == UNPASSABLE
+        let rest = self.main_cause.strip_prefix(UNPASSABLE);
+        !self.passed && self.violation.is_none() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(AND))
+    }
+
+    /// Describes how the cluster never recovered, if that is the main problem of the run.
+    pub(crate) fn no_recovery(&self) -> Option<&str> {
+        let after_excuse = self.main_cause.strip_prefix(UNPASSABLE).and_then(|rest| rest.strip_prefix(AND));
+        Some(after_excuse.unwrap_or(&self.main_cause)).filter(|text| text.starts_with(DID_NOT_RECOVER))
     }
 
     /// Whether the run has not passed, and is not excused.
@@ -129,6 +143,20 @@ impl Sample {
         let clients_saw = |text: &str| ["incorrect: ", "not linearizable"].iter().any(|start| text.starts_with(start));
         let violation = self.violation.as_deref();
         violation.filter(|text| !clients_saw(text) || self.main_cause.is_empty()).unwrap_or(&self.main_cause)
+    }
+}
+
+/// Chooses [`Sample::main_cause`] from a run's causes, which are given as (kind, text).
+pub(crate) fn main_cause<'a>(
+    mut causes: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+    is_correct: bool,
+    is_excused: bool,
+) -> Option<String> {
+    match causes.clone().find(|(kind, _)| *kind == NO_RECOVERY) {
+        Some((_, text)) if is_excused => Some(format!("{UNPASSABLE}{AND}{text}")),
+        None if is_excused => Some(UNPASSABLE.to_owned()),
+        Some((_, text)) if is_correct => Some(text.to_owned()),
+        _ => causes.next().map(|(_, text)| text.to_owned()),
     }
 }
 

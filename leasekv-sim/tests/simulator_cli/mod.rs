@@ -11,4 +11,5 @@ mod files;
 mod many;
 mod messages;
 mod runs;
+mod several;
 mod usage;
