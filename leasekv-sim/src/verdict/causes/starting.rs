@@ -188,10 +188,15 @@ fn dead<'a>(input: &RuleInput<'a>, which: impl Fn(&ObservedReplica) -> bool) -> 
     dead
 }
 
+/// The last lines of a dead replica. Those of stdout count only after an exit, because a signal loses what is buffered.
+fn last_output(death: &Death) -> &[String] {
+    if death.exit_code.is_some() { &death.stderr_tail } else { stderr::split(&death.stderr_tail).0 }
+}
+
 /// Says what a replica printed before its death, with the leading punctuation: the error and its place, or else the last
 /// line of each stream.
 fn last_words(death: &Death) -> String {
-    let (on_stderr, on_stdout) = stderr::split(&death.stderr_tail);
+    let (on_stderr, on_stdout) = stderr::split(last_output(death));
     let place = |lines| stderr::place(lines).map(|it| format!("at line {} of {}", it.line, it.file));
     let error = stderr::error_line(on_stderr).unwrap_or_else(|| "nothing on stderr".to_owned());
     let printed = stderr::error_line(on_stdout).map(|line| match place(on_stdout) {
@@ -213,6 +218,6 @@ fn crash_cause(kind: &'static str, text: String, crashed: &[(&ObservedReplica, &
         let text = format!("{} exited: {}; {said}", replica.id, death.reason);
         Evidence::at(death.time, Some(replica.id), None, text)
     });
-    let words = crashed.first().map(|(_, death)| death.stderr_tail.clone());
+    let words = crashed.first().map(|(_, death)| last_output(death).to_vec());
     Cause { quote: words.unwrap_or_default(), ..Cause::new(kind, text).with_evidence(evidence, crashed.len() as u64) }
 }

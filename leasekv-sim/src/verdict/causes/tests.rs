@@ -526,16 +526,17 @@ fn a_constant_field_is_no_index() {
 fn a_crash_has_its_place_or_else_what_was_printed_on_stdout() {
     let why = |code, words: &[&str]| {
         let found = diagnose(|scene| {
-            scene.observed.replicas[2].death = Some(Death { exit_code: Some(code), ..death(s(12), words) });
+            scene.observed.replicas[2].death = Some(Death { exit_code: code, ..death(s(12), words) });
         });
         found[0].fact().split_once("12.000 s").unwrap().1.to_owned()
     };
     let traceback = ["Traceback:", "  File \"/app/raft.py\", line 3, in f", "KeyError: 'x'"];
-    assert_eq!(why(1, &traceback), " (exit status 1), at line 3 of raft.py: KeyError: 'x'");
+    assert_eq!(why(Some(1), &traceback), " (exit status 1), at line 3 of raft.py: KeyError: 'x'");
     assert_eq!(
-        why(1, &["(stdout)", "up", "'x'"]),
+        why(Some(1), &["(stdout)", "up", "'x'"]),
         " (exit status 1): nothing on stderr; it last printed on stdout: 'x'"
     );
-    let printed = why(0, &[&["(stdout)"], &traceback[..], &["bye"]].concat());
+    assert!(why(None, &["(stdout)", "up"]).ends_with("nothing on stderr"));
+    let printed = why(Some(0), &[&["(stdout)"], &traceback[..], &["bye"]].concat());
     assert!(printed.ends_with("it printed on stdout an error at line 3 of raft.py: KeyError: 'x'"), "{printed}");
 }
