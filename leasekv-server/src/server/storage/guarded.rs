@@ -15,7 +15,6 @@ use log::{error, warn};
 use super::history::{self, Extent, HISTORY, History};
 use super::read_only::LOCK;
 use crate::server::config::safeguards::Retention;
-use crate::server::process::machine;
 use leasekv::disk::Files;
 use leasekv::disk::real::RealFiles;
 
@@ -178,7 +177,8 @@ impl GuardedFiles {
     fn begin_changes(&mut self) -> io::Result<()> {
         if let Some(retention) = self.retention.take() {
             let data = &self.guard.data;
-            if let Err(error) = history::prepare(data, retention, machine::unix_time()) {
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            if let Err(error) = history::prepare(data, retention, now) {
                 return Err(io::Error::new(error.kind(), format!("{}: {error}", data.join(HISTORY).display())));
             }
             let mut live = lock(&self.guard.live);
