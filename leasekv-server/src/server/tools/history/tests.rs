@@ -34,6 +34,8 @@ struct Node {
     woken: Receiver<()>,
     /// All entries of its log, from the first on.
     log: Vec<Entry<Batch>>,
+    /// The commit index of its last write.
+    stored_commit: Index,
 }
 
 impl Node {
@@ -52,7 +54,8 @@ impl Node {
         let owner = DirectoryOwner { cluster: 1, replica: id, seed: Some(KEY_SEED) };
         let (directory, _) = Directory::open_in(files, owner, settings, |_| Ok(())).expect("a disk");
         let (wake, woken) = mpsc::channel();
-        Node { member, data, writer: Writer::start(directory, move || _ = wake.send(())), woken, log: Vec::new() }
+        let writer = Writer::start(directory, move || _ = wake.send(()));
+        Node { member, data, writer, woken, log: Vec::new(), stored_commit: Index::ZERO }
     }
 
     fn await_disk(&self, is_done: impl Fn(disk::writer::Progress) -> bool) {
@@ -94,6 +97,7 @@ impl Run {
                 node.writer.submit(write.number, jobs::jobs(&write, &codec::write_index(commit)));
                 node.await_disk(|progress| progress.durable == write.number);
                 node.member.note_durable(now, write.number);
+                node.stored_commit = commit;
             }
             self.committed.extend(node.log.iter().take(commit.0 as usize).skip(self.committed.len()).cloned());
             if self.rng.random_bool(0.004)
@@ -224,13 +228,13 @@ fn the_keys_at_every_offered_index_are_the_committed_ones() {
             run.cut_off = None;
             run.pass(150);
         }
-        let (states, directories) = (run.committed_states(), run.nodes.iter().map(|node| node.data.clone()));
-        let directories: Vec<PathBuf> = directories.collect();
+        let (states, directories) = (run.committed_states(), run.nodes.iter());
+        let directories: Vec<_> = directories.map(|node| (node.data.clone(), node.stored_commit.0 as usize)).collect();
         assert!(run.nodes.iter().any(|node| Some(&encoded(node.member.keyspace())) == states.last()), "{seed}");
         run.nodes.clear();
-        for data in &directories {
+        for (data, stored_commit) in &directories {
             let (last, its_gaps) = check(data, &states, false);
-            assert!(last + 5 >= states.len(), "seed {seed}: {data:?} ends with {last} of {}", states.len());
+            assert!(last >= *stored_commit, "seed {seed}: {data:?} ends with {last}, before {stored_commit}");
             assert_eq!(check(&data.join(HISTORY), &states, true), (last, its_gaps));
             gaps += its_gaps;
         }
