@@ -232,6 +232,11 @@ pub struct Options {
     #[arg(long, value_name = "FILE", help_heading = "Traces and reports")]
     pub(super) report: Option<PathBuf>,
 
+    /// Leave the program's source code and variables out of all files: reports, traces and results.
+    /// The terminal still shows them
+    #[arg(long, conflicts_with_all = ["check", "disk"], help_heading = "Traces and reports")]
+    pub(super) no_source: bool,
+
     /// The key that contains the term in messages between replicas. --report needs it for replicas
     /// that do not report their state
     #[arg(long, value_name = "KEY", default_value = "term", help_heading = "Traces and reports")]

@@ -23,7 +23,7 @@ use clap::error::ErrorKind;
 use super::arguments::Options;
 use super::output_files::{self, Written};
 use super::plan::ReplicaMode;
-use super::prepare::{batch_outputs, plan};
+use super::prepare::{batch_outputs, output_file, plan};
 use super::runner::{BatchStatus, Outcome};
 use super::{check, disk, merge, perform, program, runner, shrink, trace_files};
 use crate::drivers::real::children::BUILT_IN_REPLICA;
@@ -94,7 +94,7 @@ fn run(options: &Options) -> Result<u8, String> {
             return Err(format!("{path}: --from and --report need different files"));
         }
         let mut written = Written::default();
-        written.note("report", Ok(trace_files::trace_to_page(from, report, &options.term_key)?));
+        written.note("report", Ok(trace_files::draw(from, output_file(report, options)?, &options.term_key)?));
         // The report has been written, so a failure to print this confirmation does not matter.
         let _ = std::io::stdout().write_all(written.summary().as_bytes());
         return Ok(0);
@@ -118,7 +118,7 @@ fn run(options: &Options) -> Result<u8, String> {
     let outcome = match (&options.seeds, &plan.replicas) {
         _ if options.shrink => shrink::run(&plan)?,
         (Some(seeds), ReplicaMode::Embedded(_)) => perform::run(plan, seeds)?,
-        _ => runner::run(plan)?,
+        _ => runner::run_keeping(plan, !options.no_source)?,
     };
     Ok(status(&outcome))
 }

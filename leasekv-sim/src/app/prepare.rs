@@ -76,7 +76,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     let is_stand_in = options.replica.is_none() && program::chosen(None).is_none();
     let outputs = BatchOutputs {
-        report: check_writable(once[1].1)?,
+        report: check_writable(once[1].1, options)?,
         caveat: if is_stand_in { STAND_IN } else { "" },
         ..batch_outputs_with(options, false)?
     };
@@ -92,7 +92,7 @@ pub fn plan(options: &Options) -> Result<Plan, String> {
     }
     for task in &mut tasks {
         let [history, trace, report] =
-            per_task.map(|(_, path)| check_writable(path.map(|path| of_task(path, task)).as_ref()));
+            per_task.map(|(_, path)| check_writable(path.map(|path| of_task(path, task)).as_ref(), options));
         task.history = history?;
         task.trace_files = TraceFiles { trace: trace?, report: report?, term_key: options.term_key.clone() };
     }
@@ -143,11 +143,11 @@ pub fn batch_outputs(options: &Options) -> Result<BatchOutputs, String> {
 fn batch_outputs_with(options: &Options, with_report: bool) -> Result<BatchOutputs, String> {
     let baseline = options.baseline.as_deref().map(Baseline::read).transpose()?;
     Ok(BatchOutputs {
-        json: check_writable(options.json.as_ref())?,
-        report: check_writable(options.report.as_ref().filter(|_| with_report))?,
+        json: check_writable(options.json.as_ref(), options)?,
+        report: check_writable(options.report.as_ref().filter(|_| with_report), options)?,
         grades: Grades {
-            gradescope: check_writable(options.gradescope.as_ref())?.zip(Some(points(options)?)),
-            junit: check_writable(options.junit.as_ref())?,
+            gradescope: check_writable(options.gradescope.as_ref(), options)?.zip(Some(points(options)?)),
+            junit: check_writable(options.junit.as_ref(), options)?,
         },
         baseline,
         caveat: "",
@@ -168,8 +168,15 @@ fn points(options: &Options) -> Result<Points, String> {
     Ok(points)
 }
 
-fn check_writable(path: Option<&PathBuf>) -> Result<Option<OutputFile>, String> {
-    path.map(|path| OutputFile::check_writable(path)).transpose()
+fn check_writable(path: Option<&PathBuf>, options: &Options) -> Result<Option<OutputFile>, String> {
+    path.map(|path| output_file(path, options)).transpose()
+}
+
+/// Checks that a file can be written, and applies `--no-source` to it.
+pub(super) fn output_file(path: &Path, options: &Options) -> Result<OutputFile, String> {
+    let mut file = OutputFile::check_writable(path)?;
+    file.allows_source = !options.no_source;
+    Ok(file)
 }
 
 /// Returns an error if two options name the same file.

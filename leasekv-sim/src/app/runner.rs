@@ -20,7 +20,7 @@ use crate::drivers::real::watchdog::Watchdog;
 use crate::show::paint::Paint;
 use crate::show::terminal::Terminal;
 use crate::show::{output, strip, summary, table};
-use crate::trace::results;
+use crate::trace::{results, without_source};
 use crate::verdict::report::Report;
 use crate::verdict::samples::{RunMode, Sample, Sweep};
 use leasekv::text::excerpt;
@@ -58,9 +58,14 @@ pub enum BatchStatus {
 ///
 /// An error message in one line, if no more runs can be made.
 pub fn run(plan: Plan) -> Result<Outcome, String> {
+    run_keeping(plan, true)
+}
+
+/// Like [`run`]. `keeps_source` tells whether the kept traces of a series may quote the program.
+pub(super) fn run_keeping(plan: Plan, keeps_source: bool) -> Result<Outcome, String> {
     // A series shows only the worst failure of each kind in full, and `again` watches those.
     let look = if plan.is_repeated { Look::Places } else { Look::Variables };
-    with_context(|context| perform(plan, look, context))
+    with_context(|context| perform(plan, look, keeps_source, context))
 }
 
 /// Executes the planned run, and stops one of its replicas in the debugger.
@@ -76,7 +81,7 @@ pub(super) fn run_to_breakpoint(plan: Plan, breakpoint: Breakpoint) -> Result<Ou
         return Err(format!("--break: there is no replica {}. This test has 0000 to {last}", breakpoint.replica));
     }
     with_context(|context| {
-        let mut outcome = perform(plan, Look::Break(breakpoint), context)?;
+        let mut outcome = perform(plan, Look::Break(breakpoint), true, context)?;
         // The user has quit the debugger.
         if outcome.status == BatchStatus::OutputClosed && !context.terminal.is_closed() {
             outcome.status = BatchStatus::Passed;
@@ -101,7 +106,7 @@ pub(super) fn with_context(
     Ok(outcome)
 }
 
-fn perform(plan: Plan, look: Look, context: &mut RunContext<'_>) -> Result<Outcome, String> {
+fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<'_>) -> Result<Outcome, String> {
     let started = Instant::now();
     let total = plan.tasks.len();
     let is_python = matches!(plan.replicas, ReplicaMode::Python(..));
@@ -131,6 +136,7 @@ fn perform(plan: Plan, look: Look, context: &mut RunContext<'_>) -> Result<Outco
         replicas: &plan.replicas,
         json: plan.outputs.json.map(IncrementalFile::new),
         worst_runs: WorstRuns::new(plan.failed_runs_directory),
+        keeps_source,
         failed: Vec::new(),
         complete: 0,
         all_good: true,
@@ -256,6 +262,8 @@ struct ResultCollector<'p> {
     replicas: &'p ReplicaMode,
     json: Option<IncrementalFile>,
     worst_runs: WorstRuns,
+    /// Whether the traces of the worst runs may quote the program.
+    keeps_source: bool,
     /// Failed runs of Python replicas. They are rerun later, to check that the failures are reproducible.
     failed: Vec<again::FailedRun>,
     /// The number of runs that have a result, that is, were not interrupted.
@@ -300,6 +308,7 @@ impl ResultCollector<'_> {
         if let Some(json) = &mut self.json {
             let command = &circumstances.command;
             let line = results::json_line(&report, self.way.is_virtual, command, violation.as_deref());
+            let line = if json.allows_source() { line } else { without_source::json_line(&line) };
             json.append(&line, &mut self.written);
         }
         if let Some(trace) = &trace
@@ -310,6 +319,7 @@ impl ResultCollector<'_> {
         }
         if let Some(trace) = trace.filter(|_| self.is_repeated) {
             let cause = output::cause(&report, violations.first());
+            let trace = if self.keeps_source { trace } else { without_source::trace(&trace) };
             self.worst_runs.record(&report, &cause, &trace, &mut self.written);
         }
         let mut sample = Sample::of(&report, broken_invariant.as_ref());
