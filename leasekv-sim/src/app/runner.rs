@@ -151,10 +151,7 @@ fn perform(plan: Plan, look: Look, keeps_source: bool, context: &mut RunContext<
     let is_debugged = matches!(look, Look::Break(_));
     run_all_looking(plan.tasks, settings, look, context, |terminal, made| {
         match is_debugged && made.was_interrupted() {
-            true => terminal.text(format!(
-                "The run was ended at {:.3} s, without a verdict.\n",
-                made.report.duration.as_secs_f64()
-            )),
+            true => terminal.text("The run was ended in the debugger, without a verdict.\n".to_owned()),
             false => collector.record(made, terminal),
         }
     })?;

@@ -14,6 +14,8 @@ use tempfile::TempDir;
 
 use crate::needs::{self, Need, trials};
 
+mod watching;
+
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let python = Need::program("python3");
     let mut all = Vec::from(trials!(
@@ -42,13 +44,14 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
         python,
         [
             a_seed_repeats_the_run_of_each_style_of_replica,
-            a_storm_that_lasts_is_slowed_down_and_not_repeated,
+            a_storm_that_lasts_is_slowed_down_and_only_replayed_to_be_watched,
             ctrl_c_is_no_crash_of_a_replica
         ]
     );
     all.extend(long.map(needs::long));
     let oldest = Need::probe("Python 3.8 from .ci/install", Command::new(oldest_python().join("python3")).arg("-V"));
     all.extend(trials!(oldest, [the_oldest_python_repeats_runs_and_behaves_as_in_real_time]));
+    all.extend(watching::trials());
     all
 }
 
@@ -209,12 +212,12 @@ fn a_storm_after_a_crash_ends_early() {
     assert!(result["warnings"][0].as_str().unwrap().contains("5000 retries after the run had failed"), "{result:#}");
 }
 
-fn a_storm_that_lasts_is_slowed_down_and_not_repeated() {
+fn a_storm_that_lasts_is_slowed_down_and_only_replayed_to_be_watched() {
     let (output, folder) = play("redirecting.py", &["--seed", "1", "--json", "r.jsonl"]);
     let result: Value = serde_json::from_slice(&fs::read(folder.path().join("r.jsonl")).unwrap()).unwrap();
     assert_eq!((&result["passed"], &result["incomplete"]), (&false.into(), &false.into()), "{output:?}");
     assert!((20_000..45_000).contains(&result["redirects"].as_u64().unwrap()), "{result:#}");
-    assert_eq!(fs::read_to_string(folder.path().join("starts")).unwrap().lines().count(), 5);
+    assert_eq!(fs::read_to_string(folder.path().join("starts")).unwrap().lines().count(), 2 * 5);
 }
 
 fn all_tests_get_a_seed_before_any_gets_the_next() {

@@ -103,3 +103,19 @@ fn read_lines() -> Receiver<Vec<u8>> {
     });
     receiver
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_breakpoint_is_read_as_people_type_it() {
+        for text in ["0004@10.19", "4@10.190", "0004@10.19s", " 0004 @ 10.19 s"] {
+            let expected = Breakpoint { replica: Id(4), time: Duration::from_millis(10_190) };
+            assert_eq!(Breakpoint::parse(text), Ok(expected), "{text}");
+        }
+        for text in ["", "0004", "@1", "0004@", "00004@1", "g@1", "é@1", "4@-1", "4@nan", "4@inf", "4@1e99", "4@1@2"] {
+            assert!(Breakpoint::parse(text).is_err(), "{text}");
+        }
+    }
+}

@@ -37,6 +37,25 @@ class _Console:
 class _Pdb(pdb.Pdb):
     """A debugger that steps only through the program's own code."""
 
+    # It opens at a line, and not at the call, return or exception that may come before.
+    is_open = False
+
+    def user_line(self, frame: FrameType) -> None:
+        self.is_open = True
+        super().user_line(frame)
+
+    def user_call(self, frame: FrameType, argument_list: Any) -> None:
+        if self.is_open:
+            super().user_call(frame, argument_list)
+
+    def user_return(self, frame: FrameType, return_value: Any) -> None:
+        if self.is_open:
+            super().user_return(frame, return_value)
+
+    def user_exception(self, frame: FrameType, exc_info: Any) -> None:
+        if self.is_open:
+            super().user_exception(frame, exc_info)
+
     def stop_here(self, frame: FrameType) -> bool:
         return is_program(frame.f_code.co_filename) and super().stop_here(frame)
 
@@ -68,7 +87,9 @@ class Debugger(Places):
 
     def stop(self, frame: FrameType, why: str) -> None:
         """Stops at the program's next line."""
-        self.debugger(why).set_trace(_own_frame(frame))
+        debugger = self.debugger(why)
+        debugger.set_trace(_own_frame(frame))
+        debugger.set_step()  # since Python 3.13, it would stop in the middle of the line
 
     def sent(self, frame: FrameType, datagram: bytes, queued: int = 0) -> None:
         super().sent(frame, datagram)
@@ -97,7 +118,7 @@ class Debugger(Places):
         super().is_stopped(frame, since, is_for_socket, has_timeout)
         if self.moment is not None and self.bench.stopped_at >= self.moment:
             self.bench.now = self.moment
-            self.inspect(f"in a wait that began at {since / 1e9:.6f} s and does not end", _own_frame(frame), None)
+            self.inspect(f"in its last wait, which began at {since / 1e9:.6f} s", _own_frame(frame), None)
 
     def ends(self) -> None:
         super().ends()

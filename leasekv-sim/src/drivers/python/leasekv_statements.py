@@ -26,11 +26,11 @@ if sys.version_info < (3, 10):
 class Target(NamedTuple):
     """An object that a statement may change."""
 
-    # A name and its attributes, such as `self.log`.
+    # A name and its attributes or keys, such as `self.log`.
     path: tuple[str, ...]
     # Whether the object lies somewhere inside what the path names, as in `self.log[i]`.
     is_inside: bool
-    # The attribute that is assigned, if it is known.
+    # The attribute or key that is assigned, if it is known.
     attribute: str | None = None
 
 
@@ -90,12 +90,21 @@ def _mangled(name: str, scope: _Scope) -> str:
     return f"_{scope.owner.lstrip('_')}{name}" if is_private else name
 
 
+def _key(node: ast.Subscript) -> str | None:
+    """The string in a subscript such as `state["log"]`."""
+    index = node.slice if sys.version_info >= (3, 9) else getattr(node.slice, "value", None)
+    return index.value if isinstance(index, ast.Constant) and isinstance(index.value, str) else None
+
+
 def _targets(node: ast.AST, scope: _Scope, attribute: str | None = None) -> list[Target]:
     path: list[str] = []
     is_inside = False
     while not isinstance(node, ast.Name):
         if isinstance(node, ast.Attribute):
             path.append(_mangled(node.attr, scope))
+            node = node.value
+        elif isinstance(node, ast.Subscript) and _key(node):
+            path.append(_key(node) or "")
             node = node.value
         elif isinstance(node, (ast.Subscript, ast.Call)):
             path, is_inside = [], True
@@ -115,8 +124,10 @@ def _add_effects(statement: Statement, nodes: Iterable[ast.AST], scope: _Scope) 
                 (statement.nonlocals if node.id in scope.nonlocals else statement.locals).append(node.id)
         elif isinstance(node, ast.Attribute) and is_stored:
             statement.targets += _targets(node.value, scope, _mangled(node.attr, scope))
+        elif isinstance(node, ast.ClassDef) and scope.function == "<module>":
+            statement.globals.append(node.name)
         elif isinstance(node, ast.Subscript) and is_stored:
-            statement.targets += _targets(node.value, scope)
+            statement.targets += _targets(node.value, scope, _key(node))
         elif isinstance(node, ast.AugAssign) and not isinstance(node.value, ast.Constant):
             statement.targets += _targets(node.target, scope)
         elif isinstance(node, ast.Call):
@@ -139,6 +150,8 @@ class Outline:
             self.add_block(ast.parse(text or "").body, _Scope())
         except (SyntaxError, ValueError, RecursionError):
             self.statements, self.branches = {}, []
+        # The globals that the file assigns, in its order. Imports and functions are not among them.
+        self.globals = dict.fromkeys(name for it in self.statements.values() for name in it.globals)
 
     def add_block(self, block: list[Any], scope: _Scope) -> None:
         for node in block:

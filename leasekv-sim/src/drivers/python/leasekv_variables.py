@@ -7,9 +7,11 @@ opens that object's namespace: `self.state` gives `self.state.votes`. An object 
 from __future__ import annotations
 
 import enum
+import re
 import types
+import weakref
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Protocol
 
 from leasekv_places import Places, encode, members_of, name_of
 from leasekv_queues import Queues
@@ -18,6 +20,8 @@ from leasekv_values import ANY, MAX_DEPTH, Copier, Copy, edit, is_own_class, kin
 MAX_VARIABLES = 2_000
 # Objects are named down to this depth, as in `self.state.log.entries`. Deeper ones are values.
 MAX_NESTING = 3
+# The most keys of a dict whose entries are named, as in `state['log']`.
+MAX_RECORD = 60
 # After this many changes without a send or read, only the last change of a number is noted. A clock is such a number.
 RESTLESS = 4
 # Once the notes on a variable that keeps being replaced have this many characters, containers in it are left out.
@@ -25,8 +29,13 @@ BULKY = 200_000
 # An object gets its name from the root of the lowest rank that leads to it.
 SELF, GLOBAL, LOCAL = range(3)
 MISSING = object()
-# Gives the number of the stack that made a change, or 0.
-Blame = Callable[[], int]
+# A name that a person has chosen, unlike the clients' random keys and MIDs.
+_NAME = re.compile(r"[a-z_]+([A-Z][a-z]+)*|[A-Z_]+")
+
+
+class Blame(Protocol):
+    def __call__(self) -> int:
+        """The number of the stack that made a change, or 0."""
 
 
 def nobody() -> int:
@@ -41,6 +50,8 @@ class Namespace:
         self.value: object = None
         self.parent: Variable | None = None
         self.nesting = 0
+        # While an object is being named: the stacks that set its attributes before.
+        self.early: dict[str, int] = {}
 
 
 class Variable:
@@ -56,18 +67,31 @@ class Variable:
         self.replaced_size = 0
 
 
-def _is_state(space: Namespace, key: str, value: object) -> bool:
-    """Whether a name is a variable, and not an import, a definition or one of Python's own."""
-    if type(key) is not str or key[:2] == "__" == key[-2:] or key == "self" and space.scope == "local":
+def _is_definition(key: str, value: object) -> bool:
+    return issubclass(type(value), type) and name_of(value) == key
+
+
+def _is_state(space: Namespace, key: str, value: Any) -> bool:
+    """Whether a name is a variable, and not a method, a library's object or one of Python's own."""
+    if key[:2] == "__" == key[-2:] or key == "self" and space.scope == "local":
         return False
-    if space.scope == "attribute" and not issubclass(type(space.value), type):
+    if _is_definition(key, value):
+        return space.scope == "global" and is_own_class(value) and not issubclass(value, enum.Enum)
+    is_in_class = issubclass(type(space.value), type)
+    if space.scope == "attribute" and not is_in_class:
         return True
+    if is_in_class and (type(value) is types.FunctionType or key.startswith(("_abc_", "_field"))):
+        return False
     kind = kind_of(value)
-    if issubclass(type(value), type):
-        return space.scope == "global" and is_own_class(value) and not issubclass(value, enum.Enum)  # type: ignore[arg-type]
-    if type(value) is types.FunctionType:
-        return value.__name__ != key and space.scope != "attribute" and not space.prefix
-    return key[:4] != "_abc" and (kind.shape != "plain" or kind.read(value) != (f"<{kind.name}>",))
+    return kind.shape != "plain" or kind.read(value) != (f"<{kind.name}>",)
+
+
+def _is_record(value: Any) -> bool:
+    """Whether a value is a dict that serves as an object, such as `{"term": 0, "log": []}`, and is no message."""
+    if type(value) is not dict or not 1 < len(value) <= MAX_RECORD:
+        return False
+    has_names = all(type(key) is str and _NAME.fullmatch(key) and key not in ("src", "dst", "type") for key in value)
+    return has_names and any(kind_of(it).shape in ("list", "dict") for it in value.values())
 
 
 class Variables:
@@ -81,8 +105,8 @@ class Variables:
         self.owners: dict[int, dict[Variable, None]] = {}
         self.numbers: dict[tuple[str, str], int] = {}
         self.living: set[tuple[str, str]] = set()
-        # The stacks that set attributes of objects without a name since the last turn, with the objects.
-        self.early: dict[tuple[int, str], tuple[int, object]] = {}
+        # Objects without a name, by their address, and the stacks that set their attributes since the last turn.
+        self.early: dict[int, tuple[Callable[[], object], dict[str, int]]] = {}
         # The number of sends and reads so far, and the notes that wait for the next one.
         self.events = 0
         self.deferred: dict[Variable, str] = {}
@@ -96,14 +120,15 @@ class Variables:
     def add_self(self, value: object) -> Namespace:
         """Names an object `self`, even if it has another name."""
         space = Namespace("self.", "attribute", SELF, dict)
-        self.bind(space, value)
-        return self.add_root(space)
+        self.roots.append(space)
+        self.bind(space, value, nobody)
+        return space
 
     def remove_root(self, space: Namespace) -> None:
         self.roots.remove(space)
         self.close(space, nobody)
 
-    def bind(self, space: Namespace, value: object) -> None:
+    def bind(self, space: Namespace, value: Any, blame: Blame) -> None:
         """Makes `space` the namespace of an object or class, which loses any other."""
         other = self.named.get(id(value))
         if other and other.parent:
@@ -113,12 +138,28 @@ class Variables:
         self.named[id(value)] = space
         space.value = value
         read = members_of if issubclass(type(value), type) else kind_of(value).read
-        space.read = lambda: read(value)
+        space.read = (lambda: value) if type(value) is dict else lambda: read(value)
+        space.early = self.early_stacks(value)
+        self.compare_space(space, None, blame)
+        space.early = {}
+        self.early.pop(id(value), None)
+
+    def early_stacks(self, value: object) -> dict[str, int]:
+        entry = self.early.get(id(value))
+        if not entry or entry[0]() is not value:
+            # The program frees its objects when it would, unless their class has no weak references.
+            try:
+                entry = weakref.ref(value), {}
+            except TypeError:
+                entry = lambda: value, {}
+            self.early[id(value)] = entry
+        return entry[1]
 
     def close(self, space: Namespace, blame: Blame) -> None:
-        for variable in list(space.variables.values()):
+        if space.value is not None:
             # If the object gets another name, its attributes keep their lines.
-            self.early.setdefault((id(space.value), variable.key), (variable.stack, space.value))
+            self.early_stacks(space.value).update((key, it.stack) for key, it in space.variables.items())
+        for variable in list(space.variables.values()):
             self.remove(variable, blame)
         self.named.pop(id(space.value), None)
 
@@ -133,7 +174,7 @@ class Variables:
         variable.copy = None
 
     def create(self, space: Namespace, key: str) -> Variable:
-        name = space.prefix + key
+        name = f"{space.prefix[:-1]}[{key!r}]" if type(space.value) is dict else space.prefix + key
         # Two running functions may have locals of the same name.
         while (name, space.scope) in self.living:
             name += "'"
@@ -156,7 +197,7 @@ class Variables:
             self.remove(gone, blame)
         for key, value in list(values.items()):
             self.compare(space, key, value, changed, blame)
-            variable = space.variables.get(key)
+            variable = space.variables.get(key) if type(key) is str else None
             if variable and variable.inner:
                 self.compare_space(variable.inner, changed, blame)
 
@@ -172,7 +213,7 @@ class Variables:
         elif space:
             self.compare_space(space, ANY if is_inside else None, blame)
         elif attribute and kind_of(value).shape == "object" and len(self.early) < MAX_VARIABLES:
-            self.early[address, attribute] = blame(), value
+            self.early_stacks(value)[attribute] = blame()
         owners = self.owners.get(address)
         for variable in list(owners) if owners else ():
             if not variable.copy:
@@ -183,6 +224,8 @@ class Variables:
             self.compare(variable.space, variable.key, own, changed, blame)
 
     def compare(self, space: Namespace, key: str, value: object, changed: object, blame: Blame) -> None:
+        if type(key) is not str:
+            return
         variable = space.variables.get(key)
         if value is MISSING:
             if variable:
@@ -194,9 +237,12 @@ class Variables:
             variable = self.create(space, key)
         old = variable.copy
         kind = kind_of(value)
-        is_definition = issubclass(type(value), type) and name_of(value) == key
-        if is_definition or kind.shape == "object" and space.nesting < MAX_NESTING:
-            if not is_definition and not (old and old.value is value):
+        is_new = not (old and old.value is value)
+        is_definition = space.scope == "global" and _is_definition(key, value)
+        # What a dict is when a variable gets it, it stays.
+        is_record = _is_record(value) if is_new else type(value) is dict and old is not None and old.parts is None
+        if is_definition or (is_record or kind.shape == "object") and space.nesting < MAX_NESTING:
+            if is_new and not is_definition:
                 self.update(variable, Copy(value, (kind.name,)), blame)
             self.open(variable, value, blame)
             return
@@ -222,6 +268,9 @@ class Variables:
         space, inner = variable.space, variable.inner
         if inner and inner.value is value:
             return
+        if inner and (type(value) is dict) != (type(inner.value) is dict):
+            self.close(inner, blame)
+            inner = None
         other = self.named.get(id(value))
         if other and other.rank <= space.rank:
             if inner:
@@ -231,15 +280,14 @@ class Variables:
         if not inner:
             inner = variable.inner = Namespace(variable.name + ".", "attribute", space.rank, dict)
             inner.parent, inner.nesting = variable, space.nesting + 1
-        self.bind(inner, value)
-        self.compare_space(inner, None, blame)
+        self.bind(inner, value, blame)
 
     def update(self, variable: Variable, new: Copy, blame: Blame) -> None:
         old, variable.copy = variable.copy, new
         if old and old.data == new.data:
             return
-        early = self.early.pop((id(variable.space.value), variable.key), None) if self.early else None
-        variable.stack = early[0] if early else blame()
+        early = variable.space.early
+        variable.stack = early[variable.key] if variable.key in early else blame()
         if variable.changes_since != self.events:
             variable.changes, variable.changes_since = 0, self.events
         variable.changes += 1

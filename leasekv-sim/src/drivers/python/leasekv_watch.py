@@ -10,18 +10,21 @@ import opcode
 import sys
 import time
 from collections.abc import Callable
+from itertools import islice
 from types import FrameType, ModuleType
 from typing import Any
 
 from leasekv_places import Places, describe, is_idle, is_program, members_of, name_of, read_source
 from leasekv_statements import Outline, Statement, Target
 from leasekv_values import ANY, kind_of
-from leasekv_variables import GLOBAL, LOCAL, MISSING, Namespace, Variables
+from leasekv_variables import GLOBAL, LOCAL, MISSING, Blame, Namespace, Variables
 
 # Tracing stops this many calls before the recursion limit, so that the program reaches the limit where it would.
 HEADROOM = 120
 # The most functions whose locals are watched at one time.
 MAX_WATCHED_CALLS = 16
+# The oldest coroutines, in which state is looked for.
+MAX_SUSPENDED = 64
 MAX_EXCEPTIONS = 200
 # The most notes in one turn.
 MAX_NOTES = 100_000
@@ -93,11 +96,11 @@ class _Call:
                 if call.space and name in call.frame.f_code.co_cellvars:
                     variables.compare_key(call.space, name, blame)
         for name in statement.globals:
-            variables.compare_key(watch.module(frame.f_globals), name, blame)
+            watch.compare_global(frame.f_globals, name, blame)
         for target in statement.targets:
             self.settle_target(target, blame)
 
-    def settle_target(self, target: Target, blame: Callable[[], int]) -> None:
+    def settle_target(self, target: Target, blame: Blame) -> None:
         watch, name = self.watch, target.path[0]
         value = self.frame.f_locals.get(name, MISSING) if self.flags & _FUNCTION else MISSING
         if value is MISSING:
@@ -110,8 +113,7 @@ class _Call:
                 return
             value = inner
         if type(value) is ModuleType:
-            if target.attribute and id(vars(value)) in watch.modules:
-                watch.variables.compare_key(watch.module(vars(value)), target.attribute, blame)
+            watch.compare_global(vars(value), target.attribute or "", blame)
         elif value is not MISSING:
             watch.variables.touch(value, target.is_inside, target.attribute, blame)
 
@@ -136,7 +138,9 @@ class _Call:
 
 
 def _attribute(value: object, name: str) -> object:
-    """An attribute that is stored in an object, a class or a module, or `MISSING`."""
+    """An attribute that is stored in an object, a class or a module, the entry of a dict, or `MISSING`."""
+    if type(value) is dict:
+        return value.get(name, MISSING)
     if type(value) is ModuleType:
         return vars(value).get(name, MISSING)
     if issubclass(type(value), type):
@@ -203,7 +207,7 @@ class Watch(Places):
         code = frame.f_code
         name = code.co_name
         if name == "<module>":
-            self.module(frame.f_globals)
+            self.add_module(frame.f_globals, outline)
         elif name[0] == "<" or not code.co_flags & _FUNCTION:
             # Comprehensions, lambdas and the bodies of classes count as part of their statement.
             return None
@@ -222,12 +226,18 @@ class Watch(Places):
             self.is_on = self.follows_turns = False
             self.notes.append('"full"' if type(error) is OverflowError else '"lost"')
 
-    def module(self, names: dict[str, Any]) -> Namespace:
+    def add_module(self, names: dict[str, Any], outline: Outline) -> None:
         if id(names) not in self.modules:
             name = names.get("__name__")
             prefix = f"{name}." if type(name) is str and name != "__main__" else ""
-            self.modules[id(names)] = self.variables.add_root(Namespace(prefix, "global", GLOBAL, lambda: names))
-        return self.modules[id(names)]
+            space = Namespace(
+                prefix, "global", GLOBAL, lambda: {it: names[it] for it in outline.globals if it in names}
+            )
+            self.modules[id(names)] = self.variables.add_root(space)
+
+    def compare_global(self, names: dict[str, Any], name: str, blame: Blame) -> None:
+        if id(names) in self.modules:
+            self.variables.compare_key(self.modules[id(names)], name, blame)
 
     def runs_first(self, statement: Statement) -> None:
         self.statements_run += 1
@@ -297,8 +307,9 @@ class Watch(Places):
         calls, variables = self.calls(frame), self.variables
         for call in calls[-1:]:
             call.settle()
-        self.choose_main([*calls, *self.suspended])
-        self.choose_locals(calls)
+        suspended = list(islice(self.suspended, MAX_SUSPENDED))
+        self.choose_main(calls + suspended)
+        self.choose_locals(calls, suspended)
         is_deep = self.turns % DEEP_EVERY == 0
         if is_deep or variables.events != self.events_at_turn:
             variables.compare_all(ANY if is_deep else None)
@@ -323,9 +334,9 @@ class Watch(Places):
         if objects and not (self.had_main and id(objects[0]) in self.variables.named):
             self.main, self.had_main = self.variables.add_self(objects[0]), True
 
-    def choose_locals(self, calls: list[_Call]) -> None:
+    def choose_locals(self, calls: list[_Call], suspended: list[_Call]) -> None:
         """Watches the locals of the functions that wait in a loop, and of their callers."""
-        for waiting in (calls, list(self.suspended)):
+        for waiting in (calls, suspended):
             loops = [at for at, call in enumerate(waiting) if call.statement and call.statement.is_in_loop]
             lasting = waiting[: loops[-1] + 1] if loops else []
             # The first coroutine usually is the program's `main`.

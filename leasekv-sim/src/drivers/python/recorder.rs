@@ -284,3 +284,75 @@ impl Recorder {
 fn next_order(replica: &Replica) -> Order {
     replica.sends.len() + replica.reads.len()
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    const NOTES: &str = r#"{"source":["raft.py","x"]}
+{"stack":[[0,7,"send"],[0,9,"run"]]}
+{"variable":["self.log","attribute"]}
+{"change":[1,0,1,{"set":["list","list",[]]}]}
+{"read":[2,10,1]}
+{"change":[3,0,1,{"splice":[0,0,[["dict","dict",["term",["1"]]],["object","Entry",["key","a"]]]]}]}
+{"send":[1,1,0]}
+{"caught":[4,"KeyError: 1",1,3]}
+{"branch":[[0,9,"run"],10,11,5,1,4,null]}
+{"ending":[4,"KeyError: 1",1,false]}"#;
+
+    fn play(recorder: &mut Recorder, notes: &[u8]) -> Range<usize> {
+        recorder.note_start(0, Duration::ZERO);
+        recorder.note_delivered(0, Rc::from(&b"request"[..]), Some(5));
+        recorder.note_turn(0, Duration::ZERO, notes, &vec![(Duration::ZERO, b"answer".to_vec()); 3])
+    }
+
+    #[test]
+    fn notes_become_sends_reads_and_values() {
+        let mut recorder = Recorder::new(1);
+        assert_eq!(play(&mut recorder, NOTES.as_bytes()), 0..3);
+        recorder.note_handled((0, 1), Duration::ZERO, 6..8, None);
+        let sight = recorder.finish();
+        let replica = &sight.replicas[0];
+        let send = sight.send_of_message(Id(0), 7).unwrap();
+        assert_eq!((send.order, sight.stacks[send.stack][1].line), (2, 9));
+        assert_eq!((&*replica.reads[0].text, replica.reads[0].size), ("request", 10));
+        let log = |order| replica.values_at(order)[0].as_ref().unwrap().to_string();
+        assert_eq!([log(0), log(2)], ["[]", "[{'term': 1}, Entry(key='a')]"]);
+        let [ending] = replica.exceptions.as_slice() else { panic!("{replica:?}") };
+        assert_eq!((ending.count, ending.is_caught, ending.is_last), (3, false, true));
+    }
+
+    #[test]
+    fn a_restart_ends_the_variables_and_keeps_the_branches() {
+        let mut recorder = Recorder::new(1);
+        play(&mut recorder, NOTES.replace("null", "4").as_bytes());
+        assert_eq!(play(&mut recorder, NOTES.as_bytes()), 3..6);
+        recorder.note_start(0, Duration::from_secs(1));
+        let sight = recorder.finish();
+        assert_eq!((sight.sources.len(), sight.stacks.len()), (1, 2));
+        assert_eq!(sight.replicas[0].values_at(Order::MAX), [None]);
+        let [branch] = sight.replicas[0].branches.as_slice() else { panic!("{sight:?}") };
+        assert_eq!((branch.tests, branch.last_run), (10, Some(Duration::from_nanos(4))));
+    }
+
+    #[test]
+    fn damaged_notes_name_nothing_that_does_not_exist() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..500 {
+            let mut notes = NOTES.as_bytes().to_vec();
+            for _ in 0..3 {
+                let at = rng.random_range(0..notes.len());
+                notes[at] = b"0129[],\"\n\xff"[rng.random_range(0..10)];
+            }
+            let mut recorder = Recorder::new(1);
+            play(&mut recorder, &notes);
+            let sight = recorder.finish();
+            sight.replicas[0].values_at(Order::MAX);
+            assert!(sight.stacks.iter().flatten().all(|it| it.source < sight.sources.len()));
+            assert!(sight.replicas[0].sends.iter().all(|it| it.stack < sight.stacks.len()));
+        }
+    }
+}

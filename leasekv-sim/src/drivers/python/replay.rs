@@ -132,3 +132,52 @@ impl Watched {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const VARIABLE: &str = "{\"variable\":[\"term\",\"global\"]}\n";
+
+    /// Replays a run in which one replica sent `hello`, and used a second of processor time.
+    fn replay(sent: &[&str], notes: &str, bytes: usize) -> Sight {
+        let datagram = |text: &&str| (Duration::ZERO, text.as_bytes().to_vec());
+        let mut first = Recorder::new(1);
+        first.note_turn(0, Duration::ZERO, b"", &[datagram(&"hello")]);
+        first.note_handled((0, 0), Duration::ZERO, 0..0, None);
+        let mut first = first.finish();
+        let mut replay = Replay::new(&first, Duration::MAX, SECOND);
+        let mut recorder = replay.recorder();
+        let sent: Vec<_> = sent.iter().map(datagram).collect();
+        recorder.note_turn(0, SECOND, format!("{VARIABLE}{notes}").as_bytes(), &sent);
+        replay.check_turn(&recorder, 0, SECOND, bytes);
+        replay.finish(recorder.finish(), SECOND).add_to(&mut first);
+        first
+    }
+
+    #[test]
+    fn a_replay_with_other_messages_is_discarded() {
+        for sent in [&["hi"][..], &["hello", "hello"], &[]] {
+            let sight = replay(sent, "", 0);
+            assert_eq!((sight.gaps, sight.watched_until), (vec![Gap::Differs], None), "{sent:?}");
+            assert_eq!(sight.replicas[0].variables, []);
+        }
+    }
+
+    #[test]
+    fn at_a_limit_the_earlier_variables_stay() {
+        let cases = [
+            (r#"{"used":18000000000}"#, MAX_BYTES, None),
+            (r#"{"used":18000000001}"#, 0, Some(Gap::Time(SECOND))),
+            ("", MAX_BYTES + 1, Some(Gap::Size(SECOND))),
+            (r#""full""#, 0, Some(Gap::Size(SECOND))),
+            (r#""lost""#, 0, Some(Gap::Lost(SECOND))),
+        ];
+        for (notes, bytes, gap) in cases {
+            let sight = replay(&["hello"], notes, bytes);
+            assert_eq!((sight.gaps, sight.watched_until), (Vec::from_iter(gap), Some(SECOND)), "{notes}");
+            assert_eq!(sight.replicas[0].variables.len(), 1);
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Tests of the watched replay and of `--break`. `scenarios.py` has the details of what is seen.
+
+use std::fs;
+use std::io::Write;
+use std::process::{Command, Output, Stdio};
+
+use tempfile::TempDir;
+
+use super::{CONFIG, DEBUGGER_SCRIPT, oldest_python, play, replica, text};
+use crate::needs::{Need, trials};
+
+pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
+    let python = Need::program("python3");
+    let mut all = Vec::from(trials!(
+        python,
+        [
+            programs_of_each_style_are_seen,
+            a_series_watches_only_its_worst_failure,
+            the_report_of_a_failure_has_the_variables,
+            the_debugger_takes_piped_commands_and_changes_no_message,
+            the_debugger_works_in_a_terminal,
+            a_breakpoint_that_cannot_be_reached_is_explained,
+        ]
+    ));
+    let oldest = Need::probe("Python 3.8 from .ci/install", Command::new(oldest_python().join("python3")).arg("-V"));
+    all.extend(trials!(oldest, [programs_of_each_style_are_seen_in_the_oldest_python]));
+    all
+}
+
+fn check_scenarios(mut python: Command) {
+    let output = python.arg("-B").arg(replica("watching/scenarios.py")).output().unwrap();
+    assert!(output.status.success(), "{}", text(&output.stderr));
+}
+
+fn programs_of_each_style_are_seen() {
+    check_scenarios(Command::new("python3"));
+}
+
+fn programs_of_each_style_are_seen_in_the_oldest_python() {
+    check_scenarios(Command::new(oldest_python().join("python3")));
+}
+
+/// A folder with a `short.json` that has few requests.
+fn brief_test() -> TempDir {
+    let folder = TempDir::new().unwrap();
+    let config = CONFIG.replace(r#""requests": 60"#, r#""requests": 20"#);
+    fs::write(folder.path().join("short.json"), config).unwrap();
+    folder
+}
+
+fn a_series_watches_only_its_worst_failure() {
+    let (output, folder) = play("recorded.py", &["--seeds", "2"]);
+    let starts = fs::read_to_string(folder.path().join("starts")).unwrap();
+    assert_eq!(starts.matches("watched").count(), 5, "{output:?}");
+    assert_eq!(text(&output.stdout).matches("played again with its variables watched:\nWhy: ").count(), 1);
+}
+
+fn the_report_of_a_failure_has_the_variables() {
+    let (output, folder) = play("recorded.py", &["--seed", "1", "--report", "page"]);
+    assert!(!text(&output.stdout).contains("differently"), "{output:?}");
+    assert!(fs::read_to_string(folder.path().join("page")).unwrap().contains("goodbye"));
+}
+
+/// Plays `plain.py` with these arguments, and types `commands`.
+fn debug(folder: &TempDir, arguments: &[&str], commands: &str) -> Output {
+    let mut bench = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+        .args(["short.json", "--seed", "1", "-r"])
+        .arg(replica("plain.py"))
+        .args(arguments)
+        .current_dir(folder)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    bench.stdin.take().unwrap().write_all(commands.as_bytes()).unwrap();
+    bench.wait_with_output().unwrap()
+}
+
+fn the_debugger_takes_piped_commands_and_changes_no_message() {
+    let folder = brief_test();
+    let plain = debug(&folder, &["--virtual", "--trace", "plain"], "");
+    let arguments = ["--virtual", "--trace", "stopped", "--break", "0000@5.5"];
+    let stopped = debug(&folder, &arguments, "p self.id * 2\nn\nn\nn\nc\n");
+    let said = text(&stopped.stdout);
+    for part in ["0000 is stopped at 5.5", "common.py(", "(Pdb) p self.id * 2\n'00000000'\n"] {
+        assert!(said.contains(part), "{part:?} is not in {said}");
+    }
+    assert_eq!(stopped.status.code(), plain.status.code());
+    let trace = |name| fs::read_to_string(folder.path().join(name)).unwrap();
+    assert!(trace("plain") == trace("stopped"));
+
+    for commands in ["q\n", ""] {
+        let ended = debug(&folder, &["--virtual", "--break", "0003@0.5"], commands);
+        assert!(text(&ended.stdout).ends_with("without a verdict.\n"), "{ended:?}");
+        assert_eq!(ended.status.code(), Some(0));
+    }
+}
+
+fn the_debugger_works_in_a_terminal() {
+    let folder = brief_test();
+    let output = Command::new("python3")
+        .args(["-c", DEBUGGER_SCRIPT, env!("CARGO_BIN_EXE_leasekv-sim"), "short.json"])
+        .args(["--virtual", "--seed", "1", "--break", "0002@1", "-r"])
+        .arg(replica("plain.py"))
+        .current_dir(&folder)
+        .output()
+        .unwrap();
+    let said = text(&output.stdout);
+    assert!(said.contains("'0002'") && said.contains("Simulation Finished"), "{said}");
+}
+
+fn a_breakpoint_that_cannot_be_reached_is_explained() {
+    let folder = brief_test();
+    let cases = [
+        (&["--virtual", "--break", "0005@1"][..], "there is no replica 0005. This test has 0000 to 0004"),
+        (&["--virtual", "--break", "0000@60"], "0000 cannot stop at 60 s: the run ends at "),
+        (&["--break", "0000@1"], "--break needs --virtual"),
+    ];
+    for (arguments, expected) in cases {
+        let output = debug(&folder, arguments, "");
+        assert!(text(&output.stderr).contains(expected), "{output:?}");
+        assert_eq!(output.status.code(), Some(2));
+    }
+    let (output, _) = play("recorded.py", &["--seed", "1", "--break", "0000@9"]);
+    assert!(text(&output.stderr).contains("0000 cannot stop at 9 s: it is dead by then"), "{output:?}");
+}

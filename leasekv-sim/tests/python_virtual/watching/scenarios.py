@@ -1,0 +1,328 @@
+"""What the bench's Python modules see in programs of many styles."""
+
+from __future__ import annotations
+
+import json
+import random
+import sys
+import unittest
+from typing import Any
+
+from harness import MODULES, Play, apply
+
+PUTS = [{"type": "put", "key": key, "value": key.upper()} for key in "ab"]
+
+
+class Places(unittest.TestCase):
+    def test_sends_reads_and_the_wait_have_their_stacks(self) -> None:
+        program = """
+        def answer():
+            send({})  # sends
+        send({})  # hello
+        while True:
+            sock.recv(10)  # reads
+            answer()  # calls
+        """
+        play = Play(program, PUTS[:1], look="")
+        self.assertEqual([play.stacks[it[1]] for it in play.all("send")], [["hello"], ["sends", "calls"]])
+        self.assertEqual([(size, play.stacks[stack]) for _, size, stack in play.all("read")], [(10, ["reads"])])
+        self.assertEqual([(play.stacks[it[1]], *it[2:]) for it in play.all("wait")], [(["reads"], True, False)])
+
+    def test_a_sleep_is_no_wait_for_the_socket(self) -> None:
+        play = Play("\nsend({})\nwhile True:\n  time.sleep(1)  # sleeps", look="")
+        self.assertEqual([(play.stacks[it[1]], *it[2:]) for it in play.all("wait")], [(["sleeps"], False, True)])
+
+    def test_the_exception_before_an_exit_is_known(self) -> None:
+        program = """
+        import os
+        def fail():
+            return {}["term"]  # raises
+        try:
+            fail()  # calls
+        except KeyError as error:
+            %s  # ends
+        """
+        ways = [("raise", ""), ("sys.exit(1)", ""), ("exit()", ""), ("os._exit(0)", ""), ("print(error)", "")]
+        for way, look in [*ways, ("pass", "watch"), ("raise SystemExit", "watch")]:
+            with self.subTest(way):
+                play = Play(program % way, look=look)
+                endings = [(text, play.stacks[stack], is_caught) for _, text, stack, is_caught in play.all("ending")]
+                self.assertEqual(endings, [("KeyError: 'term'", ["raises", "calls"], way != "raise")])
+                exits = [play.stacks[stack] for _, stack in play.all("exit")]
+                self.assertEqual(exits, [["ends"]] if "exit" in way.lower() else [])
+
+    def test_an_exception_before_the_last_read_is_not_the_reason_of_an_exit(self) -> None:
+        play = Play("\nsend({})\ntry: 1 / 0\nexcept Exception: print()\nreceive()\nsys.exit()", PUTS)
+        self.assertEqual(play.all("ending"), [])
+        self.assertEqual([it[1] for it in play.all("caught")], ["ZeroDivisionError: division by zero"])
+
+
+class Styles(unittest.TestCase):
+    def test_a_class_with_entries_that_change_under_another_name(self) -> None:
+        program = """
+        import dataclasses, enum
+        Role = enum.Enum("Role", "FOLLOWER LEADER")
+        @dataclasses.dataclass
+        class Entry:
+            value: str
+            acks: int = 0
+        class Replica:
+            __slots__ = ("role", "log", "__term")
+            def __init__(self):
+                self.role, self.log, self.__term = Role.FOLLOWER, [], 0  # starts
+                send({})
+            def put(self, message):
+                entry = Entry(message["value"])
+                self.log.append(
+                    entry
+                )
+                entry.acks += 1  # counts
+                self.role = Role.LEADER  # leads
+                self.__term += 1  # adds
+            def run(self):
+                while True:
+                    self.put(receive())
+        replica = Replica()
+        replica.run()
+        """
+        play = Play(program, PUTS[:1])
+        self.assertEqual(play.history["self.role"], [("Role.FOLLOWER", "starts"), ("Role.LEADER", "leads")])
+        log = [([{"value": "A", "acks": 0}], "self.log.append("), ([{"value": "A", "acks": 1}], "counts")]
+        self.assertEqual(play.history["self.log"], [([], "starts"), *log])
+        self.assertEqual(play.history["self._Replica__term"][-1], (1, "adds"))
+        self.assertNotIn("replica.log", play.values)
+
+    def test_globals_of_several_files_and_a_dict_as_the_state(self) -> None:
+        program = """
+        import store
+        state = {"term": 0, "log": []}
+        def handle(message):
+            global last
+            last = message["key"]  # remembers
+            state["log"].append(message["value"])  # logs
+            state["term"] += 1  # adds
+            store.put(message)
+            store.count += 1  # counts
+        send({})
+        while True:
+            handle(receive())
+        """
+        store = "\ndata, count = {}, 0\ndef put(it):\n  data[it['key']] = it['value']  # stores"
+        play = Play(program, PUTS, store=store)
+        last = {name: it[-1] for name, it in play.history.items() if name != "state"}
+        expected = {"last": ("b", "remembers"), "state['log']": (["A", "B"], "logs"), "state['term']": (2, "adds")}
+        self.assertEqual(
+            last, {**expected, "store.data": ({"a": "A", "b": "B"}, "stores"), "store.count": (2, "counts")}
+        )
+
+    def test_the_locals_of_a_main_loop_that_polls(self) -> None:
+        program = """
+        def main():
+            term = 0  # starts
+            def add():
+                nonlocal term
+                term += 1  # adds
+            send({})
+            sock.setblocking(False)
+            while True:
+                now = time.time()
+                try:
+                    receive()
+                    add()
+                except BlockingIOError:
+                    pass
+        main()
+        """
+        play = Play(program, PUTS, turns=200)
+        self.assertEqual(play.history["term"], [(0, "starts"), (1, "adds"), (2, "adds")])
+        self.assertLess(len(play.history["now"]), 20)
+        self.assertEqual(play.all("caught"), [])
+
+    def test_a_state_object_that_is_replaced(self) -> None:
+        program = """
+        class Follower:
+            def __init__(self, owner):
+                self.owner, self.term, self.voted = owner, 0, False  # follows
+        class Candidate:
+            def __init__(self, old):
+                self.term = old.term  # keeps
+                self.votes = 1  # votes
+        class Replica:
+            def run(self):
+                self.state = Follower(self)
+                send({})
+                while receive():
+                    self.state = Candidate(self.state)  # replaces
+                    self.state.term += 1  # adds
+        Replica().run()
+        """
+        play = Play(program, PUTS[:1])
+        self.assertEqual(play.history["self.state"][-1], ("Candidate", "replaces"))
+        self.assertEqual(play.history["self.state.term"], [(0, "follows"), (1, "adds")])
+        self.assertEqual(play.history["self.state.votes"], [(1, "votes")])
+        self.assertEqual(play.history["self.state.voted"][-1], (None, "replaces"))
+
+    def test_asyncio_with_a_queue_of_messages(self) -> None:
+        program = """
+        import asyncio
+        class Replica:
+            async def listen(self):
+                count = 0
+                while True:
+                    data = await asyncio.get_running_loop().sock_recv(sock, 99)
+                    count += 1  # counts
+                    self.outbox.put_nowait({"type": "ok", "n": count})  # queues
+            async def run(self):
+                self.outbox = asyncio.Queue()
+                sock.setblocking(False)
+                send({})
+                task = asyncio.ensure_future(self.listen())
+                while True:
+                    send(await self.outbox.get())  # sends
+        asyncio.run(Replica().run())
+        """
+        play = Play(program, PUTS, turns=30)
+        self.assertEqual(play.history["count"][-1], (2, "counts"))
+        sends = [(play.stacks[stack][0], play.stacks[queued][0]) for _, stack, queued in play.all("send")[1:]]
+        self.assertEqual(sends, [("sends", "queues")] * 2)
+        self.assertEqual(play.all("caught"), [])
+
+    def test_each_queued_message_has_the_line_that_queued_it(self) -> None:
+        program = """
+        outbox, history = [], []
+        send({})
+        while receive():
+            outbox.append(("0001", {"type": "vote"}))  # votes
+            outbox += [{"type": "beat"}]  # beats
+            while outbox:
+                it = outbox.pop()
+                send(it if type(it) is dict else it[1])
+            send({"type": "direct"})
+            history.append({"type": "direct"})
+        """
+        play = Play(program, PUTS)
+        self.assertEqual([play.stacks[it[2]] for it in play.all("send")[1:]], [["beats"], ["votes"], []] * 2)
+
+    def test_branches_tell_whether_they_ran(self) -> None:
+        program = """
+        def handle(data):
+            if data == b"":
+                print("never")  # empty
+            elif (data and
+                  b"\\n" not in data):
+                print("always")  # waits
+                return
+            if data: print("on one line")
+        def check(data):
+            if data:
+                return 1  # returns
+            print("never")  # rest
+        send({})
+        for _ in range(9):
+            data = sock.recv(99)  # loops
+            handle(data), check(data)
+        """
+        play = Play(program, PUTS)
+        seen = {play.place(it[0][0], it[1]): (it[3], it[4], it[6] is not None) for it in play.all("branch")}
+        tested = {"empty": (2, 1, False), "waits": (2, 1, True), "returns": (2, 1, True), "rest": (2, 1, False)}
+        self.assertEqual(seen, {"loops": (3, 0, True), **tested})
+
+
+class Harmless(unittest.TestCase):
+    def assert_same_messages(self, program: str) -> Play:
+        plain, watched = (Play(program, PUTS, look) for look in ("", "watch"))
+        self.assertEqual(plain.sent, watched.sent)
+        return watched
+
+    def test_no_method_of_the_program_runs(self) -> None:
+        program = """
+        import collections, datetime, random
+        def trap(*_):
+            send("a method ran")
+        NAMES = "repr str eq ne lt iter len bool getitem contains getattr format index reversed".split()
+        TRAPS = {f"__{name}__": trap for name in NAMES}
+        TRAPS.update({name: trap for name in ("keys", "items", "values", "get", "copy")}, __module__=__name__)
+        Meta = type("Meta", (type,), {**TRAPS, "__hash__": trap, "__getattribute__": trap, "__instancecheck__": trap})
+        def make(base, *arguments):
+            own = {"__hash__": trap, "__getattribute__": trap, "__class__": property(trap), "size": property(trap)}
+            return Meta("Odd", (base,), {**TRAPS, **own})(*arguments)
+        def odd():
+            return [make(list, [1]), make(dict, {"a": 1}), make(str, "s"), make(int, 2), make(tuple, [3]),
+                    make(set, [4]), make(collections.deque, [5]), make(object), make(float), make(bytes, b"b")]
+        class Key:
+            def __hash__(self):
+                return send("hashed") or 1
+        send({})
+        while receive():
+            values, keyed, when = odd(), {Key(): 1}, datetime.datetime.now()
+            a, b, c, d, e, f, g, h, i, j = odd()
+            values.append(values)
+            keyed["x"] = [h]
+            h.x = 1
+            try:
+                raise type("Bad", (Exception,), {"__str__": trap})(h)
+            except Exception:
+                print()
+            send([time.time(), random.random()])
+        """
+        play = self.assert_same_messages(program)
+        self.assertNotIn(b'"a method ran"', [datagram for _, datagram in play.sent])
+        self.assertEqual(play.values["values"], [[1], {"a": 1}, "s", 2, [3], [4], [5], {}, "0.0", "b", "..."])
+        self.assertEqual([it[1] for it in play.all("caught")], ["Bad"])
+        self.assertNotIn("lost", play.notes)
+
+    def test_a_recursion_reaches_its_limit_where_it_would(self) -> None:
+        play = self.assert_same_messages("\ndef again():\n  send({})\n  again()\nagain()")
+        self.assertIn("lost", play.notes)
+        self.assertIn("RecursionError", play.all("ending")[0][1])
+
+    def test_locals_are_freed_when_they_would_be(self) -> None:
+        program = """
+        class Guard:
+            def __del__(self):
+                send("freed")
+        def handle(message):
+            guard = Guard()
+            guard.message = message
+        send({})
+        while True:
+            handle(receive())
+            send("handled")
+        """
+        self.assert_same_messages(program)
+
+
+class Values(unittest.TestCase):
+    def test_the_edits_rebuild_the_value_after_any_change(self) -> None:
+        sys.path.insert(0, str(MODULES))
+        from leasekv_values import ANY, Copier, edit  # type: ignore[import-not-found,unused-ignore]
+
+        def canonical(data: Any) -> Any:
+            if isinstance(data, str) or len(data) == 1:
+                return data
+            parts = [canonical(it) for it in data[2]]
+            return [*data[:2], parts if data[0] == "list" else sorted(zip(parts[::2], parts[1::2]), key=str)]
+
+        for seed in range(60):
+            chance = random.Random(seed)
+            root: Any = chance.choice([[], {}])
+            containers, copy, data = [(root, 0)], None, None
+            for _ in range(60):
+                target, depth = chance.choice(containers)
+                new: Any = chance.choice([0, 1, True, "a", "b", (1, "a"), *([[], {}] if depth < 3 else [])])
+                containers += [(new, depth + 1)] if type(new) in (list, dict) else []
+                key, at = chance.choice([0, 1, "a", "b", (1, "a")]), chance.randint(0, len(target))
+                if type(target) is list:
+                    target[at : at + chance.randint(0, 2)] = [new] * chance.randint(0, 1)
+                elif chance.random() < 0.3:
+                    target.pop(key, None)
+                else:
+                    target[key] = new
+                old, copy = copy, Copier(lambda _: False).copy(root, copy, chance.choice([ANY, target]))
+                data = apply(data, json.loads(json.dumps(edit(old and old.data, copy.data))))
+                fresh = json.loads(json.dumps(Copier(lambda _: False).copy(root, None).data))
+                self.assertEqual(canonical(data), canonical(fresh), seed)
+
+
+if __name__ == "__main__":
+    unittest.main()
