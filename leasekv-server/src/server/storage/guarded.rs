@@ -1,4 +1,4 @@
-//! Guards the files of a data directory: links each into the [history](super::history), and puts it back from there if
+//! Guards the files of a data directory: links each into the [history], and puts it back from there if
 //! somebody removes it. Writes to a removed file still succeed, but its data is lost when the process exits.
 //!
 //! The disk's thread works through [`GuardedFiles`]. The thread that watches the free space calls the [`Guard`].
