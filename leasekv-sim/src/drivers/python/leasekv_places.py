@@ -40,6 +40,17 @@ def is_program(path: str) -> bool:
     return not path.startswith(_LIBRARIES) and "site-packages" not in path and "dist-packages" not in path
 
 
+def is_too_deep() -> bool:
+    """Whether a note might reach the recursion limit, in a Python that aborts the program if it then goes on."""
+    if sys.version_info >= (3, 10):
+        return False
+    try:
+        sys._getframe(sys.getrecursionlimit() // 4)  # calls in C count towards the limit, too
+    except ValueError:
+        return False
+    return True
+
+
 def is_idle(kind: type) -> bool:
     """Whether an exception only says that a wait has found nothing."""
     return issubclass(kind, (BlockingIOError, TimeoutError)) or name_of(kind) in (
@@ -137,6 +148,8 @@ class Places:
     def stack(self, frame: FrameType, line: int = 0) -> int:
         """The number of a frame's stack. `line` replaces the line at which the frame is."""
         try:
+            if is_too_deep():
+                return 0
             parts = [line]
             each: FrameType | None = frame
             while each and len(parts) < 2 * MAX_FRAMES:

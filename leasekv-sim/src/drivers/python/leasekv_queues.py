@@ -18,6 +18,7 @@ class _Waiting(NamedTuple):
     # The message's text, or its fields that are strings, numbers or constants.
     message: str | dict[str, Any]
     item: object
+    # `None` for a list that is no variable.
     variable: Any
     stack: int
 
@@ -45,6 +46,14 @@ def _matches(message: str | dict[str, Any], text: str, fields: dict[str, Any]) -
         return message == text or len(message) > MAX_TEXT and text.startswith(message[:MAX_TEXT])
     shared = message.keys() & fields.keys()
     return ("type" in shared or "dst" in shared) and all(message[key] == fields[key] for key in shared)
+
+
+def _held(copy: Copy | None) -> set[int]:
+    """The addresses of the items in a list, or in the lists of a dict."""
+    if not copy or not copy.parts:
+        return set()
+    lists = [copy] if copy.data[0] == "list" else copy.children
+    return {address for it in lists for address in map(id, it.parts or ())}
 
 
 def _parse(datagram: bytes) -> tuple[str, dict[str, Any]]:
@@ -85,6 +94,5 @@ class Queues:
     def end_turn(self) -> None:
         """Forgets the messages that have left their queue without being sent."""
         self.direct = b""
-        variables = {it.variable for it in self.waiting}
-        held = {it: set(map(id, it.copy.parts)) if it.copy and it.copy.parts else set() for it in variables}
+        held = {it: _held(it and it.copy) for it in {it.variable for it in self.waiting}}
         self.waiting = [it for it in self.waiting if id(it.item) in held[it.variable]]

@@ -32,6 +32,8 @@ class Target(NamedTuple):
     is_inside: bool
     # The attribute or key that is assigned, if it is known.
     attribute: str | None = None
+    # Whether one item is added at its end.
+    is_appended: bool = False
 
 
 class Statement:
@@ -134,7 +136,8 @@ def _add_effects(statement: Statement, nodes: Iterable[ast.AST], scope: _Scope) 
             if isinstance(node.func, ast.Attribute) and _METHODS.fullmatch(node.func.attr):
                 # With arguments, `get` is that of a dict and not of a queue.
                 if node.func.attr != "get" or not node.args:
-                    statement.targets += _targets(node.func.value, scope)
+                    targets = _targets(node.func.value, scope)
+                    statement.targets += [it._replace(is_appended=node.func.attr == "append") for it in targets]
             elif node.args and _FUNCTIONS.fullmatch(getattr(node.func, "attr", getattr(node.func, "id", ""))):
                 statement.targets += _targets(node.args[0], scope)
     statement.may_change = bool(statement.locals or statement.nonlocals or statement.globals or statement.targets)

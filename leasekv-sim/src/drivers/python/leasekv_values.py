@@ -263,6 +263,20 @@ class Copier:
         return children, data, is_flat
 
 
+def new_items(old: Copy | None, new: Copy) -> list[Copy]:
+    """The items that a list has gained, or that the lists in a dict have gained."""
+    if new.parts is None:
+        return []
+    if new.data[0] == "list":
+        head, tail = _common(old.parts if old and old.parts else [], new.parts, is_not)
+        return new.children[head : len(new.parts) - tail]
+    if new.is_flat or not old:
+        return []
+    before = {id(it.value): it for it in old.children}
+    lists = [(before.get(id(it.value)), it) for it in new.children if it.parts and it.data[0] == "list"]
+    return [item for was, now in lists if was is not now for item in new_items(was, now)]
+
+
 def edit(old: Any, new: Any) -> dict[str, Any]:
     """A short way from the data `old` to other data."""
     if type(old) is tuple and type(new) is tuple and len(old) == len(new) == 3 and old[:2] == new[:2]:

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 from leasekv_places import Places, encode, members_of, name_of
 from leasekv_queues import Queues
-from leasekv_values import ANY, MAX_DEPTH, Copier, Copy, edit, is_own_class, kind_of
+from leasekv_values import ANY, MAX_DEPTH, Copier, Copy, edit, is_own_class, kind_of, new_items
 
 MAX_VARIABLES = 2_000
 # Objects are named down to this depth, as in `self.state.log.entries`. Deeper ones are values.
@@ -223,6 +223,12 @@ class Variables:
             changed = value if own is not value else ANY if is_inside else None
             self.compare(variable.space, variable.key, own, changed, blame)
 
+    def note_appended(self, items: object, blame: Blame) -> None:
+        """Looks for a message at the end of a list that is no variable, such as one that a handler returns."""
+        is_shown = any(it.copy and it.copy.value is items for it in self.owners.get(id(items), ()))
+        if type(items) is list and items and not is_shown:
+            self.queues.add(None, [Copier(self.is_self).copy(items[-1], None, None, 2)], blame())
+
     def compare(self, space: Namespace, key: str, value: object, changed: object, blame: Blame) -> None:
         if type(key) is not str:
             return
@@ -301,9 +307,8 @@ class Variables:
         self.places.notes.append(note)
         if variable.space.rank != SELF and old and old.value is not new.value and new.parts and new.data[0] != "list":
             variable.replaced_size += len(note)
-        if "splice" in how and old and old.value is new.value:
-            at, _, inserted = how["splice"]
-            self.queues.add(variable, new.children[at : at + len(inserted)], variable.stack)
+        if old and old.value is new.value:
+            self.queues.add(variable, new_items(old, new), variable.stack)
 
     def change(self, variable: Variable, how: object, stack: int) -> str:
         return f'{{"change":[{self.places.now()},{variable.number},{stack},{encode(how)}]}}'

@@ -35,7 +35,7 @@ import uuid
 from collections.abc import Callable, Iterable
 from typing import Any, NoReturn
 
-from leasekv_places import Places, is_program
+from leasekv_places import Places, is_program, is_too_deep
 
 # The terminal sends Ctrl-C to the replicas too, but only the bench should handle it.
 signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -459,7 +459,8 @@ class _Socket(socket.socket):
             bench.home = self.fileno() if bench.home is None else bench.home
             bench.post(datagram)
             try:
-                places.sent(sys._getframe(1), datagram)
+                if not is_too_deep():
+                    places.sent(sys._getframe(1), datagram)
             except RecursionError:  # the program must reach that limit by itself
                 pass
         return len(datagram)
@@ -604,7 +605,7 @@ class _Output:
             keyboard.terminal.write(new)
             keyboard.terminal.flush()
             return len(text)
-        if sys.exc_info()[0]:
+        if sys.exc_info()[0] is not None and not is_too_deep():
             try:
                 places.prints(sys._getframe())
             except RecursionError:
@@ -796,15 +797,17 @@ def _exit_at_once(status: int) -> NoReturn:
 
 
 def _places(look: str) -> Places:
+    if not look:
+        return Places(bench)
+    loaded = set(sys.modules)
     if look == "watch":
         from leasekv_watch import Watch
-
-        return Watch(bench)
-    if look:
+    else:
         from leasekv_debugger import Debugger
-
-        return Debugger(bench, int(look))
-    return Places(bench)
+    # The program must import what it would without them: its own `cmd.py`, or a `logging` with simulated clocks.
+    for name in [it for it in sys.modules if it.partition(".")[0] not in loaded]:
+        del sys.modules[name]
+    return Watch(bench) if look == "watch" else Debugger(bench, int(look))
 
 
 def _replace(module: Any, **values: Any) -> None:

@@ -116,6 +116,8 @@ class _Call:
             watch.compare_global(vars(value), target.attribute or "", blame)
         elif value is not MISSING:
             watch.variables.touch(value, target.is_inside, target.attribute, blame)
+            if target.is_appended and not target.is_inside:
+                watch.variables.note_appended(value, blame)
 
     def leave(self) -> None:
         if self.flags & (_GENERATOR | _COROUTINE) and (self.space or self.flags & _COROUTINE):

@@ -203,6 +203,41 @@ class Styles(unittest.TestCase):
         play = Play(program, PUTS)
         self.assertEqual([play.stacks[it[2]] for it in play.all("send")[1:]], [["beats"], ["votes"], []] * 2)
 
+    def test_messages_in_a_returned_list_or_in_a_queue_for_each_peer(self) -> None:
+        program = """
+        import collections
+        queues = collections.defaultdict(collections.deque)
+        def handle(message):
+            answers = []
+            answers.append({"type": "ok"})  # answers
+            queues["0001"].append(json.dumps({"type": "vote", "key": message["key"]}).encode())  # votes
+            return answers
+        send({})
+        while True:
+            for it in handle(receive()):
+                send(it)
+            time.sleep(0)
+            send(json.loads(queues["0001"].popleft()))
+        """
+        play = Play(program, PUTS)
+        self.assertEqual([play.stacks[it[2]][:1] for it in play.all("send")[1:3]], [["answers"], ["votes"]])
+
+    def test_huge_shared_and_cyclic_values_are_cut(self) -> None:
+        program = """
+        class Node:
+            pass
+        text, numbers, power, shared, ring = "x" * 10**7, list(range(10**6)), 10**9999, [], Node()
+        ring.next = ring
+        for _ in range(40):
+            shared = [shared, shared]
+        send({})
+        receive()
+        """
+        play = Play(program)
+        self.assertEqual((len(play.values["text"]), len(play.values["numbers"])), (503, 20_001))
+        self.assertEqual((play.values["power"], play.values["ring.next"]), ("...", "Node"))
+        self.assertLess(len(str(play.values["shared"])), 1_000)
+
     def test_branches_tell_whether_they_ran(self) -> None:
         program = """
         def handle(data):
@@ -270,6 +305,29 @@ class Harmless(unittest.TestCase):
         self.assertEqual(play.values["values"], [[1], {"a": 1}, "s", 2, [3], [4], [5], {}, "0.0", "b", "..."])
         self.assertEqual([it[1] for it in play.all("caught")], ["Bad"])
         self.assertNotIn("lost", play.notes)
+
+    def test_the_program_imports_what_it_would(self) -> None:
+        program = """
+        import ast, cmd, logging
+        send([ast.OWN, cmd.OWN, logging._startTime, time.time()])
+        """
+        files = dict.fromkeys(("ast", "cmd"), "\nOWN = 1")
+        plain, *others = (Play(program, (), look, 1, **files).sent for look in ("", "watch", str(10**12)))
+        self.assertEqual((len(plain), others), (1, [plain, plain]))
+
+    def test_random_numbers_hashes_and_the_collector_are_as_they_would_be(self) -> None:
+        program = """
+        import gc, os, random, uuid
+        peers = {"0001", "0002", "0003", "0004"}
+        send({})
+        while receive():
+            cycle = [peers]
+            cycle.append(cycle)
+            gc.collect()
+            send([list(peers), hash("a"), random.random(), os.urandom(2).hex(), uuid.uuid4().hex, time.time()])
+            peers.pop()
+        """
+        self.assertEqual(len(self.assert_same_messages(program).sent), 3)
 
     def test_a_recursion_reaches_its_limit_where_it_would(self) -> None:
         play = self.assert_same_messages("\ndef again():\n  send({})\n  again()\nagain()")
