@@ -44,6 +44,9 @@ class _Pdb(pdb.Pdb):
         self.is_open = True
         super().user_line(frame)
 
+    def user_opcode(self, frame: FrameType) -> None:
+        """Does nothing. Since Python 3.13, the debugger would open in the middle of a line."""
+
     def user_call(self, frame: FrameType, argument_list: Any) -> None:
         if self.is_open:
             super().user_call(frame, argument_list)
@@ -89,7 +92,7 @@ class Debugger(Places):
         """Stops at the program's next line."""
         debugger = self.debugger(why)
         debugger.set_trace(_own_frame(frame))
-        debugger.set_step()  # since Python 3.13, it would stop in the middle of the line
+        debugger.set_step()
 
     def sent(self, frame: FrameType, datagram: bytes, queued: int = 0) -> None:
         super().sent(frame, datagram)

@@ -28,7 +28,9 @@ MAX_SUSPENDED = 64
 MAX_EXCEPTIONS = 200
 # The most notes in one turn.
 MAX_NOTES = 100_000
-# The containers inside all variables are compared in one of so many turns.
+# A program that neither sends nor reads is looked at once in this time, however often it polls.
+IDLE_NS = 25_000_000
+# The containers inside all variables are compared in one of so many looks.
 DEEP_EVERY = 64
 # The processor time is reported in steps of so many seconds.
 TIME_STEP = 0.1
@@ -178,7 +180,7 @@ class Watch(Places):
         self.protocol: object = None
         # By stack: the last time, the last text, and the count.
         self.exceptions: dict[int, tuple[int, str, int]] = {}
-        self.statements_run = self.turns = self.events_at_turn = 0
+        self.statements_run = self.looks = self.events_at_look = self.idle_until = 0
         self.reported_time = 0.0
         self.is_on = True
         self.tracer = self.enter
@@ -303,7 +305,9 @@ class Watch(Places):
         super().read(frame, datagram, size)
 
     def before_turn(self, frame: FrameType) -> None:
-        self.untraced(self.look, frame)
+        if self.variables.events != self.events_at_look or self.bench.now >= self.idle_until:
+            self.idle_until = self.bench.now + IDLE_NS
+            self.untraced(self.look, frame)
 
     def look(self, frame: FrameType) -> None:
         calls, variables = self.calls(frame), self.variables
@@ -312,12 +316,12 @@ class Watch(Places):
         suspended = list(islice(self.suspended, MAX_SUSPENDED))
         self.choose_main(calls + suspended)
         self.choose_locals(calls, suspended)
-        is_deep = self.turns % DEEP_EVERY == 0
-        if is_deep or variables.events != self.events_at_turn:
+        is_deep = self.looks % DEEP_EVERY == 0
+        if is_deep or variables.events != self.events_at_look:
             variables.compare_all(ANY if is_deep else None)
             variables.queues.end_turn()
         variables.early.clear()
-        self.turns, self.events_at_turn = self.turns + 1, variables.events
+        self.looks, self.events_at_look = self.looks + 1, variables.events
         if _process_time() > self.reported_time + TIME_STEP:
             self.reported_time = _process_time()
             self.note_processor_time()

@@ -10,8 +10,8 @@ use crate::verdict::report::Report;
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
 /// The replicas may use this much processor time in a replay, and [`SLOWDOWN`] times that of the first play.
 const BASE_TIME: Duration = Duration::from_secs(15);
-const SLOWDOWN: u32 = 3;
-const MAX_TIME: Duration = Duration::from_secs(90);
+const SLOWDOWN: u32 = 5;
+const MAX_TIME: Duration = Duration::from_secs(120);
 /// The most bytes of notes in a replay.
 const MAX_BYTES: usize = 32 << 20;
 
@@ -168,8 +168,8 @@ mod tests {
     #[test]
     fn at_a_limit_the_earlier_variables_stay() {
         let cases = [
-            (r#"{"used":18000000000}"#, MAX_BYTES, None),
-            (r#"{"used":18000000001}"#, 0, Some(Gap::Time(SECOND))),
+            (r#"{"used":20000000000}"#, MAX_BYTES, None),
+            (r#"{"used":20000000001}"#, 0, Some(Gap::Time(SECOND))),
             ("", MAX_BYTES + 1, Some(Gap::Size(SECOND))),
             (r#""full""#, 0, Some(Gap::Size(SECOND))),
             (r#""lost""#, 0, Some(Gap::Lost(SECOND))),

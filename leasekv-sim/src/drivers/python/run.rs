@@ -293,7 +293,7 @@ impl<'o> Driver<'o> {
             });
             driver.start(index, true)?;
         }
-        context.terminal.progress(driver.simulation.status());
+        driver.show_progress(context);
         // Wait for the processes in a separate loop, so that they all start up in parallel.
         for index in 0..roster.replicas() {
             driver.run_first_turn(index)?;
@@ -311,7 +311,7 @@ impl<'o> Driver<'o> {
                 if context.signals.stop_requested() || context.terminal.is_closed() {
                     return Ok(());
                 }
-                context.terminal.progress(self.simulation.status());
+                self.show_progress(context);
             }
             let event_at = self.queue.next_at();
             let inbox_at = self.inboxes.next_at();
@@ -352,6 +352,14 @@ impl<'o> Driver<'o> {
             }
         }
         Ok(())
+    }
+
+    fn show_progress(&self, context: &mut RunContext<'_>) {
+        let mut status = self.simulation.status();
+        if self.replay.is_some() {
+            status.config += " (watched replay)";
+        }
+        context.terminal.progress(status);
     }
 
     /// Returns an error if the replica of `--break` can no longer stop at its moment.

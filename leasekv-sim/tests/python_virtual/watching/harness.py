@@ -66,7 +66,8 @@ class Play:
             variables = {"PYTHONPATH": f"{MODULES}:{library}", "PYTHONHASHSEED": "1", "PYTHONDONTWRITEBYTECODE": "1"}
             variables.update(LEASEKV_VIRTUAL_TIME="33000 0 1 0 0 0", LEASEKV_LOOK=look)
             command = [sys.executable, "main.py", "33000"]
-            with ours, subprocess.Popen(command, stdin=theirs, cwd=folder, env={**os.environ, **variables}) as process:
+            process = subprocess.Popen(command, stdin=theirs.fileno(), cwd=folder, env={**os.environ, **variables})
+            with ours, process:
                 theirs.close()
                 try:
                     self.converse(ours, [json.dumps(it).encode() for it in messages], turns)

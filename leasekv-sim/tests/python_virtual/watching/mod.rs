@@ -18,7 +18,8 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_series_watches_only_its_worst_failure,
             the_report_of_a_failure_has_the_variables,
             the_debugger_takes_piped_commands_and_changes_no_message,
-            the_debugger_works_in_a_terminal,
+            the_debugger_works_in_a_terminal_and_thinking_is_no_hang,
+            ctrl_c_in_the_debugger_ends_the_run,
             a_breakpoint_that_cannot_be_reached_is_explained,
         ]
     ));
@@ -97,17 +98,29 @@ fn the_debugger_takes_piped_commands_and_changes_no_message() {
     }
 }
 
-fn the_debugger_works_in_a_terminal() {
+/// Plays `plain.py` to a breakpoint in the terminal of `script`, and returns what it shows.
+fn debug_in_terminal(script: &str) -> String {
     let folder = brief_test();
     let output = Command::new("python3")
-        .args(["-c", DEBUGGER_SCRIPT, env!("CARGO_BIN_EXE_leasekv-sim"), "short.json"])
+        .args(["-c", script, env!("CARGO_BIN_EXE_leasekv-sim"), "short.json"])
         .args(["--virtual", "--seed", "1", "--break", "0002@1", "-r"])
         .arg(replica("plain.py"))
         .current_dir(&folder)
         .output()
         .unwrap();
-    let said = text(&output.stdout);
-    assert!(said.contains("'0002'") && said.contains("Simulation Finished"), "{said}");
+    text(&output.stdout)
+}
+
+fn the_debugger_works_in_a_terminal_and_thinking_is_no_hang() {
+    // A replica hangs after 10 s.
+    let think = "len(answers) == 1 and __import__('time').sleep(13); os.write(";
+    let said = debug_in_terminal(&DEBUGGER_SCRIPT.replace("os.write(", think));
+    assert!(said.contains("'0002'") && said.contains("Simulation Finished") && !said.contains("hangs"), "{said}");
+}
+
+fn ctrl_c_in_the_debugger_ends_the_run() {
+    let said = debug_in_terminal(&DEBUGGER_SCRIPT.replace(r#"b"c\n""#, r#"b"\x03""#));
+    assert!(said.trim_end().ends_with("without a verdict."), "{said}");
 }
 
 fn a_breakpoint_that_cannot_be_reached_is_explained() {
@@ -116,6 +129,7 @@ fn a_breakpoint_that_cannot_be_reached_is_explained() {
         (&["--virtual", "--break", "0005@1"][..], "there is no replica 0005. This test has 0000 to 0004"),
         (&["--virtual", "--break", "0000@60"], "0000 cannot stop at 60 s: the run ends at "),
         (&["--break", "0000@1"], "--break needs --virtual"),
+        (&["simple-1", "--virtual", "--break", "0000@1"], "--break needs a single test"),
     ];
     for (arguments, expected) in cases {
         let output = debug(&folder, arguments, "");

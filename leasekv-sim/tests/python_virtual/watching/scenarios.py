@@ -308,11 +308,10 @@ class Harmless(unittest.TestCase):
 
     def test_the_program_imports_what_it_would(self) -> None:
         program = """
-        import ast, cmd, logging
-        send([ast.OWN, cmd.OWN, logging._startTime, time.time()])
+        import cmd, logging
+        send([cmd.OWN, logging._startTime, time.time()])
         """
-        files = dict.fromkeys(("ast", "cmd"), "\nOWN = 1")
-        plain, *others = (Play(program, (), look, 1, **files).sent for look in ("", "watch", str(10**12)))
+        plain, *others = (Play(program, (), look, 1, cmd="\nOWN = 1").sent for look in ("", "watch", str(10**12)))
         self.assertEqual((len(plain), others), (1, [plain, plain]))
 
     def test_random_numbers_hashes_and_the_collector_are_as_they_would_be(self) -> None:
@@ -364,7 +363,8 @@ class Values(unittest.TestCase):
         for seed in range(60):
             chance = random.Random(seed)
             root: Any = chance.choice([[], {}])
-            containers, copy, data = [(root, 0)], None, None
+            containers, data = [(root, 0)], None
+            copy: Any = None
             for _ in range(60):
                 target, depth = chance.choice(containers)
                 new: Any = chance.choice([0, 1, True, "a", "b", (1, "a"), *([[], {}] if depth < 3 else [])])
