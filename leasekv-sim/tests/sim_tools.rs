@@ -9,6 +9,7 @@ mod installed;
 mod mistakes;
 mod python_virtual;
 mod readme;
+mod seen;
 mod shrink;
 mod stand_ins;
 
@@ -24,6 +25,7 @@ fn main() {
         ("installed", installed::trials()),
         ("stand_ins", stand_ins::trials()),
         ("mistakes", mistakes::trials()),
+        ("seen", seen::trials()),
         ("shrink", shrink::trials()),
         ("readme", readme::trials()),
     ]);

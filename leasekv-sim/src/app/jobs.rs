@@ -21,6 +21,7 @@ use crate::trace::compile::{Invocation, compile};
 use crate::trace::{self, Trace};
 use crate::verdict::causes::Cause;
 use crate::verdict::report::Report;
+use crate::verdict::seen::explain;
 use crate::verdict::violation::{Violation, violation};
 
 /// The time between two updates of the progress bar.
@@ -227,10 +228,11 @@ fn run_one(
                 show_output: settings.show_output,
             };
             let run = python::run::run_seen(&spec, look, context);
-            let (report, recording, seen) = run.map_err(|error| match error {
+            let (mut report, recording, seen) = run.map_err(|error| match error {
                 python::run::Error::Refused(why) => task.refusal_message(&why, program),
                 python::run::Error::NoBreak(why) => why,
             })?;
+            explain(&mut report, &seen);
             sight = Some(seen);
             (report, recording, None)
         }

@@ -1,6 +1,7 @@
 //! What replicas that speak JSON sent each other, and what became of each request. `verdict::causes` reads it to
 //! explain a failure. The texts are only copied during the run, so that the bench does not fall behind.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ pub struct Exchange {
     pub datagrams: Vec<Datagram>,
     /// The requests, by number.
     pub requests: Vec<Request>,
+    /// The MID of each request's `ok`, by the request's number.
+    pub(crate) ok_mids: HashMap<u32, String>,
     bytes: usize,
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::exchange::{Datagram, Exchange};
+use super::exchange::Exchange;
 use super::journal::MessageNumber;
 use leasekv::id::Id;
 
@@ -27,6 +27,8 @@ pub(crate) struct Sight {
     /// Up to when the variables of all replicas are known; `None` without a watched replay.
     pub watched_until: Option<Duration>,
     pub gaps: Vec<Gap>,
+    /// The first incorrect message: its sender, and an index into its [`Replica::sends`].
+    pub first_incorrect: Option<(Id, usize)>,
     /// The run's exchange, which its report does not keep.
     pub exchange: Option<Exchange>,
 }
@@ -231,15 +233,9 @@ impl Sight {
         let sends = &self.replica(from)?.sends;
         sends.get(sends.partition_point(|it| it.numbers.end <= number)).filter(|it| it.numbers.contains(&number))
     }
-
-    /// The send of a message in the exchange.
-    pub(crate) fn send_of_datagram(&self, datagram: &Datagram) -> Option<&Sent> {
-        let sends = &self.replica(datagram.from)?.sends;
-        let earlier = sends[..sends.partition_point(|it| it.time <= datagram.time)].iter().rev();
-        earlier.filter(|it| it.handled == Some(datagram.time)).find(|it| it.text == datagram.text)
-    }
 }
 
+#[cfg(test)]
 impl Replica {
     /// The value of each of [`Replica::variables`] just before a send or read; `None` where it does not exist then.
     pub(crate) fn values_at(&self, order: Order) -> Vec<Option<Value>> {

@@ -16,7 +16,7 @@ use crate::record::host_delays::{HostDelays, Waiter};
 use crate::record::stats::{Counters, mean, median, percentile};
 use crate::record::time::nanoseconds;
 use crate::trace::Violation;
-use crate::verdict::causes::Cause;
+use crate::verdict::causes::{Cause, GUESS};
 use crate::verdict::history_check::Linearizability;
 use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
 use crate::verdict::report::Report;
@@ -370,7 +370,7 @@ pub fn cause(report: &Report, found: Option<&Violation>) -> String {
     reasons::sanitize(said.lines().next().unwrap_or_default().trim())
 }
 
-/// Explains a failed run in three lines: why it failed, when, and which command creates its HTML page. `found` is the
+/// Explains a failed run: why it failed, when, and which commands show its HTML page and open a debugger. `found` is the
 /// run's first violation, if any. Returns an empty string if the run has not failed.
 pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: &str, paint: Paint) -> String {
     if found.is_none() && (report.passed() || report.is_excused() || !report.complete) {
@@ -407,8 +407,16 @@ pub fn failure_explanation(report: &Report, found: Option<&Violation>, command: 
             }
         }
     };
+    let seen = report.main_cause().map_or_else(String::new, |it| reasons::seen(it, "      "));
+    // What was seen comes before what is guessed.
+    let (said, seen) = match said.split_once(&format!(". {GUESS}")).filter(|_| !seen.is_empty()) {
+        Some((fact, guesses)) => (fact, format!("{seen}      {GUESS}{guesses}\n")),
+        None => (&*said, seen),
+    };
+    let debug = report.main_cause().and_then(Cause::break_option);
+    let debug = debug.map_or_else(String::new, |option| format!("{} {command} {option}\n", paint.bad("Debug:")));
     format!(
-        "\n{} {said}\n{} {when}\n{} {command} --report report.html\n",
+        "\n{} {said}\n{seen}{} {when}\n{} {command} --report report.html\n{debug}",
         paint.bad("Why: "),
         paint.bad("When:"),
         paint.bad("See: "),

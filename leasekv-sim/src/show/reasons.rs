@@ -10,6 +10,7 @@ use crate::config::Metric;
 use crate::verdict::causes::{Cause, Evidence};
 use crate::verdict::costs;
 use crate::verdict::report::Report;
+use crate::verdict::seen::VALUES;
 
 /// The terminal shows at most this many pieces of evidence for each cause of a failure. The HTML and JSON reports show
 /// them all.
@@ -38,6 +39,10 @@ pub(super) fn write_causes(
         };
         writeln!(text, "{indent}{}", paint.apply(Style::new().red(), &said))?;
         write_evidence(text, cause, indent)?;
+        // What was seen of the main cause stands under `Why:`.
+        if position > 0 || report.main_cause().is_none() {
+            text.push_str(&seen(cause, &format!("{indent}  ")));
+        }
         if quote {
             for line in &cause.quote {
                 writeln!(text, "{indent}    {}", sanitize(line))?;
@@ -52,6 +57,7 @@ pub(super) fn write_hints(text: &mut String, report: &Report, indent: &str, pain
     for cause in report.causes.iter().skip(hints_begin(report)).filter(|cause| cause.hint) {
         let said = format!("Hint: {}", sanitize(&cause.text));
         writeln!(text, "{indent}{}", paint.apply(Style::new().yellow(), &said))?;
+        text.push_str(&seen(cause, &format!("{indent}      ")));
     }
     Ok(())
 }
@@ -74,19 +80,26 @@ pub(super) fn sentence(cause: &Cause) -> String {
     }
 }
 
+/// Lists what was seen of a cause inside Python replicas.
+pub(super) fn seen(cause: &Cause, indent: &str) -> String {
+    let mark = |line: &str| if line.starts_with(VALUES) { "    " } else { "- " };
+    cause.seen().map(|it| format!("{indent}{}{}\n", mark(it), sanitize(it))).collect()
+}
+
 fn write_evidence(text: &mut String, cause: &Cause, indent: &str) -> std::fmt::Result {
     // A single piece of evidence would only repeat the cause's description, which is already printed.
-    if cause.evidence.len() < 2 {
+    let all: Vec<&Evidence> = cause.evidence.iter().filter(|it| !it.is_seen()).collect();
+    if all.len() < 2 {
         return Ok(());
     }
     // The evidence for a wrong value is its story, which is short and is shown in full.
-    let shown = if cause.is_story() { cause.evidence.len() } else { MAX_EVIDENCE };
-    for evidence in cause.evidence.iter().take(shown) {
+    let shown = if cause.is_story() { all.len() } else { MAX_EVIDENCE };
+    for evidence in all.iter().take(shown) {
         let Evidence { time_ns, text: said, .. } = evidence;
         let at = time_ns.map_or(String::new(), |time| format!("at {:.3} s: ", time as f64 / 1e9));
         writeln!(text, "{indent}  {at}{}", sanitize(said))?;
     }
-    let left = cause.evidence.len().saturating_sub(shown) as u64 + cause.left_out;
+    let left = all.len().saturating_sub(shown) as u64 + cause.left_out;
     if left > 0 {
         writeln!(text, "{indent}  and {left} more like these")?;
     }

@@ -8,6 +8,7 @@
 //! | [`violation`] | errors that fail every run, such as broken invariants and wrong answers |
 //! | [`causes`] | the causes of a failure |
 //! | `recovery` | decides whether a correct cluster never recovered from a fault |
+//! | `seen` | adds to the causes what was seen inside Python replicas |
 //! | [`costs`] | the reasons why a metric missed the best grade |
 //! | [`report`] | a run with all of these results |
 //! | [`samples`] | the results of many runs |
@@ -27,4 +28,5 @@ pub(crate) mod recovery;
 pub mod report;
 pub mod samples;
 pub mod scoring;
+pub(crate) mod seen;
 pub mod violation;

@@ -306,6 +306,9 @@ impl Observer {
         attempt.answered = Some((now, id));
         let (request, op) = (attempt.request, attempt.op);
         self.update_request(request, |it| it.ok = Some((now, id)));
+        if let Some(exchange) = &mut self.observed.exchange {
+            exchange.ok_mids.insert(request, mid.to_owned());
+        }
         if op != Op::Put {
             return;
         }

@@ -294,6 +294,11 @@ impl<P: Clone> Simulation<P> {
         self.finished
     }
 
+    /// Whether a replica has sent an incorrect message or value.
+    pub(crate) fn has_incorrect(&self) -> bool {
+        self.output.counters.incorrect > 0
+    }
+
     /// The time since the start of the run, as last passed to `step` or `fire`.
     pub fn elapsed(&self) -> Duration {
         self.output.now

@@ -567,9 +567,12 @@ impl<'o> Driver<'o> {
             Err(DecodeError::Malformed(why)) => Input::Malformed(from, why),
             Ok(envelope) => Input::Message(from, to_owned_envelope(envelope)),
         };
-        let first = self.next_number();
+        let (first, was_correct) = (self.next_number(), !self.simulation.has_incorrect());
         self.simulation.step(self.now, input);
         if let Some(position) = position {
+            if was_correct && self.simulation.has_incorrect() {
+                self.recorder.sight.first_incorrect = Some((self.roster.replica(from), position));
+            }
             let numbers = first..self.next_number();
             self.recorder.note_handled((from, position), self.now, numbers, header);
         }

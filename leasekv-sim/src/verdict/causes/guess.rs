@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use super::cause::{Cause, Evidence};
 use leasekv::id::Id;
 
-const GUESS: &str = "Guess, assuming that ";
+pub(crate) const GUESS: &str = "Guess, assuming that ";
 const GUESSED_EVIDENCE: &str = "guess, assuming Raft's messages: ";
 
 /// An explanation or a piece of advice that the run does not prove.

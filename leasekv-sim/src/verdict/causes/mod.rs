@@ -49,7 +49,7 @@ use reading::Reading;
 pub(crate) use cause::plural;
 pub use cause::{Cause, Evidence, RuleInput};
 pub(super) use cause::{join_with_and, milliseconds, seconds};
-pub(crate) use guess::Guess;
+pub(crate) use guess::GUESS;
 pub(super) use late_puts::blame_late_puts;
 pub(super) use traffic::by_count;
 

@@ -1,7 +1,6 @@
 //! Explains a get that returned a wrong value, and tells the story of the put that it missed.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::breaches::{self, Rule};
 use super::cause::{Cause, Evidence, RuleInput, format_replicas, list, seconds};

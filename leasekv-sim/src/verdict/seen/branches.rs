@@ -1,0 +1,154 @@
+//! Finds the branches that a failing cluster no longer takes, or never took.
+//!
+//! Most such branches are harmless. Names in the source and the way of the last success only decide which are told.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
+
+use super::Notes;
+use super::code::{contains, origin};
+use super::roles::has_any;
+use super::view::View;
+use crate::record::sight::{Branch, Place};
+use crate::verdict::causes::seconds;
+use leasekv::id::Id;
+
+/// Work that began before a failure may go on for this long.
+const GRACE: Duration = Duration::from_millis(100);
+const MAX_TOLD: usize = 2;
+
+/// What the cluster fails to do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    Lead,
+    Answer,
+}
+
+impl Goal {
+    /// Whether a line looks like reaching the goal.
+    fn is_in(self, line: &str) -> bool {
+        let line = line.to_lowercase();
+        match self {
+            Goal::Answer => has_any(&line, &["\"ok\"", "'ok'", "_ok", ".ok", "(ok", " ok,"]),
+            Goal::Lead => {
+                let assigned = line
+                    .split_once(" = ")
+                    .is_some_and(|(_, it)| has_any(it, &["leader", "\"l\"", "'l'"]) && !it.contains(['[', '{']));
+                assigned || line.contains("leader(") && !line.trim_start().starts_with("def ")
+            }
+        }
+    }
+}
+
+/// The way to a success: where replicas sent a message or changed a variable.
+#[derive(Default)]
+pub(super) struct Way<'a> {
+    /// Each place with its first position on the way, once for the replica that succeeded and once for the others.
+    places: HashMap<(bool, &'a Place), usize>,
+}
+
+impl<'a> Way<'a> {
+    pub(super) fn new(view: &View<'a>, winner: Id, since: Duration, until: Duration) -> Way<'a> {
+        let events = view.ids().flat_map(|id| {
+            let changes =
+                view.replica(id).changes.iter().filter_map(move |it| Some((it.time, it.order, id, it.stack?)));
+            changes.chain(view.replica(id).sends.iter().map(move |it| (it.time, it.order, id, origin(it))))
+        });
+        let mut events: Vec<_> = events.filter(|it| (since..=until).contains(&it.0)).collect();
+        events.sort_by_key(|it| (it.0, it.1));
+        let places = events.into_iter().enumerate().flat_map(|(at, (_, _, id, stack))| {
+            view.code.places(stack).iter().map(move |place| ((id == winner, place), at))
+        });
+        Way { places: places.rev().collect() }
+    }
+
+    /// The others may have taken a branch earlier, but for an earlier success.
+    fn position(&self, branch: &Branch) -> Option<usize> {
+        let inside = self.places.iter().filter(|((_, place), _)| contains(branch, place));
+        inside.map(|((is_winner, _), at)| (!is_winner, *at)).min().map(|it| it.1)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+}
+
+/// A branch in all replicas.
+struct Stalled<'a> {
+    /// The replica that tested it last, or the one that is preferred.
+    id: Id,
+    branch: &'a Branch,
+    last_run: Option<Duration>,
+}
+
+/// Tells of branches that were tested after `since`, but no longer ran. `way` is that of the last success. The values of
+/// variables are those of `preferred`, if it made the test.
+pub(super) fn explain(
+    view: &View<'_>,
+    (goal, way): (Goal, &Way<'_>),
+    since: Duration,
+    preferred: Option<Id>,
+    notes: &mut Notes,
+) {
+    let mut all: BTreeMap<(usize, u32, u32), Stalled<'_>> = BTreeMap::new();
+    for id in view.ids() {
+        for branch in &view.replica(id).branches {
+            let key = (branch.test.source, branch.test.line, branch.line);
+            let it = all.entry(key).or_insert(Stalled { id, branch, last_run: None });
+            it.last_run = it.last_run.max(branch.last_run);
+            let rank = |id, branch: &Branch| (Some(id) == preferred && branch.last_test >= since, branch.last_test);
+            if rank(id, branch) > rank(it.id, it.branch) {
+                (it.id, it.branch) = (id, branch);
+            }
+        }
+    }
+    let places = view.sight.stacks.iter().flatten().chain(all.values().map(|it| &it.branch.test));
+    let has_run: HashSet<&str> = places.map(|it| &*it.function).collect();
+    let stalled = all.values().filter(|it| match it.last_run {
+        None => it.branch.last_test >= since && view.is_watched(it.branch.last_test),
+        Some(time) => {
+            time < since + GRACE
+                && it.branch.last_test > since.max(time) + GRACE
+                && view.is_watched(it.branch.last_test)
+        }
+    });
+    let mut ranked: Vec<_> = stalled
+        .filter_map(|it| {
+            let condition = view.code.text(&it.branch.test);
+            // A handler that does not run, or a leader's part without a leader, only shows an earlier fault.
+            let is_effect = has_any(&condition, &["type", "kind", "case "]) && !has_any(&condition, &[" and "])
+                || goal == Goal::Lead
+                    && has_any(&condition, &["lead", "\"l\"", "'l'"])
+                    && !has_any(&condition, &["vot", "time"]);
+            // Of the branches on the way of the last success, the first one holds up the others.
+            let position = way.position(it.branch);
+            let reach = view.code.reach(it.branch, &has_run);
+            let has_goal = reach.iter().any(|line| goal.is_in(line));
+            let is_large = it.last_run.is_none() && way.is_empty() && reach.len() > 2;
+            let rank = (!is_effect, position.map(Reverse), has_goal, reach.len());
+            (position.is_some() || is_large || has_goal && it.last_run.is_none()).then_some((rank, it))
+        })
+        .collect();
+    ranked.sort_by_key(|it| Reverse(it.0));
+    for (at, (rank, Stalled { id, branch, last_run })) in ranked.into_iter().enumerate().take(MAX_TOLD) {
+        if at > 0 && (!rank.0 || !way.is_empty()) {
+            break;
+        }
+        let point = view.after(*id, branch.last_test);
+        let until = seconds(view.watched_until.unwrap_or_default());
+        let text = format!(
+            "{} {}, though its condition {}was tested, in {id} last at {}",
+            view.code.place(&Place { line: branch.line, ..branch.test.clone() }),
+            match last_run {
+                Some(time) =>
+                    format!("ran in no replica from {} to {until}", seconds(*time + Duration::from_millis(1))),
+                None => format!("never ran in any replica by {until}"),
+            },
+            view.code.quote(&branch.test).map_or_else(String::new, |it| it + " "),
+            seconds(branch.last_test),
+        );
+        notes.add_with(view, point, text, &view.mentioned(point, &[&branch.test]));
+        notes.tests.push(branch.test.clone());
+    }
+}

@@ -1,0 +1,262 @@
+//! Finds the lines behind what a cause names: messages, crashes, exceptions and datagrams that were cut.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Notes;
+use super::code::origin;
+use super::roles::has_any;
+use super::steps::{arrival, kind, message};
+use super::view::{Header, View};
+use crate::record::sight::{Exception, Sent, StackNumber, Value};
+use crate::verdict::causes::{Cause, plural, seconds};
+use leasekv::id::Id;
+use leasekv::text::excerpt;
+
+/// An exception is quoted with at most this many characters.
+const MAX_EXCEPTION: usize = 200;
+/// These exceptions are the usual ways to learn that nothing has come, or that something is not there.
+const ORDINARY: [&str; 9] = [
+    "timeout",
+    "blockingio",
+    "empty",
+    "stopiteration",
+    "stopasynciteration",
+    "cancelled",
+    "generatorexit",
+    "systemexit",
+    "import",
+];
+/// At most this many lines are told of a storm.
+const STORM_LINES: usize = 2;
+
+/// The replica and the time of a cause's first evidence that has both.
+pub(super) fn subject(view: &View<'_>, cause: &Cause) -> Option<(Id, Duration)> {
+    let mut evidence = cause.evidence.iter().filter(|it| !it.is_guess());
+    evidence.find_map(|it| Some((it.replica.filter(|id| view.is_replica(*id))?, Duration::from_nanos(it.time_ns?))))
+}
+
+fn all_sends<'a>(view: &View<'a>) -> impl Iterator<Item = (Id, &'a Sent)> {
+    view.ids().flat_map(|id| view.replica(id).sends.iter().map(move |it| (id, it)))
+}
+
+/// Tells where a message was sent, and after which tests.
+pub(super) fn sent(view: &View<'_>, id: Id, sent: &Sent, what: &str, notes: &mut Notes) {
+    let text = format!("at {}, {id} sent {what}{}", seconds(sent.time), view.code.sent_at(sent));
+    notes.add_tested(view, view.before_send(id, sent), &text, Some(origin(sent)));
+}
+
+/// Tells where a message was sent whose form is wrong. That may be the fault of a helper.
+fn malformed(view: &View<'_>, id: Id, sent: &Sent, what: &str, notes: &mut Notes) {
+    let queued =
+        sent.queued.map_or_else(String::new, |it| format!(", from a queue that was filled{}", view.code.at(it)));
+    notes.add(view.before_send(id, sent), format!("{id} sent {what}{}{queued}", view.code.at(sent.stack)));
+}
+
+/// Tells where the first incorrect message was sent, and an earlier `ok` or `fail` with its MID.
+pub(super) fn incorrect(view: &View<'_>, notes: &mut Notes) -> Option<()> {
+    let (id, position) = view.sight.first_incorrect?;
+    let first = view.sight.replica(id)?.sends.get(position)?;
+    malformed(view, id, first, "that message", notes);
+    let mid = Some(Header::of(&first.text).mid).filter(|it| !it.is_empty())?;
+    let answers = all_sends(view)
+        .filter(|(by, it)| (it.time < first.time || *by == id && it.order < first.order) && !view.is_for_replicas(it));
+    let (id, earlier) =
+        answers.filter(|(_, it)| it.text.contains(&mid)).find(|(_, it)| Header::of(&it.text).mid == mid)?;
+    sent(view, id, earlier, &format!("{} with the same MID", kind(&earlier.text)), notes);
+    Some(())
+}
+
+/// Tells where the messages of a failed start came from, or where a replica waits instead of sending its hello.
+pub(super) fn start(view: &View<'_>, cause: &Cause, notes: &mut Notes) -> Option<()> {
+    let replicas = view.report.observed.replicas.iter().filter(|it| view.is_replica(it.id));
+    if cause.kind == "late_hello" {
+        let (time, by) =
+            replicas.filter_map(|it| it.contacted_before_hello).min().filter(|it| view.is_replica(it.1))?;
+        let it = view.replica(by).sends.iter().find(|it| it.handled == Some(time))?;
+        sent(view, by, it, &kind(&it.text), notes);
+        return Some(());
+    }
+    let mute = replicas.clone().find(|it| it.hello.is_none() && it.is_alive())?;
+    match view.replica(mute.id).sends.iter().find(|it| it.time >= mute.started) {
+        Some(first) => malformed(view, mute.id, first, "its first message", notes),
+        None => {
+            let wait = view.replica(mute.id).wait?;
+            notes.add(
+                view.after(mute.id, wait.time),
+                format!("in the end, {} waits{}", mute.id, view.code.at(wait.stack)),
+            );
+        }
+    }
+    Some(())
+}
+
+pub(super) fn misdirected(view: &View<'_>, notes: &mut Notes) -> Option<()> {
+    let first = view.report.observed.misdirected.as_ref()?;
+    let is_it = |it: &&Sent| it.header.as_ref().is_some_and(|(to, kind)| *to == first.by && **kind == first.kind);
+    malformed(view, first.by, view.sight.replica(first.by)?.sends.iter().find(is_it)?, "it", notes);
+    Some(())
+}
+
+/// The line that filled a queue is known only for the watched time.
+fn lines_known_until(view: &View<'_>) -> Duration {
+    let has_queue = all_sends(view).any(|(_, it)| it.queued.is_some());
+    view.watched_until.filter(|_| has_queue).unwrap_or(view.known_until)
+}
+
+/// Groups messages by their type and the stack that made them. Returns the last of each and their number, the most
+/// frequent first.
+fn by_line<'a>(view: &View<'a>, wanted: impl Fn(Id, &Sent) -> bool) -> Vec<(Id, &'a Sent, usize)> {
+    let mut groups: BTreeMap<(StackNumber, &str), (Id, &Sent, usize)> = BTreeMap::new();
+    let until = lines_known_until(view);
+    for (id, it) in all_sends(view).filter(|(id, it)| wanted(*id, it) && it.time <= until) {
+        let kind = it.header.as_ref().map_or("", |it| &it.1);
+        let group = groups.entry((origin(it), kind)).or_insert((id, it, 0));
+        // Prefer a message whose variables are known.
+        if it.time >= group.1.time && (view.is_watched(it.time) || !view.is_watched(group.1.time)) {
+            (group.0, group.1) = (id, it);
+        }
+        group.2 += 1;
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|it| std::cmp::Reverse(it.2));
+    groups
+}
+
+/// Tells which lines sent most of the messages between replicas, and in reaction to what.
+pub(super) fn storm(view: &View<'_>, notes: &mut Notes) {
+    let groups = by_line(view, |_, it| view.is_for_replicas(it));
+    let total: usize = groups.iter().map(|it| it.2).sum();
+    let until = Some(lines_known_until(view)).filter(|it| *it < view.report.duration);
+    let until = until.map_or_else(String::new, |it| format!(" until {}", seconds(it)));
+    for (rank, &(id, it, count)) in
+        groups.iter().enumerate().take(STORM_LINES).filter(|(at, it)| *at == 0 || 10 * it.2 >= total)
+    {
+        let point = view.before_send(id, it);
+        let read =
+            view.trigger(point).map_or_else(String::new, |it| format!(", when it had just read {}", kind(&it.text)));
+        let text = format!(
+            "{count} of {total} sends to replicas{until} were {}, sent{}. {id} sent {} at {}{read}",
+            kind(&it.text),
+            view.code.sent_at(it),
+            message(&it.text),
+            seconds(it.time),
+        );
+        notes.add_tested(view, point, &text, Some(origin(it)).filter(|_| rank == 0 || !read.is_empty()));
+    }
+}
+
+/// Tells which line sent most of the `redirect`s or `fail`s since a time, and which variables have the named leader.
+pub(super) fn refusals(view: &View<'_>, answer: &str, since: Duration, notes: &mut Notes) -> Option<()> {
+    let &(id, it, _) =
+        by_line(view, |_, it| it.time + super::view::STEP >= since && view.is_answer(it, answer)).first()?;
+    let leader: serde_json::Value = serde_json::from_str(&it.text).unwrap_or_default();
+    let leader = leader["leader"].as_str().filter(|_| answer == "redirect");
+    let point = view.before_send(id, it);
+    let names_it = |&at: &usize| {
+        has_any(view.name(id, at), &["lead"]) && view.value(point, at) == leader.map(|it| Value::Text(it.into()))
+    };
+    let variables: Vec<usize> =
+        (0..view.replica(id).variables.len()).filter(|it| leader.is_some() && names_it(it)).collect();
+    let text = format!(
+        "at {}, {id} sent a client `{answer}`{}{}",
+        seconds(it.time),
+        leader.map_or_else(String::new, |it| format!(" with the leader {}", excerpt(it, 10))),
+        view.code.sent_at(it),
+    );
+    notes.add_tested(view, point, &text, Some(origin(it)));
+    notes.values(view, point, &variables);
+    Some(())
+}
+
+/// Returns what a crash's own text lacks: the exception that was caught before the exit, or the line of the exit.
+pub(super) fn ending(view: &View<'_>, cause: &Cause) -> Option<String> {
+    let (id, _) = subject(view, cause)?;
+    let replica = view.replica(id);
+    let line = |stack| view.code.places(stack).first().map(|it| format!("line {} of {}", it.line, view.code.file(it)));
+    let exit = replica.exit.and_then(|(_, stack)| line(stack));
+    match replica.exceptions.iter().rfind(|it| it.is_last) {
+        Some(it) if it.is_caught => Some(format!(
+            "; it caught an exception from {}, and then exited{}; seen: {}",
+            line(it.stack)?,
+            exit.map_or_else(String::new, |it| format!(" at {it}")),
+            quoted(it),
+        )),
+        Some(it) => {
+            let number = view.code.places(it.stack).first()?.line;
+            Some(format!("; it was raised at {}", line(it.stack)?))
+                .filter(|_| !cause.fact().contains(&format!("line {number} ")))
+        }
+        None => exit.map(|it| format!("; it exited at {it}")),
+    }
+}
+
+/// Tells of the last statement of a replica that crashed or hangs, and of the message that it was handling.
+pub(super) fn last_step(view: &View<'_>, cause: &Cause, notes: &mut Notes) -> Option<()> {
+    let (id, time) = subject(view, cause)?;
+    let replica = view.replica(id);
+    let death = view.report.observed.replicas.iter().find(|it| it.id == id)?.death.as_ref();
+    if death.is_some_and(|it| it.sent_unreadable) {
+        let it = replica.sends.iter().find(|it| it.handled == Some(time) && it.header.is_none())?;
+        malformed(view, id, it, "that datagram", notes);
+        return Some(());
+    }
+    let raised = replica.exceptions.iter().rfind(|it| it.is_last).map(|it| (it.time, it.stack));
+    let last = if cause.kind == "hang" { replica.hang.map(|it| (time, it)) } else { raised.or(replica.exit) };
+    let point = view.after(id, last.map_or(time, |it| it.0));
+    if let Some((stack, place)) = last.and_then(|(_, stack)| Some((stack, view.code.places(stack).first()?))) {
+        let statement = view.code.quote(place).map_or_else(|| "was".to_owned(), |it| format!("ran {it}"));
+        let text = format!("{id} {statement}{}", view.code.at(stack));
+        match &view.mentioned(point, &[place])[..] {
+            [] => notes.add_tested(view, point, &text, Some(stack)),
+            variables => notes.add_with(view, point, text, variables),
+        }
+    }
+    let read = view.trigger(point).filter(|_| point.time <= view.known_until)?;
+    notes.add(point, format!("{id} had just read {}", arrival(view, read)));
+    Some(())
+}
+
+fn quoted(exception: &Exception) -> String {
+    format!("`{}`", excerpt(&exception.text, MAX_EXCEPTION))
+}
+
+/// Tells of the exception that replicas caught most often, if they did so after `since`.
+pub(super) fn swallowed(view: &View<'_>, since: Duration, notes: &mut Notes) -> Option<()> {
+    let all = view.ids().flat_map(|id| view.replica(id).exceptions.iter().map(move |it| (id, it)));
+    let is_ordinary = |it: &Exception| has_any(it.text.split(':').next().unwrap_or_default(), &ORDINARY);
+    let caught = all.filter(|(_, it)| it.is_caught && !it.is_last && it.time >= since && !is_ordinary(it));
+    let (id, it) = caught.max_by_key(|(_, it)| it.count)?;
+    let (point, place) = (view.after(id, it.time), view.code.places(it.stack).first()?);
+    let text = format!(
+        "{id} caught {} that {} raised{}{}, and went on. At {} it was {}",
+        plural(it.count, "exception"),
+        if it.count == 1 { "was" } else { "were" },
+        view.code.quote(place).map_or_else(String::new, |it| format!(" by {it}")),
+        view.code.at(it.stack),
+        seconds(it.time),
+        quoted(it),
+    );
+    notes.add_with(view, point, text, &view.mentioned(point, &[place]));
+    // The fault may be in the message.
+    if let Some(read) = view.trigger(point).filter(|it| view.send_of(it).is_some()) {
+        notes.add(point, format!("{id} had just read {}", arrival(view, read)));
+    }
+    Some(())
+}
+
+/// Tells of the first datagram that was longer than the size that the program passed to `recv`.
+pub(super) fn cut(view: &View<'_>, notes: &mut Notes) -> Option<()> {
+    let reads = view.ids().flat_map(|id| view.replica(id).reads.iter().map(move |it| (id, it)));
+    let (id, first) = reads.filter(|(_, it)| it.text.len() > it.size).min_by_key(|(_, it)| it.time)?;
+    let text = format!(
+        "at {}, {id} read only {} of the {} bytes of {}{}: the rest of a datagram is lost",
+        seconds(first.time),
+        first.size,
+        first.text.len(),
+        kind(&first.text),
+        view.code.at(first.stack),
+    );
+    notes.add(view.after_read(id, first), text);
+    Some(())
+}

@@ -1,0 +1,227 @@
+//! Follows puts through the variables, by their values, and recognises the log and the store by what they keep.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
+
+use super::view::{Point, View, is_whole};
+use crate::record::exchange::Request;
+use crate::record::sight::{Edit, Scope, Value};
+use crate::verdict::causes::seconds;
+use leasekv::id::Id;
+
+/// It takes this many acknowledged puts to tell a log from other lists.
+const MIN_PUTS: usize = 3;
+
+/// A time in which a variable contained a word, such as the value of a put.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Hold {
+    pub variable: usize,
+    /// The indices of the changes with which it began and ended.
+    pub gained: usize,
+    pub lost: Option<usize>,
+}
+
+impl Hold {
+    pub(super) fn lasts_at(&self, point: Point) -> bool {
+        self.gained < point.changes && self.lost.is_none_or(|it| it >= point.changes)
+    }
+}
+
+/// What the variables of one replica held.
+#[derive(Default)]
+pub(super) struct Holdings<'a> {
+    holds: HashMap<&'a str, Vec<Hold>>,
+    /// The variables of which a part was too deep or too long to be seen.
+    partial: HashSet<usize>,
+}
+
+impl<'a> Holdings<'a> {
+    /// Looks for `words` in all variables, also inside of longer strings.
+    pub(super) fn new(view: &View<'_>, id: Id, words: &HashSet<&'a str>) -> Holdings<'a> {
+        let mut all = Holdings::default();
+        for variable in 0..view.replica(id).variables.len() {
+            let (mut value, mut counts) = (None, HashMap::<&str, i64>::new());
+            for &at in view.history(id, variable) {
+                let edit = &view.change(id, at).edit;
+                let (removed, added) = parts(edit, value.as_ref());
+                if !added.iter().all(|it| is_whole(it)) {
+                    all.partial.insert(variable);
+                }
+                let mut differences: HashMap<&str, i64> = HashMap::new();
+                for (parts, step) in [(removed, -1), (added, 1)] {
+                    for word in parts.into_iter().flat_map(|it| words_in(it, words)) {
+                        *differences.entry(word).or_default() += step;
+                    }
+                }
+                for (word, difference) in differences {
+                    let (count, holds) = (counts.entry(word).or_default(), all.holds.entry(word).or_default());
+                    match (*count > 0, *count + difference > 0) {
+                        (false, true) => holds.push(Hold { variable, gained: at, lost: None }),
+                        (true, false) => holds.last_mut().into_iter().for_each(|it| it.lost = Some(at)),
+                        _ => {}
+                    }
+                    *count += difference;
+                }
+                edit.apply(&mut value);
+            }
+        }
+        all.holds.values_mut().for_each(|it| it.sort_by_key(|hold| hold.gained));
+        all
+    }
+
+    /// The holds of a word, in the order in which they began.
+    pub(super) fn of(&self, word: &str) -> &[Hold] {
+        self.holds.get(word).map_or(&[], |it| it)
+    }
+
+    /// The last hold of `word` by each variable that had begun at `point`, without variables that messages only pass.
+    pub(super) fn kept(&self, view: &View<'_>, point: Point, word: &str) -> Vec<Hold> {
+        let mut kept: Vec<Hold> = Vec::new();
+        for hold in self.of(word).iter().filter(|it| it.gained < point.changes) {
+            let change = view.change(point.id, hold.gained);
+            let reads = |at| view.reads_before(view.before_change(point.id, at)).len();
+            let is_brief = hold.lost.is_some_and(|lost| {
+                reads(lost) == reads(hold.gained) && view.change(point.id, lost).time < change.time + super::view::STEP
+                    || view.replica(point.id).variables[hold.variable].scope == Scope::Local
+                        && reads(lost) <= reads(hold.gained) + 1
+            });
+            if !is_brief && !view.is_passing(point.id, hold.variable) {
+                kept.retain(|it| it.variable != hold.variable);
+                kept.push(*hold);
+            }
+        }
+        kept
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.partial.is_empty()
+    }
+}
+
+/// What an edit removes from a value, and what it adds.
+fn parts<'v>(edit: &'v Edit, old: Option<&'v Value>) -> (Vec<&'v Value>, Vec<&'v Value>) {
+    match (edit, old) {
+        (Edit::Set(new), _) => (old.into_iter().collect(), vec![new]),
+        (Edit::Gone, _) => (old.into_iter().collect(), Vec::new()),
+        (Edit::Splice { at, removed, inserted }, Some(Value::List(_, items))) => {
+            (items.iter().skip(*at).take(*removed).collect(), inserted.iter().collect())
+        }
+        (Edit::Update { set, removed }, Some(Value::Dict(entries))) => {
+            let old = entries.iter().filter(|(key, _)| removed.contains(key) || set.iter().any(|it| it.0 == *key));
+            (old.flat_map(|(key, it)| [key, it]).collect(), set.iter().flat_map(|(key, it)| [key, it]).collect())
+        }
+        _ => (Vec::new(), Vec::new()),
+    }
+}
+
+fn most_at_once(holds: &[&Hold]) -> usize {
+    let steps = holds.iter().flat_map(|it| [(it.gained, true), (it.lost.unwrap_or(usize::MAX), false)]);
+    let mut steps: Vec<_> = steps.collect();
+    steps.sort_unstable();
+    let counts = steps.into_iter().scan(0_usize, |count, (_, is_gained)| {
+        *count = if is_gained { *count + 1 } else { count.saturating_sub(1) };
+        Some(*count)
+    });
+    counts.max().unwrap_or(0)
+}
+
+fn words_in<'a>(value: &Value, words: &HashSet<&'a str>) -> Vec<&'a str> {
+    let mut found = Vec::new();
+    value.for_each_text(&mut |text| {
+        found.extend(text.split(|it: char| !it.is_ascii_alphanumeric()).filter_map(|it| words.get(it)));
+    });
+    found
+}
+
+/// Where the values of the puts were.
+pub(super) struct Puts<'a> {
+    values: HashSet<&'a str>,
+    by_replica: Vec<Holdings<'a>>,
+    /// The name of the list that keeps most puts, if there is one.
+    pub log: Option<&'a str>,
+    /// The name of the dict that has values under their keys, if there is one.
+    pub store: Option<&'a str>,
+}
+
+impl<'a> Puts<'a> {
+    pub(super) fn new(view: &View<'a>) -> Puts<'a> {
+        let values = view.requests().iter().filter_map(|it| it.value.as_deref()).collect();
+        let by_replica = view.ids().map(|id| Holdings::new(view, id, &values)).collect();
+        let mut puts = Puts { values, by_replica, log: None, store: None };
+        (puts.log, puts.store) = puts.recognise(view);
+        puts
+    }
+
+    fn recognise(&self, view: &View<'a>) -> (Option<&'a str>, Option<&'a str>) {
+        let until = view.watched_until.unwrap_or_default();
+        let acknowledged = view.requests().iter().filter(|it| it.ok.is_some_and(|(time, _)| time <= until));
+        let acknowledged: HashSet<&str> = acknowledged.filter_map(|it| it.value.as_deref()).collect();
+        let keys: HashSet<&str> = view.requests().iter().map(|it| &*it.key).collect();
+        // By name: the most puts that it kept in one replica, their sum, and how late it got them.
+        let mut logs: BTreeMap<&str, (usize, usize, Duration)> = BTreeMap::new();
+        let mut stores: BTreeMap<&str, usize> = BTreeMap::new();
+        for id in view.ids() {
+            let end = view.after(id, until);
+            for (at, variable) in view.replica(id).variables.iter().enumerate() {
+                let holds =
+                    acknowledged.iter().filter_map(|value| self.of(id).of(value).iter().find(|it| it.variable == at));
+                let holds: Vec<&Hold> = holds.collect();
+                let (count, time) =
+                    (most_at_once(&holds), holds.iter().map(|it| view.change(id, it.gained).time).sum());
+                let is_key = |key: &Value| matches!(key, Value::Text(text) if keys.contains(&**text));
+                let is_log = match view.value(end, at).filter(|_| count > 0) {
+                    Some(Value::Dict(entries)) if entries.iter().any(|(key, _)| is_key(key)) => {
+                        *stores.entry(&variable.name).or_default() += count;
+                        false
+                    }
+                    Some(Value::Dict(entries)) => entries.iter().all(|(key, _)| matches!(key, Value::Plain(_))),
+                    Some(Value::List(kind, _)) => !kind.contains("set"),
+                    _ => false,
+                };
+                if is_log && variable.scope != Scope::Local {
+                    let (most, sum, late) = logs.entry(&variable.name).or_default();
+                    (*most, *sum, *late) = (count.max(*most), *sum + count, late.saturating_add(time));
+                }
+            }
+        }
+        logs.retain(|name, (most, ..)| {
+            let is_partial = |id| view.variable(id, name).is_some_and(|it| self.of(id).partial.contains(&it));
+            *most >= MIN_PUTS && 2 * *most > acknowledged.len() && !view.ids().any(is_partial)
+        });
+        let log = logs.into_iter().max_by_key(|(_, (_, sum, late))| (*sum, std::cmp::Reverse(*late)));
+        (log.map(|it| it.0), stores.into_iter().max_by_key(|it| it.1).map(|it| it.0))
+    }
+
+    pub(super) fn of(&self, id: Id) -> &Holdings<'a> {
+        &self.by_replica[usize::from(id.0)]
+    }
+
+    /// The value of the put in an entry of a log.
+    pub(super) fn in_entry(&self, entry: &Value) -> Option<&'a str> {
+        words_in(entry, &self.values).first().copied()
+    }
+
+    /// The holds of a put by the variable with this name.
+    pub(super) fn holds(&self, view: &View<'_>, id: Id, name: &str, put: &Request) -> Vec<Hold> {
+        let holds = self.of(id).of(put.value.as_deref().unwrap_or_default());
+        holds.iter().filter(|it| view.name(id, it.variable) == name).copied().collect()
+    }
+
+    /// Whether the variable with this name has a put at a point.
+    pub(super) fn has(&self, view: &View<'_>, point: Point, name: &str, put: &Request) -> bool {
+        self.holds(view, point.id, name, put).iter().any(|it| it.lasts_at(point))
+    }
+}
+
+/// Tells what became of a word by `point`, such as "`self.log` got it at 1.250 s, line 12 in `f`".
+pub(super) fn whereabouts(view: &View<'_>, point: Point, holds: &[Hold]) -> Vec<String> {
+    let tell = |hold: &Hold| {
+        let (name, gained) = (view.name(point.id, hold.variable), view.change(point.id, hold.gained));
+        let got = format!("`{name}` got it at {}{}", seconds(gained.time), view.line_of(gained));
+        match hold.lost.filter(|it| *it < point.changes).map(|it| view.change(point.id, it)) {
+            Some(lost) => format!("{got}, and lost it at {}{}", seconds(lost.time), view.line_of(lost)),
+            None => got,
+        }
+    };
+    holds.iter().take(3).map(tell).collect()
+}

@@ -1,0 +1,247 @@
+//! Tells what the replicas did while requests were not answered, or nobody led.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use super::branches::{self, Goal, Way};
+use super::puts::{Holdings, whereabouts};
+use super::roles::number;
+use super::steps::{add_handling, add_reaction, reading};
+use super::view::{Header, Point, STEP, View, list};
+use super::{Notes, Watched, checks, places, silence};
+use crate::record::exchange::Request;
+use crate::record::journal::Fate;
+use crate::record::sight::{Edit, Read};
+use crate::verdict::causes::{Cause, seconds};
+use leasekv::id::Id;
+
+/// What happened this long before a failure may explain it.
+const NEAR: Duration = Duration::from_secs(1);
+/// Elections do not end if there are this many.
+const MANY_ELECTIONS: usize = 5;
+/// A message and its reply are looked for among this many reads.
+const MAX_READS_BACK: usize = 500;
+
+pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, notes: &mut Notes) {
+    let roles = &watched.roles;
+    let since = cause.time_ns().map_or(Duration::ZERO, Duration::from_nanos);
+    let suspect = places::subject(view, cause).map(|it| it.0).filter(|_| cause.kind == "unanswered");
+    places::swallowed(view, since.saturating_sub(NEAR), notes);
+    let is_silent = silence::explain(view, roles, suspect, notes).is_some();
+    let wants_trip = !(is_silent && suspect.is_some()) && cause.kind != "message_storm";
+    let Some(until) = view.watched_until.filter(|it| *it > since) else {
+        if wants_trip {
+            round_trip(view, None, &[], (since, view.known_until), notes);
+        }
+        return;
+    };
+    let request =
+        cause.evidence.iter().filter(|it| !it.is_guess()).find_map(|it| view.requests().get(it.request? as usize));
+    // The leader that lasted longest in that time.
+    let lasted = |it: &&super::roles::Reign| it.until.min(until).saturating_sub(it.start.time.max(since));
+    let reign = roles.reigns.iter().max_by_key(lasted).filter(|it| 4 * lasted(it) > until - since || lasted(it) > NEAR);
+    let rises = rises(view, watched, since.saturating_sub(NEAR));
+    let reigns = roles.reigns.iter().filter(|it| it.start.time + NEAR >= since).count();
+    let is_restless = rises.len() >= MANY_ELECTIONS && reigns >= MANY_ELECTIONS;
+    if is_restless {
+        elections(view, watched, &rises, notes);
+    }
+    notes.broke(
+        view,
+        reign
+            .and_then(|it| checks::votes(view, roles, it))
+            .filter(|_| roles.reigns.iter().filter(|it| !lasted(it).is_zero() && it.until >= until).count() > 1),
+    );
+    let leader = reign.map(|it| it.start.id);
+    let difference = watched.differences.iter().find(|it| Some(it.sender) == leader && it.until > until);
+    notes.broke(view, difference.map(|it| it.finding.clone()));
+
+    let is_first = notes.lines.is_empty();
+    let stuck = waiting(view, request, leader, suspect, since);
+    let is_kept = stuck.and_then(|(id, request, read)| follow(view, watched, (id, request, read), notes)) == Some(true);
+    let goal = if leader.is_some() || roles.role.is_none() && is_kept && view.report.evidence.any_put_acknowledged {
+        Goal::Answer
+    } else {
+        Goal::Lead
+    };
+    let success = match goal {
+        Goal::Answer => {
+            let alike = view.requests().iter().filter(|it| stuck.is_none_or(|stuck| stuck.1.op == it.op));
+            alike.filter_map(|it| Some((it.received?.0, it.ok?))).rfind(|(_, ok)| ok.0 <= since)
+        }
+        Goal::Lead => roles.reigns.iter().rfind(|it| it.start.time < since).and_then(|reign| {
+            Some((view.change(reign.start.id, roles.election(view, reign)?).time, (reign.start.time, reign.start.id)))
+        }),
+    };
+    let way = success.map_or_else(Way::default, |(from, (to, id))| Way::new(view, id, from.saturating_sub(STEP), to));
+    // If requests are still answered, nothing has stalled.
+    let has_stalled = view.report.observed.last_put.is_none_or(|it| it <= since + NEAR) || success.is_none();
+    if has_stalled && !is_restless {
+        let next = notes.lines.len();
+        branches::explain(view, (goal, &way), since, leader.or(stuck.map(|it| it.0)), notes);
+        // A request that was kept waits for that branch.
+        notes.moment = notes.lines.get(next).map(|it| it.0).filter(|_| is_first && is_kept);
+    }
+    if has_stalled && wants_trip {
+        let lacks = |id: &Id| {
+            let put = stuck.map(|it| it.1).filter(|it| it.value.is_some()).zip(watched.puts.log);
+            put.is_some_and(|(put, log)| !watched.puts.has(view, view.after(*id, until), log, put))
+        };
+        round_trip(view, leader, &view.ids().filter(lacks).collect::<Vec<_>>(), (since, until), notes);
+    }
+    if !is_restless && reign.is_none() && rises.len() >= MANY_ELECTIONS {
+        elections(view, watched, &rises, notes);
+    }
+}
+
+/// Finds a request that was never answered, and its read. It prefers one that waits for `suspect` or `leader`.
+fn waiting<'a>(
+    view: &View<'a>,
+    named: Option<&'a Request>,
+    leader: Option<Id>,
+    suspect: Option<Id>,
+    since: Duration,
+) -> Option<(Id, &'a Request, &'a Read)> {
+    let open = view.report.observed.unanswered.iter().filter(|it| it.fate == Fate::UnderWay && it.time >= since);
+    // The last requests of a run had no time to be answered.
+    let open = open.filter(|it| it.time + NEAR / 2 < view.report.duration);
+    let open = open.filter(|it| view.is_watched(it.time + STEP) && it.to.is_some_and(|id| view.is_replica(id)));
+    let at = |id: Option<Id>| open.clone().filter(move |it| it.to == id);
+    let attempt = match suspect {
+        Some(_) => at(suspect).next(),
+        None => at(leader)
+            .find(|it| named.is_none_or(|named| named.op == it.op))
+            .or(open.clone().find(|_| leader.is_some())),
+    }?;
+    let id = attempt.to?;
+    let read_of = |mid: &str| view.replica(id).reads.iter().find(|it| it.text.contains(mid));
+    // Which lines ran is known only of the last such request.
+    let is_kept = {
+        let (mid, end) = (attempt.mid.as_str(), view.after(id, view.watched_until?));
+        !Holdings::new(view, id, &HashSet::from([mid])).kept(view, end, mid).is_empty()
+    };
+    let attempt = if is_kept { attempt } else { at(Some(id)).rfind(|it| it.op == attempt.op)? };
+    Some((id, view.requests().get(attempt.request as usize)?, read_of(attempt.mid.as_str())?))
+}
+
+/// Tells which variables got an unanswered request. Returns whether any did.
+fn follow(
+    view: &View<'_>,
+    watched: &Watched<'_>,
+    (id, request, read): (Id, &Request, &Read),
+    notes: &mut Notes,
+) -> Option<bool> {
+    let end = view.after(id, view.watched_until?);
+    let mid = Header::of(&read.text).mid;
+    let mut holds = Holdings::new(view, id, &HashSet::from([mid.as_str()])).kept(view, end, &mid);
+    if let Some(value) = request.value.as_ref().filter(|_| view.is_unique(request)) {
+        let mut more = watched.puts.of(id).kept(view, end, value);
+        more.retain(|it| {
+            holds.iter().all(|known| known.variable != it.variable) && view.change(id, it.gained).time >= read.time
+        });
+        holds.extend(more);
+    }
+    let point = view.after_read(id, read);
+    let what = format!("at {}, {id} read {} #{}", seconds(read.time), request.op.name(), request.number);
+    if holds.is_empty() {
+        add_reaction(view, id, read, &format!("{what}, and never answered that message"), notes);
+    } else {
+        let logged = watched.puts.log.filter(|_| request.value.is_some()).and_then(|log| {
+            let holders = list(view.ids().filter(|it| watched.puts.has(view, view.after(*it, end.time), log, request)));
+            (!holders.is_empty()).then(|| format!(". At {}, `{log}` had its value in {holders}", seconds(end.time)))
+        });
+        let places = whereabouts(view, end, &holds).join("; ");
+        notes.add(point, format!("{what}, and never answered that message: {places}{}", logged.unwrap_or_default()));
+    }
+    // Its role matters unless it kept both the request and the lead.
+    let role = watched.roles.variables(view, id);
+    match watched.roles.reign_at(point) {
+        None => notes.values(view, point, &role),
+        Some(reign) if reign.until < end.time && view.is_up(id, read.time, end.time) => {
+            notes.values(view, view.after(id, reign.until), &role);
+        }
+        Some(_) if holds.is_empty() => notes.values(view, point, &role),
+        Some(_) => {}
+    }
+    Some(!holds.is_empty())
+}
+
+/// The changes after `since` that first raised a term to its value.
+fn rises(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Vec<(Point, i64)> {
+    let mut changes: Vec<(Point, i64)> = Vec::new();
+    for id in view.ids() {
+        for &at in watched.roles.term.and_then(|it| view.variable(id, it)).map_or(&[][..], |it| view.history(id, it)) {
+            if let Edit::Set(value) = &view.change(id, at).edit {
+                changes.extend(number(value).map(|it| (view.before_change(id, at), it)));
+            }
+        }
+    }
+    changes.sort_by_key(|it| it.0.time);
+    let mut highest = 0;
+    changes.retain(|&(point, term)| {
+        let is_new = term > highest;
+        highest = term.max(highest);
+        is_new && point.time >= since && view.is_watched(point.time)
+    });
+    changes
+}
+
+/// Tells of the last of many elections. One against a leader says most, with the last message that came before it.
+fn elections(view: &View<'_>, watched: &Watched<'_>, rises: &[(Point, i64)], notes: &mut Notes) -> Option<()> {
+    let (name, reigns) = (watched.roles.term?, &watched.roles.reigns);
+    let against = rises.iter().rev().find_map(|&(point, _)| {
+        Some((point, reigns.iter().rfind(|it| it.start.time < point.time && point.time <= it.until + STEP)?))
+    });
+    let (&(first, low), &(last, high)) = (rises.first()?, rises.last()?);
+    let point = against.map_or(last, |it| it.0);
+    let stack = view.change(point.id, point.changes).stack;
+    // The timer is of interest as it was before this step.
+    let earlier = view.replica(point.id).changes[..point.changes].iter().rev();
+    let step = earlier.take_while(|it| it.order == point.order && it.time + STEP / 4 > point.time).count();
+    let text = format!(
+        "from {} to {}, the highest `{name}` rose from {low} to {high}. {} raised it at {}{}",
+        seconds(first.time),
+        seconds(last.time),
+        point.id,
+        seconds(point.time),
+        view.code.at(stack),
+    );
+    notes.add_tested(view, Point { changes: point.changes - step, ..point }, &text, stack);
+    let leader = against?.1.start.id;
+    let mut reads = view.reads_before(point).iter().rev().take(MAX_READS_BACK);
+    let heard = reads.find(|it| view.sender(it) == Some(leader))?;
+    let start = format!("its last message from {leader} before that: {}", reading(view, point.id, heard, true));
+    add_reaction(view, point.id, heard, &start, notes);
+    Some(())
+}
+
+/// Tells of the last message between replicas that got a reply, and of that reply. It prefers a message from `leader`,
+/// and one to the replicas that are `behind`.
+fn round_trip(
+    view: &View<'_>,
+    leader: Option<Id>,
+    behind: &[Id],
+    (since, until): (Duration, Duration),
+    notes: &mut Notes,
+) -> Option<()> {
+    let until = until.saturating_sub(STEP);
+    let reads = view.ids().flat_map(|id| {
+        let recent = view.reads_before(view.after(id, until)).iter().rev().take(MAX_READS_BACK);
+        let mut recent =
+            recent.take_while(move |it| it.time >= since).filter_map(move |it| Some((id, it, view.sender(it)?)));
+        let last = recent.next();
+        last.into_iter().chain(recent.find(|it| behind.contains(&it.2)))
+    });
+    let trips = reads.map(|(id, read, sender)| {
+        let trigger = view.send_of(read).and_then(|(_, sent)| view.trigger(view.before_send(sender, sent)));
+        (id, read, sender, trigger.filter(|it| view.sender(it) == Some(id)))
+    });
+    let (id, read, sender, asked) = trips.max_by_key(|&(id, read, sender, asked)| {
+        (asked.is_some(), Some(id) == leader, behind.contains(&sender) || behind.contains(&id), read.time)
+    })?;
+    if let Some(asked) = asked {
+        add_handling(view, sender, asked, true, notes);
+    }
+    add_handling(view, id, read, asked.is_none(), notes);
+    Some(())
+}

@@ -1,0 +1,121 @@
+//! Tells what a replica did with one message.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use super::Notes;
+use super::view::{Header, Point, STEP, View};
+use crate::record::sight::{Branch, Change, Read, Scope, Sent};
+use crate::verdict::causes::{join_with_and, seconds};
+use leasekv::id::Id;
+use leasekv::text::excerpt;
+
+/// The fields of a message are quoted with at most this many characters.
+const MAX_FIELDS: usize = 80;
+/// A reaction names at most this many variables.
+const MAX_CHANGED: usize = 3;
+
+/// The type of a message, such as "`vote`".
+pub(super) fn kind(text: &str) -> String {
+    match Header::of(text).kind {
+        kind if kind.is_empty() => "a datagram".to_owned(),
+        kind => format!("`{}`", excerpt(&kind, MAX_FIELDS)),
+    }
+}
+
+/// The type of a message with its short fields, such as "`vote` (granted: false, term: 3)".
+pub(super) fn message(text: &str) -> String {
+    let fields: serde_json::Map<_, _> = serde_json::from_str(text).unwrap_or_default();
+    let fields = fields.iter().filter(|(name, _)| !["src", "dst", "leader", "type", "MID"].contains(&name.as_str()));
+    let fields = fields.map(|(name, value)| format!("{name}: {value}")).filter(|it| it.len() <= MAX_FIELDS / 2 - 5);
+    match fields.collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => kind(text),
+        fields => format!("{} ({})", kind(text), excerpt(&fields, MAX_FIELDS)),
+    }
+}
+
+/// A message with its sender and the line that sent it.
+pub(super) fn arrival(view: &View<'_>, read: &Read) -> String {
+    match view.send_of(read) {
+        Some((id, sent)) => format!("{}, which {id} sent{}", message(&read.text), view.code.briefly_sent_at(sent)),
+        None => kind(&read.text),
+    }
+}
+
+/// The sends after a read, and the point at which its step ends.
+fn step<'a>(view: &View<'a>, id: Id, read: &Read) -> (&'a [Sent], Point) {
+    let start = view.after_read(id, read);
+    let next = view.replica(id).reads.get(view.reads_before(start).len()).filter(|it| it.time <= read.time + STEP);
+    let end = match next {
+        Some(next) => Point { order: next.order, ..view.after_read(id, next) },
+        None => view.after(id, read.time + STEP),
+    };
+    (view.sends_before(end).get(view.sends_before(start).len()..).unwrap_or_default(), end)
+}
+
+/// Such as "changed `self.term` (line 12 in `f`)". `None` if it changed nothing, or that is not known.
+fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<String> {
+    let (id, replica) = (start.id, view.replica(start.id));
+    let changes = replica.changes.get(start.changes..end.changes).filter(|_| view.is_watched(end.time))?;
+    let is_local = |change: &Change| replica.variables[change.variable].scope == Scope::Local;
+    // The locals of a main loop matter only in a program that keeps its state there.
+    let has_others = replica.changes.iter().any(|it| it.order > 1 && !is_local(it));
+    let mut known = HashSet::new();
+    let told = changes.iter().filter(|it| !(has_others && is_local(it)) && !view.is_passing(id, it.variable));
+    let is_queue = |it: &Change| it.stack.is_some() && sends.iter().any(|sent| sent.queued == it.stack);
+    let mut names: Vec<String> = told
+        .filter(|it| known.insert(it.variable) && !is_queue(it))
+        .map(|change| {
+            let line = view.line_of(change).strip_prefix(", ").map_or_else(String::new, |it| format!(" ({it})"));
+            format!("`{}`{line}", view.name(id, change.variable))
+        })
+        .collect();
+    if names.len() > MAX_CHANGED {
+        let more = names.split_off(MAX_CHANGED).len();
+        names.push(format!("{more} more"));
+    }
+    (!names.is_empty()).then(|| format!("changed {}", join_with_and(&names)))
+}
+
+/// A condition that was tested from `since` to `end`. That is known only of those that were not tested again.
+fn last_test<'a>(view: &View<'a>, end: Point, since: Duration) -> Option<&'a Branch> {
+    let branches = view.replica(end.id).branches.iter().filter(|it| (since..end.time).contains(&it.last_test));
+    let last = branches.max_by_key(|it| (!view.code.is_hub(&it.test), it.last_test, it.reads_before, it.test.line));
+    // A main loop's own conditions say nothing about the message.
+    last.filter(|it| !view.code.is_hub(&it.test) || it.tests < view.replica(end.id).reads.len() as u64)
+}
+
+/// Completes `start`, which tells of a read, with what the replica then did, and adds it to the notes.
+pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, start: &str, notes: &mut Notes) {
+    let (point, (sends, end)) = (view.after_read(id, read), step(view, id, read));
+    let sent = sends.first().map(|it| format!("sent {}{}", message(&it.text), view.code.briefly_sent_at(it)));
+    let test = last_test(view, end, read.time).filter(|it| sent.is_none() && !notes.tests.contains(&it.test));
+    let tested =
+        test.and_then(|it| Some(format!("tested {} at {}", view.code.quote(&it.test)?, view.code.place(&it.test))));
+    let parts: Vec<String> = [changed(view, point, end, sends), sent, tested].into_iter().flatten().collect();
+    let then = if parts.is_empty() { String::new() } else { format!("; then it {}", parts.join(", and ")) };
+    notes.add(point, format!("{start}{then}"));
+    if let Some(branch) = test {
+        let then = view.after(id, branch.last_test);
+        notes.values(view, then, &view.mentioned(then, &[&branch.test]));
+    }
+}
+
+/// Tells of a read. `with_origin` adds the line that sent the message.
+pub(super) fn reading(view: &View<'_>, id: Id, read: &Read, with_origin: bool) -> String {
+    let what = match (with_origin, view.sender(read)) {
+        (true, _) => arrival(view, read),
+        (false, Some(sender)) => format!("{} of {sender}", kind(&read.text)),
+        (false, None) => kind(&read.text),
+    };
+    format!("at {}, {id} read {what}", seconds(read.time))
+}
+
+/// Adds a read and the reaction to it.
+pub(super) fn add_handling(view: &View<'_>, id: Id, read: &Read, with_origin: bool, notes: &mut Notes) {
+    let start = reading(view, id, read, with_origin);
+    add_reaction(view, id, read, &start, notes);
+    if !with_origin {
+        notes.take_back(&start);
+    }
+}

@@ -1,0 +1,345 @@
+//! Looks up what a replica sent, read and held at a point of a run, and puts it into words.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::code::{Code, last_part};
+use crate::record::exchange::Request;
+use crate::record::sight::{Change, Edit, Gap, Order, Place, Read, Replica, Sent, Sight, Value};
+use crate::verdict::causes::{join_with_and, plural, seconds};
+use crate::verdict::report::Report;
+use leasekv::id::Id;
+use leasekv::text::excerpt;
+
+/// What a replica does within this time of a read, and before the next one, is told as its reaction.
+pub(super) const STEP: Duration = Duration::from_millis(2);
+/// A longer value is cut, or told by its size.
+const MAX_VALUE: usize = 60;
+/// The send of a datagram is looked for among this many sends before its read.
+const MAX_IN_FLIGHT: usize = 2_000;
+
+/// A point in the life of a replica.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Point {
+    pub id: Id,
+    pub time: Duration,
+    /// The order of its next send or read.
+    pub order: Order,
+    /// How many of its changes have happened.
+    pub changes: usize,
+}
+
+/// The keys of a message that the course's protocol defines. Those that are missing or no strings are empty.
+#[derive(Debug, Default)]
+pub(super) struct Header {
+    pub src: Option<Id>,
+    pub kind: String,
+    pub mid: String,
+    pub value: Option<String>,
+}
+
+impl Header {
+    pub(super) fn of(text: &str) -> Header {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Keys {
+            src: serde_json::Value,
+            r#type: serde_json::Value,
+            #[serde(rename = "MID")]
+            mid: serde_json::Value,
+            value: serde_json::Value,
+        }
+        let keys: Keys = serde_json::from_str(text).unwrap_or_default();
+        let text = |it: serde_json::Value| it.as_str().map(str::to_owned);
+        Header {
+            src: text(keys.src).and_then(|it| it.parse().ok()),
+            kind: text(keys.r#type).unwrap_or_default(),
+            mid: text(keys.mid).unwrap_or_default(),
+            value: text(keys.value),
+        }
+    }
+}
+
+pub(super) struct View<'a> {
+    pub sight: &'a Sight,
+    pub report: &'a Report,
+    pub code: Code<'a>,
+    /// Up to when all sends and reads are known.
+    pub known_until: Duration,
+    /// Up to when the variables are known as well.
+    pub watched_until: Option<Duration>,
+    /// For each replica and variable, the indices of its changes.
+    histories: Vec<Vec<Vec<usize>>>,
+    /// The variables that have held a whole message, by the replica's index.
+    passing: HashSet<(usize, usize)>,
+}
+
+impl<'a> View<'a> {
+    pub(super) fn new(report: &'a Report, sight: &'a Sight) -> View<'a> {
+        let gaps = sight.gaps.iter().filter_map(|it| if let Gap::Places(time) = it { Some(*time) } else { None });
+        let known_until = gaps.fold(report.duration, Duration::min);
+        let histories = sight.replicas.iter().map(|replica| {
+            let mut histories = vec![Vec::new(); replica.variables.len()];
+            replica.changes.iter().enumerate().for_each(|(at, it)| histories[it.variable].push(at));
+            histories
+        });
+        let watched_until = sight.watched_until.map(|it| it.min(known_until));
+        let passing = sight.replicas.iter().enumerate().flat_map(|(index, replica)| {
+            replica.changes.iter().filter(|it| is_message(&it.edit)).map(move |it| (index, it.variable))
+        });
+        let (histories, passing) = (histories.collect(), passing.collect());
+        View { sight, report, code: Code::new(sight), known_until, watched_until, histories, passing }
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = Id> + Clone + use<> {
+        (0..=u16::MAX).take(self.sight.replicas.len()).map(Id)
+    }
+
+    pub(super) fn is_replica(&self, id: Id) -> bool {
+        self.sight.replica(id).is_some()
+    }
+
+    pub(super) fn replica(&self, id: Id) -> &'a Replica {
+        &self.sight.replicas[usize::from(id.0)]
+    }
+
+    pub(super) fn majority(&self) -> usize {
+        self.report.config.replicas / 2 + 1
+    }
+
+    /// Whether a replica has run without a break from `since` to `until`.
+    pub(super) fn is_up(&self, id: Id, since: Duration, until: Duration) -> bool {
+        let mut replica = self.report.observed.replicas.iter().filter(|it| it.id == id);
+        replica.any(|it| it.started <= since && it.down_since().is_none_or(|end| end > until))
+    }
+
+    pub(super) fn requests(&self) -> &'a [Request] {
+        self.sight.exchange.as_ref().map_or(&[], |it| &it.requests)
+    }
+
+    /// Whether no other put has a put's value. A client's open puts to one key have the same.
+    pub(super) fn is_unique(&self, put: &Request) -> bool {
+        put.value.is_some() && self.requests().iter().all(|it| it.value != put.value || it.number == put.number)
+    }
+
+    /// Names a put that was found by its value.
+    pub(super) fn put_name(&self, put: &Request) -> String {
+        format!("{}put #{}", if self.is_unique(put) { "" } else { "the value of " }, put.number)
+    }
+
+    pub(super) fn is_watched(&self, time: Duration) -> bool {
+        self.watched_until.is_some_and(|until| time <= until)
+    }
+
+    // Points.
+
+    fn before(&self, id: Id, time: Duration, order: Order) -> Point {
+        Point { id, time, order, changes: self.replica(id).changes.partition_point(|it| it.order <= order) }
+    }
+
+    pub(super) fn before_send(&self, id: Id, sent: &Sent) -> Point {
+        self.before(id, sent.time, sent.order)
+    }
+
+    pub(super) fn after_read(&self, id: Id, read: &Read) -> Point {
+        Point { order: read.order + 1, ..self.before(id, read.time, read.order) }
+    }
+
+    pub(super) fn before_change(&self, id: Id, changes: usize) -> Point {
+        let Change { time, order, .. } = self.replica(id).changes[changes];
+        Point { id, time, order, changes }
+    }
+
+    /// The point after all that a replica has done by `time`.
+    pub(super) fn after(&self, id: Id, time: Duration) -> Point {
+        let replica = self.replica(id);
+        let sent = replica.sends[..replica.sends.partition_point(|it| it.time <= time)].last().map(|it| it.order + 1);
+        let read = replica.reads[..replica.reads.partition_point(|it| it.time <= time)].last().map(|it| it.order + 1);
+        let changes = replica.changes.partition_point(|it| it.time <= time);
+        Point { id, time, order: sent.max(read).unwrap_or(0), changes }
+    }
+
+    // Messages.
+
+    pub(super) fn reads_before(&self, point: Point) -> &'a [Read] {
+        let reads = &self.replica(point.id).reads;
+        &reads[..reads.partition_point(|it| it.order < point.order)]
+    }
+
+    pub(super) fn sends_before(&self, point: Point) -> &'a [Sent] {
+        let sends = &self.replica(point.id).sends;
+        &sends[..sends.partition_point(|it| it.order < point.order)]
+    }
+
+    /// The read just before a point, unless the replica has waited since.
+    pub(super) fn trigger(&self, point: Point) -> Option<&'a Read> {
+        self.reads_before(point).last().filter(|it| point.time <= it.time + STEP)
+    }
+
+    /// The replica that a datagram names as its sender.
+    pub(super) fn sender(&self, read: &Read) -> Option<Id> {
+        Header::of(&read.text).src.filter(|id| self.is_replica(*id))
+    }
+
+    pub(super) fn send_of(&self, read: &Read) -> Option<(Id, &'a Sent)> {
+        let id = self.sender(read)?;
+        let mut earlier = self.sends_before(self.after(id, read.time)).iter().rev().take(MAX_IN_FLIGHT);
+        Some((id, earlier.find(|it| it.text == read.text)?))
+    }
+
+    /// Whether a message is for other replicas. A hello is not.
+    pub(super) fn is_for_replicas(&self, sent: &Sent) -> bool {
+        sent.header
+            .as_ref()
+            .is_some_and(|(to, kind)| (self.is_replica(*to) || *to == Id::BROADCAST) && &**kind != "hello")
+    }
+
+    /// Whether a message is an answer of this type to a client.
+    pub(super) fn is_answer(&self, sent: &Sent, kind: &str) -> bool {
+        sent.header.as_ref().is_some_and(|it| &*it.1 == kind) && !self.is_for_replicas(sent)
+    }
+
+    /// The `ok` that completed a request.
+    pub(super) fn ok_of(&self, request: &Request) -> Option<(Id, &'a Sent)> {
+        let (time, id) = request.ok.filter(|(_, id)| self.is_replica(*id))?;
+        let earlier = self.sends_before(self.after(id, time)).iter().rev().take(MAX_IN_FLIGHT);
+        let mid = self.sight.exchange.as_ref()?.ok_mids.get(&request.number)?;
+        let answers = earlier.filter(|it| it.handled == Some(time) && self.is_answer(it, "ok"));
+        answers.filter(|it| it.text.contains(mid)).last().map(|it| (id, it))
+    }
+
+    // Variables.
+
+    pub(super) fn name(&self, id: Id, variable: usize) -> &'a str {
+        &self.replica(id).variables[variable].name
+    }
+
+    pub(super) fn variable(&self, id: Id, name: &str) -> Option<usize> {
+        self.replica(id).variables.iter().position(|it| it.name == name)
+    }
+
+    /// The indices of a variable's changes.
+    pub(super) fn history(&self, id: Id, variable: usize) -> &[usize] {
+        &self.histories[usize::from(id.0)][variable]
+    }
+
+    pub(super) fn history_before(&self, point: Point, variable: usize) -> &[usize] {
+        let history = self.history(point.id, variable);
+        &history[..history.partition_point(|it| *it < point.changes)]
+    }
+
+    pub(super) fn change(&self, id: Id, at: usize) -> &'a Change {
+        &self.replica(id).changes[at]
+    }
+
+    /// `None` if the variable does not exist then, or that time was not watched.
+    pub(super) fn value(&self, point: Point, variable: usize) -> Option<Value> {
+        let history = self.history_before(point, variable);
+        let edits = history.iter().map(|it| &self.change(point.id, *it).edit);
+        let first = edits.clone().rposition(|it| matches!(it, Edit::Set(_) | Edit::Gone))?;
+        let mut value = None;
+        edits.skip(first).for_each(|it| it.apply(&mut value));
+        value.filter(|_| self.is_watched(point.time))
+    }
+
+    /// The innermost place of a change, such as ", line 12 in `f`". Empty if it is not known.
+    pub(super) fn line_of(&self, change: &Change) -> String {
+        let place = change.stack.and_then(|it| self.code.places(it).first());
+        place.map_or_else(String::new, |it| format!(", {}", self.code.place(it)))
+    }
+
+    /// Such as "`self.term` = 3 (since 1.250 s, line 12 in `f`)".
+    pub(super) fn state(&self, point: Point, variable: usize) -> Option<String> {
+        let value = self.value(point, variable)?;
+        let history = self.history_before(point, variable);
+        let change = self.change(point.id, *history.last()?);
+        let is_first = history.len() == 1 && change.order <= 1;
+        let since = if is_first { "the start".to_owned() } else { seconds(change.time) };
+        Some(format!("`{}` = {} (since {since}{})", self.name(point.id, variable), shown(&value), self.line_of(change)))
+    }
+
+    /// The variables that the statements at `places` mention, except for sockets and the replica's own ID.
+    pub(super) fn mentioned(&self, point: Point, places: &[&Place]) -> Vec<usize> {
+        let mut found = Vec::new();
+        for name in places.iter().flat_map(|it| self.code.mentions(it)) {
+            found.extend(self.resolve(point, &name).filter(|it| !found.contains(it)));
+        }
+        found.retain(|&variable| match self.value(point, variable) {
+            Some(Value::Plain(text)) => !text.starts_with('<'),
+            Some(Value::Text(text)) => *text != point.id.to_string() || self.history(point.id, variable).len() > 1,
+            _ => true,
+        });
+        found
+    }
+
+    /// Finds the variable that a dotted name in the source stands for. A method of another object writes
+    /// `self.state.votes` as `self.votes` or `node.state.votes`, and a call adds its own name, as in `votes.add`.
+    fn resolve(&self, point: Point, name: &str) -> Option<usize> {
+        let variables = &self.replica(point.id).variables;
+        let exists = |at: &usize| self.value(point, *at).is_some();
+        let find = |name: &str| {
+            let alike = (0..variables.len()).filter(|&at| last_part(&variables[at].name) == last_part(name));
+            let exact = alike.clone().filter(|&at| variables[at].name == name).find(exists);
+            exact.or_else(|| {
+                alike.filter(exists).min_by_key(|&at| variables[at].name.len()).filter(|_| name.contains('.'))
+            })
+        };
+        let is_object = |at: usize| {
+            let prefix = format!("{}.", variables[at].name);
+            variables.iter().any(|it| it.name.starts_with(&prefix))
+        };
+        let is_passing = |at: usize| self.is_passing(point.id, at);
+        find(name).or_else(|| find(name.rsplit_once('.')?.0)).filter(|&at| !is_object(at) && !is_passing(at))
+    }
+
+    /// Whether a variable only holds what was last read, like the `message` of a main loop.
+    pub(super) fn is_passing(&self, id: Id, variable: usize) -> bool {
+        self.passing.contains(&(usize::from(id.0), variable))
+    }
+}
+
+fn is_message(edit: &Edit) -> bool {
+    match edit {
+        Edit::Set(Value::Dict(entries)) => {
+            entries.iter().any(|(key, _)| matches!(key, Value::Text(it) if &**it == "dst"))
+        }
+        Edit::Set(Value::Text(text)) => text.starts_with("{\""),
+        _ => false,
+    }
+}
+
+/// A value as Python writes it, or its size if that is long.
+pub(super) fn shown(value: &Value) -> String {
+    let text = value.to_string();
+    match value {
+        Value::List(kind, items) if text.len() > MAX_VALUE && is_whole(value) => {
+            format!("a {kind} of {}", plural(items.len() as u64, "item"))
+        }
+        Value::Dict(entries) if text.len() > MAX_VALUE && is_whole(value) => {
+            format!("a dict of {}", plural(entries.len() as u64, "item"))
+        }
+        // The clock has more digits than anyone reads.
+        Value::Plain(_) if text.parse::<f64>().is_ok() && !text.contains('e') => {
+            excerpt(&text, text.find('.').map_or(MAX_VALUE, |it| it + 4))
+        }
+        _ => excerpt(&text, MAX_VALUE),
+    }
+}
+
+/// Whether nothing was left out of a value for its depth or its length.
+pub(super) fn is_whole(value: &Value) -> bool {
+    match value {
+        Value::Plain(text) => &**text != "...",
+        Value::Text(_) => true,
+        Value::List(_, items) => items.iter().all(is_whole),
+        Value::Dict(entries) => entries.iter().all(|(key, value)| is_whole(key) && is_whole(value)),
+        Value::Object(_, fields) => fields.iter().all(|(_, it)| is_whole(it)),
+    }
+}
+
+/// Formats IDs as "0001, 0002 and 0003".
+pub(super) fn list(ids: impl IntoIterator<Item = Id>) -> String {
+    join_with_and(&ids.into_iter().map(|it| it.to_string()).collect::<Vec<_>>())
+}
