@@ -304,9 +304,11 @@ impl ResultCollector<'_> {
         self.all_good &= report.earns_credit();
         if let Some(json) = &mut self.json {
             let command = &circumstances.command;
-            let line = results::json_line(&report, self.way.is_virtual, command, violation.as_deref());
-            let line = if json.allows_source() { line } else { without_source::json_line(&line) };
-            json.append(&line, &mut self.written);
+            let mut object = results::json_object(&report, self.way.is_virtual, command, violation.as_deref());
+            if !json.allows_source() {
+                without_source::results(&mut object);
+            }
+            json.append(&format!("{object}\n"), &mut self.written);
         }
         if let Some(trace) = &trace
             && again::is_cheap(&report)

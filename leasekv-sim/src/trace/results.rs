@@ -96,13 +96,18 @@ pub fn to_json(report: &Report) -> Value {
 /// Returns the line that `--json` writes for a run. `command` is the command line that reproduces the run, and
 /// `violation` describes the first correctness violation, if any.
 pub fn json_line(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> String {
+    format!("{}\n", json_object(report, is_virtual, command, violation))
+}
+
+/// The object in a [`json_line`].
+pub(crate) fn json_object(report: &Report, is_virtual: bool, command: &str, violation: Option<&str>) -> Value {
     let mut object = to_json(report);
     object["incomplete"] = json!(report.ended_early() || !report.complete);
     object["excused"] = json!(report.is_excused() && violation.is_none());
     object["virtual"] = json!(is_virtual);
     object["command"] = json!(command);
     object["violation"] = json!(violation);
-    format!("{object}\n")
+    object
 }
 
 /// Returns the `--json` line for a virtual-time run in which a replica panicked. The line has no metrics, because the

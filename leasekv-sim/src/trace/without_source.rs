@@ -32,13 +32,6 @@ pub(crate) fn trace(trace: &Trace) -> Trace {
     trace
 }
 
-/// Returns a line of `--json` without source.
-pub(crate) fn json_line(line: &str) -> String {
-    let mut object: Value = serde_json::from_str(line).expect("the bench's own JSON can be read");
-    results(&mut object);
-    format!("{object}\n")
-}
-
 pub(crate) fn sweeps(sweeps: &[Sweep]) -> Vec<Sweep> {
     let mut sweeps = sweeps.to_vec();
     for Sample { main_cause, early_answer, .. } in sweeps.iter_mut().flat_map(|it| &mut it.samples) {
@@ -47,7 +40,8 @@ pub(crate) fn sweeps(sweeps: &[Sweep]) -> Vec<Sweep> {
     sweeps
 }
 
-fn results(results: &mut Value) {
+/// Clears the object that `--json` writes for a run.
+pub(crate) fn results(results: &mut Value) {
     let Some(Value::Array(causes)) = results.get_mut("causes") else { return };
     causes.retain(|cause| cause["kind"] != RAFT_RULE);
     for (key, value) in causes.iter_mut().filter_map(Value::as_object_mut).flatten() {

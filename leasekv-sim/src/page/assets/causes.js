@@ -13,12 +13,34 @@ L.causes = (model, hooks) => {
   const isWrongValue = (cause) => ["incorrect", "not_linearizable"].includes(cause.kind)
     && (cause.evidence ?? []).some((it) => it.time_ns !== undefined);
 
+  // Sets what a text quotes in backticks as code, and links the lines of the program that it names.
+  const linked = (text) => String(text).split(/(`[^`]*`)/).map((part, index) => {
+    if (index % 2) return el("code", {}, part);
+    return part.split(/(?=\bline \d)/).map((it) => {
+      const found = /^line \d/.test(it) && hooks.lineLink(it);
+      return found ? [found.link, it.slice(found.length)] : it;
+    });
+  });
+  // The moment at which the main cause suggests the debugger, and the first line that it has seen.
+  const SEEN = "seen: ";
+  const isSeen = (it) => String(it.text).startsWith(SEEN);
+  const breakOf = (it) => /^seen: the debugger stops there with (--break (\w+)@([\d.]+))$/.exec(it.text);
+  const sights = (causes[0]?.evidence ?? []).filter(isSeen);
+  const [, option, id, second] = sights.map(breakOf).find(Boolean) ?? [];
+  const firstLine = String(sights[0]?.text).replace(/`[^`]*`/g, "").match(/\bline \d.*/)?.[0];
+  const stop = model.isReplica(model.number.get(id))
+    ? { replica: model.number.get(id), time: Math.round(second * 1e9), place: firstLine && hooks.lineLink(firstLine)?.place } : null;
+  const sight = (it) => {
+    if (!stop || !breakOf(it)) return el("div", { class: "seen" }, el("i", {}, "Seen:"), " ", linked(it.text.slice(SEEN.length)));
+    return el("div", { id: "debug", class: "seen" },
+      hooks.openStop ? [el("button", { class: "link", onclick: hooks.openStop }, `Source and variables of ${id} at ${L.seconds(stop.time)}`), ". "] : null,
+      "In the debugger: ", el("code", { class: "command" }, `${data.start.command} ${option}`));
+  };
   // A guess is set apart from what the run proves. Older results have only a text.
-  const guess = ({ assumes, text }) => el("div", { class: "guess" }, el("i", {}, `Guess, assuming that ${assumes}:`), ` ${text}`);
+  const guess = ({ assumes, text }) => el("div", { class: "guess" }, el("i", {}, linked(`Guess, assuming that ${assumes}:`)), " ", linked(text));
   // Builds the list item for a cause and its evidence. A quote from a replica is shown in full.
   const item = (cause, index) => {
-    const isSeen = (it) => String(it.text).startsWith("seen: ");
-    const seen = (cause.evidence ?? []).filter(isSeen).map((it) => el("div", { class: "seen" }, it.text));
+    const seen = (cause.evidence ?? []).filter(isSeen).map(sight);
     const evidence = (cause.evidence ?? []).filter((it) => !isSeen(it)).map((it) => el("li", { class: it.guess ? "guessed" : null },
       it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], it.text, request(it.request)));
     if (cause.left_out) evidence.push(el("li", {}, `and ${cause.left_out} more like these`));
@@ -29,7 +51,7 @@ L.causes = (model, hooks) => {
     const mark = !explains ? (cause.hint ? "Hint: " : "! ") : cause.hint ? "✗ probably: " : index === 0 ? "✗ " : "✗ and ";
     const guesses = Array.isArray(cause.guesses) ? cause.guesses : [];
     const fact = guesses.length ? cause.fact : cause.text;
-    return el("li", { class: explains ? "bad cause" : "hint" }, fact ? `${mark}${fact}` : null, seen, guesses.map(guess), more);
+    return el("li", { class: explains ? "bad cause" : "hint" }, fact ? [mark, linked(fact)] : null, seen, guesses.map(guess), more);
   };
   // A hint is a cause that is only probable. If a failed run has no certain cause, its hints are shown first.
   const failed = data.end.complete && (!(data.end.passed || results.excused) || data.violations.length > 0) && causes.length > 0;
@@ -123,5 +145,5 @@ L.causes = (model, hooks) => {
     ["the others", "are in the trace only"],
   ];
   const clamp = (time) => Math.min(Math.max(time, 0), end);
-  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, began, when, crash, lastWords, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
+  return { sure: sure.map(item), hints: hints.map(item), causes, tells, isStory, began, when, stop, crash, lastWords, costs, printedAt, lineList, bandTitle, bandFacts, clamp };
 };

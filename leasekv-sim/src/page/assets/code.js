@@ -21,7 +21,10 @@ L.code = (model, hooks) => {
     return say("This page is made from a trace. Its causes and tracebacks may quote source code and variables, which ", option,
       " leaves out. For each message's line and variables: ", el("code", {}, `${data.start.command} --report report.html`));
   };
-  if (!code) return { notice, section: null, ofMessage: () => null, ofLane: () => null, endOf: () => null, clear: () => {}, focus: () => {} };
+  if (!code) {
+    const none = () => null;
+    return { notice, section: null, ofMessage: none, effectsOf: none, ofLane: none, ofStep: none, endOf: none, lineLink: none, clear: none, focus: none };
+  }
 
   const { sends, reads } = messages.code;
   const source = L.source(code.sources);
@@ -34,7 +37,7 @@ L.code = (model, hooks) => {
     } }, source.name(placesOf(stack)[0])) : null),
     timeLink: (replica, time, stack) => el("button", { class: "link", onclick: () => {
       hooks.goToTime(time, replica);
-      show([{ ...atTime(replica, time), stack, verb: "changed at" }]);
+      show([{ ...atTime(replica, time), stack, verb: "changed at", queued: null, depth: 0 }]);
       focus();
     } }, L.seconds(time)),
   });
@@ -45,9 +48,25 @@ L.code = (model, hooks) => {
   readBy.forEach((list) => list.sort((a, b) => a.order - b.order));
   const readText = (read) => `it read ${data.kinds[messages.kind[read.n]]} from ${model.name(messages.from[read.n])} at ${L.seconds(read.time, 1)}`;
 
+  // Most programs send everything from one helper. Returns how many places of a stack are such helpers: those that
+  // other callers use for other types of messages.
+  const origin = ([stack, , , queued]) => queued ?? stack;
+  const kindsOf = new Map();
+  sends.forEach((send, n) => {
+    if (send) kindsOf.set(origin(send), (kindsOf.get(origin(send)) ?? new Set()).add(messages.kind[n]));
+  });
+  const helpers = (stack) => {
+    const [places, kinds] = [placesOf(stack).filter(Boolean).map(String), kindsOf.get(stack)];
+    const shared = ([other, otherKinds]) => {
+      if (otherKinds.size === kinds.size && [...kinds].every((it) => otherKinds.has(it))) return 0;
+      return places.findIndex((place, depth) => place !== String(placesOf(other)[depth]));
+    };
+    return [...kindsOf].reduce((most, it) => Math.max(most, shared(it)), 0);
+  };
+
   const atSend = (n) => {
     const [[stack, order, time, queued], replica] = [sends[n], messages.from[n]];
-    return { replica, time, stack, queued, verb: "sent at", title: `${model.name(replica)} sends it`, point: { order },
+    return { replica, time, stack, queued, depth: helpers(origin(sends[n])), verb: "sent at", title: `${model.name(replica)} sends it`, point: { order },
       since: readBy[replica].findLast((it) => it.order < order), when: `at ${L.seconds(time, 1)}` };
   };
   const afterRead = (n) => {
@@ -56,7 +75,7 @@ L.code = (model, hooks) => {
     const [since, next] = [readBy[replica][index], readBy[replica][index + 1]];
     const isWatched = next && next.time <= code.watched_until;
     const until = Math.min(code.watched_until ?? 0, model.end);
-    return { replica, time: since.time, stack: since.stack, verb: "read at", title: `${model.name(replica)} reads it`, since,
+    return { replica, time: since.time, stack: since.stack, verb: "read at", isRead: true, title: `${model.name(replica)} reads it`, since,
       point: isWatched ? { order: next.order } : { time: until }, when: isWatched ? `before ${readText(next)}` : `at ${L.seconds(until, 1)}` };
   };
   // Returns how a replica ended, if it crashed, exited or hangs.
@@ -66,24 +85,28 @@ L.code = (model, hooks) => {
     const end = last ? { ...last, verb: `${last.text}, raised at` } : exit ? { ...exit, verb: "exits at" }
       : hang === null ? null : { time: code.replicas[replica].wait?.time ?? 0, stack: hang, verb: "hangs at" };
     const place = end && placesOf(end.stack)[0];
-    return end && { ...end, view: () => (place ? [el("p", {}, `${end.verb} `, opener(placeText(place))), source.excerpt(place, 5)] : el("p", {}, end.text)) };
+    const open = () => {
+      hooks.goToTime(end.time, replica);
+      show([{ ...atTime(replica, end.time), stack: end.stack, verb: end.verb, queued: null, depth: 0 }]);
+    };
+    return end && { ...end, view: () => (place ? [el("p", {}, `${end.verb} `, opener(placeText(place), open)), source.excerpt(place, 5)] : el("p", {}, end.text)) };
   };
   const atTime = (replica, time) => {
     const [end, wait] = [endOf(replica), code.replicas[replica]?.wait];
     const isRestarted = end && model.lives[replica].downs.some(([, up]) => end.time < up && up <= time);
     const since = readBy[replica].findLast((it) => it.time <= time);
     const sent = model.order.findLast((n) => messages.from[n] === replica && sends[n] && sends[n][2] <= time);
-    const known = [since && { ...since, verb: `read a message at ${L.seconds(since.time)}, at` },
-      sent !== undefined && { time: sends[sent][2], stack: sends[sent][0], verb: `sent a message at ${L.seconds(sends[sent][2])}, at` },
+    const known = [since && { ...since, verb: `last read a message at ${L.seconds(since.time)}, at` },
+      sent !== undefined && { ...atSend(sent), verb: `last sent a message at ${L.seconds(sends[sent][2])}, at` },
       wait && { ...wait, verb: `its last wait, at ${L.seconds(wait.time)}, is at` }].filter((it) => it && it.time <= time);
-    const { stack, verb } = (end && end.time <= time && !isRestarted ? end : known.sort((a, b) => a.time - b.time).at(-1)) ?? {};
-    return { replica, time, stack, verb, title: model.name(replica), point: { time }, since, when: `at ${L.seconds(time, 1)}` };
+    const { stack, verb, queued, depth } = (end && end.time <= time && !isRestarted ? end : known.sort((a, b) => a.time - b.time).at(-1)) ?? {};
+    return { replica, time, stack, verb, queued, depth, title: model.name(replica), point: { time }, since, when: `at ${L.seconds(time, 1)}` };
   };
 
   const tabs = el("span", { class: "group", role: "group", "aria-label": "replica" });
   const stacks = el("div", { id: "stacks" });
   const state = el("div", { id: "variables", tabindex: "0", role: "region", "aria-label": "variables" });
-  const section = el("section", { id: "code", tabindex: "-1", "aria-label": "source and variables" },
+  const section = el("section", { id: "code", class: code.watched_until === null && "unwatched", tabindex: "-1", "aria-label": "source and variables" },
     el("div", { class: "row" }, el("h2", {}, "Source and variables"), tabs, el("span", { class: "spring" }), source.picker),
     el("div", {}, stacks, source.listing), state);
   let current = null;
@@ -91,7 +114,10 @@ L.code = (model, hooks) => {
     section.focus({ preventScroll: true });
     section.scrollIntoView({ block: "nearest" });
   };
-  const opener = (text) => el("button", { class: "link", onclick: focus }, text);
+  const opener = (text, open) => el("button", { class: "link", onclick: () => {
+    open();
+    focus();
+  } }, text);
   // Makes buttons of which one is pressed.
   const choices = (within, items) => items.map(([text, act]) => {
     const button = el("button", { class: "choice", "aria-pressed": "false", onclick: () => {
@@ -101,8 +127,8 @@ L.code = (model, hooks) => {
     return button;
   });
 
-  const stacksOf = ({ verb, stack, queued }) => [["queued at", queued], [verb, stack]].filter(([, it]) => Number.isInteger(it));
-  // Lists call stacks, and marks the innermost place of the first one, or of the last.
+  const stacksOf = ({ verb, stack, queued, depth }) => [["queued at", queued, depth], [verb, stack, depth]].filter(([, it]) => Number.isInteger(it));
+  // Lists call stacks, each as `[verb, stack, depth]`. Marks the place at that depth in the first one, or in the last.
   const showStacks = (list, ofLast = false) => {
     const rows = list.map(([verb, stack]) => {
       const places = placesOf(stack);
@@ -111,7 +137,7 @@ L.code = (model, hooks) => {
         places.at(-1) === null ? " ← …" : null);
     });
     stacks.replaceChildren(...rows);
-    const first = rows.at(ofLast ? -1 : 0)?.querySelector("button");
+    const first = rows.at(ofLast ? -1 : 0)?.querySelectorAll("button")[list.at(ofLast ? -1 : 0)[2] ?? 0];
     if (first) first.click();
     else source.show(null);
   };
@@ -159,14 +185,52 @@ L.code = (model, hooks) => {
     tabs.replaceChildren(...choices(tabs, moments.map((moment) => [moment.title, () => showMoment(moment)])));
     tabs.firstChild.click();
     const [moment] = moments;
-    const [verb, stack] = stacksOf(moment)[0] ?? [];
-    const [place] = placesOf(stack);
-    const { rows = [], isQuiet } = isWatched(moment) ? variables.at(moment.replica, moment.point, moment.since) : {};
-    const changed = isQuiet ? [] : rows.filter((row) => row.isChanged).slice(0, 4);
+    const [verb, stack, depth = 0] = stacksOf(moment)[0] ?? [];
+    const place = placesOf(stack)[depth];
+    const through = depth ? el("span", { class: "soft" }, `, through ${placesOf(stack)[depth - 1][2]}`) : null;
     return el("div", { id: "place" },
-      place ? [el("p", {}, `${verb} `, opener(placeText(place))), source.excerpt(place, 2)] : null,
-      el("ul", { class: "items recent" }, changed.map((row) => el("li", {}, `● ${variables.summary(row)}`))),
-      el("p", {}, el("button", { id: "open-code", onclick: focus }, rows.length ? "Source and variables ↓" : "Source ↓")));
+      place ? [el("p", {}, `${verb} `, opener(placeText(place), () => show(moments)), through), source.excerpt(place, 2)] : null,
+      // The details list the changes after a read under a heading of their own.
+      isWatched(moment) && !moment.isRead ? changeList(moment) : null,
+      el("p", {}, el("button", { id: "open-code", onclick: focus }, isWatched(moment) ? "Source and variables ↓" : "Source ↓")));
+  };
+  // Lists the variables that changed up to a moment, since the replica's last read. `null` if there are none.
+  const changeList = ({ replica, point, since }) => {
+    const MOST = 5;
+    const { rows, isQuiet } = variables.at(replica, point, since);
+    const changed = isQuiet ? [] : rows.filter((row) => row.isChanged);
+    return changed.length ? el("ul", { class: "items recent" }, changed.slice(0, MOST).map((row) => el("li", {}, `● ${variables.summary(row)}`)),
+      changed.length > MOST ? el("li", { class: "soft" }, `and ${changed.length - MOST} more`) : null) : null;
+  };
+  // Returns what changed in the receiver of a message until its next read; `null` if that was not watched.
+  const effectsOf = (n) => {
+    const moment = reads[n] && afterRead(n);
+    if (!moment || !isWatched(moment)) return null;
+    const open = () => [...tabs.children].find((it) => it.textContent === moment.title)?.click();
+    return el("div", { id: "effects" }, changeList(moment), el("p", {}, opener(`Variables of ${model.name(moment.replica)} after it read this`, open)));
+  };
+  // Shows the step of a replica that begins at `time`, given in whole microseconds: a message that it read, or else the
+  // time itself. `place`, if any, is marked.
+  const ofStep = (replica, time, place) => {
+    const read = readBy[replica]?.find((it) => it.time >= time && it.time < time + 1000);
+    show([read ? { ...afterRead(read.n), title: `${model.name(replica)} reads ${data.kinds[messages.kind[read.n]]}` } : atTime(replica, time)]);
+    if (place) mark(place);
+  };
+  const mark = (place) => {
+    stacks.querySelectorAll(".choice").forEach((it) => it.setAttribute("aria-pressed", "false"));
+    source.show(place);
+  };
+  // Reads `line 7` or `line 7 of raft.py` at the start of a text. Returns the place, the length of those words, and a
+  // link; or `null` if the page has no such line.
+  const lineLink = (text) => {
+    const [words, number] = /^line (\d+)/.exec(text);
+    const named = code.sources.map((it) => ` of ${it.name}`).map((it) => (text.startsWith(it, words.length) ? it.length : 0));
+    const more = Math.max(...named);
+    const isBare = code.sources.length === 1 && !/^ (of|column) /.test(text.slice(words.length));
+    const place = [named.indexOf(more), Number(number)];
+    if (!(more || isBare) || !(place[1] <= code.sources[place[0]].lines?.length)) return null;
+    const length = words.length + more;
+    return { place, length, link: opener(text.slice(0, length), () => mark(place)) };
   };
   const ofMessage = (n) => {
     const moments = [sends[n] && atSend(n), reads[n] && afterRead(n)].filter(Boolean);
@@ -177,5 +241,5 @@ L.code = (model, hooks) => {
     return el("div", { id: "place", class: "soft" }, why());
   };
 
-  return { notice, section, ofMessage, ofLane: (replica, time) => show([atTime(replica, time)]), endOf, clear, focus };
+  return { notice, section, ofMessage, effectsOf, ofLane: (replica, time) => show([atTime(replica, time)]), ofStep, endOf, lineLink, clear, focus };
 };

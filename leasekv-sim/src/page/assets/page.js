@@ -58,6 +58,12 @@
     goToTime,
     followRequest: (id) => followAttempts(model.requests.get(id).attempts),
     messageLink: (n, text) => messageLink(n, text),
+    lineLink: code.lineLink,
+    openStop: code.section && (() => {
+      goToTime(words.stop.time, words.stop.replica);
+      code.ofStep(words.stop.replica, words.stop.time, words.stop.place);
+      code.focus();
+    }),
   });
   const { story, verdict, metrics, whoLed } = L.story(model, plots, words, { goTo, followAttempts, showAround });
 
@@ -125,7 +131,7 @@
         effects.states.length ? [
           effects.known ? null : el("p", { class: "soft" }, "Probably: the replica's next change after it."),
           ...effects.states.map((index) => changeText(messages.to[n], index)),
-        ] : el("p", { class: "soft" }, effects.known ? "Nothing that can be seen from outside."
+        ] : code.effectsOf(n) ?? el("p", { class: "soft" }, effects.known ? "Nothing that can be seen from outside."
           : "Unknown: this replica does not report its state, or nothing changed."),
         sentThen.length ? el("p", {}, "It then sent: ", sentThen.slice(0, 12).flatMap((other) => [messageLink(other, summary(other)), "; "])) : null,
       ] : null,
@@ -569,6 +575,7 @@
   } else {
     diagram.setView(0, end);
   }
+  if (words.stop && !words.crash) code.ofStep(words.stop.replica, words.stop.time, words.stop.place);
   const lastWords = document.getElementById("last-words");
   if (lastWords) lastWords.scrollTop = lastWords.scrollHeight;
   // Exposes the internals to tests and to the browser's console.

@@ -8,6 +8,11 @@ L.source = (files) => {
   const lines = (file, from, to, marked) => files[file].lines.slice(from - 1, to).map((text, offset) => el(
     "div", { class: from + offset === marked ? "line marked" : "line", "data-line": from + offset, "aria-current": from + offset === marked && "true" },
     el("span", {}, text)));
+  // Lets the rest of a wrapped line begin a little to the right of its first word.
+  const hang = (rows) => rows.forEach(({ firstChild: it }) => {
+    const indent = /^\s*/.exec(it.textContent)[0].replaceAll("\t", "    ").length;
+    it.style.setProperty("--hang", `${Math.min(indent, 24) + 2}ch`);
+  });
   const name = ([file, line]) => (files.length > 1 ? `${files[file]?.name}:${line}` : `line ${line}`);
   // Returns the lines around a place, without their common indentation.
   const excerpt = ([file, line], around) => {
@@ -16,6 +21,7 @@ L.source = (files) => {
     const texts = shown.map((it) => it.firstChild);
     const indent = Math.min(...texts.map((it) => it.textContent.search(/\S/)).filter((it) => it >= 0));
     texts.forEach((it) => { it.textContent = it.textContent.slice(indent); });
+    hang(shown);
     return el("div", { class: "listing excerpt" }, shown);
   };
 
@@ -41,6 +47,7 @@ L.source = (files) => {
         listing.focus();
       } }, text);
       drawn = { file, from, to, rows: lines(file, from, to) };
+      hang(drawn.rows);
       listing.replaceChildren(el("div", {}, from > 1 ? more("earlier lines") : null, drawn.rows, to < count ? more("later lines") : null));
     }
     const old = listing.querySelector(".marked");

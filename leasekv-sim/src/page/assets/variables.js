@@ -102,7 +102,7 @@ L.variables = (all, hooks) => {
   };
 
   // Returns the variables that exist at `point`, or that went after `since`. `count` is the number of their changes,
-  // and `earlier` that number at `since`. Those that changed come first, the last one on top.
+  // and `earlier` that number at `since`. Those that changed come first, the last one on top. Constants come last.
   const at = (replica, point, since) => {
     const rows = (all[replica]?.list ?? []).map((variable) => {
       if (!isKnown(variable, point)) return { variable, isMissing: true };
@@ -117,19 +117,25 @@ L.variables = (all, hooks) => {
         Object.assign(row, { earlier: countAt(row.variable, { order: order - 1 }), isChanged: true });
       }
     }
-    const rank = (row) => (row.isChanged ? 0 : row.isMissing ? 4 : 2) + (row.variable.scope === "local" ? 1 : 0);
+    const isConstant = ({ variable: { changes } }) => changes.every(([, , , edit]) => edit === null || edit === changes[0][3])
+      || changes.length === 1;
+    const rank = (row) => (row.isChanged ? 0 : row.isMissing ? 4 : isConstant(row) ? 6 : 2) + (row.variable.scope === "local" ? 1 : 0);
     rows.sort((a, b) => rank(a) - rank(b) || (a.isChanged ? b.last[1] - a.last[1] : 0));
     return { rows, isQuiet };
   };
   // Returns a changed variable's earlier value, or `undefined` if it is not on the page.
   const before = ({ variable, earlier }) => (variable.is_cut && earlier === 0 ? undefined : valueAfter(variable, earlier));
 
+  // In virtual time, `time.time()` starts at this second. A value near it is also shown as a time of the run.
+  const EPOCH = 1_767_225_600;
+  const asTime = (value) => (typeof value === "string" && value - EPOCH >= 0 && value - EPOCH < 1e5
+    ? el("span", { class: "soft" }, ` (${L.seconds((value - EPOCH) * 1e9)})`) : null);
   const valueCell = (row) => {
     const now = valueAfter(row.variable, row.count);
     const old = row.isChanged ? before(row) : undefined;
     if (now !== null && oneLine(now) === null) return itemList(now, old === undefined ? { added: new Set(), gone: [] } : difference(old, now));
     const isNews = old !== undefined && old !== null && brief(old) !== brief(now);
-    return [el(row.isChanged ? "ins" : "span", {}, brief(now)), isNews ? el("div", { class: "soft" }, "was ", brief(old)) : null];
+    return [el(row.isChanged ? "ins" : "span", {}, brief(now)), asTime(now), isNews ? el("div", { class: "soft" }, "was ", brief(old), asTime(old)) : null];
   };
   const changeLinks = (replica, [, time, stack]) => [hooks.timeLink(replica, time, stack), " ",
     stack === null ? el("span", { class: "soft" }, "line unknown") : hooks.placeLink(stack)];
