@@ -7,7 +7,7 @@ pub(super) fn legible(text: &str, most: usize) -> String {
     if count > most {
         let head: String = text.chars().take(most / 2).collect();
         let tail: String = text.chars().skip(count - most / 2).collect();
-        return format!("{} …({} characters)… {}", legible(&head, most), count - most / 2 * 2, legible(&tail, most));
+        return format!("{} …(shortened)… {}", legible(&head, most), legible(&tail, most));
     }
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
@@ -39,6 +39,6 @@ mod tests {
 
     #[test]
     fn a_long_text_keeps_both_ends() {
-        assert_eq!(legible("äbcdefghiö", 4), "äb …(6 characters)… iö");
+        assert_eq!(legible("äbcdefghiö", 4), "äb …(shortened)… iö");
     }
 }

@@ -11,6 +11,7 @@ mod failures;
 mod foreign;
 mod results;
 mod runs;
+mod source;
 mod storms;
 mod sweeps;
 mod traces;

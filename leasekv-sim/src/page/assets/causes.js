@@ -14,7 +14,7 @@ L.causes = (model, hooks) => {
     && (cause.evidence ?? []).some((it) => it.time_ns !== undefined);
 
   // Sets what a text quotes in backticks as code, and links the lines of the program that it names.
-  const linked = (text) => String(text).split(/(`[^`]*`)/).map((part, index) => {
+  const linked = (text) => L.legible(text).split(/(`[^`]*`)/).map((part, index) => {
     if (index % 2) return el("code", {}, part);
     return part.split(/(?=\bline \d)/).map((it) => {
       const found = /^line \d/.test(it) && hooks.lineLink(it);
@@ -42,9 +42,9 @@ L.causes = (model, hooks) => {
   const item = (cause, index) => {
     const seen = (cause.evidence ?? []).filter(isSeen).map(sight);
     const evidence = (cause.evidence ?? []).filter((it) => !isSeen(it)).map((it) => el("li", { class: it.guess ? "guessed" : null },
-      it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], it.text, request(it.request)));
+      it.time_ns === undefined ? null : [link(it.time_ns, L.seconds(it.time_ns, 1e9), model.number.get(it.replica)), " "], L.legible(it.text), request(it.request)));
     if (cause.left_out) evidence.push(el("li", {}, `and ${cause.left_out} more like these`));
-    const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, cause.quote.join("\n")) : null;
+    const quote = (cause.quote ?? []).length ? el("pre", { class: "quote" }, L.legible(cause.quote.join("\n"))) : null;
     const more = evidence.length || quote ? el("details", { open: index === 0 && !cause.hint && !crash && evidence.length < 6 && !isWrongValue(cause) },
       el("summary", {}, "evidence"), quote, el("ul", {}, evidence)) : null;
     const explains = failed && !isHint(cause);
@@ -86,7 +86,7 @@ L.causes = (model, hooks) => {
     const quote = (causes[0].quote ?? []).map((text) => ({ text, error: true }));
     const isWhole = !model.unprinted[crash.replica][1] && quote.slice(-1).every((last) => lines.some((it) => last.text.startsWith(it.text)));
     const shown = isWhole || !quote.length ? lines : quote;
-    return shown.length ? el("pre", { id: "last-words", class: "quote", tabindex: "0" }, shown.map((it) => el("span", { class: it.error ? "bad" : null }, `${it.text}\n`)))
+    return shown.length ? el("pre", { id: "last-words", class: "quote", tabindex: "0" }, shown.map((it) => el("span", { class: it.error ? "bad" : null }, `${L.legible(it.text)}\n`)))
       : el("p", { class: "soft" }, "Nothing.");
   };
 
@@ -129,7 +129,7 @@ L.causes = (model, hooks) => {
   };
   const list = (lines, named) => el("ol", { class: "printed" }, lines.map((it) => el("li", { class: it.error ? "bad" : null },
     link(it.time, L.seconds(it.time, 1e9), model.output.replica[it.line]),
-    named ? ` ${model.name(model.output.replica[it.line])}: ` : " ", el("code", {}, it.text))));
+    named ? ` ${model.name(model.output.replica[it.line])}: ` : " ", el("code", {}, L.legible(it.text)))));
   const lineList = (numbers) => {
     const { output } = model;
     const MOST = 300;

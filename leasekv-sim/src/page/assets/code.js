@@ -28,8 +28,15 @@ L.code = (model, hooks) => {
 
   const { sends, reads } = messages.code;
   const source = L.source(code.sources);
-  const placesOf = (stack) => code.stacks[stack] ?? [];
-  const placeText = (place) => `${source.name(place)}${place[2] === "<module>" ? "" : ` in ${place[2]}`}`;
+  // A stack is its number, or a list of places.
+  const placesOf = (stack) => (Array.isArray(stack) ? stack : code.stacks[stack] ?? []);
+  const placeText = (place) => `${source.name(place)}${(place[2] ?? "<module>") === "<module>" ? "" : ` in ${place[2]}`}`;
+  // The locals of a program vanish while its last exception leaves their functions. They stay here, to explain it.
+  code.replicas.forEach(({ exceptions, exit }, replica) => {
+    const end = (exceptions.find((it) => it.last) ?? exit)?.time;
+    const isUnwound = ([, time, , edit]) => edit === null && time >= end && time < end + 1e6;
+    if (end !== undefined) code.variables[replica].list.forEach((it) => { it.changes = it.changes.filter((change) => !isUnwound(change)); });
+  });
   const variables = L.variables(code.variables, {
     placeLink: (stack) => (placesOf(stack)[0] ? el("button", { class: "link", onclick: () => {
       showStacks([...stacksOf(current), ["changed at", stack]], true);
@@ -66,7 +73,8 @@ L.code = (model, hooks) => {
 
   const atSend = (n) => {
     const [[stack, order, time, queued], replica] = [sends[n], messages.from[n]];
-    return { replica, time, stack, queued, depth: helpers(origin(sends[n])), verb: "sent at", title: `${model.name(replica)} sends it`, point: { order },
+    return { replica, time, stack, queued, depth: helpers(origin(sends[n])), verb: "sent at", point: { order },
+      title: `${model.name(replica)} sends ${data.kinds[messages.kind[n]]} to ${model.name(messages.to[n])}`,
       since: readBy[replica].findLast((it) => it.order < order), when: `at ${L.seconds(time, 1)}` };
   };
   const afterRead = (n) => {
@@ -75,8 +83,9 @@ L.code = (model, hooks) => {
     const [since, next] = [readBy[replica][index], readBy[replica][index + 1]];
     const isWatched = next && next.time <= code.watched_until;
     const until = Math.min(code.watched_until ?? 0, model.end);
-    return { replica, time: since.time, stack: since.stack, verb: "read at", isRead: true, title: `${model.name(replica)} reads it`, since,
-      point: isWatched ? { order: next.order } : { time: until }, when: isWatched ? `before ${readText(next)}` : `at ${L.seconds(until, 1)}` };
+    return { replica, time: since.time, stack: since.stack, verb: "read at", isRead: true, since,
+      title: `${model.name(replica)} reads ${data.kinds[messages.kind[n]]} from ${model.name(messages.from[n])}`,
+      point: isWatched ? { order: next.order } : { time: until }, when: `after this read, at ${L.seconds(isWatched ? next.time : until, 1)}` };
   };
   // Returns how a replica ended, if it crashed, exited or hangs.
   const endOf = (replica) => {
@@ -176,6 +185,7 @@ L.code = (model, hooks) => {
     state.scrollTop = 0;
   };
   const clear = (...why) => {
+    current = null;
     tabs.replaceChildren();
     showStacks([]);
     state.replaceChildren(el("div", {}, why.length ? why : [el("p", { class: "soft" }, "Choose a message or a place on a lane in the diagram."), gaps()]));
@@ -213,13 +223,10 @@ L.code = (model, hooks) => {
   // time itself. `place`, if any, is marked.
   const ofStep = (replica, time, place) => {
     const read = readBy[replica]?.find((it) => it.time >= time && it.time < time + 1000);
-    show([read ? { ...afterRead(read.n), title: `${model.name(replica)} reads ${data.kinds[messages.kind[read.n]]}` } : atTime(replica, time)]);
+    show([read ? afterRead(read.n) : atTime(replica, time)]);
     if (place) mark(place);
   };
-  const mark = (place) => {
-    stacks.querySelectorAll(".choice").forEach((it) => it.setAttribute("aria-pressed", "false"));
-    source.show(place);
-  };
+  const mark = (place) => showStacks([...(current ? stacksOf(current) : []), ["the cause names", [place]]], true);
   // Reads `line 7` or `line 7 of raft.py` at the start of a text. Returns the place, the length of those words, and a
   // link; or `null` if the page has no such line.
   const lineLink = (text) => {

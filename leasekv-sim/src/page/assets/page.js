@@ -74,7 +74,7 @@
   };
   const rows = (pairs) => el("table", { class: "facts" }, el("tbody", {}, pairs.filter(Boolean).map(([key, ...value]) => el(
     "tr", {}, el("th", { scope: "row" }, key), el("td", {}, value)))));
-  const json = (value) => el("pre", { class: "json" }, typeof value === "string" ? value : L.pretty(value));
+  const json = (value) => el("pre", { class: "json" }, L.legible(typeof value === "string" ? value : L.pretty(value)));
   const entryText = ([term, kind, who, mid]) => `t${term} ${kind}${who === "FFFF" ? "" : ` ${who}`}${mid ? ` ${mid}` : ""}`;
   const changeText = (replica, index) => {
     const change = model.states.change[index];
@@ -502,7 +502,7 @@
     }
   });
   code.section?.addEventListener("keydown", (event) => {
-    if (event.ctrlKey || event.metaKey || event.altKey || event.target.tagName === "SELECT") return;
+    if (event.ctrlKey || event.metaKey || event.altKey || (event.target.tagName === "SELECT" && event.key !== "Escape")) return;
     const stay = (act) => () => {
       act();
       code.focus();

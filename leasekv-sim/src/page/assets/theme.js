@@ -101,6 +101,13 @@ L.el = (name, attributes = {}, ...children) => {
   return element;
 };
 
+// Writes characters that are invisible or reorder a line as Python's escapes.
+L.legible = (text) => String(text).replace(/(?![\t\n]|\p{Join_Control})[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) => {
+  const digits = character.codePointAt(0).toString(16);
+  const [letter, length] = digits.length <= 2 ? ["x", 2] : digits.length <= 4 ? ["u", 4] : ["U", 8];
+  return `\\${letter}${digits.padStart(length, "0")}`;
+});
+
 // Formats nanoseconds as seconds. The shorter the displayed `span`, the more decimals.
 L.seconds = (time, span = 1e9) => {
   const digits = span >= 2e10 ? 1 : span >= 2e8 ? 3 : span >= 2e6 ? 5 : 6;

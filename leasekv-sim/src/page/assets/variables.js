@@ -7,7 +7,7 @@ L.variables = (all, hooks) => {
   const DICT = "{}";
   // A list or dict whose text is longer than this gets a line for each item.
   const SHORT = 70;
-  const [FIRST_ITEMS, MORE_ITEMS, MOST_CHANGES] = [4, 200, 12];
+  const [FIRST_ITEMS, FEW_ITEMS, MORE_ITEMS, MOST_CHANGES] = [3, 9, 200, 12];
 
   const isBy = (point, [order, time]) => (point.order === undefined ? time <= point.time : order <= point.order);
   // Returns how many of a variable's changes had happened by a point.
@@ -77,32 +77,36 @@ L.variables = (all, hooks) => {
     const middle = (items) => [...items.entries()].slice(head, items.length - tail).filter(([index]) => !isInPlace(index));
     return { added: new Set(middle(now.items).map(([index]) => index)), gone: middle(old) };
   };
-  // Lists the last items and the changed ones. A button adds more.
+  // Lists a few short items in full, and otherwise the changed ones or the last one. A button adds more.
   const itemList = (value, { added, gone }) => {
     const items = pairs(value).filter(([, text]) => text !== undefined);
-    const box = el("div");
+    const [head, list] = [el("div", { tabindex: "-1" }), el("ul", { class: "items" })];
     const line = (name, sign, [key, text]) => el("li", {}, el(name, {}, el("span", { class: "soft" }, `${sign} ${key}: `), text ?? "…"));
     const draw = (count) => {
       const changed = items.filter(([key]) => added.has(key));
-      const wanted = new Set([...changed.slice(0, count), ...items.slice(-count)]);
+      const last = count > FIRST_ITEMS ? items.slice(-count) : changed.length || gone.length ? [] : items.slice(-1);
+      const wanted = new Set([...changed.slice(0, count), ...last]);
       const shown = items.filter((item) => wanted.has(item));
       const hidden = Math.max(items.length - shown.length, gone.length - count);
       const more = () => {
         draw(count + MORE_ITEMS);
-        box.firstChild.focus();
+        head.focus();
       };
-      box.replaceChildren(el("div", { tabindex: "-1" }, el("span", { class: "soft" }, heading(value), value.isPartial ? "; the first are not on this page" : "", " "),
-        hidden > 0 ? el("button", { class: "link", onclick: more }, hidden > MORE_ITEMS ? `${MORE_ITEMS} more` : "show all") : null),
-      el("ul", { class: "items" }, gone.slice(0, count).map((item) => line("del", "−", item)),
-        gone.length > count ? el("li", { class: "soft" }, `− and ${gone.length - count} more`) : null,
-        shown.map((item) => (added.has(item[0]) ? line("ins", "+", item) : line("span", " ", item)))));
+      const rest = (sign, number) => (number > 0 ? [el("li", { class: "soft" }, `${sign} and ${number} more`)] : []);
+      head.replaceChildren(heading(value), value.isPartial ? "; the first are not on this page " : " ",
+        hidden > 0 ? el("button", { class: "link", onclick: more }, hidden > MORE_ITEMS ? `${MORE_ITEMS} more` : "show all") : "");
+      list.replaceChildren(...gone.slice(0, count).map((item) => line("del", "−", item)), ...rest("−", gone.length - count),
+        ...shown.map((item) => (added.has(item[0]) ? line("ins", "+", item) : line("span", " ", item))),
+        ...rest("+", changed.filter((item) => !wanted.has(item)).length));
     };
-    draw(FIRST_ITEMS);
-    return box;
+    const isSmall = Math.max(items.length, gone.length) <= FEW_ITEMS && items.every(([, text]) => text.length <= SHORT);
+    draw(isSmall ? FEW_ITEMS : FIRST_ITEMS);
+    return [head, list];
   };
 
   // Returns the variables that exist at `point`, or that went after `since`. `count` is the number of their changes,
-  // and `earlier` that number at `since`. Those that changed come first, the last one on top. Constants come last.
+  // and `earlier` that number at `since`. Those that changed come first, then the others, and constants last.
+  // Within each group, values that fit into a line come first.
   const at = (replica, point, since) => {
     const rows = (all[replica]?.list ?? []).map((variable) => {
       if (!isKnown(variable, point)) return { variable, isMissing: true };
@@ -120,7 +124,9 @@ L.variables = (all, hooks) => {
     const isConstant = ({ variable: { changes } }) => changes.every(([, , , edit]) => edit === null || edit === changes[0][3])
       || changes.length === 1;
     const rank = (row) => (row.isChanged ? 0 : row.isMissing ? 4 : isConstant(row) ? 6 : 2) + (row.variable.scope === "local" ? 1 : 0);
-    rows.sort((a, b) => rank(a) - rank(b) || (a.isChanged ? b.last[1] - a.last[1] : 0));
+    const isLong = (value) => value !== null && oneLine(value) === null;
+    const ranks = new Map(rows.map((row) => [row, rank(row) * 2 + Number(!row.isMissing && isLong(valueAfter(row.variable, row.count)))]));
+    rows.sort((a, b) => ranks.get(a) - ranks.get(b));
     return { rows, isQuiet };
   };
   // Returns a changed variable's earlier value, or `undefined` if it is not on the page.
@@ -130,12 +136,13 @@ L.variables = (all, hooks) => {
   const EPOCH = 1_767_225_600;
   const asTime = (value) => (typeof value === "string" && value - EPOCH >= 0 && value - EPOCH < 1e5
     ? el("span", { class: "soft" }, ` (${L.seconds((value - EPOCH) * 1e9)})`) : null);
+  // Returns a row's value, and the items of a long one.
   const valueCell = (row) => {
     const now = valueAfter(row.variable, row.count);
     const old = row.isChanged ? before(row) : undefined;
     if (now !== null && oneLine(now) === null) return itemList(now, old === undefined ? { added: new Set(), gone: [] } : difference(old, now));
     const isNews = old !== undefined && old !== null && brief(old) !== brief(now);
-    return [el(row.isChanged ? "ins" : "span", {}, brief(now)), asTime(now), isNews ? el("div", { class: "soft" }, "was ", brief(old), asTime(old)) : null];
+    return [[el(row.isChanged ? "ins" : "span", {}, brief(now)), asTime(now), isNews ? el("div", { class: "soft" }, "was ", brief(old), asTime(old)) : null]];
   };
   const changeLinks = (replica, [, time, stack]) => [hooks.timeLink(replica, time, stack), " ",
     stack === null ? el("span", { class: "soft" }, "line unknown") : hooks.placeLink(stack)];
@@ -163,9 +170,11 @@ L.variables = (all, hooks) => {
     } }, name);
     const recent = changes.slice(row.isChanged ? Math.max(row.earlier, row.count - 3) : row.count - 1, row.count);
     const distinct = recent.filter((change, index) => change[2] !== recent[index + 1]?.[2]);
-    return [el("tr", { class: row.isChanged ? "changed" : null },
+    const [value, items] = valueCell(row);
+    return [el("tr", { class: row.isChanged ? "changed" : null, "data-name": name },
       el("th", { scope: "row" }, row.isChanged ? el("span", { role: "img", "aria-label": "changed" }, "● ") : null, toggle, scopeNote),
-      el("td", {}, valueCell(row)), el("td", {}, distinct.map((change) => el("div", {}, changeLinks(replica, change))))), history];
+      el("td", {}, value), el("td", {}, distinct.map((change) => el("div", {}, changeLinks(replica, change))))),
+    items && el("tr", { class: "contents" }, el("td", { colspan: "3" }, items)), history];
   };
   const table = (replica, rows) => [
     el("table", { class: "variables" }, el("thead", {}, el("tr", {}, ["variable", "value", "last changed"].map((text) => el("th", { scope: "col" }, text)))),

@@ -1,0 +1,255 @@
+//! Tests of a Python program's source and variables in the report, and of `--no-source`. Each test edits a copy of the
+//! replica in `program`, and plays one put and one get.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::traces::simulator;
+use super::webdriver::Browser;
+
+const STORES: &str = "self.values[key] = value";
+const RETURNS: &str = "return self.values[key]";
+const SENDS_COPY: &str = r#"self.send("FFFF", "copy","#;
+const CUTS_THE_VALUE: (&str, &str) = (STORES, "self.values[key] = value[:4]");
+const CRASHES_AT_THE_GET: (&str, &str) = (RETURNS, "return self.values[key.lower()]");
+
+/// A copy of the program, with the files that the bench has written about it.
+struct Program(TempDir);
+
+impl Program {
+    /// Replaces texts, each in the file that has it.
+    fn with(edits: &[(&str, &str)]) -> Program {
+        let program = Program(tempfile::tempdir().unwrap());
+        for name in ["replica.py", "store.py"] {
+            let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/browser/program").join(name);
+            fs::copy(original, program.path(name)).unwrap();
+            let edited = edits.iter().fold(program.read(name), |text, (old, new)| text.replace(old, new));
+            fs::write(program.path(name), edited).unwrap();
+        }
+        program
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+    }
+
+    /// Runs the bench, and returns its output. `@` in the arguments stands for the program's directory.
+    fn bench(&self, arguments: &str) -> String {
+        let directory = format!("{}/", self.0.path().display());
+        let arguments: Vec<String> = arguments.split(' ').map(|it| it.replace('@', &directory)).collect();
+        let output = simulator(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(matches!(output.status.code(), Some(0 | 1)), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn open_report(&self) -> Browser {
+        self.bench("-r @replica.py get --virtual --report @report.html");
+        let browser = Browser::start();
+        browser.open(&self.path("report.html"));
+        browser
+    }
+
+    /// Checks that the report's source shows a file, and marks its line that contains `text`.
+    #[track_caller]
+    fn assert_marked(&self, browser: &Browser, file: &str, text: &str) {
+        let number = self.read(file).lines().position(|line| line.contains(text)).unwrap() + 1;
+        let shown = browser.run(
+            "const [line, box] = ['#source .marked', '#source'].map((it) => document.querySelector(it)); \
+             const top = line.offsetTop - box.scrollTop; \
+             return [document.getElementById('file').selectedOptions[0].text, Number(line.dataset.line), \
+               top >= 0 && top < box.clientHeight]",
+        );
+        assert_eq!(shown, json!([file, number, true]));
+        assert!(browser.text("#source .marked").contains(text));
+    }
+}
+
+/// Selects the first message of a type, as a click on its arrow does.
+fn select(browser: &Browser, kind: &str) {
+    browser.run(&format!(
+        "leasekv.showMessage(leasekv.model.messages.kind.indexOf(leasekv.data.kinds.indexOf('{kind}')), true)"
+    ));
+}
+
+fn changed(browser: &Browser) -> Value {
+    browser.run("return [...document.querySelectorAll('#variables .changed')].map((it) => it.dataset.name).sort()")
+}
+
+fn row(name: &str) -> String {
+    format!("#variables [data-name='{name}']")
+}
+
+fn focused(browser: &Browser) -> Value {
+    browser.run("return document.activeElement.id")
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn a_message_opens_its_line_and_the_variables_of_that_moment() {
+    let program = Program::with(&[CUTS_THE_VALUE]);
+    let browser = program.open_report();
+    assert!(browser.text("#notice").starts_with("This page contains the program's source code and variables."));
+    // The page opens on the step that the cause names, and gives the command for the debugger.
+    program.assert_marked(&browser, "replica.py", "value=self.store.get(");
+    assert!(browser.text("#debug").contains("get --virtual --seed 2 --break 0000@"));
+
+    // The marked line is the one that made the message, not the helper that sends all messages.
+    select(&browser, "copy");
+    program.assert_marked(&browser, "replica.py", SENDS_COPY);
+    assert!(browser.text("#place .marked").contains(SENDS_COPY));
+    assert!(browser.text("#variables h3").starts_with("Variables of 0000 at 2.0"));
+    let by_the_put = json!(["message", "self.clients", "self.last_put", "self.store.puts", "self.store.values"]);
+    assert_eq!(changed(&browser), by_the_put);
+    assert_eq!(browser.text(&format!("{} td", row("self.store.puts"))), "1\nwas 0");
+    let sent = browser.number("leasekv.model.messages.sent[leasekv.state.selected] / 1e9");
+    assert!(browser.text(&row("self.last_put")).contains(&format!("({sent:.2}")), "a clock's value is also a time");
+    browser.screenshot("source-message");
+
+    // A change leads to its line, here in the other file.
+    browser.click(&format!("{} td:last-child button:last-child", row("self.store.values")));
+    program.assert_marked(&browser, "store.py", CUTS_THE_VALUE.1);
+
+    // The receiver has its own line and variables.
+    assert!(browser.text("#effects").contains("self.store.puts = 1"));
+    browser.click("#effects button");
+    program.assert_marked(&browser, "replica.py", "self.socket.recv(");
+    assert_eq!(browser.text(&format!("{} td", row("self.id"))), "'0001'");
+    assert_eq!(changed(&browser), json!(["message", "self.store.puts", "self.store.values"]));
+
+    browser.click("#story .seen .link");
+    program.assert_marked(&browser, "replica.py", "value=self.store.get(");
+
+    // The keyboard leads to the source, through the messages, and back.
+    select(&browser, "copy");
+    let before = browser.number("leasekv.state.selected");
+    browser.type_into("#diagram", "s");
+    assert_eq!(focused(&browser), "code");
+    browser.type_into("#code", "n");
+    assert_ne!(browser.number("leasekv.state.selected"), before);
+    browser.type_into("#code", "s");
+    assert_eq!(focused(&browser), "diagram");
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn a_passing_run_has_lines_and_says_why_it_has_no_variables() {
+    let program = Program::with(&[]);
+    let browser = program.open_report();
+    assert_eq!(browser.text("#verdict"), "✓ PASSED");
+    assert!(browser.text("#notice").starts_with("This page contains the program's source code."));
+    select(&browser, "copy");
+    program.assert_marked(&browser, "replica.py", SENDS_COPY);
+    assert!(browser.text("#variables").contains("only in the replay of a failed run"));
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn a_crash_opens_on_its_traceback_and_its_line() {
+    let program = Program::with(&[CRASHES_AT_THE_GET]);
+    let browser = program.open_report();
+    assert!(browser.text("#last-words").lines().last().unwrap().starts_with("KeyError: "));
+    assert!(browser.number("document.getElementById('last-words').getBoundingClientRect().bottom") < 800.0);
+    assert!(browser.text("#crash .marked").contains(CRASHES_AT_THE_GET.1));
+    browser.screenshot("source-crash");
+    select(&browser, "copy");
+    browser.click("#crash .link");
+    program.assert_marked(&browser, "store.py", CRASHES_AT_THE_GET.1);
+    // The message at which it crashed is a local variable.
+    assert!(browser.text("#variables").contains("'type': 'get'"));
+    // What the limits have left out is said.
+    browser.run("leasekv.showLane(1, leasekv.model.end)");
+    assert!(browser.text("#variables").contains("Variables were watched only up to 4."));
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn source_names_and_values_are_text() {
+    const MARKUP: &str = "</script><img src=x onerror=alert(1)><!--";
+    let odd_variables = format!(
+        "self.puts = 0\n        import latin\n        self.note = latin.NOTE + '\u{202e}\\x1b'\n        \
+         setattr(self, '{MARKUP}', {{'{MARKUP}': 'w' * 50_000}})"
+    );
+    let crash = format!("raise ValueError('{MARKUP}')  # \u{202e}\u{1b}\u{c}\n# {}", "x".repeat(50_000));
+    let program = Program::with(&[("self.puts = 0", &odd_variables), (RETURNS, &crash)]);
+    fs::write(program.path("latin.py"), b"# coding: latin-1\r\nif True:\r\n\tNOTE = 'caf\xe9'\r\n").unwrap();
+    let browser = program.open_report();
+    let line = format!(r"raise ValueError('{MARKUP}')  # \u202e\x1b\x0c");
+    assert_eq!(browser.text("#source .marked").trim(), line);
+    assert!(browser.text("#source").contains("xx …(shortened)… xx"));
+    assert!(browser.text("#last-words").contains(&format!(r"{MARKUP}')  # \u202e\x1b")));
+    assert!(browser.text("#story").contains(MARKUP));
+    let variables = browser.text("#variables");
+    assert!(variables.contains(&format!("self.store.{MARKUP}")) && variables.contains("'café\\u"), "{variables}");
+    assert_eq!(browser.run(r"return /[\u202e\x1b]/.test(document.querySelector('main').textContent)"), false);
+    assert_eq!(browser.number("document.querySelectorAll('img').length"), 0.0);
+    for width in [400, 1280] {
+        browser.resize(width, 800);
+        browser.await_drawn();
+        let overhang = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
+        assert_eq!(browser.number(overhang), 0.0, "{width}");
+    }
+    browser.type_into("#file", "latin");
+    let lines = browser.run("return [...document.querySelectorAll('#source .line')].map((it) => it.textContent)");
+    assert_eq!(lines, json!(["# coding: latin-1", "if True:", "\tNOTE = 'café'"]));
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn no_source_leaves_source_and_variables_out_of_every_file() {
+    let secret = [(RETURNS, "return self.values[self.secret]"), ("self.puts = 0", "self.puts = self.secret = 0")];
+    let program = Program::with(&secret);
+    let quotes = |name: &str| ["self.secret", "self.answer("].iter().any(|it| program.read(name).contains(it));
+    let run = "-r @replica.py --virtual";
+    program.bench(&format!("{run} get --report @all.html --trace @all.trace --json @all.json"));
+    assert!(["all.html", "all.trace", "all.json"].into_iter().all(quotes));
+
+    let files = "--report @r.html --trace @r.trace --json @r.json --junit @r.xml --gradescope @r.grades";
+    let terminal = program.bench(&format!("{run} get put --no-source {files}"));
+    assert!(terminal.contains("self.secret"), "{terminal}");
+    program.bench(&format!("{run} get --seeds 2,3 --no-source --keep @kept --report @series.html --json @series.json"));
+    program.bench("--from @all.trace --no-source --report @from.html");
+    program.bench("--merge @all.json --no-source --report @merged.html");
+    let kept = fs::read_dir(program.path("kept")).unwrap().next().unwrap().unwrap().path();
+    let others = ["series.html", "series.json", "from.html", "merged.html", kept.to_str().unwrap()];
+    for name in ["r.get.html", "r.put.html", "r.get.trace", "r.json", "r.xml", "r.grades"].into_iter().chain(others) {
+        assert!(!quotes(name), "{name}");
+    }
+
+    // The result, the place of the crash and the messages remain.
+    let browser = Browser::start();
+    for name in ["r.get.html", "from.html"] {
+        browser.open(&program.path(name));
+        assert!(browser.text("#notice").contains("were left out with --no-source"));
+        assert!(browser.text("#story").contains("line 16 of store.py"));
+        assert!(browser.text("#last-words").contains("(source left out)"));
+        select(&browser, "copy");
+        assert_eq!(browser.number("document.querySelectorAll('#code, #place, .seen').length"), 0.0);
+    }
+    assert_eq!(browser.console_errors(), json!([]));
+}
+
+#[test]
+#[ignore = "needs Debian's chromium and chromium-driver: cargo test --test sim browser:: -- --ignored"]
+fn a_guess_stands_apart_from_the_fact() {
+    let played = super::traces::FinishedRun::new("configs/start/get.json", 2);
+    let mut lines = played.lines.clone();
+    let end = lines.last_mut().unwrap();
+    end["passed"] = json!(false);
+    end["results"]["causes"] = json!([{"text": "it failed. Guess, assuming that it votes: count", "fact": "it failed",
+        "guesses": [{"assumes": "it votes", "text": "count"}]}]);
+    let browser = Browser::start();
+    browser.open(&played.render(&lines));
+    assert_eq!(browser.text("#story .cause"), "✗ it failed\nGuess, assuming that it votes: count");
+    assert_eq!(browser.text("#story .guess"), "Guess, assuming that it votes: count");
+}
