@@ -48,7 +48,8 @@ pub struct Leader {
 ///
 /// Some programs name themselves without leading, for example in requests for votes. That shows as rival claims of
 /// which one is never *backed*: its replica answers no client with `ok`, and no other replica names it. In such a run
-/// only the replica that was backed last leads.
+/// only the replica that was backed last leads. Without rivals, it shows as a claim that is never backed, although peers
+/// send messages meanwhile. Such a claim counts only if the run has no other.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Claims {
@@ -70,6 +71,8 @@ struct Series {
     last: Duration,
     end: Option<Duration>,
     is_backed: bool,
+    /// Whether a peer has named another leader, or none, during the series.
+    is_denied: bool,
 }
 
 /// A time in which a living replica claimed to lead.
@@ -110,6 +113,10 @@ impl Claims {
                 series.end.get_or_insert(time);
             }
             self.back(leader);
+            for &at in &self.open {
+                let series = &mut self.series[at];
+                series.is_denied |= series.end.is_none() && ![sender, leader].contains(&series.leader);
+            }
             if let Some(own) = own {
                 self.series[self.open.swap_remove(own)].end.get_or_insert(time);
             }
@@ -123,7 +130,7 @@ impl Claims {
                 series.end.get_or_insert(time);
             }
         }
-        let new = Series { leader, first: time, last: time, end: None, is_backed: false };
+        let new = Series { leader, first: time, last: time, end: None, is_backed: false, is_denied: false };
         if own.is_none() && self.series.len() < MAX_LEADERS {
             self.open.push(self.series.len());
             self.series.push(new.clone());
@@ -160,7 +167,8 @@ impl Claims {
     pub(crate) fn reigns(&self, faults: &[Fault], end: Duration) -> Vec<Reign> {
         let mut reigns = Vec::new();
         let series = if self.has_empty_claims() { &self.of_backed } else { &self.series };
-        for &Series { leader, first, last, end: until, .. } in series {
+        let counts = |it: &&Series| it.is_backed || !it.is_denied || self.series.len() == 1;
+        for &Series { leader, first, last, end: until, .. } in series.iter().filter(counts) {
             let until = until.unwrap_or(end).min(end);
             let mut from = Some(first);
             let later = &faults[faults.partition_point(|it| it.time < first)..];
@@ -320,6 +328,15 @@ mod tests {
         assert_eq!(reigns(&messages, &[]), []);
         messages.extend([(15, 2, 3), (16, 3, 3), (17, 4, 4)]);
         assert_eq!(reigns(&messages, &[]), [(Id(3), 16, 20)]);
+    }
+
+    #[test]
+    fn candidates_that_name_themselves_in_turn_do_not_lead() {
+        let none = Id::UNKNOWN.0;
+        let messages = [(1, 0, 0), (2, 1, 0), (5, 1, 1), (6, 2, none), (8, 2, 2), (9, 1, none)];
+        assert_eq!(reigns(&messages, &[]), [(Id(0), 1, 5)]);
+        // Followers that never name their leader leave the only claim as it is.
+        assert_eq!(reigns(&[(1, 0, 0), (2, 1, none), (3, 0, 0)], &[]), [(Id(0), 1, 20)]);
     }
 
     #[test]
