@@ -29,12 +29,27 @@ PICTURES = {
     ),
     "violation": ("extra/beyond-bound --seed 0", ""),
     "sweep": ("crash-3 --seeds 12", "document.querySelector('figure summary').click()"),
+    "source": (
+        "-r REPLICA crash-3 --seed 1",
+        "const { kinds } = leasekv.data, { order, messages } = leasekv.model;"
+        "leasekv.showMessage(order.filter((n) => kinds[messages.kind[n]] === 'ok')[20], true);"
+        "const code = document.querySelector('#code');"
+        "document.body.style.marginTop = `${innerHeight - code.getBoundingClientRect().bottom - 10}px`",
+    ),
 }
+# REPLICA is this program with a mistake: a candidate needs all votes.
+PROGRAM = ROOT / "leasekv-sim/tests/patches/with_class.py"
+MISTAKE = ("len(self.votes) >= self.majority", "len(self.votes) > len(self.peers)")
 
 
 def draw(bench: str, run: str, page: Path) -> None:
     """Writes the report of a run, which may have failed."""
-    command: list[str | Path] = [bench, "-r", "leasekv", *run.split(), "--virtual", "--report", page]
+    replica = page.with_name("3700kvstore")
+    replica.write_text(PROGRAM.read_text().replace(*MISTAKE))
+    replica.chmod(0o755)
+    arguments = [replica if word == "REPLICA" else word for word in run.split()]
+    built_in = [] if replica in arguments else ["-r", "leasekv"]
+    command: list[str | Path] = [bench, *built_in, *arguments, "--virtual", "--report", page]
     environment = {**os.environ, "LEASEKV_COMMAND": "./run"}
     environment.pop("LEASEKV_OPTIONS", None)
     environment.pop("RUST_LOG", None)

@@ -77,7 +77,7 @@ L.causes = (model, hooks) => {
     ? (causes[0].evidence ?? []).filter((it) => model.isReplica(model.number.get(it.replica)) && Number.isFinite(it.time_ns)) : [];
   const isHang = causes[0]?.kind === "hang";
   const death = ending && data.faults.find((it) => it.kind === "died" && it.replica === ending.replica);
-  const crash = ending && { replica: model.number.get(ending.replica), time: isHang ? end : death?.time_ns ?? ending.time_ns, isHang };
+  const crash = ending && { replica: model.number.get(ending.replica), time: death?.time_ns ?? ending.time_ns, isHang };
   // Returns what that replica printed last. If the page lacks its output, the cause's quote stands in.
   const lastWords = () => {
     const MOST = 40;

@@ -87,12 +87,14 @@ L.code = (model, hooks) => {
       title: `${model.name(replica)} reads ${data.kinds[messages.kind[n]]} from ${model.name(messages.from[n])}`,
       point: isWatched ? { order: next.order } : { time: until }, when: `after this read, at ${L.seconds(isWatched ? next.time : until, 1)}` };
   };
+  const lastStep = (replica) => Math.max(code.replicas[replica].wait?.time ?? 0, readBy[replica].at(-1)?.time ?? 0,
+    sends.findLast((send, n) => send && messages.from[n] === replica)?.[2] ?? 0);
   // Returns how a replica ended, if it crashed, exited or hangs.
   const endOf = (replica) => {
     const { exceptions = [], exit, hang = null } = code.replicas[replica] ?? {};
     const last = exceptions.find((it) => it.last);
     const end = last ? { ...last, verb: `${last.text}, raised at` } : exit ? { ...exit, verb: "exits at" }
-      : hang === null ? null : { time: code.replicas[replica].wait?.time ?? 0, stack: hang, verb: "hangs at" };
+      : hang === null ? null : { time: lastStep(replica), stack: hang, verb: "hangs at" };
     const place = end && placesOf(end.stack)[0];
     const open = () => {
       hooks.goToTime(end.time, replica);

@@ -555,7 +555,7 @@
   const hasFailed = data.end.complete && !data.end.passed && !data.end.results?.excused;
   if (words.crash && !first) {
     showAround(words.clamp(words.crash.time));
-    showLane(words.crash.replica, words.crash.time);
+    showLane(words.crash.replica, (words.crash.isHang ? code.endOf(words.crash.replica)?.time : null) ?? words.crash.time);
   } else if (first && when === undefined) {
     diagram.fit(first.from, first.to);
     diagram.mark(first.time);
