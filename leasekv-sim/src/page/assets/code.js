@@ -110,7 +110,13 @@ L.code = (model, hooks) => {
     const known = [since && { ...since, verb: `last read a message at ${L.seconds(since.time)}, at` },
       sent !== undefined && { ...atSend(sent), verb: `last sent a message at ${L.seconds(sends[sent][2])}, at` },
       wait && { ...wait, verb: `its last wait, at ${L.seconds(wait.time)}, is at` }].filter((it) => it && it.time <= time);
-    const { stack, verb, queued, depth } = (end && end.time <= time && !isRestarted ? end : known.sort((a, b) => a.time - b.time).at(-1)) ?? {};
+    const hasEnded = end && end.time <= time && !isRestarted;
+    const { stack, verb, queued, depth } = (hasEnded ? end : known.sort((a, b) => a.time - b.time).at(-1)) ?? {};
+    // The replay stops short of a hang, so a replica that has ended keeps its last known variables.
+    const until = code.watched_until;
+    if (hasEnded && until !== null && until < time) {
+      return { ...atTime(replica, until), stack, verb, queued, depth, when: `as last watched, at ${L.seconds(until, 1)}` };
+    }
     return { replica, time, stack, verb, queued, depth, title: model.name(replica), point: { time }, since, when: `at ${L.seconds(time, 1)}` };
   };
 
