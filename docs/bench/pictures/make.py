@@ -31,10 +31,10 @@ PICTURES = {
     "sweep": ("crash-3 --seeds 12", "document.querySelector('figure summary').click()"),
     "source": (
         "-r REPLICA crash-3 --seed 1",
-        "const { kinds } = leasekv.data, { order, messages } = leasekv.model;"
-        "leasekv.showMessage(order.filter((n) => kinds[messages.kind[n]] === 'ok')[20], true);"
-        "const code = document.querySelector('#code');"
-        "document.body.style.marginTop = `${innerHeight - code.getBoundingClientRect().bottom - 10}px`",
+        """const { kinds } = leasekv.data, { order, messages } = leasekv.model;
+        leasekv.showMessage(order.filter((n) => kinds[messages.kind[n]] === 'ok')[20], true);
+        const code = document.querySelector('#code');
+        document.body.style.marginTop = `${innerHeight - code.getBoundingClientRect().bottom - 10}px`""",
     ),
 }
 # REPLICA is this program with a mistake: a candidate needs all votes.
