@@ -114,6 +114,7 @@ pub(super) fn explain(
         }
     });
     let mut ranked: Vec<_> = stalled
+        .clone()
         .filter_map(|it| {
             let condition = view.code.text(&it.branch.test);
             // A handler that does not run, or a leader's part without a leader, only shows an earlier fault.
@@ -131,6 +132,16 @@ pub(super) fn explain(
         })
         .collect();
     ranked.sort_by_key(|it| Reverse(it.0));
+    // Without a way, the branch that would change the first one's condition holds that one up.
+    if let Some(&(rank, first)) = ranked.first().filter(|_| way.is_empty()) {
+        let is_apart =
+            |it: &&Stalled<'_>| it.branch.test != first.branch.test && !contains(it.branch, &first.branch.test);
+        let mut others = stalled.filter(is_apart).filter(|it| it.last_run.is_none());
+        if let Some(before) = others.find(|it| view.code.assigns(it.branch, &first.branch.test)) {
+            ranked.retain(|it| !std::ptr::eq(it.1, before));
+            ranked.insert(1, (rank, before));
+        }
+    }
     for (at, (rank, Stalled { id, branch, last_run })) in ranked.into_iter().enumerate().take(MAX_TOLD) {
         if at > 0 && (!rank.0 || !way.is_empty()) {
             break;

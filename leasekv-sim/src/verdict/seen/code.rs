@@ -215,6 +215,14 @@ impl<'a> Code<'a> {
         self.functions.get(last_part(name)).map_or(&[], |it| it)
     }
 
+    /// Whether a line of a branch assigns a variable that the statement at `place` names.
+    pub(super) fn assigns(&self, branch: &Branch, place: &Place) -> bool {
+        let used = names(&self.text(place));
+        let lines = (branch.line..=branch.end).map(|it| self.line(branch.test.source, it));
+        let targets = lines.filter_map(|it| it.split_once(" = ").or(it.split_once(" += "))).flat_map(|it| names(it.0));
+        targets.into_iter().any(|target| used.iter().any(|it| last_part(it) == last_part(&target)))
+    }
+
     /// The lines of a branch, and of the functions that it leads to by name, except for those that `has_run`.
     pub(super) fn reach(&self, branch: &Branch, has_run: &HashSet<&str>) -> Vec<&'a str> {
         let mut spans = vec![(branch.test.source, branch.line..=branch.end)];

@@ -77,7 +77,7 @@ impl Notes {
         let quoted: Vec<_> = tests.iter().rev().filter_map(|it| view.code.quote(it)).collect();
         let text = match quoted.is_empty() {
             true => text.to_owned(),
-            false => format!("{text}. On the way there it tested {}", join_with_and(&quoted)),
+            false => format!("{text}. On the way there {} tested {}", point.id, join_with_and(&quoted)),
         };
         self.add_with(view, point, text, &view.mentioned(point, &tests));
         self.tests.extend(tests.into_iter().cloned());

@@ -53,7 +53,9 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, not
             .filter(|_| roles.reigns.iter().filter(|it| !lasted(it).is_zero() && it.until >= until).count() > 1),
     );
     let leader = reign.map(|it| it.start.id);
-    let difference = watched.differences.iter().find(|it| Some(it.sender) == leader && it.until > until);
+    let is_involved = |id: Id| Some(id) == leader || notes.lines.iter().any(|it| it.0.id == id);
+    let mut lasting = watched.differences.iter().filter(|it| it.until > until);
+    let difference = lasting.find(|it| is_involved(it.sender) || is_involved(it.finding.point.id));
     notes.broke(view, difference.map(|it| it.finding.clone()));
 
     let is_first = notes.lines.is_empty();

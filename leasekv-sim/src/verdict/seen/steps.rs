@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Notes;
 use super::view::{Header, Point, STEP, View};
-use crate::record::sight::{Branch, Change, Read, Scope, Sent};
+use crate::record::sight::{Branch, Change, Place, Read, Scope, Sent};
 use crate::verdict::causes::{join_with_and, seconds};
 use leasekv::id::Id;
 use leasekv::text::excerpt;
@@ -78,8 +78,10 @@ fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<
 }
 
 /// A condition that was tested from `since` to `end`. That is known only of those that were not tested again.
-fn last_test<'a>(view: &View<'a>, end: Point, since: Duration) -> Option<&'a Branch> {
+/// Functions with a condition that is `told` already are left out.
+fn last_test<'a>(view: &View<'a>, end: Point, since: Duration, told: &[Place]) -> Option<&'a Branch> {
     let branches = view.replica(end.id).branches.iter().filter(|it| (since..end.time).contains(&it.last_test));
+    let branches = branches.filter(|it| told.iter().all(|known| known.function != it.test.function));
     let last = branches.max_by_key(|it| (!view.code.is_hub(&it.test), it.last_test, it.reads_before, it.test.line));
     // A main loop's own conditions say nothing about the message.
     last.filter(|it| !view.code.is_hub(&it.test) || it.tests < view.replica(end.id).reads.len() as u64)
@@ -88,8 +90,12 @@ fn last_test<'a>(view: &View<'a>, end: Point, since: Duration) -> Option<&'a Bra
 /// Completes `start`, which tells of a read, with what the replica then did, and adds it to the notes.
 pub(super) fn add_reaction(view: &View<'_>, id: Id, read: &Read, start: &str, notes: &mut Notes) {
     let (point, (sends, end)) = (view.after_read(id, read), step(view, id, read));
-    let sent = sends.first().map(|it| format!("sent {}{}", message(&it.text), view.code.briefly_sent_at(it)));
-    let test = last_test(view, end, read.time).filter(|it| sent.is_none() && !notes.tests.contains(&it.test));
+    let sent = sends.first().map(|it| {
+        let to = it.header.as_ref().map(|it| it.0).filter(|to| Some(*to) != Header::of(&read.text).src);
+        let to = to.map_or_else(String::new, |it| format!(" to {it}"));
+        format!("sent {}{to}{}", message(&it.text), view.code.briefly_sent_at(it))
+    });
+    let test = last_test(view, end, read.time, &notes.tests).filter(|_| sent.is_none());
     let tested =
         test.and_then(|it| Some(format!("tested {} at {}", view.code.quote(&it.test)?, view.code.place(&it.test))));
     let parts: Vec<String> = [changed(view, point, end, sends), sent, tested].into_iter().flatten().collect();

@@ -161,11 +161,14 @@ fn trail(
         let elsewhere = view.ids().find_map(|other| Some((other, puts.holds(view, other, store, put).first()?.gained)));
         let last = || Some((id, *view.history_before(point, view.variable(id, store)?).last()?));
         let (other, at) = elsewhere.or_else(last)?;
-        let change = view.change(other, at);
+        let (then, change) = (view.before_change(other, at), view.change(other, at));
         let what =
             if elsewhere.is_some() { format!("wrote it to `{store}`") } else { format!("last changed `{store}`") };
         let (time, at) = (seconds(change.time), view.code.at(change.stack));
-        notes.add_tested(view, point, &format!("at {time}, {other} {what}{at}"), change.stack);
+        let known = notes.tests.len();
+        notes.add_tested(view, then, &format!("at {time}, {other} {what}{at}"), change.stack);
+        let variables = view.mentioned(point, &notes.tests[known..].iter().collect::<Vec<_>>());
+        notes.values(view, point, &variables);
     }
     Some(())
 }
