@@ -207,15 +207,14 @@ fn other_styles_of_messages() {
     }
 }
 
-/// Plays a replica that gives a wrong value, and returns the text of `Why:`. `When:` must be the time of that answer.
+/// Plays a replica that gives a wrong value, and returns the text of its cause. `When:` must be the time of that answer.
 fn why_wrong(mistake: &str, changes: &Value) -> String {
-    let (_, said) = play_with_output(mistake, changes);
-    let said = said.replace("\n      ", " ");
+    let (result, said) = play_with_output(mistake, changes);
     let line = |label| said.lines().find_map(|it| it.strip_prefix(label)).unwrap_or_else(|| panic!("{said}"));
     let [why, when] = ["Why:  at ", "When: at "].map(line);
     let seconds = |text: &str| text.split(' ').next().unwrap().parse::<f64>().unwrap();
     assert!((seconds(why) - seconds(when)).abs() < 0.001, "{why}\n{when}");
-    why.to_owned()
+    result["causes"][0]["text"].as_str().unwrap().to_owned()
 }
 
 fn assert_says(why: &str, parts: &[&str], never: &[&str]) {

@@ -61,7 +61,7 @@ fn changed(view: &View<'_>, start: Point, end: Point, sends: &[Sent]) -> Option<
     // The locals of a main loop matter only in a program that keeps its state there.
     let has_others = replica.changes.iter().any(|it| it.order > 1 && !is_local(it));
     let mut known = HashSet::new();
-    let told = changes.iter().filter(|it| !(has_others && is_local(it)) && !view.is_passing(id, it.variable));
+    let told = changes.iter().filter(|it| !(view.is_passing(id, it.variable) || has_others && is_local(it)));
     let is_queue = |it: &Change| it.stack.is_some() && sends.iter().any(|sent| sent.queued == it.stack);
     let mut names: Vec<String> = told
         .filter(|it| known.insert(it.variable) && !is_queue(it))

@@ -206,8 +206,8 @@ impl<'a> View<'a> {
         let (time, id) = request.ok.filter(|(_, id)| self.is_replica(*id))?;
         let earlier = self.sends_before(self.after(id, time)).iter().rev().take(MAX_IN_FLIGHT);
         let mid = self.sight.exchange.as_ref()?.ok_mids.get(&request.number)?;
-        let answers = earlier.filter(|it| it.handled == Some(time) && self.is_answer(it, "ok"));
-        answers.filter(|it| it.text.contains(mid)).last().map(|it| (id, it))
+        let mut answers = earlier.filter(|it| it.handled == Some(time) && self.is_answer(it, "ok"));
+        answers.rfind(|it| it.text.contains(mid)).map(|it| (id, it))
     }
 
     // Variables.
