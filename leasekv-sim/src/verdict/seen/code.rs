@@ -174,7 +174,7 @@ impl<'a> Code<'a> {
         };
         let is_telling = |test: &&Place| {
             let text = self.text(test);
-            !text.starts_with("for ") && !text.starts_with("while True") && !text.contains("select(")
+            !["for ", "while True", "if __name__"].iter().any(|it| text.starts_with(it)) && !text.contains("select(")
         };
         self.places(stack).iter().flat_map(around).filter(is_telling).collect()
     }
