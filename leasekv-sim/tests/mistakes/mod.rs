@@ -178,7 +178,7 @@ fn mistakes_in_elections() {
     check(
         &json!({"events": [{"type": "kill_leader", "time": 4}]}),
         &[
-            ("NoElections", "no_recovery", &["must start an election"]),
+            ("NoElections", "no_recovery", &["to another replica after ", "must start an election"]),
             ("ForgetsLog", "incorrect", &["an empty value", "it dropped the entry"]),
             ("OtherNames", "incorrect", &[" was sent that put's value in ", "began to lead in term 2"]),
             ("VotesOnceEver", "no_recovery", &["nobody answered `elect`", "a new vote in each new term"]),

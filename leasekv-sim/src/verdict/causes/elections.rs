@@ -51,10 +51,11 @@ pub(super) fn why_no_leader(input: &RuleInput<'_>, reading: &Reading<'_>, since:
             let (from, kind, time) = (poll.from, &poll.kind, seconds(poll.time));
             return format!("{from} sent `{kind}` at {time}, but no pre-vote was followed by a request for votes");
         }
-        return match sent.first() {
-            None => format!("nobody sent anything to another replica: {start}"),
-            Some(_) if reading.elections.is_empty() => format!("they sent {}", plural(sent.len() as u64, "message")),
-            Some(_) => format!("nobody asked for votes: {start}"),
+        let after = if since.is_zero() { String::new() } else { format!(" after {}", seconds(since)) };
+        return match sent.len() as u64 {
+            0 => format!("nobody sent anything to another replica{after}: {start}"),
+            count if reading.elections.is_empty() => format!("they sent {}{after}", plural(count, "message")),
+            _ => format!("nobody asked for votes{after}: {start}"),
         };
     };
     let kind = reading.request_kind(last);
