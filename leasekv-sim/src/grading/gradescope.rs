@@ -69,6 +69,7 @@ fn file(object: Value) -> String {
 mod tests {
     use super::*;
     use crate::grading::tests::examples;
+    use crate::trace::without_source;
     use crate::verdict::recovery::{DID_NOT_RECOVER, NO_RECOVERY};
     use crate::verdict::samples::main_cause;
     use crate::verdict::scoring::Tier;
@@ -121,6 +122,26 @@ mod tests {
             for part in [said, &format!("\nSeed 5: {stuck}\nRepeat it: "), "\nSeed 5: too soon\n"] {
                 assert!(test["output"].as_str().unwrap().contains(part), "{part} in {test}");
             }
+        }
+    }
+
+    #[test]
+    fn a_failed_run_tells_once_that_the_cluster_never_recovered() {
+        let stuck = format!("{DID_NOT_RECOVER}: stuck");
+        let (crash, no_recovery) = (("crash", "a crash; seen: its source"), (NO_RECOVERY, stuck.as_str()));
+        for (causes, violation, said) in [
+            ([crash, no_recovery], None, format!("a crash\nAlso: {stuck}")),
+            ([no_recovery, crash], None, stuck.clone()),
+            ([no_recovery, crash], Some("a broken rule"), format!("a broken rule\nAlso: {stuck}")),
+        ] {
+            let mut sweeps = examples();
+            let failed = &mut sweeps[1].samples[1];
+            failed.main_cause = main_cause(causes.into_iter(), false, false).unwrap();
+            (failed.violation, failed.early_answer) = (violation.map(str::to_owned), Some("too soon".to_owned()));
+            let file = results(&without_source::sweeps(&sweeps), &Points::default(), Duration::ZERO, "").unwrap();
+            let output = serde_json::from_str::<Value>(&file).unwrap()["tests"][1]["output"].take();
+            let said = format!("\nSeed 6: {said}\nAlso: too soon\nRepeat it: ");
+            assert!(output.as_str().unwrap().contains(&said), "{said} in {output}");
         }
     }
 

@@ -101,8 +101,8 @@ fn description(sweep: &Sweep) -> String {
     for sample in failed.take(MAX_DESCRIBED) {
         let (seed, why, command) = (sample.seed, why(sample), &sweep.command);
         let mark = if sample.incomplete { " (incomplete)" } else { "" };
-        let early = sample.early_answer.as_ref().filter(|early| *early != why);
-        let also = early.map_or_else(String::new, |early| format!("Also: {early}\n"));
+        let flaws = Flaw::ALL.into_iter().filter_map(|flaw| flaw.of(sample)).filter(|flaw| *flaw != why);
+        let also: String = flaws.map(|flaw| format!("Also: {flaw}\n")).collect();
         write!(text, "\nSeed {seed}{mark}: {why}\n{also}Repeat it: {command} --seed {seed}\n")
             .expect("writing to a string cannot fail");
     }

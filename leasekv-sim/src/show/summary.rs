@@ -194,7 +194,7 @@ pub fn failures(sweep: &Sweep) -> String {
             break;
         }
         listed += 1;
-        writeln!(text, "failed    {}\n  {command} --seed {} --report report.html", sample.main_cause, sample.seed)
+        writeln!(text, "failed    {}\n  {command} --seed {} --report report.html", sample.why(), sample.seed)
             .expect("writing to a string cannot fail");
     }
     let failed = failed.count();

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::record::Trace;
 use crate::verdict::causes::Cause;
-use crate::verdict::samples::{Sample, Sweep};
+use crate::verdict::samples::{ALSO, Sample, Sweep};
 
 /// Begins the evidence that quotes the program. Behind `; `, it begins that part of a cause's fact.
 const SEEN: &str = "seen: ";
@@ -35,7 +35,9 @@ pub(crate) fn trace(trace: &Trace) -> Trace {
 pub(crate) fn sweeps(sweeps: &[Sweep]) -> Vec<Sweep> {
     let mut sweeps = sweeps.to_vec();
     for Sample { main_cause, early_answer, .. } in sweeps.iter_mut().flat_map(|it| &mut it.samples) {
-        early_answer.iter_mut().chain([main_cause]).for_each(clear_cause);
+        let mut causes: Vec<String> = main_cause.split(ALSO).map(str::to_owned).collect();
+        early_answer.iter_mut().chain(&mut causes).for_each(clear_cause);
+        *main_cause = causes.join(ALSO);
     }
     sweeps
 }

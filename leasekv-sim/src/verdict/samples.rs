@@ -12,6 +12,8 @@ use crate::record::stats::percentile;
 
 /// Joins the excuse of a run to its main problem.
 const AND: &str = "; and ";
+/// Joins the main problem of a failed run to a cluster that never recovered.
+pub(crate) const ALSO: &str = "\nAlso: ";
 
 /// The results of one run.
 #[derive(Clone, Debug)]
@@ -30,7 +32,7 @@ pub struct Sample {
     /// Whether the run ended before its time, so that its figures cover only a part of the test.
     pub incomplete: bool,
     /// The main problem found in the run, or empty if there was none. For a failed run, this says why it failed.
-    /// For any other, a cluster that never recovered comes first.
+    /// A cluster that never recovered then follows in a second line. For any other run, that comes first.
     pub main_cause: String,
     /// The first broken invariant, wrong answer or non-linearizable history in the run, if any.
     pub violation: Option<String>,
@@ -126,10 +128,12 @@ impl Sample {
         !self.passed && self.violation.is_none() && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(AND))
     }
 
-    /// Describes how the cluster never recovered, if that is the main problem of the run.
+    /// Describes how the cluster never recovered, if it did not.
     pub(crate) fn no_recovery(&self) -> Option<&str> {
         let after_excuse = self.main_cause.strip_prefix(UNPASSABLE).and_then(|rest| rest.strip_prefix(AND));
-        Some(after_excuse.unwrap_or(&self.main_cause)).filter(|text| text.starts_with(DID_NOT_RECOVER))
+        let after_failure = self.main_cause.rsplit_once(ALSO).map(|(_, rest)| rest);
+        let text = after_excuse.or(after_failure).unwrap_or(&self.main_cause);
+        text.starts_with(DID_NOT_RECOVER).then_some(text)
     }
 
     /// Whether the run has not passed, and is not excused.
@@ -142,7 +146,8 @@ impl Sample {
     pub fn why(&self) -> &str {
         let clients_saw = |text: &str| ["incorrect: ", "not linearizable"].iter().any(|start| text.starts_with(start));
         let violation = self.violation.as_deref();
-        violation.filter(|text| !clients_saw(text) || self.main_cause.is_empty()).unwrap_or(&self.main_cause)
+        let cause = self.main_cause.rsplit_once(ALSO).map_or(&*self.main_cause, |(first, _)| first);
+        violation.filter(|text| !clients_saw(text) || cause.is_empty()).unwrap_or(cause)
     }
 }
 
@@ -156,7 +161,10 @@ pub(crate) fn main_cause<'a>(
         Some((_, text)) if is_excused => Some(format!("{UNPASSABLE}{AND}{text}")),
         None if is_excused => Some(UNPASSABLE.to_owned()),
         Some((_, text)) if is_correct => Some(text.to_owned()),
-        _ => causes.next().map(|(_, text)| text.to_owned()),
+        stuck => causes.next().map(|(kind, first)| match stuck {
+            Some((_, text)) if kind != NO_RECOVERY => format!("{first}{ALSO}{text}"),
+            _ => first.to_owned(),
+        }),
     }
 }
 
