@@ -262,7 +262,7 @@ exit 4"#;
         assert_eq!(output.status.code(), Some(1));
         let shown = stdout(&output);
         assert!(shown.contains("replica 0003 crashed at "), "{shown}");
-        assert!(shown.contains(" (exit status 4): oh no\n"), "{shown}");
+        assert!(shown.contains(" (exit status 4): oh no; it last printed on stdout: an echo says hello\n"), "{shown}");
         assert!(stdout(&output).contains("\n    oh no\n"));
     }
 }
