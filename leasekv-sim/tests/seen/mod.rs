@@ -24,6 +24,9 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             the_branch_behind_the_read_never_ran,
             a_malformed_message_has_the_line_that_queued_it,
             a_broken_rule_is_a_hint_unless_it_concerns_the_failure,
+            harmless_styles_break_no_rule,
+            elections_go_on_while_leaders_never_step_down,
+            a_line_after_an_early_return_is_skipped_by_its_condition,
             missing_variables_are_announced,
             a_passing_run_gets_no_finding,
             the_manual_shows_a_real_session,
@@ -262,6 +265,61 @@ fn a_broken_rule_is_a_hint_unless_it_concerns_the_failure() {
     assert_says(why(&output), &[&line, "in `log`, but 2 of 3 replicas must log a put first"], &["needs the votes"]);
     let hint = output.lines().find(|it| it.starts_with("Hint: a rule of Raft")).unwrap_or_else(|| panic!("{output}"));
     assert_says(hint, &["`s.state` of ", "had read no other replica's message"], &[]);
+}
+
+fn harmless_styles_break_no_rule() {
+    let dies = (
+        "        self.deadline = time.time() + HEARTBEAT\n",
+        "        self.deadline = time.time() + HEARTBEAT\n        assert self.commit_index < 25\n",
+    );
+    let start = |more: &str| format!("{more}\n        self.voted_for: str");
+    let receive = |more: &str| format!("{more}\n        if message[\"type\"] in (");
+    // A list of all messages is no log, and a copy of a message's term is not the replica's.
+    let (lists, keeps) = (
+        start("self.inbox, self.mterm = [], 0"),
+        receive("self.inbox.append(message)\n        self.mterm = message.get('term', self.mterm)"),
+    );
+    let edits = [dies, ("self.voted_for: str", &lists), ("if message[\"type\"] in (", &keeps)];
+    let output = Student::new(&CLASS.replace("self.term", "self.current_term"), &edits).play(&json!({"mix": 0.2}));
+    assert_says(&output, &["AssertionError"], &["rule of Raft", "must equal", "needs the votes"]);
+
+    // The leader empties a list of entries when it has 15, as in a compaction. The followers keep theirs.
+    let log = start("self.log = []");
+    let edits = [
+        dies,
+        ("self.voted_for: str", &log),
+        (
+            "self.all.append(entry)",
+            "self.all.append(entry)\n                self.log += [entry] * bool(entry.get('value'))",
+        ),
+        (
+            "self.pending[request[\"MID\"]] =",
+            "self.log = self.log * (len(self.log) < 15) + [request] * ('value' in request)\n            self.pending[request[\"MID\"]] =",
+        ),
+    ];
+    let output = Student::new(&CLASS.replace("self.log", "self.all"), &edits).play(&json!({"mix": 0.2}));
+    assert_says(&output, &["AssertionError"], &["rule of Raft", "must equal"]);
+}
+
+fn elections_go_on_while_leaders_never_step_down() {
+    let edits = [
+        (
+            "self.replicate()\n                else:",
+            "self.term += 1\n                    self.reset_timer()\n                else:",
+        ),
+        ("if len(self.votes) >= self.majority:", "if False:"),
+        ("self.role, self.leader = \"candidate\", BROADCAST", "self.role = 'leader'"),
+        ("self.role, self.leader = \"follower\", BROADCAST", "pass"),
+    ];
+    let output = Student::new(CLASS, &edits).play(&json!({"replicas": 5, "start_wait": 1, "requests": 10}));
+    assert_says(why(&output), &["the highest `self.term` rose from "], &[]);
+}
+
+fn a_line_after_an_early_return_is_skipped_by_its_condition() {
+    let student = Student::new(CLASS, &[("or not message[\"voteGranted\"]", "or message['voteGranted']")]);
+    let output = student.play(&json!({"requests": 10}));
+    let never = format!("{} in `on_vote` never ran", student.line("self.votes.add("));
+    assert_says(why(&output), &[&never, "message['voteGranted']`, which skips it if true, was tested"], &[]);
 }
 
 fn missing_variables_are_announced() {

@@ -91,6 +91,10 @@ pub(super) fn explain(
     preferred: Option<Id>,
     notes: &mut Notes,
 ) {
+    // A process that ends abruptly cannot report its branches.
+    if view.sight.replicas.iter().any(|it| it.branches.is_empty() && !it.changes.is_empty()) {
+        return;
+    }
     let mut all: BTreeMap<(usize, u32, u32), Stalled<'_>> = BTreeMap::new();
     for id in view.ids() {
         for branch in &view.replica(id).branches {
@@ -148,15 +152,19 @@ pub(super) fn explain(
         }
         let point = view.after(*id, branch.last_test);
         let until = seconds(view.watched_until.unwrap_or_default());
+        let condition = match view.code.quote(&branch.test) {
+            Some(it) if view.code.is_otherwise(branch) => format!("the condition {it}, which skips it if true,"),
+            Some(it) => format!("its condition {it}"),
+            None => "its condition".to_owned(),
+        };
         let text = format!(
-            "{} {}, though its condition {}was tested, in {id} last at {}",
+            "{} {}, though {condition} was tested, in {id} last at {}",
             view.code.place(&Place { line: branch.line, ..branch.test.clone() }),
             match last_run {
                 Some(time) =>
                     format!("ran in no replica from {} to {until}", seconds(*time + Duration::from_millis(1))),
                 None => format!("never ran in any replica by {until}"),
             },
-            view.code.quote(&branch.test).map_or_else(String::new, |it| it + " "),
             seconds(branch.last_test),
         );
         notes.add_with(view, point, text, &view.mentioned(point, &[&branch.test]));

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::puts::Puts;
+use super::puts::{MIN_PUTS, Puts, is_named_log};
 use super::roles::{Reign, Roles};
-use super::view::{Point, View, list, shown};
+use super::view::{Header, Point, STEP, View, list, shown};
 use crate::record::exchange::Request;
 use crate::record::sight::{Edit, Scope, StackNumber, Value};
 use crate::verdict::causes::{join_with_and, seconds};
@@ -38,8 +38,10 @@ pub(super) struct Finding {
 pub(super) fn votes(view: &View<'_>, roles: &Roles<'_>, reign: &Reign) -> Option<Finding> {
     let (point, id) = (reign.start, reign.start.id);
     let began = view.before_change(id, roles.election(view, reign)?);
-    // A program that raises its term only when it wins has read its votes before.
-    if began.order == point.order && view.trigger(point).is_some_and(|it| view.sender(it).is_some()) {
+    // A change that follows another replica's message need not begin the election. Some programs raise their term only
+    // when they win, and the variable may be a copy of a message's term.
+    let mut just_read = view.reads_before(began).iter().rev().take_while(|it| began.time <= it.time + STEP);
+    if just_read.any(|it| view.sender(it).is_some()) {
         return None;
     }
     let reads = &view.reads_before(point)[view.reads_before(began).len()..];
@@ -96,6 +98,8 @@ struct Log<'a> {
     /// The changes since the last read, and the last index at which they added a put.
     step: Vec<usize>,
     added: Option<usize>,
+    /// Its first put, if this step has removed it with many others.
+    dropped: Option<&'a str>,
 }
 
 impl<'a> Log<'a> {
@@ -119,13 +123,16 @@ impl<'a> Log<'a> {
         }
         self.added = new[same..].iter().rposition(Option::is_some).map(|it| at + it).or(self.added);
         let now = self.slots.iter().flatten().next().copied();
+        if first != now && *edit != Edit::Gone && old.iter().flatten().count() >= MIN_PUTS {
+            self.dropped = self.dropped.or(first);
+        }
         let has_tail = at + (new.len() - same) < self.slots.len() || now.is_some() && old.contains(&now);
         !(first.is_some() && first != now && has_tail)
     }
 }
 
 /// Compares each follower's log with the sender's after each message that added a put to it.
-pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>) -> Vec<Difference<'a>> {
+pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>, roles: &Roles<'_>) -> Vec<Difference<'a>> {
     let Some(name) = puts.log else { return Vec::new() };
     let histories = view.ids().filter_map(|id| Some((id, view.history(id, view.variable(id, name)?))));
     let mut changes: Vec<(Point, Option<&usize>)> = histories
@@ -136,6 +143,8 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>) -> Vec<Difference<'a>> 
     changes.sort_by_key(|(it, _)| it.time);
     let mut logs = vec![Log::default(); view.ids().count()];
     let (mut found, mut open) = (Vec::<Difference<'a>>::new(), BTreeMap::<Id, usize>::new());
+    // A list with another name counts as a log only if two replicas have agreed on it.
+    let mut is_log = is_named_log(name);
     for (point, next) in changes.into_iter().filter(|(it, _)| view.is_watched(it.time)) {
         let (id, log) = (point.id, &mut logs[usize::from(point.id.0)]);
         if !log.apply(puts, &view.change(id, point.changes).edit, point.time) {
@@ -145,6 +154,11 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>) -> Vec<Difference<'a>> 
         let reads = view.reads_before(point);
         if next.is_some_and(|&it| view.reads_before(view.before_change(id, it)).len() == reads.len()) {
             continue;
+        }
+        // After a compaction, the indices of two logs no longer correspond.
+        if log.dropped.take().is_some_and(|it| !log.slots.contains(&Some(it))) {
+            open.values().for_each(|at| found[*at].until = point.time);
+            break;
         }
         let (step, added) = (std::mem::take(&mut log.step), log.added.take());
         let own = &logs[usize::from(id.0)].slots;
@@ -156,8 +170,13 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>) -> Vec<Difference<'a>> 
             continue;
         }
         match (0..=index).find(|&at| own.get(at) != other.slots.get(at)) {
-            None => open.remove(&id).into_iter().for_each(|at| found[at].until = point.time),
+            None => {
+                is_log = true;
+                open.remove(&id).into_iter().for_each(|at| found[at].until = point.time);
+            }
             Some(_) if open.contains_key(&id) => {}
+            // A leader may get a put from a follower that forwards it.
+            Some(_) if roles.reign_at(point).is_some() || Header::of(&sent.text).kind == "put" => {}
             Some(at) => {
                 let entry = |slots: &[Option<&str>]| entry(view, slots.get(at).copied());
                 let places = step.iter().filter_map(|it| view.code.places(view.change(id, *it).stack?).first());
@@ -184,7 +203,7 @@ pub(super) fn logs<'a>(view: &View<'a>, puts: &Puts<'a>) -> Vec<Difference<'a>> 
             }
         }
     }
-    found
+    if is_log { found } else { Vec::new() }
 }
 
 /// Names what a log has at an index.

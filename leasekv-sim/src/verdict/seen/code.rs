@@ -149,10 +149,10 @@ impl<'a> Code<'a> {
             let code = line[..end].trim();
             parts.push(code.trim_end_matches('\\').trim_end());
             if depth <= 0 && !code.ends_with('\\') {
-                break;
+                return parts.join(" ");
             }
         }
-        parts.join(" ")
+        parts.join(" ") + "…"
     }
 
     pub(super) fn text(&self, place: &Place) -> String {
@@ -213,6 +213,17 @@ impl<'a> Code<'a> {
     /// The functions that have the last part of a dotted name as their name.
     fn definitions(&self, name: &str) -> &[Span] {
         self.functions.get(last_part(name)).map_or(&[], |it| it)
+    }
+
+    /// Whether a branch runs if its condition is false, like an `else`, or the lines after an early `return`.
+    pub(super) fn is_otherwise(&self, branch: &Branch) -> bool {
+        let indent =
+            |line: u32| self.line(branch.test.source, line).chars().take_while(|it| it.is_whitespace()).count();
+        let is_else = |line: u32| {
+            indent(line) <= indent(branch.test.line)
+                && self.line(branch.test.source, line).trim_start().starts_with("else")
+        };
+        indent(branch.line) <= indent(branch.test.line) || (branch.test.line..=branch.line).any(is_else)
     }
 
     /// Whether a line of a branch assigns a variable that the statement at `place` names.

@@ -56,8 +56,8 @@ pub(crate) fn explain(report: &mut Report, sight: &Sight) {
         return;
     }
     let view = View::new(report, sight);
-    let puts = Puts::new(&view);
-    let watched = Watched { differences: checks::logs(&view, &puts), roles: Roles::new(&view), puts };
+    let (puts, roles) = (Puts::new(&view), Roles::new(&view));
+    let watched = Watched { differences: checks::logs(&view, &puts, &roles), roles, puts };
     let (mut causes, mut told) = (report.causes.clone(), Vec::new());
     for (position, cause) in causes.iter_mut().enumerate() {
         let is_main = position == 0 && report.main_cause().is_some();

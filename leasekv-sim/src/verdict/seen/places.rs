@@ -104,14 +104,16 @@ fn lines_known_until(view: &View<'_>) -> Duration {
     view.watched_until.filter(|_| has_queue).unwrap_or(view.known_until)
 }
 
-/// Groups messages by their type and the stack that made them. Returns the last of each and their number, the most
+/// Groups messages by their type and the lines that are told of them. Returns the last of each and their number, the most
 /// frequent first.
 fn by_line<'a>(view: &View<'a>, wanted: impl Fn(Id, &Sent) -> bool) -> Vec<(Id, &'a Sent, usize)> {
-    let mut groups: BTreeMap<(StackNumber, &str), (Id, &Sent, usize)> = BTreeMap::new();
+    let mut groups: BTreeMap<(String, &str), (Id, &Sent, usize)> = BTreeMap::new();
+    let mut lines: BTreeMap<StackNumber, String> = BTreeMap::new();
     let until = lines_known_until(view);
     for (id, it) in all_sends(view).filter(|(id, it)| wanted(*id, it) && it.time <= until) {
         let kind = it.header.as_ref().map_or("", |it| &it.1);
-        let group = groups.entry((origin(it), kind)).or_insert((id, it, 0));
+        let line = lines.entry(origin(it)).or_insert_with(|| view.code.sent_at(it));
+        let group = groups.entry((line.clone(), kind)).or_insert((id, it, 0));
         // Prefer a message whose variables are known.
         if it.time >= group.1.time && (view.is_watched(it.time) || !view.is_watched(group.1.time)) {
             (group.0, group.1) = (id, it);
@@ -248,7 +250,10 @@ pub(super) fn swallowed(view: &View<'_>, since: Duration, notes: &mut Notes) -> 
 /// Tells of the first datagram that was longer than the size that the program passed to `recv`.
 pub(super) fn cut(view: &View<'_>, notes: &mut Notes) -> Option<()> {
     let reads = view.ids().flat_map(|id| view.replica(id).reads.iter().map(move |it| (id, it)));
-    let (id, first) = reads.filter(|(_, it)| it.text.len() > it.size).min_by_key(|(_, it)| it.time)?;
+    // A replay without gaps ends just after the failure, which a later datagram cannot explain.
+    let until = view.watched_until.filter(|_| view.sight.gaps.is_empty()).unwrap_or(Duration::MAX);
+    let cut = reads.filter(|(_, it)| it.text.len() > it.size && it.time <= until);
+    let (id, first) = cut.min_by_key(|(_, it)| it.time)?;
     let text = format!(
         "at {}, {id} read only {} of the {} bytes of {}{}: the rest of a datagram is lost",
         seconds(first.time),

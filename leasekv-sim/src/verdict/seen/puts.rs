@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
+use super::code::last_part;
+use super::roles::has_any;
 use super::view::{Point, View, is_whole};
 use crate::record::exchange::Request;
 use crate::record::sight::{Edit, Scope, Value};
@@ -10,7 +12,7 @@ use crate::verdict::causes::seconds;
 use leasekv::id::Id;
 
 /// It takes this many acknowledged puts to tell a log from other lists.
-const MIN_PUTS: usize = 3;
+pub(super) const MIN_PUTS: usize = 3;
 
 /// A time in which a variable contained a word, such as the value of a put.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +46,8 @@ impl<'a> Holdings<'a> {
             for &at in view.history(id, variable) {
                 let edit = &view.change(id, at).edit;
                 let (removed, added) = parts(edit, value.as_ref());
-                if !added.iter().all(|it| is_whole(it)) {
+                let is_cut = !added.iter().all(|it| is_whole(it));
+                if is_cut {
                     all.partial.insert(variable);
                 }
                 let mut differences: HashMap<&str, i64> = HashMap::new();
@@ -57,6 +60,8 @@ impl<'a> Holdings<'a> {
                     let (count, holds) = (counts.entry(word).or_default(), all.holds.entry(word).or_default());
                     match (*count > 0, *count + difference > 0) {
                         (false, true) => holds.push(Hold { variable, gained: at, lost: None }),
+                        // It may be in the part that was not seen.
+                        (true, false) if is_cut => _ = holds.pop(),
                         (true, false) => holds.last_mut().into_iter().for_each(|it| it.lost = Some(at)),
                         _ => {}
                     }
@@ -92,10 +97,12 @@ impl<'a> Holdings<'a> {
         }
         kept
     }
+}
 
-    pub(super) fn is_whole(&self) -> bool {
-        self.partial.is_empty()
-    }
+/// Whether a variable is called like `self.log`, `state['log']` or `self.log.entries`.
+pub(super) fn is_named_log(name: &str) -> bool {
+    let word = last_part(name).rsplit('[').next().unwrap_or(name).replace(['_', '\'', ']'], "").to_lowercase();
+    ["log", "logs", "raftlog", "entries", "logentries"].contains(&word.as_str())
 }
 
 /// What an edit removes from a value, and what it adds.
@@ -171,7 +178,9 @@ impl<'a> Puts<'a> {
                 let is_key = |key: &Value| matches!(key, Value::Text(text) if keys.contains(&**text));
                 let is_log = match view.value(end, at).filter(|_| count > 0) {
                     Some(Value::Dict(entries)) if entries.iter().any(|(key, _)| is_key(key)) => {
-                        *stores.entry(&variable.name).or_default() += count;
+                        if !has_any(&variable.name, &["pend", "uncommit", "wait", "stag", "buf", "queue"]) {
+                            *stores.entry(&variable.name).or_default() += count;
+                        }
                         false
                     }
                     Some(Value::Dict(entries)) => entries.iter().all(|(key, _)| matches!(key, Value::Plain(_))),
@@ -185,15 +194,20 @@ impl<'a> Puts<'a> {
             }
         }
         logs.retain(|name, (most, ..)| {
-            let is_partial = |id| view.variable(id, name).is_some_and(|it| self.of(id).partial.contains(&it));
-            *most >= MIN_PUTS && 2 * *most > acknowledged.len() && !view.ids().any(is_partial)
+            *most >= MIN_PUTS && 2 * *most > acknowledged.len() && view.ids().all(|id| self.is_whole(view, id, name))
         });
-        let log = logs.into_iter().max_by_key(|(_, (_, sum, late))| (*sum, std::cmp::Reverse(*late)));
+        let log =
+            logs.into_iter().max_by_key(|(name, (_, sum, late))| (is_named_log(name), *sum, std::cmp::Reverse(*late)));
         (log.map(|it| it.0), stores.into_iter().max_by_key(|it| it.1).map(|it| it.0))
     }
 
     pub(super) fn of(&self, id: Id) -> &Holdings<'a> {
         &self.by_replica[usize::from(id.0)]
+    }
+
+    /// Whether all that the variable with this name has held was seen.
+    pub(super) fn is_whole(&self, view: &View<'_>, id: Id, name: &str) -> bool {
+        self.of(id).partial.iter().all(|it| view.name(id, *it) != name)
     }
 
     /// The value of the put in an entry of a log.

@@ -19,7 +19,8 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
         let replica = view.report.observed.replicas.iter().find(|it| it.id == id);
         replica.and_then(|it| it.down_since()).map_or(view.known_until, |it| it.min(view.known_until))
     };
-    let last_of = |id: Id| view.replica(id).sends.iter().rfind(|it| view.is_for_replicas(it));
+    // A message without a header may have been for a replica, too.
+    let last_of = |id: Id| view.replica(id).sends.iter().rfind(|it| view.is_for_replicas(it) || it.header.is_none());
     let is_silent = |id: &Id| last_of(*id).map_or(Duration::ZERO, |it| it.time) + SILENCE < end_of(*id);
     let living = view.ids().filter(|id| end_of(*id) == view.known_until);
     // A replica that only answers is silent because nobody asks it.
@@ -39,8 +40,14 @@ pub(super) fn explain(view: &View<'_>, roles: &Roles<'_>, suspect: Option<Id>, n
         }
         None => format!("{id} sent nothing to any replica"),
     };
+    // A replica that has waited for something else since its last read no longer reads. One that polls wakes up often.
+    let is_blocked = |read: Duration| {
+        let is_old = |time: Duration, limit: Duration| time + limit < end_of(id);
+        replica.wait.is_some_and(|it| !it.is_for_socket && (is_old(it.time, SILENCE / 2) || is_old(read, 2 * SILENCE)))
+    };
+    let is_known = view.known_until == view.report.duration;
     let reads = match replica.reads.last() {
-        Some(it) if it.time > since + SILENCE / 2 => {
+        Some(it) if it.time > since + SILENCE / 2 && is_known && !is_blocked(it.time) => {
             format!("; it still reads, last at {},{}", seconds(it.time), view.code.at(it.stack))
         }
         _ => replica.wait.map_or_else(String::new, |wait| {

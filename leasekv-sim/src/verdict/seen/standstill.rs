@@ -11,7 +11,7 @@ use super::view::{Header, Point, STEP, View, list};
 use super::{Notes, Watched, checks, places, silence};
 use crate::record::exchange::Request;
 use crate::record::journal::Fate;
-use crate::record::sight::{Edit, Read};
+use crate::record::sight::{Edit, Read, Sent};
 use crate::verdict::causes::{Cause, seconds};
 use leasekv::id::Id;
 
@@ -144,16 +144,25 @@ fn follow(
         holds.extend(more);
     }
     let point = view.after_read(id, read);
-    let what = format!("at {}, {id} read {} #{}", seconds(read.time), request.op.name(), request.number);
+    let mut what = format!("at {}, {id} read {} #{}", seconds(read.time), request.op.name(), request.number);
+    // An answer may have been lost, or sent to the wrong receiver.
+    let is_answer = |it: &Sent| ["ok", "fail", "redirect"].contains(&Header::of(&it.text).kind.as_str());
+    if !view.replica(id).sends.iter().any(|it| it.text.contains(&mid) && is_answer(it)) {
+        what += ", and never answered that message";
+    }
     if holds.is_empty() {
-        add_reaction(view, id, read, &format!("{what}, and never answered that message"), notes);
+        add_reaction(view, id, read, &what, notes);
     } else {
         let logged = watched.puts.log.filter(|_| request.value.is_some()).and_then(|log| {
-            let holders = list(view.ids().filter(|it| watched.puts.has(view, view.after(*it, end.time), log, request)));
+            let living = view.ids().filter(|it| view.is_up(*it, end.time, end.time));
+            let holders = list(living.filter(|it| watched.puts.has(view, view.after(*it, end.time), log, request)));
             (!holders.is_empty()).then(|| format!(". At {}, `{log}` had its value in {holders}", seconds(end.time)))
         });
         let places = whereabouts(view, end, &holds).join("; ");
-        notes.add(point, format!("{what}, and never answered that message: {places}{}", logged.unwrap_or_default()));
+        notes.add(point, format!("{what}: {places}{}", logged.unwrap_or_default()));
+    }
+    if watched.roles.reign_at(point).is_some() {
+        notes.contradict(&["a non-leader must answer"]);
     }
     // Its role matters unless it kept both the request and the lead.
     let role = watched.roles.variables(view, id);
@@ -192,7 +201,10 @@ fn rises(view: &View<'_>, watched: &Watched<'_>, since: Duration) -> Vec<(Point,
 fn elections(view: &View<'_>, watched: &Watched<'_>, rises: &[(Point, i64)], notes: &mut Notes) -> Option<()> {
     let (name, reigns) = (watched.roles.term?, &watched.roles.reigns);
     let against = rises.iter().rev().find_map(|&(point, _)| {
-        Some((point, reigns.iter().rfind(|it| it.start.time < point.time && point.time <= it.until + STEP)?))
+        Some((
+            point,
+            reigns.iter().rfind(|it| it.start.time < point.time && point.time <= it.until.saturating_add(STEP))?,
+        ))
     });
     let (&(first, low), &(last, high)) = (rises.first()?, rises.last()?);
     let point = against.map_or(last, |it| it.0);

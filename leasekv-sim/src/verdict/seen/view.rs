@@ -255,7 +255,7 @@ impl<'a> View<'a> {
         let value = self.value(point, variable)?;
         let history = self.history_before(point, variable);
         let change = self.change(point.id, *history.last()?);
-        let is_first = history.len() == 1 && change.order <= 1;
+        let is_first = history.len() == 1 && change.time <= self.change(point.id, 0).time + STEP;
         let since = if is_first { "the start".to_owned() } else { seconds(change.time) };
         Some(format!("`{}` = {} (since {since}{})", self.name(point.id, variable), shown(&value), self.line_of(change)))
     }
@@ -332,7 +332,7 @@ pub(super) fn shown(value: &Value) -> String {
 pub(super) fn is_whole(value: &Value) -> bool {
     match value {
         Value::Plain(text) => &**text != "...",
-        Value::Text(_) => true,
+        Value::Text(text) => !text.ends_with("..."),
         Value::List(_, items) => items.iter().all(is_whole),
         Value::Dict(entries) => entries.iter().all(|(key, value)| is_whole(key) && is_whole(value)),
         Value::Object(_, fields) => fields.iter().all(|(_, it)| is_whole(it)),

@@ -39,6 +39,9 @@ pub(super) fn explain(view: &View<'_>, watched: &Watched<'_>, cause: &Cause, not
         notes.add(point, answer);
         return Some(());
     }
+    if roles.reign_at(point).is_some() {
+        notes.contradict(&["only the leader may answer a get"]);
+    }
     let value = put.value.as_deref();
     let difference = differences
         .iter()
@@ -122,7 +125,7 @@ fn trail(
         });
         let name = puts.log.or(puts.store).or_else(|| others.next())?;
         let is_sure = puts.holds(view, id, name, put).iter().all(|it| it.gained >= point.changes)
-            && (puts.log.is_some() || puts.of(id).is_whole());
+            && puts.is_whole(view, id, name);
         let never = format!("until that answer, {id} never stored put #{number} in `{name}`");
         if is_sure {
             match read {
@@ -137,7 +140,7 @@ fn trail(
         return None;
     }
     let store = puts.store.filter(|store| {
-        puts.of(id).is_whole() && puts.holds(view, id, store, put).iter().all(|it| it.gained >= point.changes)
+        puts.is_whole(view, id, store) && puts.holds(view, id, store, put).iter().all(|it| it.gained >= point.changes)
     });
     if [puts.log, puts.store].into_iter().flatten().any(|name| puts.has(view, point, name, put)) {
         notes.contradict(&["without that put", "did not have that put"]);
@@ -176,7 +179,7 @@ fn trail(
 /// Tells of a leader that lacked `put`, or that did not know of its successor.
 fn leaders(view: &View<'_>, watched: &Watched<'_>, point: Point, put: &Request, notes: &mut Notes) -> Option<()> {
     let Watched { puts, roles, .. } = watched;
-    let (by, ok) = view.ok_of(put)?;
+    let (by, ok) = view.ok_of(put).filter(|it| it.1.time <= point.time)?;
     let acknowledged = view.before_send(by, ok);
     let has = |point: Point| match puts.log {
         Some(log) => puts.has(view, point, log, put),
@@ -187,7 +190,9 @@ fn leaders(view: &View<'_>, watched: &Watched<'_>, point: Point, put: &Request, 
             .any(|it| it.lasts_at(point)),
     };
     let mut later = roles.reigns.iter().filter(|it| (acknowledged.time..=point.time).contains(&it.start.time));
-    if let Some(reign) = later.find(|it| !has(it.start)) {
+    // A compacted log lacks the puts that are in the store.
+    let is_stored = |point: Point| puts.store.is_some_and(|store| puts.has(view, point, store, put));
+    if let Some(reign) = later.find(|it| !has(it.start) && !is_stored(it.start)) {
         let lacks = puts.log.map_or_else(String::new, |log| format!(". Its `{log}` lacked put #{}", put.number));
         election(view, watched, reign, &lacks, has, notes);
         return Some(());
