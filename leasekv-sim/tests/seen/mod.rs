@@ -27,6 +27,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             harmless_styles_break_no_rule,
             elections_go_on_while_leaders_never_step_down,
             a_line_after_an_early_return_is_skipped_by_its_condition,
+            an_answer_to_the_wrong_receiver_is_shown,
             missing_variables_are_announced,
             a_passing_run_gets_no_finding,
             the_manual_shows_a_real_session,
@@ -320,6 +321,17 @@ fn a_line_after_an_early_return_is_skipped_by_its_condition() {
     let output = student.play(&json!({"requests": 10}));
     let never = format!("{} in `on_vote` never ran", student.line("self.votes.add("));
     assert_says(why(&output), &[&never, "message['voteGranted']`, which skips it if true, was tested"], &[]);
+}
+
+fn an_answer_to_the_wrong_receiver_is_shown() {
+    let edits = [
+        ("request[\"src\"], \"ok\", MID=request[\"MID\"])", "self.peers[0], 'ok', MID=request['MID'], term=0)"),
+        ("handlers[message[\"type\"]](message)", "handlers.get(message['type'], id)(message)"),
+    ];
+    let student = Student::new(CLASS, &edits);
+    let output = student.play(&json!({"requests": 10}));
+    let line = format!("sent `ok` with its MID to 0000 at {} in `apply`", student.line("self.peers[0]"));
+    assert_says(why(&output), &[&line], &["never answered that", "must answer the client"]);
 }
 
 fn missing_variables_are_announced() {

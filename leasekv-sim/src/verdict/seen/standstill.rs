@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::branches::{self, Goal, Way};
 use super::puts::{Holdings, whereabouts};
 use super::roles::number;
-use super::steps::{add_handling, add_reaction, reading};
+use super::steps::{add_handling, add_reaction, kind, reading};
 use super::view::{Header, Point, STEP, View, list};
 use super::{Notes, Watched, checks, places, silence};
 use crate::record::exchange::Request;
@@ -147,8 +147,15 @@ fn follow(
     let mut what = format!("at {}, {id} read {} #{}", seconds(read.time), request.op.name(), request.number);
     // An answer may have been lost, or sent to the wrong receiver.
     let is_answer = |it: &Sent| ["ok", "fail", "redirect"].contains(&Header::of(&it.text).kind.as_str());
-    if !view.replica(id).sends.iter().any(|it| it.text.contains(&mid) && is_answer(it)) {
-        what += ", and never answered that message";
+    match view.replica(id).sends.iter().find(|it| it.text.contains(&mid) && is_answer(it)) {
+        None => what += ", and never answered that message",
+        Some(it) => {
+            let to = it.header.as_ref().map_or_else(String::new, |it| format!(" to {}", it.0));
+            let text = format!("{what}, and sent {} with its MID{to}{}", kind(&it.text), view.code.sent_at(it));
+            notes.add(view.before_send(id, it), text);
+            notes.contradict(&["must answer the client", "a non-leader must answer"]);
+            return Some(false);
+        }
     }
     if holds.is_empty() {
         add_reaction(view, id, read, &what, notes);

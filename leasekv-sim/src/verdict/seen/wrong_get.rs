@@ -143,7 +143,7 @@ fn trail(
         puts.is_whole(view, id, store) && puts.holds(view, id, store, put).iter().all(|it| it.gained >= point.changes)
     });
     if [puts.log, puts.store].into_iter().flatten().any(|name| puts.has(view, point, name, put)) {
-        notes.contradict(&["without that put", "did not have that put"]);
+        notes.contradict(&["without that put", "did not have that put", "do not show whether it stored"]);
     }
     let lacking = store.map_or_else(String::new, |it| format!("; `{it}` did not get it"));
     let lost = holds.iter().filter_map(|it| {
