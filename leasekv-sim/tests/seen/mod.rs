@@ -271,7 +271,7 @@ fn a_broken_rule_is_a_hint_unless_it_concerns_the_failure() {
 fn harmless_styles_break_no_rule() {
     let dies = (
         "        self.deadline = time.time() + HEARTBEAT\n",
-        "        self.deadline = time.time() + HEARTBEAT\n        assert self.commit_index < 25\n",
+        "        self.deadline = time.time() + HEARTBEAT\n        assert self.commit_index < 25 or self.id != '0002'\n",
     );
     let start = |more: &str| format!("{more}\n        self.voted_for: str");
     let receive = |more: &str| format!("{more}\n        if message[\"type\"] in (");
