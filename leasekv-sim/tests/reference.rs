@@ -82,9 +82,9 @@ fn output_page_lists_the_keys_of_the_results() {
 
 #[test]
 fn output_page_lists_the_causes_of_failures() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/verdict/causes");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/verdict");
     let mut code = Names::new();
-    for file in fs::read_dir(directory).expect("the rules") {
+    for file in ["causes", "seen"].into_iter().flat_map(|it| fs::read_dir(directory.join(it)).expect("the rules")) {
         let path = file.expect("a file").path();
         if path.ends_with("tests.rs") {
             continue;
