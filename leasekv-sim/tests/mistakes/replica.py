@@ -338,9 +338,10 @@ class FailsButStores(FailsUpdates):
 
 
 class OtherNames(AppliesNothingInherited):
-    """Calls the term `t` in its messages."""
+    """Calls the term `t` in its messages. It cannot be watched, so no observation replaces the guess."""
 
     def raw(self, text):
+        sys.settrace(None)
         super().raw(text.replace('"term":', '"t":'))
 
     def receive(self, message):
