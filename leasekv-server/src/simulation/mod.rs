@@ -62,7 +62,8 @@ fn play_and_count(seed: u64, plan: &Plan) -> Result<(Coverage, u64), String> {
     let play = || {
         let mut world = World::new(seed, plan);
         if plan.has_caches && !plan.has_standalone {
-            return clients::caches::play(&mut world).map(|()| (world.cluster.coverage, 0));
+            clients::caches::play(&mut world)?;
+            return Ok((world.cluster.coverage, system::with_network(|network| network.trace())));
         }
         match plan.is_short {
             _ if plan.has_deadlines => deadlines::play(&mut world)?,
@@ -149,9 +150,40 @@ fn assert_no_violations(seeds: Range<u64>, plan: &Plan) -> Coverage {
 
 #[test]
 fn a_seed_always_gives_the_same_run() {
-    for plan in [clients::standalone::plan(3, true), deadlines::plan(3)] {
+    for plan in [clients::standalone::plan(3, true), deadlines::plan(3), clients::caches::plan(3, false)] {
         let [first, again, other] = [0, 0, 1].map(|seed| play_and_count(seed, &plan).expect("no violation").1);
         assert!(first == again && first != other, "{first:x}, {again:x}, {other:x}");
+    }
+}
+
+/// Prints a hash of the traffic of each run, for the seeds `SEEDS=A..B`, which take the kinds of runs in turn. A change
+/// that only moves code must print the same before and after.
+#[test]
+#[ignore = "for a person who moves code"]
+fn print_traces() {
+    let long = Plan::default();
+    let plans = [
+        short_runs::plan(3, false),
+        clients::standalone::plan(3, false),
+        clients::caches::plan(3, false),
+        deadlines::plan(3),
+        short_runs::plan(3, true),
+        clients::standalone::plan(3, true),
+        clients::caches::plan(5, true),
+        deadlines::plan(1),
+        clients::standalone::plan(5, false),
+    ];
+    let long_plans = [
+        long,
+        Plan { has_changes: true, ..long },
+        Plan { has_scripts: true, ..long },
+        Plan { has_locks: true, ..long },
+        Plan { has_standalone: true, ..long },
+        Plan { checks_follower_reads: true, ..long },
+    ];
+    for seed in seeds_from_env().unwrap_or(0..1_000) {
+        let plan = plans.get(seed as usize % 10).unwrap_or(&long_plans[seed as usize / 10 % long_plans.len()]);
+        println!("seed {seed}: {:x?}", play_and_count(seed, plan).map(|(_, trace)| trace));
     }
 }
 
