@@ -12,7 +12,7 @@ use super::tracking::TrackingStats;
 use super::{Batch, ConnectionId, Member, MemberStats, Peers, Port};
 use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Keyspace, LogVersion, Spec, slot};
-use leasekv::consensus::{Consensus, Index, Time};
+use leasekv::consensus::{Configuration, Consensus, Index, Members, Term, Time};
 use leasekv::id::Id;
 
 impl Member {
@@ -20,8 +20,65 @@ impl Member {
         self.core.id()
     }
 
+    /// All of Raft's state, for reports. The usual questions have methods of their own.
     pub fn consensus(&self) -> &Consensus<Batch> {
         &self.core.consensus
+    }
+
+    /// Whether this member is Raft's leader, even if it doubts its quorum or is handing over.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.consensus().is_leader()
+    }
+
+    pub(crate) fn leader(&self) -> Option<Id> {
+        self.consensus().leader()
+    }
+
+    #[allow(dead_code)]
+    pub(crate) fn term(&self) -> Term {
+        self.consensus().term()
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        self.consensus().members()
+    }
+
+    /// The latest configuration in the log, which may not be committed.
+    pub(crate) fn configuration(&self) -> Option<&Configuration> {
+        self.consensus().log().configuration()
+    }
+
+    pub(crate) fn is_voter(&self) -> bool {
+        self.members().is_voter(self.id())
+    }
+
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.members().is_sole_voter()
+    }
+
+    /// Whether this member is the only voter, and has no learners either.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.is_sole_voter() && self.members().peers().is_empty()
+    }
+
+    pub(crate) fn has_log(&self) -> bool {
+        self.consensus().has_log()
+    }
+
+    pub(crate) fn commit_index(&self) -> Index {
+        self.consensus().log().commit_index()
+    }
+
+    /// The last entry that is on this member's disk.
+    #[allow(dead_code)]
+    pub(crate) fn durable_index(&self) -> Index {
+        self.consensus().log().durable_index()
+    }
+
+    /// Whether a read is answered while it is submitted, unless an earlier request of its connection waits.
+    #[allow(dead_code)]
+    pub(crate) fn reads_at_once(&self) -> bool {
+        self.consensus().lease_left().is_some() && self.core.store.applied == self.commit_index()
     }
 
     /// The keyspace as of the last applied entry.

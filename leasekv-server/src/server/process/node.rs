@@ -177,15 +177,15 @@ impl Node {
         if let Some(ids) = identity.check_initial_members(settings, &member, &metadata)? {
             directory.store_metadata([(INITIAL_MEMBERS, ids)].into());
         }
-        let (members, log) = (member.consensus().members(), member.consensus().log());
-        let own_entry = log.configuration().and_then(|it| it.seats.get(&id)).filter(|_| !members.peers().is_empty());
+        let members = member.members();
+        let own_entry = member.configuration().and_then(|it| it.seats.get(&id)).filter(|_| !members.peers().is_empty());
         let address = settings.own_address(id, own_entry.map(|seat| &*seat.address));
         let peers = Peers::start(members, address, version, &metadata, now);
         let peers = peers.map_err(|problem| format!("{}: {problem}", path.display()))?;
         let (cluster, keys) = (identity.cluster, member.keyspace().len());
         info!("member {id} of cluster {cluster:032x}, keys: {keys}");
         let has_led = member.consensus().voted_for() == Some(id);
-        let starts_until = clock.now() + if member.consensus().has_log() { RESTART } else { FIRST_START };
+        let starts_until = clock.now() + if member.has_log() { RESTART } else { FIRST_START };
         let mut node = Node {
             member,
             peers,
@@ -245,9 +245,8 @@ impl Node {
 
     /// Whether another member has replaced this one as the leader. Returns `true` only once for each replacement.
     pub fn take_replaced(&mut self) -> bool {
-        let consensus = self.member.consensus();
-        self.has_led |= consensus.is_leader();
-        let is_other = consensus.leader().is_some() && !consensus.is_leader();
+        self.has_led |= self.member.is_leader();
+        let is_other = self.member.leader().is_some() && !self.member.is_leader();
         is_other && std::mem::take(&mut self.has_led)
     }
 
@@ -270,7 +269,7 @@ impl Node {
     /// Whether this follower's keys are stale only because it has been busy. `READONLY` clients then wait instead of
     /// getting an error, and the member stays ready.
     pub fn is_catching_up(&self, now: Time) -> bool {
-        self.was_current && !self.member.consensus().is_leader() && !self.member.is_fresh(now)
+        self.was_current && !self.member.is_leader() && !self.member.is_fresh(now)
     }
 
     /// Processes everything that has happened since the last call: progress of the disk, messages, requests and
@@ -297,10 +296,7 @@ impl Node {
             self.peers.note_durable(now);
         }
         self.directory.is_low_on_space = self.directory.space.is_low(self.member.keyspace().bytes());
-        self.peers.set_state(Status {
-            has_log: self.member.consensus().has_log(),
-            lacks_room: self.directory.is_low_on_space,
-        });
+        self.peers.set_state(Status { has_log: self.member.has_log(), lacks_room: self.directory.is_low_on_space });
         let room = self.directory.space.room(self.peers.lacks_disk_space());
         self.member.set_disk_room(room);
         self.member.sync_with_peers(now, &mut self.peers);
@@ -312,7 +308,7 @@ impl Node {
         if let Some(checkpoint) = self.member.take_checkpoint() {
             self.checkpoints.add(checkpoint);
         }
-        if let Some(leader) = self.member.consensus().leader() {
+        if let Some(leader) = self.member.leader() {
             self.last_leader = leader;
         }
         self.note_problem();
@@ -355,8 +351,7 @@ impl Node {
 
     /// Whether this member has joined its cluster, but has received nothing yet, and so knows no other member.
     pub fn awaits_first_entry(&self) -> bool {
-        let consensus = self.member.consensus();
-        !consensus.has_log() && !consensus.members().is_voter(self.identity.id)
+        !self.member.has_log() && !self.member.is_voter()
     }
 
     /// The address of a member, as "host:port"; `None` if it is unknown.
@@ -393,12 +388,13 @@ impl Node {
         }
     }
 
-    /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
+    /// Sends Raft messages and status updates to the other members.
+    #[deprecated(note = "the server's event loop sends them; with a `Member` alone, use `Member::take_messages`")]
     pub fn send_messages(&mut self, links: &mut Links) {
         self.send_messages_shared(&Mutex::new(links));
     }
 
-    /// Like [`send_messages`](Self::send_messages), for links that another thread also uses.
+    /// Sends Raft messages and status updates to the other members. Must be called after each [`step`](Self::step).
     pub(crate) fn send_messages_shared(&mut self, links: &Mutex<impl BorrowMut<Links>>) {
         let now = self.now();
         // Send the status update before any vote. It tells the peers how recent this data directory is. If an older
@@ -443,7 +439,7 @@ impl Node {
 
     /// Whether this server can send messages to `member`. A server can always reach itself.
     pub fn is_reachable(&self, member: Id) -> bool {
-        self.member.consensus().members().own_id() == member || self.peers.is_reachable(member)
+        self.member.id() == member || self.peers.is_reachable(member)
     }
 
     /// An upper bound on how stale this member's data is. `None` after a start, until the member has caught up with a
@@ -500,8 +496,7 @@ impl Node {
     /// The leader that this member reports to clients and monitors. A leader that is cut off does not step down in
     /// Raft, but no longer claims to lead.
     pub fn claimed_leader(&self) -> Option<Id> {
-        let leader = self.member.consensus().leader();
-        leader.filter(|_| !self.is_cut_off(self.now()))
+        self.member.leader().filter(|_| !self.is_cut_off(self.now()))
     }
 
     /// Whether clients may still believe that this member is the leader.
@@ -542,12 +537,10 @@ impl Node {
 
     /// The reason why a member that serves clients could not stand in for another one, as in a rolling update.
     fn quorum_problem(&self) -> Option<Problem> {
-        let (consensus, own) = (self.member.consensus(), self.identity.id);
-        if !consensus.members().is_voter(own) {
+        if !self.member.is_voter() {
             return (!self.may_be_learner).then_some(Problem::Learner);
         }
-        let leader = consensus.leader();
-        let leader = leader.filter(|id| *id != own && !self.peers.is_linked(*id));
+        let leader = self.member.leader().filter(|id| *id != self.member.id() && !self.peers.is_linked(*id));
         // Other voters matter only after a start. Later, the failure of one must not make the rest unready.
         let voter = self.peers.half_linked_voter().filter(|_| !self.was_ready);
         leader.or(voter).map(Problem::Unlinked)
@@ -556,7 +549,7 @@ impl Node {
     fn serving_problem(&self) -> Option<Problem> {
         let (consensus, now) = (self.member.consensus(), self.now());
         let admission = self.peers.problem(now);
-        let is_new = (admission.is_some() || !consensus.has_log()) && !consensus.members().is_voter(self.identity.id);
+        let is_new = (admission.is_some() || !consensus.has_log()) && !self.member.is_voter();
         if is_new && self.peers.refused().is_none() {
             return Some(Problem::Joining);
         }
@@ -602,9 +595,8 @@ impl Node {
 
     /// Warns once if this member has helped to found a cluster without knowing that all founders are empty.
     fn warn_of_absent_founders(&mut self, now: Time) {
-        let consensus = self.member.consensus();
-        if !consensus.has_log() {
-            self.founded_at = consensus.voted_for().map(|_| now);
+        if !self.member.has_log() {
+            self.founded_at = self.member.consensus().voted_for().map(|_| now);
         } else if self.founded_at.take_if(|at| now.since(*at) >= FOUNDER_TIMEOUT).is_some() {
             for id in self.peers.unheard_voters() {
                 warn!(
@@ -637,8 +629,7 @@ impl Node {
 
 /// Checks `--peers`, `--join` and `--tls-ca` against the cluster membership stored in the data directory.
 fn check_options(settings: &Settings, member: &Member) -> Result<(), String> {
-    let (members, configuration) = (member.consensus().members(), member.consensus().log().configuration());
-    let is_alone = members.is_sole_voter() && members.peers().is_empty();
+    let (members, configuration, is_alone) = (member.members(), member.configuration(), member.is_alone());
     let was_always_alone = is_alone && configuration.is_none_or(|it| it.removed.is_empty());
     let names_strangers = settings.peers.keys().any(|id| !members.contains(*id));
     if was_always_alone && (names_strangers || !settings.join.is_empty()) {

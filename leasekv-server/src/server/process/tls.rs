@@ -49,7 +49,7 @@ pub struct Usage<'a> {
 
 impl Usage<'_> {
     pub fn of(node: &Node) -> Usage<'_> {
-        let members = node.member.consensus().members();
+        let members = node.member.members();
         Usage {
             address: node.peers.own_address(),
             has_peers: !members.peers().is_empty(),
