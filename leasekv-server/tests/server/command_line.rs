@@ -192,6 +192,7 @@ fn the_last_options_of_a_cluster_count() {
 }
 
 #[test]
+#[expect(deprecated, reason = "they are tested here")]
 fn the_functions_of_earlier_releases_still_parse() {
     let arguments = words("--skip-entry 1 recover --id 2 --skip-entry=3");
     let (operands, rest) = options::split_operands(&arguments, &[SKIP_ENTRY]);

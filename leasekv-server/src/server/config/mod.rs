@@ -6,13 +6,24 @@
 //! | [`command_line`] | the command line, `--help` and `--version` |
 //! | [`manuals`] | the man page and the shell completions |
 //! | `released` | functions of earlier releases that the program no longer calls |
+//! | `values` | parses addresses, sizes and times |
+//! | `password` | passwords and their files |
 //! | [`settings`] | the checked values of the options |
-//! | [`safeguards`] | the same for the history and for flushes |
+//! | `addresses` | reads where a server listens, and how it finds its cluster |
+//! | `security` | reads the passwords and the files for TLS |
+//! | `limits` | reads the limits |
+//! | `reading` | makes the settings from these three parts |
+//! | [`safeguards`] | the settings for the history and for flushes |
 
+mod addresses;
 pub mod command_line;
+mod limits;
 pub mod manuals;
 pub mod options;
 pub(crate) mod password;
+mod reading;
 mod released;
 pub mod safeguards;
+mod security;
 pub mod settings;
+mod values;

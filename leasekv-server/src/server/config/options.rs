@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use leasekv::text;
 
 #[doc(hidden)]
+#[expect(deprecated, reason = "released under these paths")]
 pub use super::released::{help, split_operands};
 
 /// The definition of an option: its name and its texts for `--help`.
@@ -164,6 +165,7 @@ mod tests {
     fn said(arguments: &[&str]) -> Result<GivenOptions, String> {
         let mut said = GivenOptions::default();
         let arguments = arguments.iter().map(|&argument| argument.to_owned());
+        #[expect(deprecated, reason = "it is tested here")]
         said.parse_arguments(arguments, &[])?;
         Ok(said)
     }

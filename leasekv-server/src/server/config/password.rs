@@ -6,7 +6,13 @@ use std::path::{Path, PathBuf};
 
 use subtle::ConstantTimeEq;
 
-use super::settings::{PASSWORD_VARIABLE, check_readable_again, read_secret};
+use leasekv::text;
+
+/// The environment variable that may contain the password.
+pub const PASSWORD_VARIABLE: &str = "LEASEKV_PASSWORD";
+
+/// The same for the standalone port.
+pub const STANDALONE_PASSWORD_VARIABLE: &str = "LEASEKV_STANDALONE_PASSWORD";
 
 /// The environment variable that may contain the second password.
 const SECOND_VARIABLE: &str = "LEASEKV_SECOND_PASSWORD";
@@ -25,7 +31,7 @@ pub struct Password {
 
 impl Password {
     /// Checks a password that begins in `line` of `origin`, which names a file or a variable in messages.
-    pub(super) fn new(origin: &str, line: usize, text: &str) -> Result<Password, String> {
+    fn new(origin: &str, line: usize, text: &str) -> Result<Password, String> {
         if text.is_empty() || text.len() > 512 {
             return Err(format!("{origin}: expected a password of 1 to 512 bytes"));
         }
@@ -95,8 +101,52 @@ impl Password {
     }
 }
 
+/// Reads the text of a file, or else of an environment variable. Returns it behind its origin, for error messages.
+fn read_secret(
+    (option, file): (&str, Option<&Path>),
+    (name, variable): (&str, Option<OsString>),
+) -> Result<Option<(String, String)>, String> {
+    Ok(Some(match (file, variable) {
+        (Some(path), _) => {
+            let origin = format!("{option} {}", text::printable(&path.to_string_lossy()));
+            let bytes = std::fs::read(path).map_err(|error| format!("{origin}: {error}"))?;
+            let text = text::decode(&bytes).map_err(|problem| format!("{origin}: {problem}"))?;
+            (origin, text.to_owned())
+        }
+        (None, Some(value)) => {
+            (name.to_owned(), value.into_string().map_err(|_| format!("{name} is not valid UTF-8"))?)
+        }
+        (None, None) => return Ok(None),
+    }))
+}
+
+/// Refuses pipes and devices, which give their contents only once, and may block.
+pub(crate) fn check_readable_again<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> Result<(), String> {
+    match files.into_iter().find(|file| file.metadata().is_ok_and(|it| !it.is_file())) {
+        Some(file) => Err(format!("{file:?} is not a regular file")),
+        None => Ok(()),
+    }
+}
+
+/// Reads the passwords for the standalone port: one per line. Blank lines are ignored.
+///
+/// # Errors
+///
+/// If the file cannot be read, or does not have one or two valid passwords.
+pub fn read_standalone_passwords(file: Option<&Path>, variable: Option<OsString>) -> Result<Vec<Password>, String> {
+    let secret = read_secret(("--standalone-password-file", file), (STANDALONE_PASSWORD_VARIABLE, variable))?;
+    let Some((origin, text)) = secret else {
+        return Ok(Vec::new());
+    };
+    let lines: Vec<_> = lines(&text).zip(1..).filter(|(line, _)| !line.trim().is_empty()).collect();
+    match lines.len() {
+        1 | 2 => lines.into_iter().map(|(line, number)| Password::new(&origin, number, line)).collect(),
+        count => Err(format!("{origin}: expected one or two passwords, one per line, but found {count}")),
+    }
+}
+
 /// Splits a text at LF, CR LF and CR.
-pub(super) fn lines(text: &str) -> impl Iterator<Item = &str> {
+fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r'))
 }
 

@@ -16,6 +16,7 @@ impl GivenOptions {
     ///
     /// If an option is unknown, is given twice, or lacks its value.
     #[doc(hidden)]
+    #[deprecated = "use `command_line`"]
     pub fn parse_arguments(
         &mut self,
         arguments: impl Iterator<Item = String>,
@@ -31,6 +32,7 @@ impl GivenOptions {
 
 /// Splits a command line into positional arguments and options. An option's value stays with the option. `others` lists
 /// any options to recognize besides the server's own. Unknown options are passed on, which clap cannot do.
+#[deprecated = "use `command_line`"]
 pub fn split_operands<'a>(arguments: &'a [String], others: &[OptionSpec]) -> (Vec<&'a str>, Vec<String>) {
     let (mut operands, mut options) = (Vec::new(), Vec::new());
     let mut arguments = arguments.iter();
@@ -48,6 +50,7 @@ pub fn split_operands<'a>(arguments: &'a [String], others: &[OptionSpec]) -> (Ve
 }
 
 /// Formats a list of options for `--help`.
+#[deprecated = "use `command_line`"]
 pub fn help(options: &[OptionSpec]) -> String {
     let command = Command::new(PROGRAM).disable_help_flag(true).help_template("{options}");
     command.args(options.iter().map(command_line::argument)).render_help().to_string()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::options::GivenOptions;
-use super::settings::{read_bytes, read_flag};
+use super::values::{read_bytes, read_flag};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Safeguards {

@@ -1,0 +1,116 @@
+//! Reads and checks where a server listens, and how it finds its cluster.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use super::options::GivenOptions;
+use super::settings::{Purpose, Settings};
+use super::values::{ADDRESSES, read_address, read_addresses, read_flag, read_id, read_peers};
+use leasekv::consensus::members::MAX_MEMBERS;
+use leasekv::id::Id;
+
+pub(super) fn read(given: &mut GivenOptions, settings: &mut Settings) -> Result<(), String> {
+    let mut socket = |name| given.take(name, "IP:PORT, such as 127.0.0.1:7001", |value| value.parse().ok());
+    settings.listen = socket("listen")?.unwrap_or(settings.listen);
+    settings.listen_standalone = socket("listen-standalone")?;
+    settings.http = socket("http")?;
+    settings.id = given.take("id", "one to four hexadecimal digits, not ffff", read_id)?;
+    let peers = "ID=HOST:PORT,..., such as 2=127.0.0.1:7002,3=127.0.0.1:7003, each ID once";
+    settings.peers = given.take("peers", peers, read_peers)?.unwrap_or_default();
+    settings.join = given.take("join", ADDRESSES, read_addresses)?.unwrap_or_default();
+    settings.members = given.take("members", ADDRESSES, read_addresses)?.unwrap_or_default();
+    settings.is_learner = given.take("learner", "yes or no", read_flag)?.unwrap_or(false);
+    settings.advertise = given.take("advertise", "HOST:PORT, such as 10.0.0.1:7001", |value| {
+        read_address(value).filter(|it| !is_wildcard(it))
+    })?;
+    let read_cluster = |value: &str| u128::from_str_radix(value, 16).ok();
+    settings.cluster = given.take("cluster", "up to 32 hexadecimal digits", read_cluster)?;
+    Ok(())
+}
+
+/// Checks that the options describe one cluster, in which this server can be reached.
+pub(super) fn check(settings: &mut Settings, purpose: Purpose) -> Result<(), String> {
+    if !settings.members.is_empty() && purpose == Purpose::Serve {
+        check_members(settings)?;
+    }
+    settings.members.sort_unstable();
+    match other_peers(settings) + 1 {
+        ..=MAX_MEMBERS if purpose == Purpose::Serve => check_reachable(settings),
+        ..=MAX_MEMBERS => Ok(()),
+        size => Err(format!("--peers makes a cluster of {size} members, but the limit is {MAX_MEMBERS}")),
+    }
+}
+
+/// Checks the list in `--members` of a server. It must contain this member's address, which becomes `advertise`.
+fn check_members(settings: &mut Settings) -> Result<(), String> {
+    let Settings { members, listen, .. } = &*settings;
+    let conflicts = [
+        (settings.id.is_some(), "--id: the ID is chosen at the first start, and kept in the directory"),
+        (!settings.peers.is_empty(), "--peers: it names the members of a new cluster itself"),
+        (!settings.join.is_empty(), "--join: it joins an existing cluster itself"),
+        (settings.is_learner, "--learner: every listed member gets a vote. Start a learner with --join"),
+    ];
+    if let Some((_, conflict)) = conflicts.iter().find(|(is_given, _)| *is_given) {
+        return Err(format!("--members cannot be used with {conflict}"));
+    }
+    if members.len() > MAX_MEMBERS {
+        return Err(format!("--members lists {} members, but the limit is {MAX_MEMBERS}", members.len()));
+    }
+    let mut seen = BTreeSet::new();
+    for address in members {
+        if !seen.insert(address) {
+            return Err(format!("--members lists {address} twice"));
+        }
+        if is_wildcard(address) {
+            return Err(format!("--members {address}: the other members cannot connect to this address"));
+        }
+    }
+    let own = settings.advertise.clone().unwrap_or_else(|| listen.to_string());
+    if !members.contains(&own) {
+        return Err(format!(
+            "--members does not list this member's address, {own}: add it, or name one of the listed addresses with \
+             --advertise HOST:PORT"
+        ));
+    }
+    settings.advertise = Some(own);
+    Ok(())
+}
+
+/// The number of other members in `--peers`.
+pub(super) fn other_peers(settings: &Settings) -> usize {
+    settings.peers.keys().filter(|peer| **peer != settings.id.unwrap_or(Id(1))).count()
+}
+
+/// Checks that the other members can learn an address at which they reach this one.
+fn check_reachable(settings: &Settings) -> Result<(), String> {
+    let (listen, own) = (settings.listen, settings.id.unwrap_or(Id(1)));
+    if (listen.ip().is_unspecified() || listen.port() == 0) && settings.advertise.is_none() {
+        let problem = format!("--listen {listen}: the other members cannot connect to this address");
+        if !settings.join.is_empty() {
+            return Err(format!("{problem}; give this member's address with --advertise HOST:PORT"));
+        }
+        if !settings.peers.is_empty() && !settings.peers.contains_key(&own) {
+            return Err(format!("{problem}; add this member's address to --peers: {own}=HOST:PORT"));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn check_ports_differ(settings: &Settings) -> Result<(), String> {
+    let listen = settings.listen;
+    let overlaps = |other: &SocketAddr| {
+        let has_same_ip = other.ip() == listen.ip() || other.ip().is_unspecified() || listen.ip().is_unspecified();
+        has_same_ip && other.is_ipv4() == listen.is_ipv4() && other.port() == listen.port() && other.port() != 0
+    };
+    match settings.listen_standalone.filter(overlaps) {
+        None => Ok(()),
+        Some(address) => Err(format!(
+            "--listen-standalone {address}: --listen uses this port, as {listen}; give --listen another one, such as \
+             127.0.0.1:7001"
+        )),
+    }
+}
+
+fn is_wildcard(address: &str) -> bool {
+    address.parse().is_ok_and(|it: SocketAddr| it.ip().is_unspecified())
+}

@@ -1,0 +1,190 @@
+//! Makes the settings from the options. All is checked before a port or the data directory is opened.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use super::options::GivenOptions;
+use super::settings::{Purpose, Settings};
+use super::values::{read_flag, read_path};
+use super::{addresses, limits, security};
+use crate::redis::RequestLimits;
+
+impl Settings {
+    /// Reads the settings from the options. `variable` returns the value of an environment variable.
+    ///
+    /// # Errors
+    ///
+    /// An error message with the option, its value and the expected values.
+    pub fn read(
+        mut given: GivenOptions,
+        variable: impl Fn(&str) -> Option<OsString>,
+        purpose: Purpose,
+    ) -> Result<Settings, String> {
+        let mut settings = defaults();
+        addresses::read(&mut given, &mut settings)?;
+        let data = given.take("data", "the path of a directory", read_path)?;
+        let data = data.or((purpose == Purpose::Client).then(PathBuf::new));
+        settings.data = data.ok_or("--data DIR is needed: it names the directory for all data; see --help")?;
+        limits::read(&mut given, &mut settings)?;
+        settings.ends_with_parent = given.take("end-with-parent", "yes or no", read_flag)?.unwrap_or(false);
+        settings.holds_version = given.take("hold-version", "yes or no", read_flag)?.unwrap_or(false);
+
+        addresses::check(&mut settings, purpose)?;
+        security::read(&mut given, variable, purpose, &mut settings)?;
+        if purpose == Purpose::Serve {
+            addresses::check_ports_differ(&settings)?;
+        }
+        Ok(settings)
+    }
+}
+
+fn defaults() -> Settings {
+    Settings {
+        id: None,
+        listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 6379)),
+        listen_standalone: None,
+        standalone_passwords: Vec::new(),
+        standalone_password_file: None,
+        peers: BTreeMap::new(),
+        join: Vec::new(),
+        members: Vec::new(),
+        is_learner: false,
+        advertise: None,
+        data: PathBuf::new(),
+        cluster: None,
+        password: None,
+        password_error: None,
+        tls: None,
+        http: None,
+        max_clients: 10_000,
+        max_request_bytes: 16 << 20,
+        max_request_time: RequestLimits::default().time,
+        max_outcome_bytes: RequestLimits::default().outcome_bytes,
+        max_buffer_bytes: 256 << 20,
+        has_default_buffers: true,
+        max_memory: None,
+        disk_reserve: None,
+        ends_with_parent: false,
+        holds_version: false,
+        skipped_entries: BTreeSet::new(),
+        is_forced: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::config::values::read_bytes;
+    use leasekv::id::Id;
+
+    fn read(line: &str, password: Option<&str>) -> Result<Settings, String> {
+        let mut said = GivenOptions::default();
+        #[expect(deprecated, reason = "it is tested here")]
+        said.parse_arguments(line.split_whitespace().map(str::to_owned), &[])?;
+        Settings::read(said, |_| password.map(OsString::from), Purpose::Serve)
+    }
+
+    #[test]
+    fn a_store_of_its_own_needs_nothing_but_a_directory() {
+        let settings = read("--data d", None).expect("enough");
+        assert_eq!(settings.listen.to_string(), "127.0.0.1:6379");
+        assert!(settings.peers.is_empty());
+        assert!(settings.password.is_none());
+    }
+
+    #[test]
+    fn members_are_named_with_or_without_this_one() {
+        let line = "--data d --id 1 --listen 127.0.0.1:7001 --peers 2=localhost:7002,3=127.0.0.1:7003";
+        let settings = read(line, None).expect("sound");
+        assert!(settings.peers.keys().eq(&[Id(2), Id(3)]));
+        assert_eq!(settings.own_address(Id(1), None), "127.0.0.1:7001");
+        let line = "--data d --listen 0.0.0.0:7001 --peers 1=a.example:7001,2=b.example:7001";
+        let settings = read(line, Some("secret")).expect("sound");
+        assert_eq!(settings.own_address(Id(1), None), "a.example:7001");
+    }
+
+    #[test]
+    fn each_mistake_is_a_sentence_with_the_word_and_its_value() {
+        let cases = [
+            ("", "--data DIR is needed"),
+            ("--data d --id 12345", "--id 12345: expected one to four"),
+            ("--data d --id ffff", "--id ffff: expected one to four"),
+            ("--data d --listen 7001", "--listen 7001: expected IP:PORT"),
+            ("--data d --peers 2=b", "--peers 2=b: expected ID=HOST:PORT"),
+            ("--data d --peers 2=b:1,2=c:1", "each ID once"),
+            ("--data d --max-clients 0", "--max-clients 0: expected a number from 1 to"),
+            ("--data d --tls-cert c", "--tls-cert and --tls-key must be given together"),
+            ("--data d --listen 0.0.0.0:1 --peers 2=b:1", "address to --peers"),
+            ("--data d --password-file /none/such", "/none/such: "),
+            ("--data d --members 1=a:1", "--members 1=a:1: expected HOST:PORT,..."),
+            ("--data d --members a:1 --id 1", "--members cannot be used with --id"),
+            ("--data d --members a:1 --peers 2=b:1", "--members cannot be used with --peers"),
+            ("--data d --members a:1 --join b:1", "--members cannot be used with --join"),
+            ("--data d --members a:1 --learner", "--members cannot be used with --learner"),
+            ("--data d --members a:1,b:1,a:1", "--members lists a:1 twice"),
+            ("--data d --members 0.0.0.0:1 --listen 0.0.0.0:1", "--members 0.0.0.0:1: the other members cannot"),
+            ("--data d --members a:1,b:1", "--members does not list this member's address, 127.0.0.1:6379"),
+            ("--data d --members a:1,b:1 --advertise c:1", "--members does not list this member's address, c:1"),
+            ("--data d --members a:1,b:1 --advertise a:1", "--members a:1: this address is not local"),
+            ("--data d --members a:1,b:1 --advertise a:1 --tls-cert c --tls-key k", "--tls-ca FILE is needed"),
+        ];
+        for (line, expected) in cases {
+            let problem = read(line, None).expect_err(line);
+            assert!(problem.contains(expected), "{line}: {problem}");
+        }
+    }
+
+    #[test]
+    fn sizes_have_the_units_of_redis() {
+        for (text, bytes) in [
+            ("0", Some(0)),
+            ("1024b", Some(1_024)),
+            ("3k", Some(3_000)),
+            ("512MB", Some(512 << 20)),
+            ("2gb", Some(2 << 30)),
+            ("mb", None),
+            ("-1", None),
+            ("1 gb", None),
+            ("1tb", None),
+            ("99999999999gb", None),
+        ] {
+            assert_eq!(read_bytes(text), bytes, "{text}");
+        }
+        let settings = read("--data d --max-memory 0 --max-buffers 2mb", None).expect("sound");
+        assert_eq!((settings.max_memory, settings.max_buffer_bytes), (None, 2 << 20));
+    }
+
+    #[test]
+    fn the_time_of_a_request_is_a_positive_number_of_seconds() {
+        let time = |option: &str| read(&format!("--data d {option}"), None);
+        let millis = |option| time(option).expect("sound").max_request_time.as_millis();
+        assert_eq!(millis(""), 20_000);
+        assert_eq!(millis("--max-request-time 0.25"), 250);
+        for value in ["0", "-1", "1e-30", "1e30", "nan", "inf", "5s"] {
+            let problem = time(&format!("--max-request-time {value}")).expect_err(value);
+            assert!(problem.contains("expected seconds above 0"), "{problem}");
+        }
+    }
+
+    #[test]
+    fn other_machines_are_let_in_only_with_a_password_or_if_that_is_wanted() {
+        for line in ["--data d --listen 0.0.0.0:7001", "--data d --peers 2=10.0.0.2:7001"] {
+            let problem = read(line, None).expect_err(line);
+            assert!(problem.contains("--insecure"), "{problem}");
+            assert!(read(line, Some("secret")).is_ok());
+            assert!(read(&format!("{line} --insecure"), None).is_ok());
+        }
+    }
+
+    #[test]
+    fn a_password_is_compared_whole_and_never_shown() {
+        let settings = read("--data d", Some("secret\n")).expect("sound");
+        let password = settings.password.as_ref().expect("it is set");
+        assert!(password.matches(b"secret"));
+        assert!(!password.matches(b"secre") && !password.matches(b"secret\n") && !password.matches(b""));
+        assert!(!format!("{settings:?}").contains("secret"));
+        assert!(read("--data d", Some("")).is_err());
+    }
+}

@@ -1,0 +1,80 @@
+//! Reads the passwords and the files for TLS, and checks that a server without a password is not exposed.
+
+use std::ffi::OsString;
+
+use super::addresses::other_peers;
+use super::options::GivenOptions;
+use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE, read_standalone_passwords};
+use super::settings::{NEEDS_AUTHORITIES, Purpose, Settings, TlsFiles};
+use super::values::{is_local, read_flag, read_path};
+
+const FILE: &str = "the path of a file";
+
+/// The addresses must have been read.
+pub(super) fn read(
+    given: &mut GivenOptions,
+    variable: impl Fn(&str) -> Option<OsString>,
+    purpose: Purpose,
+    settings: &mut Settings,
+) -> Result<(), String> {
+    let first = given.take("password-file", FILE, read_path)?;
+    let second = given.take("second-password-file", FILE, read_path)?;
+    settings.standalone_password_file = given.take("standalone-password-file", FILE, read_path)?;
+    let is_insecure = given.take("insecure", "yes or no", read_flag)?.unwrap_or(false);
+    let password = Password::read(first.as_deref(), variable(PASSWORD_VARIABLE));
+    settings.tls = read_tls(given, purpose, settings)?;
+    if purpose != Purpose::Serve {
+        settings.password_error = password.as_ref().err().cloned();
+        settings.password = password.unwrap_or(None);
+        return Ok(());
+    }
+    settings.password = Password::with_second(password?, second.as_deref(), &variable)?;
+    let file = settings.standalone_password_file.as_deref();
+    if settings.listen_standalone.is_some() {
+        settings.standalone_passwords = read_standalone_passwords(file, variable(STANDALONE_PASSWORD_VARIABLE))?;
+    }
+    if settings.password.is_none() && !is_insecure {
+        refuse_exposure(settings)?;
+    }
+    match (file, settings.listen_standalone) {
+        (Some(_), None) => Err("--standalone-password-file has no effect without --listen-standalone IP:PORT".into()),
+        _ => Ok(()),
+    }
+}
+
+fn read_tls(given: &mut GivenOptions, purpose: Purpose, settings: &Settings) -> Result<Option<TlsFiles>, String> {
+    let has_peers = other_peers(settings) > 0 || !settings.join.is_empty() || settings.members.len() > 1;
+    let mut file = |name| given.take(name, FILE, read_path);
+    match (file("tls-cert")?, file("tls-key")?, file("tls-ca")?) {
+        // A client needs no certificate or key of its own, only the CA file to verify the server.
+        (None, _, Some(file)) if purpose == Purpose::Client => {
+            Ok(Some(TlsFiles { certificates: file.clone(), key: "".into(), authorities: Some(file) }))
+        }
+        (None, None, None) => Ok(None),
+        (Some(_), Some(_), None) if has_peers => Err(NEEDS_AUTHORITIES.to_owned()),
+        (Some(certificates), Some(key), authorities) => Ok(Some(TlsFiles { certificates, key, authorities })),
+        _ => Err("--tls-cert and --tls-key must be given together".to_owned()),
+    }
+}
+
+/// Checks that a server without a password uses only local addresses. Otherwise anyone on the network might be able to
+/// read and change all keys.
+fn refuse_exposure(settings: &Settings) -> Result<(), String> {
+    let Settings { listen, peers, members, .. } = settings;
+    let listen = (!listen.ip().is_loopback()).then(|| format!("--listen {listen}"));
+    let others = peers.values().map(|it| ("--peers", it)).chain(members.iter().map(|it| ("--members", it)));
+    let mut others = others.filter(|(_, address)| !is_local(address));
+    if let Some(exposed) = listen.or_else(|| others.next().map(|(option, address)| format!("{option} {address}"))) {
+        return Err(format!(
+            "{exposed}: this address is not local; set a password with --password-file FILE or {PASSWORD_VARIABLE}, \
+             or use --insecure"
+        ));
+    }
+    match settings.listen_standalone.filter(|it| !it.ip().is_loopback() && settings.standalone_passwords.is_empty()) {
+        None => Ok(()),
+        Some(address) => Err(format!(
+            "--listen-standalone {address}: this address is not local; set a password with \
+             --standalone-password-file FILE or --password-file FILE, or use --insecure"
+        )),
+    }
+}
