@@ -67,6 +67,7 @@ pub fn rerun_commands(sweeps: &[Sweep]) -> String {
 /// # Errors
 ///
 /// A one-line message, if the simulator cannot execute a run.
+#[deprecated = "run `leasekv-sim` instead"]
 pub fn check_reproducible(
     failed: Vec<FailedRun>,
     settings: RunSettings<'_>,

@@ -80,6 +80,7 @@ impl FinishedRun {
 /// # Errors
 ///
 /// A one-line message, if a run cannot be executed.
+#[deprecated = "run `leasekv-sim` instead"]
 pub fn run_all(
     tasks: Vec<Task>,
     settings: RunSettings<'_>,

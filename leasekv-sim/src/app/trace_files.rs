@@ -62,6 +62,7 @@ fn write_page(
 /// # Errors
 ///
 /// An error message in one line, if one of the files cannot be read or written.
+#[deprecated = "run `leasekv-sim` instead"]
 pub fn trace_to_page(from: &Path, to: &Path, term_key: &str) -> Result<Option<PathBuf>, String> {
     draw(from, OutputFile::check_writable(to)?, term_key)
 }

@@ -87,6 +87,7 @@ pub fn run(
 /// # Errors
 ///
 /// An error message: the backup is not whole, the target has other data or fails, or a key was not restored.
+#[deprecated = "run `leasekv-server import` instead"]
 pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, String> {
     restore(file, &Selection::default(), destination)
 }
