@@ -10,6 +10,10 @@ use leasekv::consensus::{self, Storage};
 /// event loop.
 pub(super) const WORK_PER_TURN: Duration = Duration::from_millis(50);
 
+/// Roughly how many bytes of committed requests are applied per iteration of the event loop. The limit keeps a large
+/// backlog from stalling the loop.
+pub(super) const APPLIED_AT_ONCE: usize = 1 << 20;
+
 /// A cluster member's timeouts and limits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {

@@ -3,17 +3,31 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use super::core::Leadership;
+use super::clients::tracking::TrackingStats;
+use super::clients::{ConnectionId, Port};
+use super::cluster::goal::Health;
 use super::forwarding::Availability;
-use super::goal::Health;
+use super::log::{Batch, Core, Leadership};
+use super::peers::Peers;
 use super::peers::handshake::TimeReport;
 use super::proposing::has_queued;
-use super::tracking::TrackingStats;
-use super::{Batch, ConnectionId, Member, MemberStats, Peers, Port};
+use super::state::Member;
 use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Keyspace, LogVersion, Spec, slot};
 use leasekv::consensus::{Configuration, Consensus, Index, Members, Term, Time};
 use leasekv::id::Id;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemberStats {
+    /// The index of the last applied entry.
+    pub applied: Index,
+    /// The number of requests that wait for a log entry to be applied.
+    pub waiting: usize,
+    /// The number of requests that are held until a leader with a quorum is known.
+    pub held: usize,
+    /// The number of blocking requests that wait for a change of their keys.
+    pub blocked: usize,
+}
 
 impl Member {
     pub fn id(&self) -> Id {
@@ -34,7 +48,6 @@ impl Member {
         self.consensus().leader()
     }
 
-    #[allow(dead_code)]
     pub(crate) fn term(&self) -> Term {
         self.consensus().term()
     }
@@ -78,21 +91,26 @@ impl Member {
     /// Whether a read is answered while it is submitted, unless an earlier request of its connection waits.
     #[allow(dead_code)]
     pub(crate) fn reads_at_once(&self) -> bool {
-        self.consensus().lease_left().is_some() && self.core.store.applied == self.commit_index()
+        self.consensus().lease_left().is_some() && self.core.applied() == self.commit_index()
     }
 
     /// The keyspace as of the last applied entry.
     pub fn keyspace(&self) -> &Keyspace {
-        &self.core.store.keyspace
+        self.core.keyspace()
     }
 
     pub fn stats(&self) -> MemberStats {
         MemberStats {
-            applied: self.core.store.applied,
-            waiting: self.requests.waiting_for_log() + self.forwarding.origin.len(),
+            applied: self.core.applied(),
+            waiting: self.waiting_for_log(),
             held: self.requests.held(),
             blocked: self.clients.blocked.len(),
         }
+    }
+
+    /// The number of requests on both routes that wait for an entry to be applied.
+    pub(super) fn waiting_for_log(&self) -> usize {
+        self.requests.waiting_for_log() + self.forwarding.origin.len()
     }
 
     pub(crate) fn tracking_stats(&self) -> TrackingStats {
@@ -109,11 +127,9 @@ impl Member {
     pub fn has_room(&self) -> bool {
         // Pending replies count towards the limit too, because a short request may have a long reply.
         // All waiting requests may have to be held, so stay below that limit.
-        let origin = &self.forwarding.origin;
-        let waiting = self.requests.waiting_for_log() + self.requests.held() + origin.len();
-        waiting < self.core.options.max_held_requests / 4 * 3
-            && self.requests.bytes() + origin.bytes() + self.clients.replies.bytes()
-                < self.core.options.max_gathered_bytes
+        let Member { core: Core { options, .. }, clients, requests, forwarding, .. } = self;
+        self.waiting_for_log() + requests.held() < options.max_held_requests / 4 * 3
+            && requests.bytes() + forwarding.origin.bytes() + clients.replies.bytes() < options.max_gathered_bytes
             && self.reads.has_time()
             && !self.succession.is_stopping_alone(&self.core)
     }
@@ -121,21 +137,18 @@ impl Member {
     /// Whether an [orderly shutdown](Self::resign) is complete, so that the process can exit. The member must have no
     /// requests left to answer. Unless it is the only voter, it must also have stopped leading.
     pub fn has_resigned(&self) -> bool {
-        let is_alone = self.core.consensus.members().is_sole_voter();
-        let is_done = self.requests.proposed().len() == 0 && self.clients.replies.is_empty();
-        self.succession.is_resigning()
-            && is_done
-            && self.forwarding.origin.len() == 0
-            && if is_alone {
-                !has_queued(&self.requests, &self.forwarding.inbox)
-            } else {
-                self.core.leadership.term().is_none()
-            }
+        let Member { core, clients, requests, forwarding, succession, .. } = self;
+        let has_answered = !requests.has_proposed() && forwarding.origin.len() == 0 && clients.replies.is_empty();
+        let is_relieved = match self.is_sole_voter() {
+            true => !has_queued(requests, &forwarding.inbox),
+            false => core.leadership.term().is_none(),
+        };
+        succession.is_resigning() && has_answered && is_relieved
     }
 
     /// Whether this member is handing over the leadership, for whatever reason.
     pub fn is_handing_over(&self) -> bool {
-        self.core.consensus.is_leader() && self.succession.is_resigning()
+        self.is_leader() && self.succession.is_resigning()
     }
 
     pub fn availability(&self) -> Availability {
@@ -172,15 +185,6 @@ impl Member {
     ///
     /// Only the leader enforces the limits. Reads always pass. So do writes that delete or expire keys, because they
     /// free space. Where the log [has trials](Self::has_trials), those decide nearly all cases.
-    pub fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        self.refusal_at(Port::Listen, spec, args)
-    }
-
-    /// Like [`refusal`](Self::refusal), for a [standalone](Self::open_standalone) connection at any member.
-    pub fn standalone_refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
-        self.refusal_at(Port::Standalone, spec, args)
-    }
-
     pub(crate) fn refusal_at(&self, port: Port, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
         let is_leader = self.core.leadership.term().is_some();
         match self.has_trials() {
@@ -209,17 +213,17 @@ impl Member {
     /// An idle leader confirms its leadership only every few seconds. In between it returns zero, unless it suspects
     /// that it has lost its quorum.
     pub fn staleness(&self, now: Time) -> Option<Duration> {
-        self.freshness.staleness(&self.core.consensus, now)
+        self.freshness.staleness(self.consensus(), now)
     }
 
     /// Whether this member's keys are recent enough for `READONLY` connections.
     pub fn is_fresh(&self, now: Time) -> bool {
-        self.freshness.is_fresh(&self.core.consensus, now)
+        self.freshness.is_fresh(self.consensus(), now)
     }
 
     /// What this member tells a peer that connects about the time by which keys expire.
     pub(crate) fn time_report(&self, now: Time) -> TimeReport {
-        self.core.log_time.report(now, &self.core.consensus, self.core.store.applied, self.keyspace().clock())
+        self.core.log_time.report(now, &self.core.consensus, self.core.applied(), self.keyspace().clock())
     }
 
     /// Whether the log has a version in which the leader tries requests before it logs them.
@@ -234,10 +238,6 @@ impl Member {
     }
 
     /// The highest format version in this member's log. The switch to it may not be committed yet.
-    pub fn stored_version(&self) -> u32 {
-        self.stored_log_version().number()
-    }
-
     pub(crate) fn stored_log_version(&self) -> LogVersion {
         self.format.stored(&self.core)
     }
@@ -266,6 +266,6 @@ impl Member {
     /// The number of other members that are known to have the committed entry `index` on their disks. Beyond a quorum,
     /// only those count that are `reachable`.
     pub fn copies_elsewhere(&self, index: Index, reachable: impl Fn(Id) -> bool) -> usize {
-        self.forwarding.copies_elsewhere(index, reachable, &self.core)
+        self.forwarding.copies.elsewhere(index, reachable, &self.core)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::member::progress::LONGEST_STEP;
+use crate::member::log::LONGEST_STEP;
 use leasekv::consensus::Time;
 
 /// How long a member keeps its clients without a leader. An election takes far less.
@@ -43,7 +43,7 @@ pub(super) enum Closing {
 }
 
 #[derive(Debug)]
-pub(in crate::member) struct Patience {
+pub(crate) struct Patience {
     pub(super) availability: Availability,
     last_turn: Time,
     unable_for: Duration,
@@ -51,7 +51,7 @@ pub(in crate::member) struct Patience {
 }
 
 impl Patience {
-    pub(in crate::member) fn new(availability: Availability, now: Time) -> Patience {
+    pub(crate) fn new(availability: Availability, now: Time) -> Patience {
         Patience { availability, last_turn: now, unable_for: Duration::ZERO, held_back_for: Duration::ZERO }
     }
 

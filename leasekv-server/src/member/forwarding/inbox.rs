@@ -10,12 +10,12 @@ use std::time::Duration;
 use ::log::warn;
 
 use super::message::{Appendix, Item, Parcel};
+use super::mistakes::{Mistake, makes};
 use super::questions::Questions;
-use super::{Mistake, makes};
-use crate::member::batch::unpack_all;
-use crate::member::group::Load;
+use crate::member::clients::Load;
+use crate::member::clients::tracking::Accesses;
+use crate::member::log::batch::unpack_all;
 use crate::member::options::WORK_PER_TURN;
-use crate::member::tracking::Accesses;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Calls;
@@ -56,7 +56,7 @@ struct Queue {
 
 /// What a leader keeps for one term.
 #[derive(Debug, Default)]
-pub(in crate::member) struct Inbox {
+pub(crate) struct Inbox {
     /// The term in which this member leads; `None` if it does not.
     pub(super) term: Option<Term>,
     /// The number of accepted requests in each run.
@@ -79,7 +79,7 @@ pub(in crate::member) struct Inbox {
     had_turn: bool,
     /// Whether a slow origin has had a turn since the last slow requests on the direct route.
     had_slow_turn: bool,
-    /// The contents of the next [`Message::Durations`](super::Message::Durations) for each member.
+    /// The contents of the next [`Message::Durations`](super::message::Message::Durations) for each member.
     pub(super) durations: BTreeMap<Id, Vec<(u64, u64, Duration)>>,
     /// The contents of the next [`Appendix::Accesses`] for each member.
     pub(super) accesses: BTreeMap<Id, Vec<(u64, u64, Accesses)>>,
@@ -96,16 +96,16 @@ impl Inbox {
         Inbox { term, ..Inbox::default() }
     }
 
-    pub(in crate::member) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
 
-    pub(in crate::member) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Whether a question has arrived after the entry `last`, which ends the log.
-    pub(in crate::member) fn has_question_after(&self, last: Index) -> bool {
+    pub(crate) fn has_question_after(&self, last: Index) -> bool {
         self.questions.need_entry(last)
     }
 
@@ -138,7 +138,7 @@ impl Inbox {
 
     /// Drops the requests that are not in the log yet, of the origins that may have ended. They count as lost on the
     /// way, so an origin that lives is asked for them after its next probe.
-    pub(in crate::member) fn drop_parcels(&mut self, may_have_ended: impl Fn(Id) -> bool) {
+    pub(crate) fn drop_parcels(&mut self, may_have_ended: impl Fn(Id) -> bool) {
         for queue in self.queues.iter().filter(|queue| may_have_ended(queue.from)) {
             for parcel in queue.parcels.iter().rev() {
                 self.accepted.insert(parcel.next.run, parcel.next.number);
@@ -161,7 +161,7 @@ impl Inbox {
     }
 
     /// Whether the next entry is for slow requests. `has_own` says that some wait on the direct route.
-    pub(in crate::member) fn is_slow_turn(&self, has_own: bool) -> bool {
+    pub(crate) fn is_slow_turn(&self, has_own: bool) -> bool {
         let is_waiting =
             |is_slow| self.queues_of(is_slow).next().is_some() || has_own && self.is_direct_slow == is_slow;
         // A question may need an entry, too.
@@ -175,7 +175,7 @@ impl Inbox {
 
     /// Decides what the next entry holds, if the leader's other requests take `own_bytes`. Returns whether it holds
     /// those, and the number and the load of its parcels. If there is no room for both kinds, they take turns.
-    pub(in crate::member) fn plan(&self, own_bytes: usize, entry_bytes: usize) -> (bool, usize, Load) {
+    pub(crate) fn plan(&self, own_bytes: usize, entry_bytes: usize) -> (bool, usize, Load) {
         let is_slow = self.is_slow_turn(own_bytes > 0);
         let mut parcels = self.queues_of(is_slow).flat_map(|queue| &queue.parcels).peekable();
         let is_due = parcels.peek().is_none_or(|next| match is_slow {
@@ -219,7 +219,7 @@ impl Inbox {
     }
 
     /// Appends the `count` parcels of the [plan](Self::plan) to the writes of an entry.
-    pub(in crate::member) fn pack(&mut self, mut count: usize, to: &mut Vec<u8>) {
+    pub(crate) fn pack(&mut self, mut count: usize, to: &mut Vec<u8>) {
         let is_slow = self.has_slow_parcels_next();
         // If slow requests were due, this is the turn of those on the direct route, and they need no trial any more.
         self.is_direct_slow &= count > 0 || self.was_slow && to.is_empty();
@@ -247,7 +247,7 @@ impl Inbox {
     ///
     /// - `own_work`: the time that the leader's other requests have taken in this trial; `None` if it has none.
     /// - `work`: reads the time since this call.
-    pub(in crate::member) fn try_parcels(
+    pub(crate) fn try_parcels(
         &mut self,
         mut count: usize,
         trial: &mut Trial<'_>,

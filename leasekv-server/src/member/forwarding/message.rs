@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::claims::Claim;
-use crate::member::tracking::Accesses;
+use crate::member::clients::Claim;
+use crate::member::clients::tracking::Accesses;
 use crate::redis::Protocol;
 use crate::redis::channels::Topic;
 use leasekv::consensus::{Index, LogId, Term, bytes};
@@ -42,7 +42,7 @@ pub enum Message {
 
 impl Message {
     /// Whether it is an origin's message, which only a leader takes.
-    pub(in crate::member) fn is_for_leader(&self) -> bool {
+    pub(crate) fn is_for_leader(&self) -> bool {
         match self {
             Message::Parcel(parcel) => !matches!(parcel.appendix, Some(Appendix::Accesses(_))),
             _ => matches!(self, Message::Probe { .. } | Message::Question { .. }),

@@ -18,21 +18,21 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | this one | connects the others, and takes part in the turns of a [`Member`](super::Member) |
+//! | `mistakes` | deliberate bugs, which the simulation must find |
 //! | `message` | the messages between members |
 //! | `origin` | the requests of this member's clients |
-//! | `inbox` | the requests that the leader has received |
 //! | `questions` | the questions that wait until the leader may tell its commit index |
-//! | `claims` | lets blocked clients at different members take turns |
+//! | `inbox` | the requests that the leader has received |
 //! | `subscribers` | tells the other members how many clients are subscribed here |
 //! | `copies` | tells how many members have an entry on their disks |
 //! | `availability` | decides when a member takes clients, and when it gives up on them |
+//! | this one | connects the others, and takes part in the turns of a [`Member`](super::Member) |
 
 mod availability;
-mod claims;
 mod copies;
 mod inbox;
 mod message;
+mod mistakes;
 mod origin;
 mod questions;
 mod subscribers;
@@ -41,60 +41,28 @@ use std::time::Duration;
 
 use ::log::{info, warn};
 
-use super::clients::Clients;
-use super::core::{Core, Leadership};
-use super::format::Format;
-use super::freshness::Freshness;
+use super::clients::{Clients, Requests};
+use super::log::{Core, Format, Freshness, Leadership, Reads, is_confirmed};
+use super::peers::Peers;
 use super::peers::handshake::DiskState;
-use super::reads::{Reads, is_confirmed};
-use super::requests::Requests;
-use super::{ConnectionId, Peers};
 use availability::{Closing, Patience, Situation};
-use leasekv::consensus::{Index, LogId, Term, Time};
+use copies::Copies;
+use leasekv::consensus::{LogId, Term, Time};
 use leasekv::id::Id;
-
-pub use availability::Availability;
-pub use claims::Claim;
-pub(super) use claims::{Claims, GroupId, group_id};
-pub(super) use inbox::Inbox;
 use message::Appendix;
-pub use message::{Message, Parcel};
-pub(super) use origin::Origin;
+use mistakes::makes;
 
-/// The connection for a request that the server makes for a standalone client, and whose reply is dropped.
-pub const NOBODY: ConnectionId = ConnectionId(u64::MAX);
+pub use super::clients::{Claim, NOBODY};
+pub use availability::Availability;
+pub(super) use inbox::Inbox;
+pub use message::{Message, Parcel};
+#[cfg(test)]
+pub(crate) use mistakes::MISTAKE;
+pub(crate) use mistakes::Mistake;
+pub(super) use origin::Origin;
 
 /// How often an origin sends a probe, and repeats an unanswered question.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-
-/// A deliberate bug, which the simulation must find.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mistake {
-    /// An origin sends its requests again as soon as it hears of a new term.
-    NoFence,
-    /// A leader accepts parcels of earlier terms, and keeps those that it had then.
-    NoTermCheck,
-    /// An origin sends its requests again after a snapshot, which may contain them.
-    ResendAfterSnapshot,
-    /// A leader accepts a parcel although an earlier one is missing.
-    AcceptGaps,
-}
-
-#[cfg(test)]
-thread_local! {
-    /// The mistake that all members in this thread make.
-    pub(crate) static MISTAKE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
-}
-
-#[cfg(test)]
-fn makes(mistake: Mistake) -> bool {
-    MISTAKE.get() == Some(mistake)
-}
-
-#[cfg(not(test))]
-fn makes(_: Mistake) -> bool {
-    false
-}
 
 #[derive(Debug)]
 pub(super) struct Forwarding {
@@ -102,7 +70,7 @@ pub(super) struct Forwarding {
     pub inbox: Inbox,
     patience: Patience,
     informed: subscribers::Informed,
-    pub outbox: Vec<(Id, Message)>,
+    outbox: Vec<(Id, Message)>,
     /// The last entry that a leader has reported as committed.
     reported: LogId,
     /// The term whose leader got the last probe.
@@ -111,9 +79,8 @@ pub(super) struct Forwarding {
     /// Whether this member has the links that it needs to its leader, or as the leader.
     is_linked: bool,
     /// Whether a snapshot has been installed since the driver last asked.
-    pub has_skipped: bool,
-    /// The last answer to a [`Message::Survey`].
-    copies: Vec<(Id, Index)>,
+    has_skipped: bool,
+    pub copies: Copies,
 }
 
 impl Forwarding {
@@ -130,7 +97,7 @@ impl Forwarding {
             probe_at: now,
             is_linked: false,
             has_skipped: false,
-            copies: Vec::new(),
+            copies: Copies::default(),
         }
     }
 
@@ -140,6 +107,26 @@ impl Forwarding {
         // The peer may have restarted, before its last connection was seen to break.
         self.inbox.drop_parcels(|origin| origin == peer);
         self.probe_at = Time::ZERO;
+    }
+
+    /// Drops the requests, claims and subscribers of `peer`, which may have ended.
+    pub(super) fn note_peer_disconnected(&mut self, peer: Id, core: &Core, clients: &mut Clients) {
+        clients.blocked.claims.remove_all(|member| member == peer);
+        self.inbox.drop_parcels(|origin| origin == peer);
+        core.keyspace().channels().elsewhere.remove(&peer.0);
+    }
+
+    pub(super) fn ask_for_copies(&mut self, core: &Core) {
+        let leader = core.consensus.leader().filter(|id| *id != core.id() && core.version().has_forwarding());
+        self.outbox.extend(leader.map(|leader| (leader, Message::Survey)));
+    }
+
+    pub(super) fn take_messages(&mut self) -> std::vec::Drain<'_, (Id, Message)> {
+        self.outbox.drain(..)
+    }
+
+    pub(super) fn take_skipped(&mut self) -> bool {
+        std::mem::take(&mut self.has_skipped)
     }
 
     pub(super) fn availability(&self) -> Availability {
@@ -171,8 +158,9 @@ impl Forwarding {
             }
             Message::Committed(commit) => *reported = commit.max(*reported),
             Message::Durations(all) => origin.note_durations(&all),
-            Message::Survey => self.report_copies(from, core, clients),
-            Message::Copies(copies) => self.copies = copies,
+            Message::Survey if core.consensus.is_leader() => self.send(from, Copies::report(core), core, clients),
+            Message::Survey => {}
+            Message::Copies(copies) => self.copies = Copies(copies),
             Message::Claim { position, claim } => clients.blocked.claims.add((from, position), claim),
             Message::Release { position } => clients.blocked.claims.remove((from, position)),
             Message::Subscribers { is_whole, counts } => {
@@ -316,7 +304,8 @@ impl Forwarding {
         let Forwarding { inbox, outbox, .. } = self;
         let listeners = inbox.announce(commit.index, now).filter(|member| *member != own);
         outbox.extend(listeners.map(|member| (member, Message::Committed(commit))));
-        for news in clients.blocked.claims.news.drain(..) {
+        for (position, claim) in clients.blocked.claims.news.drain(..) {
+            let news = claim.map_or(Message::Release { position }, |claim| Message::Claim { position, claim });
             outbox.extend(core.consensus.members().peers().iter().map(|member| (*member, news.clone())));
         }
         self.update_availability(core, clients, requests, freshness, format);
@@ -333,7 +322,7 @@ impl Forwarding {
         let now = core.consensus.now();
         let (has_switched, may_switch) = (core.version().has_forwarding(), format.allowed().has_forwarding());
         let timeout_at = |arrived_at| core.progress.timeout_at(arrived_at, core.options.commit_timeout);
-        let has_caught_up = freshness.staleness(&core.consensus, now).is_some();
+        let has_caught_up = freshness.has_caught_up();
         let is_fresh = freshness.is_fresh(&core.consensus, now);
         // The leader sends only so many entries that a follower has not stored.
         let is_left_behind = core.disk != DiskState::Works && !core.consensus.is_leader() && !is_fresh;

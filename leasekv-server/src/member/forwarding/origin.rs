@@ -7,13 +7,9 @@ use std::time::Duration;
 use ::log::error;
 use siphasher::sip::SipHasher13;
 
-use super::NOBODY;
 use super::message::{Appendix, Item, Message, Parcel};
-use crate::member::blocked::may_wait;
-use crate::member::clients::Clients;
-use crate::member::replies::ConnectionId;
-use crate::member::requests::Request;
-use crate::member::tracking::{Accesses, Interest, Scripts};
+use crate::member::clients::tracking::{Accesses, Scripts};
+use crate::member::clients::{Clients, ConnectionId, Interest, NOBODY, Submitted, may_wait};
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::observing::Calls;
@@ -44,7 +40,7 @@ enum Role {
 
 #[derive(Debug)]
 struct Pending {
-    request: Request,
+    request: Submitted,
     args: Vec<u8>,
     role: Role,
     /// Counts this process's requests in the order of their arrival.
@@ -88,7 +84,7 @@ struct Run {
 }
 
 #[derive(Debug)]
-pub(in crate::member) struct Origin {
+pub(crate) struct Origin {
     /// The requests that need a place in the log, in that order: writes, and reads behind them on their connection.
     queue: VecDeque<Pending>,
     /// `None` while nothing in the queue can be in the log.
@@ -117,7 +113,7 @@ pub(in crate::member) struct Origin {
 }
 
 impl Origin {
-    pub(in crate::member) fn new(id: Id, seed: u64) -> Origin {
+    pub(crate) fn new(id: Id, seed: u64) -> Origin {
         let mut random = SipHasher13::new_with_keys(seed, 0);
         id.hash(&mut random);
         let first_serial = random.finish() >> 1;
@@ -140,7 +136,7 @@ impl Origin {
     }
 
     /// The number of unanswered requests, without blocked ones.
-    pub(in crate::member) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.queue.len() + self.reads.len() + self.costly.len()
     }
 
@@ -149,26 +145,20 @@ impl Origin {
         [&self.queue, &self.reads, &self.costly].into_iter().filter_map(|it| Some(it.front()?.request.arrived_at)).min()
     }
 
-    pub(in crate::member) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(in crate::member) fn awaits_pop(&self, read: &Request, args: &[&[u8]], keyspace: &Keyspace) -> bool {
+    pub(crate) fn awaits_pop(&self, read: &Submitted, args: &[&[u8]], keyspace: &Keyspace) -> bool {
         !self.popping.is_empty() && keyspace.key_ids(read.spec, args).any(|key| self.popping.contains_key(&key))
     }
 
     /// Makes reads of these keys wait for the request that is added next.
-    pub(in crate::member) fn note_popping(&mut self, keys: impl Iterator<Item = KeyId>) {
+    pub(crate) fn note_popping(&mut self, keys: impl Iterator<Item = KeyId>) {
         self.popping.extend(keys.map(|key| (key, self.next_serial)));
     }
 
-    pub(in crate::member) fn add(
-        &mut self,
-        request: Request,
-        args: &[&[u8]],
-        keyspace: &Keyspace,
-        clients: &mut Clients,
-    ) {
+    pub(crate) fn add(&mut self, request: Submitted, args: &[&[u8]], keyspace: &Keyspace, clients: &mut Clients) {
         let role = if needs_leader(&request) { Role::Write } else { Role::Read };
         let needs_place = role == Role::Write || self.awaits_pop(&request, args, keyspace);
         let is_queued = clients.add_forwarded(request.connection, needs_place);
@@ -182,7 +172,7 @@ impl Origin {
         }
     }
 
-    fn pending(&mut self, request: Request, args: Vec<u8>, role: Role) -> Pending {
+    fn pending(&mut self, request: Submitted, args: Vec<u8>, role: Role) -> Pending {
         self.bytes += args.len();
         self.next_serial += 1;
         if request.interest.needs_calls() {
@@ -349,7 +339,7 @@ impl Origin {
             count += 1;
             if keyspace.read_needs_entry(read.request.spec, &read.args(), at_ms) {
                 if self.queue.back().is_none_or(|last| last.serial < read.serial) {
-                    let request = Request { connection: NOBODY, interest: Interest::default(), ..read.request };
+                    let request = Submitted { connection: NOBODY, interest: Interest::default(), ..read.request };
                     let barrier = self.pending(request, Vec::new(), Role::Barrier);
                     self.queue.push_back(barrier);
                 }
@@ -398,7 +388,7 @@ impl Origin {
 
     /// Looks at a write in the entry that is being applied. Returns `true` if it was a mark, or a request of this
     /// member, which is then run and answered. Otherwise the caller must run it.
-    pub(in crate::member) fn intercept(
+    pub(crate) fn intercept(
         &mut self,
         keyspace: &mut Keyspace,
         spec: &Spec,
@@ -417,7 +407,7 @@ impl Origin {
             Some(Mark::Reply(ticket, bytes)) if self.is_next(ticket, 1, clients) => {
                 let mut write = self.take_first(keyspace, clients);
                 if let Some(took) = write.took.filter(|_| write.request.has_client()) {
-                    let Request { spec, connection, .. } = write.request;
+                    let Submitted { spec, connection, .. } = write.request;
                     keyspace.statistics().note_duration(took, spec, &write.args(), Some(connection.0));
                 }
                 if self.finish(&write, clients) {
@@ -530,6 +520,6 @@ fn run_write(keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]], reply: &mut R
 }
 
 /// Whether only the leader can run a request. It has to log what `SCRIPT` changes, and its scripts decide `EVALSHA`.
-fn needs_leader(request: &Request) -> bool {
+fn needs_leader(request: &Submitted) -> bool {
     request.is_write() || request.spec.command == Command::Script
 }

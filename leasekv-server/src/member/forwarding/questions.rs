@@ -1,4 +1,4 @@
-//! The origins' questions that wait at the leader until they are [confirmed](crate::member::reads::is_confirmed).
+//! The origins' questions that wait at the leader until they are [confirmed](crate::member::log::is_confirmed).
 
 use std::collections::{BTreeMap, VecDeque};
 

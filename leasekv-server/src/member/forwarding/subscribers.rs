@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Message;
+use super::message::Message;
 use crate::redis::channels::{Channels, MAX_CHANGED, Topic};
 use leasekv::consensus::Time;
 use leasekv::id::Id;

@@ -8,11 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::handshake::{Handshake, HandshakeResponse, Refusal};
 use super::history::History;
 use super::lineage::Lineage;
-use super::{HISTORY, LINEAGE, Metadata, read, write};
+use super::metadata::{FORMER_CLUSTERS, HISTORY, LINEAGE, Metadata, read, write};
 use leasekv::id::Id;
 
-/// The storage key for [`FormerClusters`].
-const FORMER_CLUSTERS: u8 = 8;
 /// How many recoveries are remembered. The value must fit into one item of metadata.
 const MAX_CLUSTERS: usize = 4;
 
@@ -43,7 +41,7 @@ impl FormerClusters {
     /// Whether the caller `from` belongs to a former cluster of the member `own`. The ID in its header proves nothing
     /// alone, because unrelated clusters may share it.
     pub(super) fn include(&self, own: Id, from: Id, cluster: u128, handshake: &Handshake) -> bool {
-        let theirs = Lineage::of_caller(handshake);
+        let theirs = handshake.caller_lineage();
         self.0.iter().any(|(id, lineage)| *id == cluster && lineage.proves_same_cluster(own, from, &theirs))
     }
 }

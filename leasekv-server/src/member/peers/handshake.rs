@@ -28,6 +28,14 @@ pub struct Handshake {
     pub lineage: Option<Lineage>,
 }
 
+impl Handshake {
+    /// The sender's lineage. Release e7062f87 sends none, but its history has the origin.
+    pub(super) fn caller_lineage(&self) -> Lineage {
+        let origin = self.history.origin().filter(|_| self.state.has_log);
+        self.lineage.clone().unwrap_or(Lineage { origin, ..Lineage::default() })
+    }
+}
+
 /// A member's current term and last log index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnd {

@@ -6,7 +6,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::handshake::Handshake;
 use leasekv::id::Id;
 
 /// What a member knows about the cluster that its directory belongs to.
@@ -33,12 +32,6 @@ pub(super) enum Relation {
 }
 
 impl Lineage {
-    /// The lineage in a handshake. Release e7062f87 sends none, but its history has the origin.
-    pub(super) fn of_caller(handshake: &Handshake) -> Lineage {
-        let origin = handshake.history.origin().filter(|_| handshake.state.has_log);
-        handshake.lineage.clone().unwrap_or(Lineage { origin, ..Lineage::default() })
-    }
-
     /// Whether two members have the same random ID or, while one lacks it, know each other's directories.
     pub(super) fn proves_same_cluster(&self, own: Id, peer: Id, theirs: &Lineage) -> bool {
         match self.relation(own, peer, theirs) {

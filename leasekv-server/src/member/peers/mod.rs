@@ -44,11 +44,23 @@
 //!
 //! This module must not use a socket, a clock or a disk. The caller transmits the messages, and stores the values that
 //! [`Peers::take_metadata_to_save`] returns.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `metadata` | the keys and the encoding of what is stored |
+//! | `save_schedule` | decides when that is saved |
+//! | [`history`] | detects that a directory was replaced by an older copy |
+//! | [`lineage`] | tells the members of this cluster from strangers |
+//! | [`handshake`] | the messages between members |
+//! | `former` | the clusters that this member has left by a recovery |
+//! | `problem` | tells the operator why a member may not take part |
+//! | this one | [`Peers`] |
 
 pub(crate) mod former;
 pub mod handshake;
 pub mod history;
 pub mod lineage;
+mod metadata;
 mod problem;
 mod save_schedule;
 #[cfg(test)]
@@ -57,20 +69,18 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use super::Batch;
 use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use former::FormerClusters;
 use handshake::{DiskState, Handshake, HandshakeResponse, LogEnd, Refusal, Status, StatusUpdate, TimeReport};
 use history::{History, VersionStamp};
 use leasekv::consensus::members::MAX_MEMBERS;
-use leasekv::consensus::{Consensus, Index, Members, Time};
+use leasekv::consensus::{Command, Consensus, Index, Members, Time};
 use leasekv::id::Id;
 use lineage::{Lineage, Relation};
-pub use problem::{Problem, REJOIN};
+use metadata::{COUNT, HISTORY, LINEAGE, STAMPS, read, write};
+pub use metadata::{INITIAL_MEMBERS, Metadata};
+pub use problem::{Problem, REJOIN, refusal_message};
 use save_schedule::SaveSchedule;
 
 /// How long a member waits at startup for answers to its handshakes. The wait needs a limit because a peer's machine
@@ -219,23 +229,6 @@ pub enum LinkState {
     Open,
 }
 
-/// Metadata for the member's data directory: a map from storage key to encoded value. Saving a value overwrites the old
-/// value of its key.
-pub type Metadata = BTreeMap<u8, Vec<u8>>;
-
-/// The storage key for the list of this member's startups, and for whether the cluster has been bootstrapped.
-const HISTORY: u8 = 3;
-/// The storage key for the counter in this member's version stamp, which grows as the member writes to its directory.
-/// It is stored apart from the list of startups, because it changes often.
-const COUNT: u8 = 4;
-/// The storage key for the last known version of each peer's data directory, used to detect that a peer has lost data.
-const STAMPS: u8 = 5;
-/// The storage key for the cluster's committed ID and the origins of the peers' directories. It is saved with the stamps.
-const LINEAGE: u8 = 6;
-/// The storage key for the IDs of the cluster's initial members, which the caller writes.
-pub const INITIAL_MEMBERS: u8 = 7;
-// The storage key 8 belongs to `former`.
-
 impl Peers {
     /// Restores the information about the peers at startup. `metadata` is the saved state from the data directory.
     ///
@@ -340,7 +333,7 @@ impl Peers {
     }
 
     /// Updates this struct from the Raft state: the membership, the last log index and the followers' match indices.
-    pub(super) fn update_from(&mut self, consensus: &Consensus<Batch>) {
+    pub(super) fn update_from(&mut self, consensus: &Consensus<impl Command>) {
         let (log, members) = (consensus.log(), consensus.members());
         self.is_configured = log.configuration().is_some();
         let removed = log.configuration_at(log.commit_index()).map(|it| &it.removed);
@@ -555,7 +548,7 @@ impl Peers {
 
     /// Returns the reason to refuse a member; `None` if it is accepted.
     fn refusal_reason(&self, from: Id, handshake: Option<&Handshake>) -> Option<Refusal> {
-        let relation = handshake.map_or(Relation::Unknown, |it| self.relation(from, &Lineage::of_caller(it)));
+        let relation = handshake.map_or(Relation::Unknown, |it| self.relation(from, &it.caller_lineage()));
         let is_foreign = match relation {
             Relation::Strangers => return Some(Refusal::Stranger),
             Relation::Forked => !self.is_single(),
@@ -778,12 +771,6 @@ impl Peers {
         refused.map(|(id, _)| *id).filter(|_| !self.reaches_majority())
     }
 
-    /// Whether a peer is reachable, but has not accepted this member's handshake.
-    pub fn is_unaccepted(&self, peer: Id) -> bool {
-        let peer = self.peers.get(&peer);
-        peer.is_some_and(|peer| peer.link == LinkState::Unaccepted)
-    }
-
     /// The latest version of the log format that all members are known to support.
     pub fn version(&self) -> u32 {
         let others = self.peers.values();
@@ -934,33 +921,5 @@ impl Peers {
         let timeout_at = self.started_at.map(|started| started + HANDSHAKE_TIMEOUT);
         let timeout_at = timeout_at.filter(|end| *end > now);
         self.save_schedule.deadline().into_iter().chain(timeout_at).min()
-    }
-}
-
-fn write(what: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(what).expect("writing to memory cannot fail")
-}
-
-/// Decodes the value with the storage key `key`. Returns the default if the key is missing.
-fn read<T: DeserializeOwned + Default>(metadata: &Metadata, key: u8) -> Result<T, String> {
-    let read = metadata.get(&key).map(|bytes| postcard::from_bytes(bytes));
-    let read = read.transpose();
-    let read = read.map_err(|error| format!("the metadata under {key}: {error}"))?;
-    Ok(read.unwrap_or_default())
-}
-
-/// Returns a log message that explains why this member rejects the member `from`.
-pub fn refusal_message(from: Id, refusal: Refusal) -> String {
-    match refusal {
-        Refusal::OldCopy => {
-            format!("member {from} runs with an older copy of its directory; see its log for the remedy")
-        }
-        Refusal::Removed => format!("member {from} was removed from the cluster"),
-        Refusal::Stranger => format!(
-            "member {from} belongs to another cluster with the same member IDs, or runs a release that cannot read this cluster's log"
-        ),
-        Refusal::Emptied => format!(
-            "member {from} runs with an empty directory, and had another one before; see its log for the remedy"
-        ),
     }
 }

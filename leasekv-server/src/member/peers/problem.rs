@@ -56,3 +56,19 @@ impl fmt::Display for Problem {
         }
     }
 }
+
+/// Returns a log message that explains why this member rejects the member `from`.
+pub fn refusal_message(from: Id, refusal: Refusal) -> String {
+    match refusal {
+        Refusal::OldCopy => {
+            format!("member {from} runs with an older copy of its directory; see its log for the remedy")
+        }
+        Refusal::Removed => format!("member {from} was removed from the cluster"),
+        Refusal::Stranger => format!(
+            "member {from} belongs to another cluster with the same member IDs, or runs a release that cannot read this cluster's log"
+        ),
+        Refusal::Emptied => format!(
+            "member {from} runs with an empty directory, and had another one before; see its log for the remedy"
+        ),
+    }
+}

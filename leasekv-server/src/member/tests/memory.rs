@@ -11,7 +11,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::member::{Answer, Batch, ConnectionId, Member, Options, Request, run_without_replies};
+use crate::member::{Batch, ConnectionId, Member, Options, Outgoing, Request, run_without_replies};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::redis::transaction::EXEC_WRITES;
 use crate::redis::{Keyspace, Protocol, RequestLimits, Spec, look_up, pack};
@@ -98,10 +98,10 @@ impl Cluster {
             let mut stored = Vec::new();
             machine.run(|member| {
                 let from = member.id();
-                member.advance(now, wall_ms);
-                member.drain_replies(|_, answer| match answer {
-                    Answer::Reply(bytes) => opt_out(|| self.replies.push(bytes.escape_ascii().to_string())),
-                    Answer::Close => panic!("a connection is closed"),
+                member.advance_timed(|| now, wall_ms);
+                member.drain_outgoing(|_, answer| match answer {
+                    Outgoing::Reply(bytes) => opt_out(|| self.replies.push(bytes.escape_ascii().to_string())),
+                    other => panic!("{other:?} instead of a reply"),
                 });
                 for envelope in member.take_messages() {
                     opt_out(|| messages.push((from, envelope.to, encoded(&envelope.message))));

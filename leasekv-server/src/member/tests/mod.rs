@@ -19,6 +19,6 @@ impl Member {
 
     /// Takes a snapshot, and leaves it to [`snapshot_to_store`](Self::snapshot_to_store).
     pub(crate) fn keep_snapshot(&mut self) {
-        self.core.store.take_snapshot(&mut self.core.consensus);
+        self.core.take_snapshot();
     }
 }

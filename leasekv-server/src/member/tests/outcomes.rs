@@ -7,7 +7,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use crate::member::group::Load;
+use crate::member::clients::Load;
 use crate::member::{Batch, run_without_replies};
 use crate::redis::database::split_prefix;
 use crate::redis::script::sha1;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::member::{Answer, Batch, ConnectionId, Member, Options, Recovered, Request};
+use crate::member::{Batch, ConnectionId, Member, Options, Outgoing, Recovered, Request};
 use crate::redis::{Keyspace, Protocol, find, find_write};
 use leasekv::consensus::Time;
 use leasekv::consensus::image::StorageImage;
@@ -142,11 +142,12 @@ impl Machines {
             let Some(member) = &mut machine.member else {
                 continue;
             };
-            member.advance(now, wall_ms.saturating_add_signed(machine.wall_offset_ms));
-            member.drain_replies(|connection, answer| {
+            member.advance_timed(|| now, wall_ms.saturating_add_signed(machine.wall_offset_ms));
+            member.drain_outgoing(|connection, answer| {
                 let reply = match answer {
-                    Answer::Reply(bytes) => String::from_utf8_lossy(bytes).replace("\r\n", " "),
-                    Answer::Close => "closed".to_owned(),
+                    Outgoing::Reply(bytes) => String::from_utf8_lossy(&bytes).replace("\r\n", " "),
+                    Outgoing::Redirect(bytes) => String::from_utf8_lossy(bytes).replace("\r\n", " "),
+                    Outgoing::Close => "closed".to_owned(),
                 };
                 replies.push((connection, reply.trim_end().to_owned()));
             });

@@ -9,6 +9,7 @@ use crate::redis::LogVersion;
 /// versions, it is independent of wall clocks.
 pub const FIRST_VERSION: u32 = LogVersion::FIRST.number();
 /// The first log format version that stores the cluster's configuration in the log.
+#[deprecated(note = "use `Log::configuration` to see whether a log has one")]
 pub const MEMBERSHIP_VERSION: u32 = LogVersion::MEMBERSHIP.number();
 /// The log format version that adds hashes, sets, sorted sets, streams and channels. It also lifts the size limit on
 /// lists.

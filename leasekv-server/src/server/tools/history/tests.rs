@@ -82,8 +82,8 @@ impl Run {
         self.now += Duration::from_millis(10);
         let (now, mut messages) = (Time::from_epoch(self.now), Vec::new());
         for (from, node) in self.nodes.iter_mut().enumerate() {
-            node.member.advance(now, 1_800_000_000_000 + self.now.as_millis() as u64);
-            node.member.drain_replies(|_, _| {});
+            node.member.advance_timed(|| now, 1_800_000_000_000 + self.now.as_millis() as u64);
+            node.member.drain_outgoing(|_, _| {});
             messages.extend(node.member.take_messages().map(|envelope| (from, envelope)));
             let commit = node.member.consensus().log().commit_index();
             if let Some(write) = node.member.take_write() {

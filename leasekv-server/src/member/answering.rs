@@ -1,0 +1,68 @@
+//! Tells this member's clients what an entry has done: their replies, invalidations for their caches, and data for
+//! their blocked requests.
+
+use super::clients::{Clients, Group};
+use super::forwarding::Origin;
+use super::log::{Audience, Words, run_each};
+use crate::redis::{Keyspace, Kind, Spec};
+
+/// This member's clients, while one entry is applied.
+pub(super) struct Answering<'m> {
+    pub clients: &'m mut Clients,
+    /// The forwarded requests. Marks in the entry show their places.
+    pub origin: &'m mut Origin,
+    /// The direct requests that wait for the entry, if this member has proposed it.
+    pub group: Option<Group>,
+    /// The time from which their reads compute remaining TTLs.
+    pub now_ms: u64,
+    /// Whether this member has caught up with a leader since its start.
+    pub has_caught_up: bool,
+}
+
+impl Audience for Answering<'_> {
+    fn begin_entry(&mut self) {
+        if let Some(tried) = self.group.as_mut().and_then(|group| group.tried.as_mut()) {
+            self.clients.tracking.begin_outcome(std::mem::take(&mut tried.observed));
+        }
+    }
+
+    /// Runs and answers the direct requests, unless a trial has done that: their writes, and the reads between them.
+    fn run_first<'r>(&'r mut self, keyspace: &mut Keyspace, writes: &'r [u8]) -> usize {
+        let Some(group) = self.group.as_ref().filter(|group| group.tried.is_none()) else {
+            return 0;
+        };
+        let mut requests = group.each(writes);
+        let next = |words: &mut Words<'r>| {
+            let (request, args) = requests.next()?;
+            words.extend_from_slice(&args);
+            Some((request.spec, request))
+        };
+        run_each(keyspace, next, |keyspace, spec, args, request| {
+            self.clients.run(request, args, keyspace, |keyspace, reply| match spec.kind {
+                Kind::Write => keyspace.write(spec, args, reply),
+                Kind::Read | Kind::Connection => keyspace.read(spec, args, self.now_ms, reply),
+            });
+        });
+        group.logged_bytes
+    }
+
+    #[inline]
+    fn intercept(&mut self, keyspace: &mut Keyspace, spec: &Spec, args: &[&[u8]]) -> bool {
+        self.clients.tracking.before_write(args, keyspace);
+        self.origin.intercept(keyspace, spec, args, self.clients)
+    }
+
+    fn end_entry(&mut self, keyspace: &mut Keyspace) {
+        match self.group.take() {
+            Some(group) => group.tried.into_iter().for_each(|tried| self.clients.answer_tried(tried)),
+            // While catching up after a restart, this member replays old `PUBLISH` commands. Drop their messages, which
+            // may predate the current subscriptions. Its last process has also counted the expired keys.
+            None if !self.has_caught_up => {
+                keyspace.channels().drop_old_messages();
+                keyspace.forget_expired_keys();
+            }
+            None => {}
+        }
+        self.clients.note_entry(keyspace);
+    }
+}

@@ -1,0 +1,294 @@
+//! The clients of both ports: their unanswered requests in numbers, their blocked requests, and their replies.
+//!
+//! A request takes one of two routes. On the *direct* one (`direct.rs`), only the leader serves it. It is held while
+//! there is no leader, a follower redirects it, and a deposed leader closes its connection if it may still commit. A
+//! [*forwarded*](crate::member::forwarding) request outlasts all that, but needs marks that old versions of the log cannot hold.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::hash::BuildHasherDefault;
+use std::ops::Deref;
+
+use super::blocked::Blocked;
+use super::group::TriedReplies;
+use super::replies::Replies;
+use super::request::{ConnectionId, NOBODY, Packed, Port, Submitted};
+use super::tracking::{Scripts, Tracking};
+use crate::member::log::Core;
+use crate::redis::keyspace::waiting::BlockingRequest;
+use crate::redis::reply::Shape;
+use crate::redis::{Error, Keyspace, LogVersion, Reply};
+use leasekv::consensus::Time;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    Direct,
+    Forwarded,
+}
+
+/// A connection, with the numbers of its unanswered requests on each route. A blocked request does not count.
+#[derive(Clone, Copy, Debug, Default)]
+struct Client {
+    port: Port,
+    direct: u32,
+    forwarded: u32,
+    /// How many of the forwarded ones wait for a place in the log.
+    queued: u32,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// A connection at `--listen` has an entry only while it has unanswered requests.
+    entries: HashMap<ConnectionId, Client, BuildHasherDefault<rustc_hash::FxHasher>>,
+    /// The number of connections at the standalone port.
+    standalone: usize,
+}
+
+impl Table {
+    fn get(&self, connection: ConnectionId) -> Client {
+        let client = self.entries.get(&connection).copied().unwrap_or_default();
+        if connection == NOBODY { Client { port: Port::Standalone, ..client } } else { client }
+    }
+
+    /// Spares a lookup while only `--listen` has clients.
+    fn may_be_standalone(&self, connection: ConnectionId) -> bool {
+        self.standalone > 0 || connection == NOBODY
+    }
+
+    fn is_standalone(&self, connection: ConnectionId) -> bool {
+        self.may_be_standalone(connection) && self.get(connection).port == Port::Standalone
+    }
+
+    fn standalone_mut(&mut self, connection: ConnectionId) -> Option<&mut Client> {
+        self.entries.get_mut(&connection).filter(|client| client.port == Port::Standalone)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Clients {
+    table: Table,
+    pub blocked: Blocked,
+    pub replies: Replies,
+    pub tracking: Tracking,
+    /// See [`Options::max_reply_bytes`](crate::member::Options::max_reply_bytes).
+    max_reply_bytes: usize,
+}
+
+impl Clients {
+    pub(crate) fn new(max_reply_bytes: usize) -> Clients {
+        Clients {
+            table: Table::default(),
+            blocked: Blocked::default(),
+            replies: Replies::default(),
+            tracking: Tracking::default(),
+            max_reply_bytes,
+        }
+    }
+
+    pub(crate) fn open_standalone(&mut self, connection: ConnectionId) {
+        let port = &mut self.table.entries.entry(connection).or_default().port;
+        self.table.standalone += usize::from(std::mem::replace(port, Port::Standalone) == Port::Listen);
+    }
+
+    pub(crate) fn has_standalone(&self) -> bool {
+        self.table.standalone > 0
+    }
+
+    pub(crate) fn standalone(&self) -> impl Iterator<Item = ConnectionId> {
+        self.table.entries.iter().filter(|(_, client)| client.port == Port::Standalone).map(|(id, _)| *id)
+    }
+
+    /// Forgets a connection, whose requests may still take effect. Returns whether it was known.
+    pub(crate) fn remove(&mut self, connection: ConnectionId) -> bool {
+        self.blocked.cancel(connection);
+        let client = self.table.entries.remove(&connection);
+        self.table.standalone -= usize::from(client.is_some_and(|it| it.port == Port::Standalone));
+        client.is_some()
+    }
+
+    /// Closes a connection without a reply to its requests, unless it is closed already.
+    pub(crate) fn close(&mut self, connection: ConnectionId) {
+        if self.remove(connection) {
+            self.replies.close(connection);
+        }
+    }
+
+    /// Returns the route of a request, and whether it is a read that need not wait for earlier ones of its connection.
+    /// After the switch to forwarding, a request must not pass those that have taken the direct route.
+    pub(crate) fn route(&self, request: &Submitted, version: LogVersion) -> (Route, bool) {
+        if request.is_write() && !self.table.may_be_standalone(request.connection) {
+            return (Route::Direct, false);
+        }
+        let Client { port, direct, forwarded, .. } = self.table.get(request.connection);
+        let is_forwarded = port == Port::Standalone && version.has_forwarding() && direct == 0;
+        (if is_forwarded { Route::Forwarded } else { Route::Direct }, !request.is_write() && direct + forwarded == 0)
+    }
+
+    pub(crate) fn has_direct(&self, connection: ConnectionId) -> bool {
+        self.table.get(connection).direct > 0
+    }
+
+    pub(crate) fn add_direct(&mut self, connection: ConnectionId) {
+        self.table.entries.entry(connection).or_default().direct += 1;
+    }
+
+    /// Stops counting requests that were on the direct route.
+    pub(crate) fn finish_direct<'r>(&mut self, requests: impl IntoIterator<Item = &'r Submitted>) {
+        for request in requests {
+            if let Entry::Occupied(mut entry) = self.table.entries.entry(request.connection) {
+                let client = entry.get_mut();
+                client.direct = client.direct.saturating_sub(1);
+                if client.direct == 0 && client.port == Port::Listen {
+                    entry.remove();
+                }
+            }
+        }
+    }
+
+    /// Counts a forwarded request. Returns whether it needs a place in the log: by itself, or behind an earlier one.
+    pub(crate) fn add_forwarded(&mut self, connection: ConnectionId, needs_place: bool) -> bool {
+        let Some(client) = self.table.standalone_mut(connection) else {
+            return needs_place;
+        };
+        let is_queued = needs_place || client.queued > 0;
+        client.forwarded += 1;
+        client.queued += u32::from(is_queued);
+        is_queued
+    }
+
+    /// Records that a forwarded request has reached its place in the log.
+    pub(crate) fn note_placed(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.table.standalone_mut(connection) {
+            client.queued -= 1;
+        }
+    }
+
+    /// Stops counting a forwarded request. Returns whether its client is still connected.
+    pub(crate) fn finish_forwarded(&mut self, connection: ConnectionId) -> bool {
+        self.table.standalone_mut(connection).map(|client| client.forwarded -= 1).is_some()
+    }
+
+    /// Runs a request by calling `command`, records its time, and replies. A blocking request such as `BLPOP` that has
+    /// found nothing waits for data instead.
+    pub(crate) fn run<K: Deref<Target = Keyspace>>(
+        &mut self,
+        request: &Submitted,
+        args: &[&[u8]],
+        mut keyspace: K,
+        command: impl FnOnce(&mut K, &mut Reply<'_>),
+    ) {
+        if request.interest.is_any() {
+            self.tracking.begin_request(request, &keyspace);
+            self.tracking.deliver(&mut self.replies);
+            request.interest.needs_calls().then(|| keyspace.record_calls());
+        }
+        let timer = keyspace.statistics().start(request.spec);
+        self.add_reply(request, |reply| command(&mut keyspace, reply));
+        request.stop_timer(timer, args, &keyspace);
+        self.block_if_empty(request, args, &keyspace);
+        if request.interest.is_any() {
+            let scripts = keyspace.take_calls().map(Scripts::Recorded);
+            self.tracking.end_request(request, args, self.replies.last(), scripts, &keyspace);
+            self.tracking.deliver(&mut self.replies);
+        }
+    }
+
+    /// Like [`run`](Self::run), for a request that the leader has run, and whose reply is in the log.
+    pub(crate) fn answer(&mut self, request: &Submitted, args: &[&[u8]], keyspace: &Keyspace, encoded: &[u8]) {
+        self.add_reply(request, |reply| reply.encoded(encoded));
+        self.block_if_empty(request, args, keyspace);
+    }
+
+    /// Runs a request and adds its reply, unless the replies take more than `max_reply_bytes` already. In that case the
+    /// connection may be closed instead, and a write runs all the same.
+    fn add_reply(&mut self, request: &Submitted, run: impl FnOnce(&mut Reply<'_>)) {
+        if !self.replies.is_flooded(request.connection) {
+            self.replies.add_within(self.max_reply_bytes, request.connection, request.protocol, run);
+        } else if request.is_write() {
+            run(&mut Reply::new(request.protocol, &mut Vec::new()));
+        }
+    }
+
+    /// Passes on the replies that a trial has prepared.
+    pub(crate) fn answer_tried(&mut self, tried: TriedReplies) {
+        self.replies.append(tried.replies);
+        for (request, wait, bytes) in tried.blocking {
+            (self.replies).add(request.connection, request.protocol, |reply| reply.encoded(&bytes));
+            self.block_if_null(&request, wait);
+        }
+    }
+
+    /// If a blocking request such as `BLPOP` has just run and found nothing, withdraws that reply and lets the request
+    /// wait for data.
+    fn block_if_empty(&mut self, request: &Submitted, args: &[&[u8]], keyspace: &Keyspace) {
+        if request.spec.may_block()
+            && !self.replies.is_flooded(request.connection)
+            && let Some(wait) = keyspace.blocking_request(request.spec, args)
+        {
+            self.block_if_null(request, wait);
+        }
+    }
+
+    fn block_if_null(&mut self, request: &Submitted, wait: BlockingRequest) {
+        self.replies.withhold(|reply| self.blocked.note_run(*request, wait, Shape::of(reply)));
+    }
+
+    /// Answers a blocking request that has timed out or was cancelled.
+    pub(crate) fn time_out(&mut self, request: Submitted) {
+        self.replies.add(request.connection, request.protocol, |reply| reply.null_array());
+    }
+
+    /// Times out the connection's blocking request, if it has one that waits.
+    pub(crate) fn unblock(&mut self, connection: ConnectionId) {
+        if let Some(request) = self.blocked.cancel(connection) {
+            self.time_out(request);
+        }
+    }
+
+    pub(crate) fn time_out_blocked(&mut self, now: Time) {
+        while let Some(request) = self.blocked.take_timed_out(now) {
+            self.time_out(request);
+        }
+    }
+
+    pub(crate) fn refuse(&mut self, request: &Submitted, error: &Error) {
+        self.replies.add(request.connection, request.protocol, |reply| reply.error(error));
+    }
+
+    /// Sends a client to the leader. One at the standalone port can only be disconnected.
+    pub(crate) fn redirect(&mut self, request: &Submitted, moved: &Error) {
+        match self.table.is_standalone(request.connection) {
+            true => self.replies.close(request.connection),
+            false => self.replies.redirect(request.connection, request.protocol, moved),
+        }
+    }
+
+    /// Tells caches and blocked requests what an entry has changed. Its requests must have their replies.
+    pub(crate) fn note_entry(&mut self, keyspace: &mut Keyspace) {
+        self.tracking.end_entry(keyspace, &mut self.replies);
+        self.blocked.note_changes(keyspace.changed_keys());
+    }
+
+    /// Tells caches and blocked requests that a snapshot has replaced all keys.
+    pub(crate) fn note_snapshot(&mut self, keyspace: &mut Keyspace) {
+        self.blocked.note_changes([None].into_iter());
+        self.tracking.note_snapshot(keyspace, &mut self.replies);
+    }
+
+    pub(crate) fn end_turn(&mut self) {
+        self.tracking.end_turn(&mut self.replies);
+    }
+
+    /// Removes and returns the blocked requests for which data has arrived. Forwarded ones take turns with those at
+    /// other members.
+    pub(crate) fn take_ready(&mut self, core: &Core) -> Vec<Packed> {
+        self.blocked.popping.retain(|_, index| *index > core.applied());
+        let may_claim = |it| core.version().has_forwarding() && self.table.is_standalone(it);
+        self.blocked.take_ready(core.keyspace(), &mut self.replies, core.now(), may_claim)
+    }
+
+    /// Removes and returns the blocked requests that only the leader serves.
+    pub(crate) fn take_blocked_direct(&mut self, version: LogVersion) -> Vec<Packed> {
+        self.blocked.take_all(|it| version.has_forwarding() && self.table.is_standalone(it))
+    }
+}

@@ -1,0 +1,427 @@
+//! The unanswered requests on the direct route, on which only the leader serves clients.
+//!
+//! The leader batches many requests into one log entry. An unanswered request is in one of four states:
+//!
+//! - *gathered*: its group has not been proposed yet.
+//! - *proposed*: its group is in the log, but has not been applied yet.
+//! - *held*: it waits until a leader is available.
+//! - *blocked*: it is a blocking request, such as `BLPOP`, that waits for data (`blocked.rs`).
+//!
+//! A request that is not in the log has had no effect, so it can be retried or redirected to another member.
+//!
+//! A deposed leader cannot know whether its proposed writes will commit, so it can report neither success nor failure.
+//! It disconnects the clients that sent those writes, and drops their gathered and held requests.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::mem::take;
+
+use ::log::info;
+
+use super::connections::Clients;
+use super::group::Group;
+use super::request::{ConnectionId, Packed, Submitted, packed};
+use crate::member::log::{Batch, Progress};
+use crate::member::options::Options;
+use crate::redis::{Command, Error, LogVersion, find};
+use leasekv::consensus::{LogId, Time};
+
+/// A group whose first entry is in the log.
+#[derive(Debug)]
+struct Proposal {
+    /// The last of the group's entries that is in the log.
+    last: LogId,
+    /// The further parts of a large outcome.
+    unsent: VecDeque<Batch>,
+    group: Group,
+}
+
+/// The requests that are gathered, proposed or held.
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    /// The groups for the next log entries, none of them empty. New requests join the last one until it is full.
+    gathered: VecDeque<Group>,
+    /// The groups that this member has proposed in the current term, and not applied yet.
+    proposed: VecDeque<Proposal>,
+    /// Requests that wait until a leader is available, the oldest first.
+    held: VecDeque<Packed>,
+    held_bytes: usize,
+}
+
+impl Requests {
+    /// The bytes of memory needed for the replies of trials and for the requests that are not in the log yet.
+    pub(crate) fn bytes(&self) -> usize {
+        let tried = (self.proposed_groups()).filter_map(|group| group.tried.as_ref());
+        self.gathered.iter().map(Group::bytes).sum::<usize>()
+            + tried.map(|tried| tried.replies.bytes()).sum::<usize>()
+            + self.held_bytes
+    }
+
+    fn proposed_groups(&self) -> impl Iterator<Item = &Group> {
+        self.proposed.iter().map(|proposal| &proposal.group)
+    }
+
+    /// The size of the writes that are not in the log yet, plus the padding that all pending `SETRANGE` commands can add.
+    pub(crate) fn unlogged_bytes(&self) -> usize {
+        let groups = self.proposed_groups().chain(&self.gathered);
+        groups.map(|it| it.writes.len() + it.gap_bytes).sum()
+    }
+
+    /// The most memory that the proposed writes add to the keys, in bytes.
+    pub(crate) fn proposed_growth(&self) -> usize {
+        self.proposed_groups().map(|group| group.growth).sum()
+    }
+
+    /// The number of requests that wait for a log entry to be applied.
+    pub(crate) fn waiting_for_log(&self) -> usize {
+        let groups = self.proposed_groups().chain(&self.gathered);
+        groups.map(|group| group.requests.len()).sum()
+    }
+
+    /// The number of requests that wait until a leader is available.
+    pub(crate) fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    /// The last entry of each group that was proposed and not applied yet.
+    pub(crate) fn proposed(&self) -> impl ExactSizeIterator<Item = LogId> {
+        self.proposed.iter().map(|proposal| proposal.last)
+    }
+
+    /// Whether an entry that this member has proposed in the current term is not applied yet.
+    pub(crate) fn has_proposed(&self) -> bool {
+        !self.proposed.is_empty()
+    }
+
+    /// Queues a request for a log entry of about `entry_bytes` at most. Only writes are stored in the entry; reads just
+    /// wait for it to be applied.
+    pub(crate) fn gather(&mut self, request: Submitted, args: &[&[u8]], entry_bytes: usize, clients: &mut Clients) {
+        clients.add_direct(request.connection);
+        if (self.gathered.back()).is_none_or(|last| last.bytes() >= entry_bytes) {
+            self.gathered.push_back(Group::default());
+        }
+        let last = self.gathered.back_mut().expect("a group was added above");
+        last.add(request, args);
+    }
+
+    /// The groups that wait for their log entries, the next one first.
+    pub(crate) fn gathered(&self) -> &VecDeque<Group> {
+        &self.gathered
+    }
+
+    /// Removes the group for the next log entry, which may be empty. Its requests still count as waiting.
+    pub(crate) fn next_group(&mut self) -> Group {
+        self.gathered.pop_front().unwrap_or_default()
+    }
+
+    /// Returns requests from [`next_group`](Self::next_group) to the front of the queue.
+    pub(crate) fn put_back(&mut self, group: Group) {
+        if !group.is_empty() {
+            self.gathered.push_front(group);
+        }
+    }
+
+    /// Removes and returns all requests that are not proposed yet, except held ones.
+    pub(crate) fn take_gathered(&mut self, clients: &mut Clients) -> VecDeque<Group> {
+        let groups = take(&mut self.gathered);
+        clients.finish_direct(groups.iter().flat_map(|group| &group.requests));
+        groups
+    }
+
+    /// Makes each write of `group` fail if it needs a newer log format than `version`.
+    ///
+    /// Such a write cannot enter the log as it is: a member on an older release would reject the whole entry. So the
+    /// write is wrapped in `ONCE`, leasekv's command for running another command at most once. Every release accepts
+    /// `ONCE` in the log, and replies with an error if the wrapped command is too new. The write thus keeps its
+    /// position among its connection's replies.
+    pub(crate) fn refuse_too_new_writes(group: &mut Group, version: LogVersion) {
+        let is_too_new = |request: &Submitted, args: &[&[u8]]| {
+            request.is_write() && request.spec.version_for(args) > version.number()
+        };
+        if version == LogVersion::LATEST || !group.each(&group.writes).any(|(request, args)| is_too_new(request, &args))
+        {
+            return;
+        }
+        let gathered = take(group);
+        let once: [&[u8]; 2] = [b"once", b""];
+        for (request, args) in gathered.each(&gathered.writes) {
+            let mut request = *request;
+            match is_too_new(&request, &args) {
+                true => {
+                    // A transaction that is too new for the log format never runs, so leave out its commands.
+                    let args = match request.spec.command {
+                        Command::Exec => &args[..1],
+                        _ => &args,
+                    };
+                    request.spec = find(once[0]).expect("the request begins with a known command");
+                    group.add(request, &[&once, args].concat());
+                }
+                false => group.add(request, &args),
+            }
+        }
+    }
+
+    /// Records that the first entry of `group` was proposed as `entry`. `unsent` are its further entries.
+    pub(crate) fn note_proposed(&mut self, entry: LogId, unsent: VecDeque<Batch>, mut group: Group) {
+        group.writes = Vec::new();
+        self.proposed.push_back(Proposal { last: entry, unsent, group });
+    }
+
+    /// The last proposed entry of an outcome that has further parts; `None` if there is no such outcome.
+    pub(crate) fn unfinished(&self) -> Option<LogId> {
+        let proposal = self.proposed.back().filter(|it| !it.unsent.is_empty())?;
+        Some(proposal.last)
+    }
+
+    /// Lets `propose` append the next part of the [unfinished](Self::unfinished) outcome.
+    pub(crate) fn propose_part(&mut self, propose: impl FnOnce(Batch) -> LogId) {
+        let proposal = self.proposed.back_mut().expect("an outcome is unfinished");
+        proposal.last = propose(proposal.unsent.pop_front().expect("the proposal has an unsent part"));
+    }
+
+    /// Removes and returns the requests that wait for `entry` to be applied; `None` if there are none.
+    pub(crate) fn take_proposed(&mut self, entry: LogId, clients: &mut Clients) -> Option<Group> {
+        let is_done = |first: &mut Proposal| first.last == entry && first.unsent.is_empty();
+        let Proposal { group, .. } = self.proposed.pop_front_if(is_done)?;
+        clients.finish_direct(&group.requests);
+        (!group.is_empty()).then_some(group)
+    }
+
+    /// The time at which the requests of `group` have waited too long for a commit; `None` if it has none.
+    fn commit_deadline(group: &Group, options: &Options, progress: &Progress) -> Option<Time> {
+        Some(progress.timeout_at(group.requests.first()?.arrived_at, options.commit_timeout))
+    }
+
+    /// Holds a request until a leader is available. If too many requests are held, the oldest one is refused.
+    pub(crate) fn hold(&mut self, request: Submitted, args: &[&[u8]], options: &Options, clients: &mut Clients) {
+        let (request, args) = packed(request, args);
+        let is_full =
+            self.held.len() >= options.max_held_requests || self.held_bytes + args.len() > options.max_held_bytes;
+        clients.add_direct(request.connection);
+        self.held_bytes += args.len();
+        self.held.push_back((request, args));
+        if is_full {
+            self.refuse_oldest_held(clients);
+        }
+    }
+
+    /// After a leader change, removes and returns all requests that are safe to retry, in order.
+    ///
+    /// Set `is_deposed` if this member was the old leader. A write that it has proposed may still commit, so a retry
+    /// could apply the write twice. Clients with such a write are disconnected instead.
+    pub(crate) fn take_all(&mut self, is_deposed: bool, clients: &mut Clients) -> Vec<Packed> {
+        let mut all = Vec::new();
+        if is_deposed {
+            let proposed = take(&mut self.proposed);
+            let requests = proposed.iter().flat_map(|it| &it.group.requests);
+            let writes = requests.filter(|request| request.is_write());
+            let writers: BTreeSet<ConnectionId> = writes.map(|write| write.connection).collect();
+            let reads = proposed.iter().flat_map(|it| it.group.each_read());
+            let reads = reads.filter(|(read, _)| !writers.contains(&read.connection));
+            all.extend(reads.map(|(read, args)| packed(*read, &args)));
+            self.close(&writers, clients);
+        }
+        let gathered = take(&mut self.gathered);
+        let requests = gathered.iter().flat_map(|group| group.each(&group.writes));
+        all.extend(requests.map(|(request, args)| packed(*request, &args)));
+        all.extend(take(&mut self.held));
+        self.held_bytes = 0;
+        clients.finish_direct(all.iter().map(|(request, _)| request));
+        all
+    }
+
+    /// Times out the requests that have waited too long for a commit or for a leader.
+    ///
+    /// If a request's entry is not committed in time, its outcome is unknown, so the connection is closed without a
+    /// reply. Such connections are closed first. Otherwise the client could get the refusal of a later request that
+    /// waits for a leader, and take it for the missing reply.
+    pub(crate) fn handle_timeouts(&mut self, now: Time, options: &Options, progress: &Progress, clients: &mut Clients) {
+        let mut lost = BTreeSet::new();
+        let is_late = |group: &Group| Self::commit_deadline(group, options, progress).is_some_and(|at| at <= now);
+        for Proposal { group, .. } in &mut self.proposed {
+            if is_late(group) {
+                // Drop the timed-out requests. Their entry stays in the log, and may still commit.
+                let growth = group.growth;
+                lost.extend(take(group).requests.iter().map(|it| it.connection));
+                group.growth = growth;
+            }
+        }
+        if !lost.is_empty() {
+            info!("no quorum; client connections to close: {}", lost.len());
+            self.close(&lost, clients);
+        }
+        while self.gathered.front().is_some_and(is_late) {
+            let late = self.next_group();
+            late.requests.iter().for_each(|request| self.refuse(request, clients));
+        }
+        let is_late = |(first, _): &Packed| first.arrived_at + options.leader_wait_timeout <= now;
+        while self.held.front().is_some_and(is_late) {
+            self.refuse_oldest_held(clients);
+        }
+    }
+
+    /// The earliest time at which a waiting request times out.
+    pub(crate) fn next_timeout(&self, options: &Options, progress: &Progress) -> Option<Time> {
+        let mut groups = self.proposed_groups().chain(&self.gathered);
+        let proposed = groups.find_map(|group| Self::commit_deadline(group, options, progress));
+        let held = self.held.front();
+        let held = held.map(|(first, _)| first.arrived_at + options.leader_wait_timeout);
+        proposed.into_iter().chain(held).min()
+    }
+
+    fn refuse_oldest_held(&mut self, clients: &mut Clients) {
+        if let Some((request, args)) = self.held.pop_front() {
+            self.held_bytes -= args.len();
+            self.refuse(&request, clients);
+        }
+    }
+
+    /// Answers `CLUSTERDOWN` to a waiting request that has not entered the log.
+    ///
+    /// Replies must stay in order. So if an earlier request on the same connection still waits for its log entry, this
+    /// closes the connection instead.
+    fn refuse(&mut self, request: &Submitted, clients: &mut Clients) {
+        if !clients.has_direct(request.connection) {
+            return;
+        }
+        let is_earlier = |earlier: &Submitted| earlier.connection == request.connection;
+        if (self.proposed_groups()).any(|group| group.requests.iter().any(is_earlier)) {
+            return self.close(&BTreeSet::from([request.connection]), clients);
+        }
+        clients.finish_direct([request]);
+        clients.refuse(request, &Error::CLUSTER_DOWN);
+    }
+
+    /// Closes the connections, and drops those of their requests that have not been proposed yet.
+    pub(crate) fn close(&mut self, connections: &BTreeSet<ConnectionId>, clients: &mut Clients) {
+        connections.iter().for_each(|connection| clients.close(*connection));
+        for group in &mut self.gathered {
+            let all = take(group);
+            let kept = all.each(&all.writes);
+            for (request, args) in kept.filter(|(it, _)| !connections.contains(&it.connection)) {
+                group.add(*request, &args);
+            }
+        }
+        self.gathered.retain(|group| !group.is_empty());
+        self.held.retain(|(request, _)| !connections.contains(&request.connection));
+        self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::member::clients::{Interest, Outgoing};
+    use crate::redis::{Protocol, unpack};
+    use leasekv::consensus::{Index, Term};
+
+    const ENTRY: LogId = LogId { term: Term(1), index: Index(1) };
+
+    fn args(line: &str) -> Vec<&[u8]> {
+        line.split(' ').map(str::as_bytes).collect()
+    }
+
+    /// A request that arrived at time 0.
+    fn request(connection: u64, line: &str) -> Submitted {
+        Submitted {
+            connection: ConnectionId(connection),
+            protocol: Protocol::Resp2,
+            is_readonly: false,
+            spec: find(args(line)[0]).expect("a command"),
+            arrived_at: Time::ZERO,
+            interest: Interest::default(),
+        }
+    }
+
+    fn gather(requests: &mut Requests, clients: &mut Clients, connection: u64, line: &str) {
+        requests.gather(request(connection, line), &args(line), usize::MAX, clients);
+    }
+
+    fn propose(requests: &mut Requests) {
+        let group = requests.next_group();
+        requests.note_proposed(ENTRY, VecDeque::new(), group);
+    }
+
+    /// Drains the reply buffer into `(connection number, reply text)` pairs.
+    fn replies(clients: &mut Clients) -> Vec<(u64, String)> {
+        let mut replies = Vec::new();
+        clients.replies.drain(|connection, answer| {
+            let text = match answer {
+                Outgoing::Reply(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+                Outgoing::Redirect(_) => "redirected".to_owned(),
+                Outgoing::Close => "closed".to_owned(),
+            };
+            replies.push((connection.0, text));
+        });
+        replies
+    }
+
+    #[test]
+    fn a_deposed_leader_closes_the_connections_of_its_writes_and_serves_the_rest_again() {
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        gather(&mut requests, clients, 1, "get a");
+        gather(&mut requests, clients, 2, "set a 1");
+        propose(&mut requests);
+        gather(&mut requests, clients, 2, "get a");
+        gather(&mut requests, clients, 3, "set a 2");
+        let again = requests.take_all(true, clients);
+        let again = again.iter().map(|(request, args)| {
+            let (args, _) = unpack(args).expect("a request");
+            (request.connection.0, args.concat())
+        });
+        assert_eq!(again.collect::<Vec<_>>(), [(1, b"geta".to_vec()), (3, b"seta2".to_vec())]);
+        assert_eq!(replies(clients), [(2, "closed".to_owned())]);
+        assert!((1..=3).all(|number| !clients.has_direct(ConnectionId(number))));
+    }
+
+    #[test]
+    fn a_held_request_is_refused_when_there_are_too_many_or_no_leader_comes() {
+        let options = Options { max_held_requests: 2, ..Options::default() };
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        for connection in 1..=3 {
+            let line = "set a 1";
+            requests.hold(request(connection, line), &args(line), &options, clients);
+        }
+        let refused = |connection| {
+            let text = "-CLUSTERDOWN The cluster is down\r\n";
+            (connection, text.to_owned())
+        };
+        assert_eq!(replies(clients), [refused(1)]);
+        let end = Time::ZERO + options.leader_wait_timeout;
+        assert_eq!(requests.next_timeout(&options, &Progress::default()), Some(end));
+        requests.handle_timeouts(end, &options, &Progress::default(), clients);
+        assert_eq!(replies(clients), [refused(2), refused(3)]);
+        assert_eq!((requests.held(), requests.held_bytes), (0, 0));
+    }
+
+    #[test]
+    fn requests_behind_a_stuck_entry_time_out_too_but_only_while_nothing_is_committed() {
+        let options = Options::default();
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        gather(&mut requests, clients, 1, "set a 1");
+        propose(&mut requests);
+        gather(&mut requests, clients, 2, "get a");
+        let (mut progress, at) = (Progress::default(), Time::ZERO + Duration::from_secs(30));
+        progress.note(at);
+        requests.handle_timeouts(at, &options, &progress, clients);
+        assert_eq!(replies(clients), []);
+        requests.handle_timeouts(at + options.commit_timeout, &options, &progress, clients);
+        let refusal = "-CLUSTERDOWN The cluster is down\r\n".to_owned();
+        assert_eq!(replies(clients), [(1, "closed".to_owned()), (2, refusal)]);
+    }
+
+    #[test]
+    fn clients_that_wait_too_long_for_a_quorum_are_disconnected() {
+        let options = Options::default();
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        gather(&mut requests, clients, 1, "set a 1");
+        gather(&mut requests, clients, 2, "set a 1");
+        propose(&mut requests);
+        clients.remove(ConnectionId(1));
+        requests.handle_timeouts(Time::ZERO + options.commit_timeout, &options, &Progress::default(), clients);
+        assert_eq!(replies(clients), [(2, "closed".to_owned())]);
+        assert_eq!(requests.proposed().len(), 1, "the entry stays in the log");
+        assert!(requests.take_proposed(ENTRY, clients).is_none());
+    }
+}

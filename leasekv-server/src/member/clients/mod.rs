@@ -1,0 +1,32 @@
+//! A member's clients: their requests while they wait, their replies, and their caches.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `request` | a request, and the connection that it came from |
+//! | `replies` | replies and invalidations that the driver has not taken yet |
+//! | `tracking` | tells clients with caches which keys have changed |
+//! | `claims` | lets blocked clients at different members take turns |
+//! | `blocked` | blocking requests that wait for a change of their keys |
+//! | `group` | the requests that share a log entry |
+//! | `connections` | the connections of both ports, and the routes of their requests |
+//! | `direct` | the direct route: requests that wait for the log or for a leader |
+
+mod blocked;
+mod claims;
+mod connections;
+mod direct;
+mod group;
+mod replies;
+mod request;
+pub(crate) mod tracking;
+
+pub(crate) use blocked::may_wait;
+pub use claims::Claim;
+pub(super) use connections::{Clients, Route};
+pub(super) use direct::Requests;
+pub(super) use group::{Group, Load, TriedReplies};
+pub(crate) use replies::Delivery;
+pub use replies::{Outgoing, SHORT_REPLY_BYTES};
+pub(crate) use request::Port;
+pub use request::{ConnectionId, NOBODY, Request};
+pub(super) use request::{Interest, Packed, Submitted};

@@ -1,0 +1,253 @@
+//! Replies to clients, buffered until the server's event loop takes them.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::request::ConnectionId;
+use crate::buffer;
+use crate::redis::{Error, Protocol, Reply};
+
+/// A reply of up to this many bytes is passed on even if the memory for replies is used up.
+pub const SHORT_REPLY_BYTES: usize = 16 << 10;
+/// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
+const LONG_REPLY_BYTES: usize = 1 << 20;
+/// The capacity that stays after a burst of replies or invalidations.
+const KEPT_SLOTS: usize = 1 << 16;
+
+/// The outcome of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outgoing<'a> {
+    /// The encoded reply. A long one comes with its buffer.
+    Reply(Cow<'a, [u8]>),
+    /// The encoded error for a request that was not run, because another member leads.
+    Redirect(&'a [u8]),
+    /// The connection must be closed without a reply, because it is unknown whether the request took effect. The
+    /// connection's later requests get no reply either.
+    Close,
+}
+
+pub(crate) type Key = Arc<[u8]>;
+
+/// What a client must drop from its cache.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Invalidation {
+    Keys(Arc<[Key]>),
+    All,
+}
+
+/// Something for a client. [`Outgoing`] is public and exhaustive, so it cannot gain a variant.
+#[derive(Debug)]
+pub(crate) enum Delivery<'a> {
+    Outcome(Outgoing<'a>),
+    Invalidation(Invalidation),
+}
+
+/// One outcome in [`Replies`]. A number is the length of a reply in the shared buffer.
+#[derive(Clone, Debug)]
+enum Slot {
+    Reply(usize),
+    LongReply(Vec<u8>),
+    Redirect(usize),
+    Close,
+    Invalidation(Invalidation),
+}
+
+/// The outcomes of requests on several connections, in the order in which they were added.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Replies {
+    slots: Vec<(ConnectionId, Slot)>,
+    /// All replies but the long ones, one after the other.
+    shared: Vec<u8>,
+    long_bytes: usize,
+    /// The connections that are to be closed because their replies found no room.
+    flooded: BTreeSet<ConnectionId>,
+}
+
+impl Replies {
+    /// Adds the reply that `write` encodes.
+    pub(crate) fn add(&mut self, to: ConnectionId, protocol: Protocol, write: impl FnOnce(&mut Reply<'_>)) {
+        let start = self.shared.len();
+        write(&mut Reply::new(protocol, &mut self.shared));
+        let length = self.shared.len() - start;
+        if length < LONG_REPLY_BYTES {
+            return self.slots.push((to, Slot::Reply(length)));
+        }
+        // Copy the shorter part.
+        let long = match start > length {
+            true => self.shared.split_off(start),
+            false => {
+                let earlier = self.shared.drain(..start).collect();
+                std::mem::replace(&mut self.shared, earlier)
+            }
+        };
+        self.long_bytes += length;
+        self.slots.push((to, Slot::LongReply(long)));
+    }
+
+    /// Like [`add`](Self::add), but closes the connection instead if the replies take more than `max_bytes` already. A
+    /// single short reply is still added.
+    pub(crate) fn add_within(
+        &mut self,
+        max_bytes: usize,
+        to: ConnectionId,
+        protocol: Protocol,
+        write: impl FnOnce(&mut Reply<'_>),
+    ) {
+        let is_full = self.bytes() > max_bytes;
+        let is_repeated = is_full && self.slots.last().is_some_and(|(last, _)| *last == to);
+        self.add(to, protocol, write);
+        let is_too_much = |reply: &[u8]| is_repeated || reply.len() > SHORT_REPLY_BYTES;
+        if is_full && self.withhold(is_too_much) {
+            self.flooded.insert(to);
+            self.close(to);
+        }
+    }
+
+    /// Whether [`add_within`](Self::add_within) has closed `connection`. Its further reads need not run.
+    pub(crate) fn is_flooded(&self, connection: ConnectionId) -> bool {
+        self.flooded.contains(&connection)
+    }
+
+    /// Adds the error that sends a client to the leader.
+    pub(crate) fn redirect(&mut self, to: ConnectionId, protocol: Protocol, moved: &Error) {
+        let start = self.shared.len();
+        Reply::new(protocol, &mut self.shared).error(moved);
+        self.slots.push((to, Slot::Redirect(self.shared.len() - start)));
+    }
+
+    pub(crate) fn invalidate(&mut self, to: ConnectionId, invalidation: Invalidation) {
+        self.slots.push((to, Slot::Invalidation(invalidation)));
+    }
+
+    /// The reply that was just added; empty if something else was.
+    pub(crate) fn last(&self) -> &[u8] {
+        match self.slots.last() {
+            Some(&(_, Slot::Reply(length))) => &self.shared[self.shared.len() - length..],
+            Some((_, Slot::LongReply(reply))) => reply,
+            _ => &[],
+        }
+    }
+
+    /// Takes back the most recent reply if `is_withheld` returns `true` for it, and returns whether it has. This lets a
+    /// blocking command such as `BLPOP` wait instead of replying nil.
+    pub(crate) fn withhold(&mut self, is_withheld: impl FnOnce(&[u8]) -> bool) -> bool {
+        let (shared, long, reply) = match self.slots.last() {
+            Some(&(_, Slot::Reply(length))) => (length, 0, &self.shared[self.shared.len() - length..]),
+            Some((_, Slot::LongReply(reply))) => (0, reply.len(), &reply[..]),
+            _ => return false,
+        };
+        let is_withheld = is_withheld(reply);
+        if is_withheld {
+            self.slots.pop();
+            self.shared.truncate(self.shared.len() - shared);
+            self.long_bytes -= long;
+        }
+        is_withheld
+    }
+
+    /// Adds all of `later`.
+    pub(crate) fn append(&mut self, mut later: Replies) {
+        buffer::append(&mut self.shared, later.shared);
+        self.long_bytes += later.long_bytes;
+        self.slots.append(&mut later.slots);
+    }
+
+    /// Frees the buffer's unused memory.
+    pub(crate) fn shrink(&mut self) {
+        self.shared.shrink_to_fit();
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.shared.len() + self.long_bytes
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Queues an instruction to close `connection` without a reply.
+    pub(crate) fn close(&mut self, connection: ConnectionId) {
+        self.slots.push((connection, Slot::Close));
+    }
+
+    /// Drains the buffer: calls `give` for each reply and each instruction to close a connection, oldest first.
+    pub(crate) fn drain(&mut self, mut give: impl FnMut(ConnectionId, Outgoing<'_>)) {
+        self.drain_all(|to, delivery| {
+            if let Delivery::Outcome(outgoing) = delivery {
+                give(to, outgoing);
+            }
+        });
+    }
+
+    /// Like [`drain`](Self::drain), with the invalidations.
+    pub(crate) fn drain_all(&mut self, mut give: impl FnMut(ConnectionId, Delivery<'_>)) {
+        let mut rest = &self.shared[..];
+        let mut next = |length| rest.split_off(..length).expect("the buffer holds the bytes of every slot");
+        for (connection, slot) in self.slots.drain(..) {
+            let outgoing = match slot {
+                Slot::Reply(length) => Outgoing::Reply(next(length).into()),
+                Slot::LongReply(bytes) => Outgoing::Reply(bytes.into()),
+                Slot::Redirect(length) => Outgoing::Redirect(next(length)),
+                Slot::Close => Outgoing::Close,
+                Slot::Invalidation(invalidation) => {
+                    give(connection, Delivery::Invalidation(invalidation));
+                    continue;
+                }
+            };
+            give(connection, Delivery::Outcome(outgoing));
+        }
+        self.shared.clear();
+        self.shared.shrink_to(LONG_REPLY_BYTES);
+        self.slots.shrink_to(KEPT_SLOTS);
+        self.long_bytes = 0;
+        self.flooded.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The connection and the length of each reply; `None` for a connection that is closed.
+    fn lengths(replies: &mut Replies) -> Vec<(u64, Option<usize>)> {
+        let mut lengths = Vec::new();
+        replies.drain(|to, outgoing| match outgoing {
+            Outgoing::Reply(bytes) => {
+                assert!(bytes.iter().all(|byte| u64::from(*byte) == to.0));
+                lengths.push((to.0, Some(bytes.len())));
+            }
+            Outgoing::Redirect(_) => panic!("a redirect"),
+            Outgoing::Close => lengths.push((to.0, None)),
+        });
+        lengths
+    }
+
+    fn add(replies: &mut Replies, max_bytes: usize, to: u8, length: usize) {
+        let write = |reply: &mut Reply<'_>| reply.encoded(&vec![to; length]);
+        replies.add_within(max_bytes, ConnectionId(to.into()), Protocol::Resp2, write);
+    }
+
+    #[test]
+    fn long_and_short_replies_keep_their_order() {
+        let all = [5, 2 << 20, 900_000, 900_000, 1 << 20, 7];
+        let mut replies = Replies::default();
+        for (to, length) in (0..).zip(all) {
+            add(&mut replies, usize::MAX, to, length);
+        }
+        assert_eq!(replies.bytes(), all.iter().sum::<usize>());
+        let expected: Vec<_> = (0..).zip(all.map(Some)).collect();
+        assert_eq!(lengths(&mut replies), expected);
+        assert_eq!(replies.bytes(), 0);
+    }
+
+    #[test]
+    fn beyond_the_limit_only_single_short_replies_are_added() {
+        let mut replies = Replies::default();
+        for (to, length) in [(1, 2 << 20), (2, 2 << 20), (3, 5), (4, 5), (4, 5)] {
+            add(&mut replies, 1 << 20, to, length);
+        }
+        assert_eq!(replies.bytes(), (2 << 20) + 10);
+        assert_eq!(lengths(&mut replies), [(1, Some(2 << 20)), (2, None), (3, Some(5)), (4, Some(5)), (4, None)]);
+    }
+}

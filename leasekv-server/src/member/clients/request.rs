@@ -1,0 +1,102 @@
+//! A client's request, and the connection that it came from.
+
+use crate::redis::statistics::Timer;
+use crate::redis::{Keyspace, Kind, Protocol, Spec, pack};
+use leasekv::consensus::Time;
+
+/// The ID of a client connection. IDs are never reused within a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ConnectionId(pub u64);
+
+/// The connection for a request that the server makes for a standalone client, and whose reply is dropped.
+pub const NOBODY: ConnectionId = ConnectionId(u64::MAX);
+
+/// The port at which a client has connected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Port {
+    /// Its clients follow the leader.
+    #[default]
+    Listen,
+    /// Its clients stay at this member, and never see a redirect.
+    Standalone,
+}
+
+/// A client's request without its arguments.
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    pub connection: ConnectionId,
+    /// The protocol version for the reply.
+    pub protocol: Protocol,
+    /// Whether the client has sent `READONLY`, and so accepts stale reads from a follower.
+    pub is_readonly: bool,
+    /// The requested command, which is always one that reads or writes keys.
+    pub spec: &'static Spec,
+    /// When the request arrived. This must never be earlier than the true arrival, or a lease that had already expired
+    /// could look valid for this request.
+    pub arrived_at: Time,
+}
+
+/// What the driver wants to know about a request, besides its reply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Interest {
+    /// Whether its client tracks keys.
+    pub(crate) is_of_tracker: bool,
+    /// Whether its client may cache the reply.
+    pub(crate) tracks_reads: bool,
+    /// If monitors are to see the calls of its scripts, the port of its client.
+    pub(crate) shows_calls: Option<Port>,
+}
+
+impl Interest {
+    #[inline]
+    pub(crate) fn is_any(self) -> bool {
+        self.is_of_tracker || self.shows_calls.is_some()
+    }
+
+    pub(crate) fn needs_calls(self) -> bool {
+        self.tracks_reads || self.shows_calls.is_some()
+    }
+}
+
+/// A [`Request`] with its [`Interest`], as a member keeps it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Submitted {
+    pub connection: ConnectionId,
+    pub protocol: Protocol,
+    pub is_readonly: bool,
+    pub spec: &'static Spec,
+    pub arrived_at: Time,
+    pub interest: Interest,
+}
+
+impl Submitted {
+    pub(crate) fn new(request: Request, interest: Interest) -> Submitted {
+        let Request { connection, protocol, is_readonly, spec, arrived_at } = request;
+        Submitted { connection, protocol, is_readonly, spec, arrived_at, interest }
+    }
+
+    pub(crate) fn is_write(&self) -> bool {
+        self.spec.kind == Kind::Write
+    }
+
+    /// Records how long the request has run, unless the server itself has made it.
+    #[inline]
+    pub(crate) fn stop_timer(&self, timer: Timer, args: &[&[u8]], keyspace: &Keyspace) {
+        if self.has_client() {
+            keyspace.statistics().stop(timer, self.spec, args, Some(self.connection.0));
+        }
+    }
+
+    pub(crate) fn has_client(&self) -> bool {
+        !matches!(self.connection, ConnectionId(0) | NOBODY)
+    }
+}
+
+/// A request, and its arguments encoded into one buffer.
+pub(crate) type Packed = (Submitted, Vec<u8>);
+
+pub(super) fn packed(request: Submitted, args: &[&[u8]]) -> Packed {
+    let mut bytes = Vec::new();
+    pack(args, &mut bytes);
+    (request, bytes)
+}

@@ -1,0 +1,66 @@
+//! The clients in the mode `BCAST`. They learn of every change of a key that has one of their prefixes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::member::clients::replies::{Invalidation, Key};
+use crate::member::clients::request::ConnectionId;
+
+#[derive(Debug, Default)]
+pub(super) struct Broadcasts {
+    clients: BTreeMap<Key, BTreeSet<ConnectionId>>,
+    /// The number of prefixes of each length.
+    lengths: BTreeMap<usize, usize>,
+    /// By prefix, the keys that the present entry has changed. Each has the client that need not be told, if any.
+    changed: BTreeMap<Key, BTreeMap<Key, Option<ConnectionId>>>,
+}
+
+impl Broadcasts {
+    /// The number of different prefixes.
+    pub(super) fn len(&self) -> usize {
+        self.clients.len()
+    }
+
+    pub(super) fn join(&mut self, prefix: &Key, client: ConnectionId) {
+        let clients = self.clients.entry(Key::clone(prefix)).or_default();
+        *self.lengths.entry(prefix.len()).or_default() += usize::from(clients.is_empty());
+        clients.insert(client);
+    }
+
+    pub(super) fn leave(&mut self, prefix: &Key, client: ConnectionId) {
+        if self.clients.get_mut(prefix).is_some_and(|clients| clients.remove(&client) && clients.is_empty()) {
+            self.clients.remove(prefix);
+            let count = self.lengths.get_mut(&prefix.len()).expect("every prefix is counted");
+            *count -= 1;
+            if *count == 0 {
+                self.lengths.remove(&prefix.len());
+            }
+        }
+    }
+
+    pub(super) fn note_change(&mut self, key: &[u8], skipped: Option<ConnectionId>) {
+        let mut shared = None;
+        for (length, _) in self.lengths.range(..=key.len()) {
+            if let Some((prefix, _)) = self.clients.get_key_value(&key[..*length]) {
+                let key = Key::clone(shared.get_or_insert_with(|| Key::from(key)));
+                let known = self.changed.entry(Key::clone(prefix)).or_default().entry(key).or_insert(skipped);
+                known.take_if(|earlier| Some(*earlier) != skipped);
+            }
+        }
+    }
+
+    /// Adds one invalidation for each prefix with changes, and each of its clients.
+    pub(super) fn take_invalidations(&mut self, to: &mut Vec<(ConnectionId, Invalidation)>) {
+        for (prefix, keys) in std::mem::take(&mut self.changed) {
+            let (all, skipped): (Arc<[Key]>, BTreeSet<_>) =
+                (keys.keys().cloned().collect(), keys.values().flatten().collect());
+            for client in self.clients.get(&prefix).into_iter().flatten() {
+                let of_others = keys.iter().filter(|(_, it)| **it != Some(*client)).map(|(key, _)| Key::clone(key));
+                let keys = if skipped.contains(client) { of_others.collect() } else { Arc::clone(&all) };
+                if !keys.is_empty() {
+                    to.push((*client, Invalidation::Keys(keys)));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Finds the keys that a request has read, from its commands and the calls of its scripts.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::member::clients::replies::Key;
+use crate::redis::database::split_prefix;
+use crate::redis::keyspace::observing::Calls;
+use crate::redis::reply::Shape;
+use crate::redis::statistics::resolved;
+use crate::redis::transaction::commands;
+use crate::redis::{Args, Command, Kind, Spec};
+use leasekv::consensus::bytes;
+
+/// Whether a request with this reply may have read anything.
+pub(super) fn has_run(spec: &Spec, reply: &[u8]) -> bool {
+    match spec.command {
+        Command::Exec => Shape::of(reply) == Shape::Array,
+        Command::Evalsha | Command::EvalshaRo => !reply.starts_with(b"-NOSCRIPT"),
+        _ => true,
+    }
+}
+
+fn is_script(spec: &Spec, args: &[&[u8]]) -> bool {
+    let (spec, _) = spec.inner(split_prefix(args).1);
+    matches!(spec.command, Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo)
+}
+
+/// The keys that a command names. `args` may have the prefix of a database.
+fn keys<'a>(spec: &Spec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let args = split_prefix(args).1;
+    resolved(spec, args).keys(args)
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Access {
+    /// As in Redis 7.0, a script that reads anything counts as reading the keys that it declares.
+    ReadDeclared,
+    Read(#[serde(with = "bytes")] Key),
+    Write(#[serde(with = "bytes")] Key),
+}
+
+/// The keys that the scripts of one request have named in their calls, in order. Unlike the calls, it has no values.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Accesses {
+    all: Vec<Access>,
+    /// Whether the later ones are missing.
+    is_incomplete: bool,
+}
+
+impl Accesses {
+    pub(crate) fn of(calls: &Calls) -> Accesses {
+        let (mut all, mut declared) = (Vec::new(), Some(Access::ReadDeclared));
+        for (spec, args) in calls.iter() {
+            let named = keys(spec, &args).map(Key::from);
+            match spec.kind {
+                Kind::Read => all.extend(declared.take().into_iter().chain(named.map(Access::Read))),
+                Kind::Write => all.extend(named.map(Access::Write)),
+                Kind::Connection => {}
+            }
+        }
+        all.dedup();
+        Accesses { all, is_incomplete: calls.is_incomplete }
+    }
+
+    /// Roughly the memory that it takes. Its encoding is shorter.
+    pub(crate) fn bytes(&self) -> usize {
+        let key_bytes = |access: &Access| match access {
+            Access::ReadDeclared => 0,
+            Access::Read(key) | Access::Write(key) => key.len(),
+        };
+        size_of::<Accesses>() + self.all.iter().map(|access| size_of::<Access>() + key_bytes(access)).sum::<usize>()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Footprint {
+    /// The keys whose present values the reply may show, in the order of their reads.
+    pub read: Vec<Key>,
+    /// The keys that the request has changed after it has read them.
+    pub overwritten: BTreeSet<Key>,
+    /// Whether a script may have read other keys.
+    pub is_incomplete: bool,
+    /// The keys in `read` that were not overwritten after their last read.
+    current: BTreeSet<Key>,
+}
+
+impl Footprint {
+    /// `is_changed` tells whether the request has changed a key.
+    pub(super) fn of(
+        spec: &Spec,
+        args: &[&[u8]],
+        accesses: Option<&Accesses>,
+        is_changed: impl Fn(&[u8]) -> bool,
+    ) -> Footprint {
+        let all: Vec<(&Spec, Args<'_>)> = match spec.command {
+            Command::Exec => commands(split_prefix(args).1).collect(),
+            _ => vec![(spec, args.into())],
+        };
+        let scripts: Vec<usize> = (0..all.len()).filter(|at| is_script(all[*at].0, &all[*at].1)).collect();
+        let is_incomplete = !scripts.is_empty() && accesses.is_none_or(|it| it.is_incomplete);
+        let mut footprint = Footprint { is_incomplete, ..Footprint::default() };
+        for (at, (spec, args)) in all.iter().enumerate() {
+            if !is_script(spec, args) {
+                footprint.add(spec, args, &is_changed);
+            } else if scripts.first() == Some(&at) || scripts.last() == Some(&at) {
+                // The calls of several scripts are not told apart. Counting all at both ends errs on the safe side.
+                for access in accesses.iter().flat_map(|it| &it.all) {
+                    match access {
+                        Access::ReadDeclared => {
+                            let declared = scripts.iter().flat_map(|at| keys(all[*at].0, &all[*at].1));
+                            declared.for_each(|key| footprint.add_read(key));
+                        }
+                        Access::Read(key) => footprint.add_read(key),
+                        Access::Write(key) => footprint.add_write(key, &is_changed),
+                    }
+                }
+            }
+        }
+        footprint.read.retain(|key| footprint.current.remove(key));
+        footprint
+    }
+
+    fn add(&mut self, spec: &Spec, args: &[&[u8]], is_changed: impl Fn(&[u8]) -> bool) {
+        let kind = resolved(spec, split_prefix(args).1).kind;
+        for key in keys(spec, args) {
+            match kind {
+                Kind::Read => self.add_read(key),
+                Kind::Write => self.add_write(key, &is_changed),
+                Kind::Connection => {}
+            }
+        }
+    }
+
+    fn add_write(&mut self, key: &[u8], is_changed: impl Fn(&[u8]) -> bool) {
+        if is_changed(key) {
+            self.overwritten.extend(self.current.take(key));
+        }
+    }
+
+    fn add_read(&mut self, key: &[u8]) {
+        if !self.current.contains(key) {
+            let key = Key::from(key);
+            self.current.insert(Key::clone(&key));
+            self.read.push(key);
+        }
+    }
+}

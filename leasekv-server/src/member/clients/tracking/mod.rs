@@ -1,0 +1,343 @@
+//! Tells clients with caches which keys have changed. Each member does that for its own clients while it applies the log.
+//!
+//! A request is tracked at its place in the log: all earlier changes are collected first, then its own, and then the
+//! table gets the keys that it has read. Invalidations join the stream of replies, always behind the replies that they
+//! invalidate. If a request has had a trial, its place is the range of its writes in the outcome.
+//!
+//! As in Redis, a key is tracked by its name alone, whatever its database.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `table` | the keys that clients have read |
+//! | `broadcasts` | the prefixes of clients that want all changes |
+//! | `footprint` | the keys that a request has read |
+//! | this one | the tracking clients, and the order of reads, changes and invalidations |
+
+mod broadcasts;
+mod footprint;
+mod table;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+use super::replies::Replies;
+use super::request::{ConnectionId, Port, Submitted};
+use crate::redis::keyspace::observing::{Calls, Change};
+use crate::redis::packed::packed_len;
+use crate::redis::{Keyspace, pack, unpack};
+use broadcasts::Broadcasts;
+use footprint::{Footprint, has_run};
+use table::Table;
+
+pub(crate) use super::replies::{Invalidation, Key};
+pub(crate) use super::request::Interest;
+pub(crate) use footprint::Accesses;
+
+/// Redis' default of `tracking-table-max-keys`.
+const DEFAULT_MAX_KEYS: usize = 1_000_000;
+
+/// How a client tracks keys.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Mode {
+    /// `NOLOOP`.
+    pub(crate) skips_own_writes: bool,
+    /// With `BCAST` there is at least one, and reads do not count.
+    pub(crate) prefixes: Vec<Key>,
+}
+
+/// The numbers that `INFO` reports.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TrackingStats {
+    pub(crate) clients: usize,
+    pub(crate) keys: usize,
+    /// Pairs of a key and a client.
+    pub(crate) items: usize,
+    pub(crate) prefixes: usize,
+}
+
+/// What a member knows about the scripts of a request.
+#[derive(Debug)]
+pub(crate) enum Scripts {
+    /// They have run at this member.
+    Recorded(Calls),
+    /// They have run at the leader.
+    Reported(Accesses),
+}
+
+/// A request of [interest](Interest) that has had its trial, until its outcome is applied.
+#[derive(Debug)]
+pub(crate) struct Tried {
+    request: Submitted,
+    args: Vec<u8>,
+    calls: Option<Calls>,
+    has_run: bool,
+    /// Its writes in the outcome, in bytes.
+    writes: Range<usize>,
+}
+
+impl Tried {
+    pub(crate) fn new(
+        request: Submitted,
+        args: &[&[u8]],
+        reply: &[u8],
+        calls: Option<Calls>,
+        writes: Range<usize>,
+    ) -> Tried {
+        let mut packed = Vec::new();
+        pack(if request.interest.tracks_reads { args } else { &args[..1] }, &mut packed);
+        Tried { request, args: packed, calls, has_run: has_run(request.spec, reply), writes }
+    }
+}
+
+/// The tracking client whose request is being applied.
+#[derive(Debug)]
+struct Author {
+    connection: ConnectionId,
+    skips_own_writes: bool,
+    /// The keys that the request has changed, each with whether the client has been told.
+    changed: BTreeMap<Box<[u8]>, bool>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Tracking {
+    modes: BTreeMap<ConnectionId, Mode>,
+    /// The clients that may have cached keys which this member does not know.
+    unsure: BTreeSet<ConnectionId>,
+    table: Table,
+    /// The limits of the table. 0 keys stands for any number.
+    pub max_keys: Cell<usize>,
+    pub max_bytes: usize,
+    broadcasts: Broadcasts,
+    author: Option<Author>,
+    /// Invalidations that have not joined the replies yet.
+    due: Vec<(ConnectionId, Invalidation)>,
+    /// The tried requests whose end the outcome has not reached yet.
+    tried: VecDeque<Tried>,
+    /// While the replies to tried requests are outstanding, the number of bytes of their outcome that are applied.
+    applied_bytes: Option<usize>,
+    /// The calls for monitors, until the driver takes them.
+    pub calls: Vec<(Port, Calls)>,
+}
+
+impl Default for Tracking {
+    fn default() -> Tracking {
+        Tracking {
+            modes: BTreeMap::new(),
+            unsure: BTreeSet::new(),
+            table: Table::default(),
+            max_keys: Cell::new(DEFAULT_MAX_KEYS),
+            max_bytes: usize::MAX,
+            broadcasts: Broadcasts::default(),
+            author: None,
+            due: Vec::new(),
+            tried: VecDeque::new(),
+            applied_bytes: None,
+            calls: Vec::new(),
+        }
+    }
+}
+
+impl Tracking {
+    #[inline]
+    fn is_on(&self) -> bool {
+        !self.modes.is_empty()
+    }
+
+    pub(crate) fn stats(&self) -> TrackingStats {
+        let (keys, items) = (self.table.len(), self.table.items());
+        TrackingStats { clients: self.modes.len(), keys, items, prefixes: self.broadcasts.len() }
+    }
+
+    /// Begins, changes or ends the tracking of a client. Its keys stay in the table, unless it was the last one.
+    pub(crate) fn set_mode(&mut self, connection: ConnectionId, mode: Option<Mode>, keyspace: &mut Keyspace) {
+        let was_on = self.is_on();
+        if let Some(old) = self.modes.remove(&connection) {
+            old.prefixes.iter().for_each(|prefix| self.broadcasts.leave(prefix, connection));
+        }
+        match mode {
+            Some(mode) => {
+                mode.prefixes.iter().for_each(|prefix| self.broadcasts.join(prefix, connection));
+                self.modes.insert(connection, mode);
+            }
+            None => _ = self.unsure.remove(&connection),
+        }
+        if was_on != self.is_on() {
+            self.table = Table::default();
+            keyspace.record_changes(self.is_on());
+        }
+    }
+
+    /// Call this before the first write of a request of [interest](Interest).
+    pub(crate) fn begin_request(&mut self, request: &Submitted, keyspace: &Keyspace) {
+        self.collect(keyspace);
+        self.author = self.modes.get(&request.connection).map(|mode| Author {
+            connection: request.connection,
+            skips_own_writes: mode.skips_own_writes,
+            changed: BTreeMap::new(),
+        });
+    }
+
+    /// Call this after its last write. `scripts` is `None` if they may have read any key.
+    pub(crate) fn end_request(
+        &mut self,
+        request: &Submitted,
+        args: &[&[u8]],
+        reply: &[u8],
+        scripts: Option<Scripts>,
+        keyspace: &Keyspace,
+    ) {
+        self.end(request, args, has_run(request.spec, reply), scripts, keyspace);
+    }
+
+    fn end(
+        &mut self,
+        request: &Submitted,
+        args: &[&[u8]],
+        has_run: bool,
+        scripts: Option<Scripts>,
+        keyspace: &Keyspace,
+    ) {
+        self.collect(keyspace);
+        let (calls, reported) = match scripts {
+            Some(Scripts::Recorded(calls)) => (Some(calls), None),
+            Some(Scripts::Reported(accesses)) => (None, Some(accesses)),
+            None => (None, None),
+        };
+        let (connection, changed) = (request.connection, self.author.take().map(|it| it.changed).unwrap_or_default());
+        if request.interest.tracks_reads
+            && has_run
+            && let Some(mode) = self.modes.get(&connection)
+        {
+            let accesses = reported.or_else(|| calls.as_ref().map(Accesses::of));
+            let mut footprint = Footprint::of(request.spec, args, accesses.as_ref(), |key| changed.contains_key(key));
+            if mode.skips_own_writes {
+                // The change may have come before the read, and the client is not told of it.
+                footprint.read.extend(footprint.overwritten);
+            } else {
+                let untold = footprint.overwritten.into_iter().filter(|key| changed.get(&**key) == Some(&false));
+                self.due.extend(untold.map(|key| (connection, Invalidation::Keys([key].into()))));
+                if footprint.is_incomplete && !changed.is_empty() {
+                    self.due.push((connection, Invalidation::All));
+                }
+            }
+            if footprint.is_incomplete {
+                self.unsure.insert(connection);
+            }
+            for key in footprint.read {
+                self.table.add(key, connection, |reader| self.modes.contains_key(&reader));
+            }
+            self.shrink_table();
+        }
+        self.calls.extend(request.interest.shows_calls.zip(calls.filter(|calls| !calls.is_empty())));
+    }
+
+    /// Call this before an outcome is applied, with the requests whose replies the trial has prepared.
+    pub(crate) fn begin_outcome(&mut self, tried: Vec<Tried>) {
+        self.applied_bytes = (!tried.is_empty()).then_some(0);
+        self.tried = tried.into();
+    }
+
+    /// Call this before each write in an entry.
+    #[inline]
+    pub(crate) fn before_write(&mut self, args: &[&[u8]], keyspace: &Keyspace) {
+        if let Some(bytes) = self.applied_bytes {
+            self.reach(bytes, keyspace);
+            self.applied_bytes = Some(bytes + packed_len(args));
+        }
+    }
+
+    /// Begins and ends the tried requests, up to this position in their outcome.
+    fn reach(&mut self, position: usize, keyspace: &Keyspace) {
+        while let Some(done) = self.tried.pop_front_if(|next| next.writes.end <= position) {
+            let (args, _) = unpack(&done.args).expect("this process packed the request");
+            self.end(&done.request, &args, done.has_run, done.calls.map(Scripts::Recorded), keyspace);
+        }
+        if let Some(request) = self.tried.front().filter(|next| next.writes.start == position).map(|it| it.request) {
+            self.begin_request(&request, keyspace);
+        }
+    }
+
+    /// Call this once an entry is applied, and its requests have their replies.
+    pub(crate) fn end_entry(&mut self, keyspace: &Keyspace, replies: &mut Replies) {
+        if self.applied_bytes.take().is_some() {
+            self.reach(usize::MAX, keyspace);
+        }
+        if self.is_on() {
+            self.author = None;
+            self.collect(keyspace);
+            self.broadcasts.take_invalidations(&mut self.due);
+            self.deliver(replies);
+        }
+    }
+
+    /// Call this once a snapshot has replaced the keys, before any of them is read.
+    pub(crate) fn note_snapshot(&mut self, keyspace: &mut Keyspace, replies: &mut Replies) {
+        keyspace.record_changes(self.is_on());
+        self.invalidate_all();
+        self.deliver(replies);
+    }
+
+    /// Enforces a limit that was lowered.
+    pub(crate) fn end_turn(&mut self, replies: &mut Replies) {
+        if self.is_on() {
+            self.shrink_table();
+            self.deliver(replies);
+        }
+    }
+
+    /// Adds the invalidations so far to `replies`, unless they could overtake the reply to a tried request.
+    pub(crate) fn deliver(&mut self, replies: &mut Replies) {
+        if self.applied_bytes.is_none() {
+            std::mem::take(&mut self.due).into_iter().for_each(|(to, what)| replies.invalidate(to, what));
+        }
+    }
+
+    fn collect(&mut self, keyspace: &Keyspace) {
+        keyspace.take_changes(|change| match change {
+            Change::Flushed => self.invalidate_all(),
+            Change::Expired(key) => _ = self.invalidate(&key, None),
+            Change::Written(key) => {
+                let own = self.author.as_ref().map(|it| (it.connection, it.skips_own_writes));
+                let readers = self.invalidate(&key, own.and_then(|(connection, skips)| skips.then_some(connection)));
+                if let Some(author) = &mut self.author {
+                    *author.changed.entry(key).or_default() |= readers.contains(&author.connection);
+                }
+            }
+        });
+    }
+
+    /// Tells all clients but `skipped` of a change. Returns those that had read the key.
+    fn invalidate(&mut self, key: &[u8], skipped: Option<ConnectionId>) -> table::Readers {
+        let unsure = self.unsure.extract_if(.., |connection| Some(*connection) != skipped);
+        self.due.extend(unsure.map(|connection| (connection, Invalidation::All)));
+        self.broadcasts.note_change(key, skipped);
+        let Some((key, readers)) = self.table.remove(key) else {
+            return table::Readers::new();
+        };
+        self.tell(key, readers.iter().copied().filter(|reader| Some(*reader) != skipped));
+        readers
+    }
+
+    fn tell(&mut self, key: Key, readers: impl Iterator<Item = ConnectionId>) {
+        let invalidation = Invalidation::Keys([key].into());
+        let readers = readers.filter(|reader| self.modes.get(reader).is_some_and(|mode| mode.prefixes.is_empty()));
+        self.due.extend(readers.map(|reader| (reader, invalidation.clone())));
+    }
+
+    fn invalidate_all(&mut self) {
+        // This covers whatever else is due, so the list stays short however often a script flushes.
+        self.due = self.modes.keys().map(|connection| (*connection, Invalidation::All)).collect();
+        self.table = Table::default();
+        self.unsure.clear();
+    }
+
+    fn shrink_table(&mut self) {
+        let max_keys = Some(self.max_keys.get()).filter(|max| *max > 0).unwrap_or(usize::MAX);
+        while (self.table.len() > max_keys || self.table.bytes() > self.max_bytes)
+            && let Some((key, readers)) = self.table.remove_oldest()
+        {
+            self.tell(key, readers.into_iter());
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The keys that clients have read, and that have not changed since.
+
+use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
+
+use crate::member::clients::replies::Key;
+use crate::member::clients::request::ConnectionId;
+
+/// The memory of a key in the table, besides its name and its readers.
+const KEY_BYTES: usize = 192;
+const READER_BYTES: usize = 2 * size_of::<ConnectionId>();
+
+/// Sorted. Some may have stopped tracking.
+pub(super) type Readers = SmallVec<[ConnectionId; 2]>;
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    /// Each key with its serial number and its readers.
+    by_name: BTreeMap<Key, (u64, Readers)>,
+    by_serial: BTreeMap<u64, Key>,
+    next_serial: u64,
+    items: usize,
+    name_bytes: usize,
+}
+
+impl Table {
+    pub(super) fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
+    /// The number of pairs of a key and a reader.
+    pub(super) fn items(&self) -> usize {
+        self.items
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.name_bytes + self.len() * KEY_BYTES + self.items * READER_BYTES
+    }
+
+    /// Before a list of readers grows, those are removed for which `is_tracking` is false.
+    pub(super) fn add(&mut self, key: Key, reader: ConnectionId, is_tracking: impl Fn(ConnectionId) -> bool) {
+        let Some((_, readers)) = self.by_name.get_mut(&key) else {
+            self.name_bytes += key.len();
+            self.items += 1;
+            self.by_serial.insert(self.next_serial, Key::clone(&key));
+            self.by_name.insert(key, (self.next_serial, Readers::from_slice(&[reader])));
+            self.next_serial += 1;
+            return;
+        };
+        if readers.binary_search(&reader).is_ok() {
+            return;
+        }
+        self.items -= readers.len();
+        if readers.len() == readers.capacity() {
+            readers.retain(|it| is_tracking(*it));
+            readers.reserve(readers.len());
+        }
+        readers.insert(readers.partition_point(|it| *it < reader), reader);
+        self.items += readers.len();
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<(Key, Readers)> {
+        let (key, (serial, readers)) = self.by_name.remove_entry(key)?;
+        self.by_serial.remove(&serial);
+        self.items -= readers.len();
+        self.name_bytes -= key.len();
+        Some((key, readers))
+    }
+
+    pub(super) fn remove_oldest(&mut self) -> Option<(Key, Readers)> {
+        let (_, key) = self.by_serial.pop_first()?;
+        self.remove(&key)
+    }
+}

@@ -1,0 +1,216 @@
+//! How the leader changes the cluster's configuration: the members, their addresses, and the lease duration.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ::log::info;
+
+use super::commit_latency::CommitLatency;
+use super::goal::{Goal, GoalError, HANDING_OVER, Health, Step};
+use super::handover::Succession;
+use crate::member::log::{Core, Format};
+use crate::member::peers::Peers;
+use crate::member::proposing::Proposer;
+use crate::redis::LogVersion;
+use leasekv::consensus::{Change, Configuration};
+use leasekv::id::Id;
+
+#[derive(Debug)]
+pub(crate) struct Configurator {
+    /// Fallback addresses for members that the Raft configuration does not list. They come from the cluster's initial
+    /// member list, or were announced by peers.
+    addresses: BTreeMap<Id, String>,
+    commit_latency: CommitLatency,
+}
+
+impl Configurator {
+    pub(crate) fn new(addresses: BTreeMap<Id, String>) -> Configurator {
+        Configurator { addresses, commit_latency: CommitLatency::default() }
+    }
+
+    pub(crate) fn pursue(
+        &self,
+        goal: &Goal,
+        peers: &Peers,
+        core: &mut Core,
+        format: &mut Format,
+        succession: &mut Succession,
+        proposer: &mut Proposer,
+    ) -> Result<Id, GoalError> {
+        let waiting = |reason: &str| Err(GoalError::Waiting(reason.to_owned()));
+        if !core.consensus.is_leader() || succession.is_resigning() {
+            return waiting("a leader has to be elected");
+        }
+        if !core.consensus.may_configure() {
+            return waiting("a majority has to store the last change");
+        }
+        let Some(present) = core.consensus.log().configuration() else {
+            if let Some(old) =
+                peers.below_version(LogVersion::MEMBERSHIP).filter(|_| !core.log_time.version().has_membership())
+            {
+                return Err(GoalError::Refused(format!(
+                    "member {old} runs an older release, or with --hold-version: upgrade it first"
+                )));
+            }
+            // The log format is too old for membership changes, so upgrade it. Do not wait for all members to confirm
+            // that they support the new format: a dead member would block its own replacement.
+            format.require(LogVersion::MEMBERSHIP);
+            return waiting("the cluster switches to the present data format");
+        };
+        // A lost member makes a removal fail for good. A missing link alone is no proof: a new leader may not have
+        // opened it yet.
+        let is_silent = |id| core.consensus.is_silent(id, self.health_timeout(core));
+        let health = |id| match self.health(id, peers, core) {
+            Health::Lost if matches!(goal, Goal::Remove(_)) && !is_silent(id) => Health::Behind,
+            health => health,
+        };
+        match goal.step(present, health) {
+            Ok(Step::Reached(id)) => Ok(id),
+            Ok(Step::Configure(next)) if next.removed.contains(&core.id()) => {
+                succession.begin_removal(self.handover_timeout(core), core.consensus.now());
+                waiting(HANDING_OVER)
+            }
+            Ok(Step::Configure(next)) => {
+                core.consensus.propose_configuration(next);
+                waiting("a majority has to store the last change")
+            }
+            Err(unreached) => {
+                // Append an entry to find out which followers are alive, since the membership change may depend on
+                // that. A heartbeat would not do: unlike in standard Raft, followers normally do not answer heartbeats.
+                proposer.needs_entry = true;
+                Err(unreached)
+            }
+        }
+    }
+
+    pub(crate) fn move_learner(&self, id: Id, address: &str, peers: &Peers, core: &mut Core) -> Result<(), GoalError> {
+        let present = core.consensus.log().configuration();
+        let Some(present) = present.filter(|_| may_configure(core)) else {
+            return Err(GoalError::Waiting("a leader with a majority is needed".to_owned()));
+        };
+        let change = Change::Move(id, address.to_owned());
+        if present.with_change(&change).map_err(GoalError::Refused)? == *present {
+            return Ok(());
+        }
+        if core.consensus.members().is_voter(id) {
+            return Err(GoalError::Refused(format!("member {id} has a vote")));
+        }
+        if self.health(id, peers, core) == Health::Lost {
+            propose(&change, core);
+        }
+        Err(GoalError::Waiting(format!("member {id} has another address")))
+    }
+
+    /// Chooses the voter that is fittest to take over from this leader.
+    pub(crate) fn choose_successor(&self, peers: &Peers, core: &Core) -> Result<Id, GoalError> {
+        let voters = core.consensus.members().other_voters();
+        let with_health = |health| voters.iter().copied().find(|id| self.health(*id, peers, core) == health);
+        let chosen = with_health(Health::Current).or(with_health(Health::Behind));
+        chosen.ok_or_else(|| GoalError::Refused("no other member with a vote responds".to_owned()))
+    }
+
+    pub(crate) fn check_successor(
+        &self,
+        id: Id,
+        peers: &Peers,
+        core: &Core,
+        proposer: &mut Proposer,
+    ) -> Result<(), GoalError> {
+        let members = core.consensus.members();
+        let refusal = match self.health(id, peers, core) {
+            _ if !members.contains(id) => format!("there is no member {id}"),
+            _ if !members.is_voter(id) => {
+                format!("member {id} is a learner, and cannot lead; `member add` gives it a vote")
+            }
+            Health::Lost => format!("member {id} does not respond"),
+            Health::Behind => {
+                // An idle follower shows that it is alive only by acknowledging an entry.
+                proposer.needs_entry = true;
+                return Err(GoalError::Waiting(format!("member {id} is catching up")));
+            }
+            Health::Current => return Ok(()),
+        };
+        Err(GoalError::Refused(refusal))
+    }
+
+    pub(crate) fn measure_commits(&mut self, core: &Core) {
+        self.commit_latency.measure(&core.consensus);
+    }
+
+    /// How long a follower may take to acknowledge an entry and still count as healthy.
+    fn health_timeout(&self, core: &Core) -> Duration {
+        core.consensus.options().timing.quorum_doubt + 4 * self.commit_latency.commit_time
+    }
+
+    /// How long a hand-over may take, unless it is for a shutdown.
+    pub(crate) fn handover_timeout(&self, core: &Core) -> Duration {
+        2 * self.health_timeout(core)
+    }
+
+    pub(crate) fn health(&self, id: Id, peers: &Peers, core: &Core) -> Health {
+        let (consensus, log) = (&core.consensus, core.consensus.log());
+        let is_recent = |index| {
+            let age = log.held_since(index).map(|since| consensus.now().since(since));
+            index >= log.base().index && age.is_some_and(|age| age < self.health_timeout(core))
+        };
+        if id == core.id() {
+            Health::Current
+        } else if !peers.is_reachable(id) || consensus.is_silent(id, self.health_timeout(core)) {
+            Health::Lost
+        } else if consensus.match_indices().any(|(other, index)| other == id && is_recent(index)) {
+            Health::Current
+        } else {
+            Health::Behind
+        }
+    }
+
+    /// Appends the cluster's first configuration entry if there is none yet. After that, keeps the configured lease
+    /// duration in line with the commit latency. Does nothing if the log format predates configuration entries.
+    pub(crate) fn maintain(&self, core: &mut Core) {
+        if !core.version().has_membership() || !may_configure(core) {
+            return;
+        }
+        let (present, longest) = (core.consensus.lease_duration(), core.options.consensus.timing.lease);
+        let lease = match core.consensus.members().is_sole_voter() {
+            // With a single voter there is no failover that a long lease could delay. Use the longest lease, because
+            // each renewal costs a disk sync.
+            true => longest,
+            false => self.commit_latency.choose_lease(present, core.options.shortest_lease, longest),
+        };
+        if core.consensus.log().configuration().is_none() {
+            let initial_members = core.consensus.members().voters().iter();
+            let addresses = initial_members.map(|id| (*id, self.addresses[id].clone()));
+            core.consensus.propose_configuration(Configuration::initial(addresses, lease));
+        } else if lease != present {
+            propose(&Change::Lease(lease), core);
+        }
+    }
+
+    /// Records the addresses that the members report for themselves. If a member is reachable at a new address, the
+    /// leader writes that address into the cluster's configuration.
+    pub(crate) fn update_addresses(&mut self, peers: &Peers, core: &mut Core) {
+        for (id, address, works) in peers.announced() {
+            self.addresses.entry(id).or_insert_with(|| address.to_owned());
+            let member = core.consensus.log().configuration().and_then(|it| it.seats.get(&id));
+            if works && member.is_some_and(|seat| seat.address != address) && may_configure(core) {
+                propose(&Change::Move(id, address.to_owned()), core);
+            }
+        }
+    }
+
+    pub(crate) fn address<'a>(&'a self, id: Id, core: &'a Core) -> Option<&'a str> {
+        let member = core.consensus.log().configuration().and_then(|it| it.seats.get(&id));
+        member.map(|seat| &seat.address).or_else(|| self.addresses.get(&id)).map(String::as_str)
+    }
+}
+
+fn may_configure(core: &Core) -> bool {
+    core.is_leading() && core.consensus.may_configure()
+}
+
+fn propose(change: &Change, core: &mut Core) {
+    if let Some(Ok(next)) = core.consensus.log().configuration().map(|it| it.with_change(change)) {
+        info!("changing the configuration: {next}");
+        core.consensus.propose_configuration(next);
+    }
+}

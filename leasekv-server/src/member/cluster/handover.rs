@@ -1,0 +1,206 @@
+//! Hands the leadership to another member: for a shutdown, for the leader's removal, because of its disk, or at an
+//! operator's request.
+
+use std::time::Duration;
+
+use ::log::warn;
+
+use super::goal::GoalError;
+use crate::member::clients::Requests;
+use crate::member::log::Core;
+use crate::member::peers::Peers;
+use crate::member::peers::handshake::DiskState;
+use leasekv::consensus::{Term, Time};
+use leasekv::id::Id;
+
+/// The retry interval for a leadership transfer. On fast disks, a near successor is usually elected within this time.
+const RETRY_INTERVAL: Duration = Duration::from_millis(30);
+/// A successor that was asked gets more time to store its vote and to ask for this member's: this many times as long as
+/// it has taken to acknowledge the last entry.
+const ROUND_TRIPS_TO_WAIT: u32 = 3;
+/// How long a leader that was asked to hand over to any voter does so again whenever it is elected itself.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The least time between two hand-overs because of the disk. Each one that fails is a pause for clients.
+const BROKEN_DISK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Why this member gives up the leadership. While it does, new writes wait for the next leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handover {
+    /// It does not end, because the process does.
+    Shutdown,
+    /// The leader is being removed. At `ends_at` it steps down even if no other member has taken over.
+    Removal { ends_at: Time },
+    /// An operator has asked for it, and the member stays.
+    Transfer {
+        ends_at: Time,
+        /// The successor; `None` if any voter will do.
+        to: Option<Id>,
+    },
+}
+
+impl Handover {
+    fn ends_at(self) -> Option<Time> {
+        match self {
+            Handover::Shutdown => None,
+            Handover::Removal { ends_at } | Handover::Transfer { ends_at, .. } => Some(ends_at),
+        }
+    }
+
+    fn prolong(&mut self, until: Time) {
+        if let Handover::Removal { ends_at } | Handover::Transfer { ends_at, .. } = self {
+            *ends_at = until.max(*ends_at);
+        }
+    }
+}
+
+/// A request to hand over to any voter, which no operator's command repeats.
+#[derive(Clone, Copy, Debug)]
+struct Failover {
+    /// The term of the last attempt.
+    term: Term,
+    until: Time,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Succession {
+    handover: Option<Handover>,
+    /// When the hand-over has begun.
+    began_at: Time,
+    /// Until when the last voter that was asked to take over has time for that. Asking costs the leader its lease.
+    asked_until: Option<Time>,
+    failover: Option<Failover>,
+    /// When this member has last begun to hand over because of its disk; `None` while the disk works.
+    left_disk_at: Option<Time>,
+}
+
+impl Succession {
+    pub(crate) fn is_resigning(&self) -> bool {
+        self.handover.is_some()
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.handover == Some(Handover::Shutdown)
+    }
+
+    /// Whether this member is shutting down, and is the only voter.
+    pub(crate) fn is_stopping_alone(&self, core: &Core) -> bool {
+        self.is_stopping() && core.consensus.members().is_sole_voter()
+    }
+
+    fn begin(&mut self, handover: Handover, now: Time) {
+        if self.handover.replace(handover).is_none() {
+            (self.began_at, self.asked_until) = (now, None);
+        }
+    }
+
+    pub(crate) fn begin_shutdown(&mut self, now: Time) {
+        self.begin(Handover::Shutdown, now);
+    }
+
+    pub(crate) fn begin_removal(&mut self, timeout: Duration, now: Time) {
+        self.begin(Handover::Removal { ends_at: now + timeout }, now);
+    }
+
+    /// Does nothing unless this member leads, and is not handing over already.
+    pub(crate) fn begin_transfer(&mut self, to: Option<Id>, timeout: Duration, core: &Core) {
+        if core.consensus.is_leader() && !self.is_resigning() {
+            let now = core.consensus.now();
+            self.begin(Handover::Transfer { ends_at: now + timeout, to }, now);
+            let until = self.failover.map_or(now + FAILOVER_TIMEOUT, |it| it.until);
+            self.failover = to.is_none().then_some(Failover { term: core.consensus.term(), until });
+        }
+    }
+
+    /// Hands over if this leader's disk does not work, as soon as the others can do without it.
+    pub(crate) fn leave_broken_disk(&mut self, peers: &Peers, timeout: Duration, core: &Core) {
+        let now = core.consensus.now();
+        if peers.disk(core.id()) == DiskState::Works {
+            self.left_disk_at = None;
+        } else if self.left_disk_at.is_none_or(|at| now.since(at) >= BROKEN_DISK_INTERVAL)
+            && self.check_transfer(core).is_ok()
+            && peers.are_others_a_majority()
+        {
+            warn!("handing over the leadership because of this member's disk");
+            self.left_disk_at = Some(now);
+            self.begin_transfer(None, timeout, core);
+        }
+    }
+
+    /// Hands over again if the successor has lost its election to this member, as it does while its links are opening.
+    pub(crate) fn continue_failover(&mut self, timeout: Duration, core: &Core) {
+        let consensus = &core.consensus;
+        let has_successor = consensus.leader().is_some() && !consensus.is_leader();
+        self.failover.take_if(|it| has_successor || it.until <= consensus.now());
+        if self.failover.is_some_and(|it| it.term < consensus.term()) && self.check_transfer(core).is_ok() {
+            self.begin_transfer(None, timeout, core);
+        }
+    }
+
+    pub(crate) fn check_transfer(&self, core: &Core) -> Result<(), GoalError> {
+        let consensus = &core.consensus;
+        if consensus.members().is_sole_voter() {
+            Err(GoalError::Refused(format!("member {} is the only one with a vote, so no other can lead", core.id())))
+        } else if !consensus.is_leader() || !consensus.is_up_to_date() || self.is_resigning() {
+            Err(GoalError::Waiting("a leader has to be elected".to_owned()))
+        } else if consensus.doubts_quorum() {
+            Err(GoalError::Waiting("a leader with a majority is needed".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Starts or retries the leadership transfer, and ends a hand-over that has succeeded or taken too long.
+    pub(crate) fn advance(&mut self, core: &mut Core, requests: &Requests) {
+        let now = core.consensus.now();
+        let is_over = |it: &mut Handover| it.ends_at().is_some_and(|at| at <= now || !core.consensus.is_leader());
+        match self.handover.take_if(is_over) {
+            // A leader that has asked nobody to take over still has its lease, and can go on.
+            Some(Handover::Transfer { .. }) if self.asked_until.is_none() => {}
+            Some(_) => core.consensus.step_down(),
+            None => {}
+        }
+        // Try in every turn, so that a successor is asked as soon as it has acknowledged the last entry.
+        if !self.has_finished_work(core, requests) || self.asked_until > Some(now) {
+            return;
+        }
+        let is_asking = match self.handover {
+            Some(Handover::Transfer { to: Some(to), .. }) => core.consensus.transfer_leadership_to(to),
+            _ => core.consensus.transfer_leadership(),
+        };
+        if is_asking {
+            let log = core.consensus.log();
+            let round_trip = log.held_since(log.last_index()).map_or(Duration::ZERO, |at| now.since(at));
+            let until = now + RETRY_INTERVAL + ROUND_TRIPS_TO_WAIT * round_trip;
+            if let (None, Some(handover)) = (self.asked_until.replace(until), &mut self.handover) {
+                handover.prolong(until);
+            }
+        }
+    }
+
+    /// Whether this leader is handing over, has answered all requests in its log, and has logged the current time for
+    /// the next leader.
+    fn has_finished_work(&self, core: &Core, requests: &Requests) -> bool {
+        self.is_resigning()
+            && core.leadership.term().is_some()
+            && !requests.has_proposed()
+            && !self.must_inform_successor(core)
+    }
+
+    /// Whether this leader must log the current time before it hands over the leadership. The next leader estimates the
+    /// time as the last entry's timestamp plus the time since that entry arrived. If the entry was already old when it
+    /// arrived, the estimate would be too low, and keys would expire late.
+    ///
+    /// It does so only once. A distant successor would never have the last entry if each attempt logged another.
+    pub(crate) fn must_inform_successor(&self, core: &Core) -> bool {
+        let (consensus, log) = (&core.consensus, core.consensus.log());
+        self.is_resigning()
+            && !consensus.members().is_sole_voter()
+            && log.held_since(log.last_index()) < Some(self.began_at)
+    }
+
+    pub(crate) fn deadline(&self, core: &Core, requests: &Requests) -> Option<Time> {
+        let now = core.consensus.now();
+        let retry_at = self.asked_until.filter(|at| *at > now).unwrap_or(now + RETRY_INTERVAL);
+        self.has_finished_work(core, requests).then_some(retry_at).into_iter().chain(self.handover?.ends_at()).min()
+    }
+}

@@ -1,0 +1,19 @@
+//! Who belongs to the cluster, and who leads it: what a member does about these beyond Raft.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`goal`] | goals such as replacing a member, and the next change that each one needs |
+//! | `lost_leader` | tells a crash of the leader from a reset of its connection |
+//! | `handover` | moves the leadership to another member |
+//! | `commit_latency` | measures commit latency, to choose the lease duration |
+//! | `configuring` | the leader's changes of members, addresses and lease |
+
+mod commit_latency;
+mod configuring;
+pub mod goal;
+mod handover;
+mod lost_leader;
+
+pub(super) use configuring::Configurator;
+pub(super) use handover::Succession;
+pub(super) use lost_leader::LostLeader;

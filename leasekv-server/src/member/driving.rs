@@ -1,0 +1,140 @@
+//! What the driver passes between a member and its links and disk, before and after each turn.
+
+use super::cluster::LostLeader;
+use super::forwarding;
+use super::log::Batch;
+use super::peers::{LinkState, Peers};
+use super::state::Member;
+use leasekv::consensus::snapshot::Snapshot;
+use leasekv::consensus::{Envelope, Message, Time, Write};
+use leasekv::id::Id;
+
+impl Member {
+    /// Handles a Raft message from a peer. Read the clock for `now` only after the message has arrived. A new leader
+    /// waits out the old leader's lease, counting from the arrival of the last entry; with an earlier time, it would
+    /// stop waiting too soon.
+    pub fn receive(&mut self, now: Time, from: Id, message: Message<Batch>) {
+        self.freshness.note_message(&message, &self.core.consensus);
+        self.core.consensus.receive(now, from, message);
+    }
+
+    /// Handles a message about forwarded requests.
+    pub fn receive_forwarded(&mut self, now: Time, from: Id, message: forwarding::Message) {
+        self.core.set_clock(now);
+        // A learner could keep the only voter from ever finishing. It sends its requests again after the restart.
+        if !(message.is_for_leader() && self.succession.is_stopping_alone(&self.core)) {
+            self.forwarding.receive(from, message, &self.core, &mut self.clients);
+        }
+    }
+
+    /// Records that another member is busy with a long command, which may delay commits.
+    pub fn note_peer_busy(&mut self) {
+        self.core.progress.note_peer_busy();
+    }
+
+    /// Records that the input which had arrived by `time` is passed in before the next [turn](Self::advance_timed).
+    pub fn note_input_read(&mut self, time: Time) {
+        self.core.consensus.note_input_read(time);
+    }
+
+    /// Records that the messages of a long turn have left only by `now`.
+    pub fn note_sent_late(&mut self, now: Time) {
+        self.core.consensus.note_sent_late(now);
+    }
+
+    /// Records that a part of a long message from `peer` has arrived.
+    pub fn note_receiving(&mut self, now: Time, peer: Id) {
+        self.core.consensus.note_receiving(now, peer);
+        self.note_peer_busy();
+    }
+
+    /// Records that the connection from `peer` has broken. Losing the leader's connection makes this member start an
+    /// election sooner, unless its own link to the leader stays open or opens again.
+    pub fn note_peer_disconnected(&mut self, now: Time, peer: Id) {
+        self.core.set_clock(now);
+        self.core.log_time.note_disconnect(&self.core.consensus, peer);
+        self.forwarding.note_peer_disconnected(peer, &self.core, &mut self.clients);
+        if self.leader() == Some(peer) {
+            self.lost_leader = Some(LostLeader { id: peer, since: now, link: LinkState::Unreachable });
+        }
+    }
+
+    /// Records that a new link to `peer` has opened. Messages on the previous one may have been lost.
+    pub fn note_link_opened(&mut self, peer: Id) {
+        self.core.consensus.note_link_opened(peer);
+        self.forwarding.note_link_opened(peer);
+        self.proposer.note_link_opened();
+    }
+
+    /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. Call
+    /// this before each [turn](Self::advance_timed).
+    pub fn sync_with_peers(&mut self, now: Time, peers: &mut Peers) {
+        self.core.set_clock(now);
+        peers.emptied.drain(..).for_each(|peer| self.core.consensus.accept_emptied(peer));
+        peers.update_from(&self.core.consensus);
+        if let Some(lost) = &mut self.lost_leader {
+            lost.link = peers.link(lost.id);
+        }
+        let committed_id = self.keyspace().clock().cluster_id();
+        peers.set_cluster_id(committed_id, self.format.stored_cluster_id());
+        if peers.take_failover_request() == Some(self.term().0) {
+            self.begin_transfer(None);
+        }
+        self.succession.leave_broken_disk(peers, self.configurator.handover_timeout(&self.core), &self.core);
+        self.core.log_time.note_reports(peers);
+        self.core.disk = peers.disk(self.id());
+        self.space.lacks_disk = peers.lacks_disk_space();
+        self.allow_version(peers.version());
+        self.core.consensus.allow_bootstrap(peers.may_bootstrap(now));
+        self.configurator.update_addresses(peers, &mut self.core);
+        self.freshness.note_links(peers.reaches_majority());
+        self.forwarding.update_links(peers, &self.core, &self.freshness);
+    }
+
+    /// Asks the leader for the news that [`copies_elsewhere`](Self::copies_elsewhere) needs at other members.
+    pub fn ask_for_copies(&mut self) {
+        self.forwarding.ask_for_copies(&self.core);
+    }
+
+    /// Takes the messages to send, in order. Any of them may be lost.
+    pub fn take_messages(&mut self) -> std::vec::Drain<'_, Envelope<Batch>> {
+        self.core.consensus.drain_outbox()
+    }
+
+    /// Takes the messages about forwarded requests, with their receivers. Send them behind those of
+    /// [`take_messages`](Self::take_messages). Any of them may be lost.
+    pub fn take_forwarded(&mut self) -> std::vec::Drain<'_, (Id, forwarding::Message)> {
+        self.forwarding.take_messages()
+    }
+
+    /// Whether this member has skipped entries by a snapshot since the last call, and with them maybe published messages.
+    pub fn take_skipped(&mut self) -> bool {
+        self.forwarding.take_skipped()
+    }
+
+    /// Returns the new changes that must be written to disk, if any. The event loop calls this after each
+    /// [turn](Self::advance_timed).
+    pub fn take_write(&mut self) -> Option<Write<Batch>> {
+        let write = self.core.consensus.take_write()?;
+        let lacks_cluster_id = self.keyspace().clock().cluster_id().is_none();
+        self.format.note_stored(write.entries.iter().filter_map(|entry| entry.command()), lacks_cluster_id);
+        Some(write)
+    }
+
+    /// Records that the writes from [`take_write`](Self::take_write) are durable, up to and including write `number`.
+    pub fn note_durable(&mut self, now: Time, number: u64) {
+        self.core.consensus.on_durable(now, number);
+    }
+
+    /// Returns the newest snapshot, for the event loop to write to disk. Each snapshot is returned only once.
+    pub fn snapshot_to_store(&mut self) -> Option<Snapshot> {
+        self.core.consensus.snapshot_to_store()
+    }
+
+    /// Takes a snapshot of the keyspace, for the caller to store alongside the log. Returns `None` if the caller
+    /// already got a snapshot that covers all applied entries.
+    pub fn take_snapshot(&mut self) -> Option<Snapshot> {
+        self.core.take_snapshot();
+        self.snapshot_to_store()
+    }
+}

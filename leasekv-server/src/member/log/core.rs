@@ -1,0 +1,169 @@
+//! The state that all components of a member work on: the log, the keys, and who leads.
+
+use super::batch::Batch;
+use super::log_time::LogTime;
+use super::observer::ApplyObserver;
+use super::progress::Progress;
+use super::store::{Audience, Store};
+use crate::member::options::Options;
+use crate::member::peers::handshake::DiskState;
+use crate::redis::{Keyspace, LogVersion};
+use leasekv::consensus::{Consensus, Index, LogId, Term, Time};
+use leasekv::id::Id;
+
+/// Who leads the cluster, as far as this member knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leadership {
+    /// This member leads in the given term and serves clients.
+    Leading(Term),
+    /// This member leads in the given term, but may have lost its quorum or is about to resign. New entries might never
+    /// be committed, so requests that need an entry have to wait.
+    Doubting(Term),
+    Following(Id),
+    Leaderless,
+}
+
+impl Leadership {
+    /// The term in which this member leads; `None` if it does not lead.
+    pub(crate) fn term(self) -> Option<Term> {
+        match self {
+            Leadership::Leading(term) | Leadership::Doubting(term) => Some(term),
+            Leadership::Following(_) | Leadership::Leaderless => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Core {
+    pub consensus: Consensus<Batch>,
+    pub leadership: Leadership,
+    pub store: Store,
+    pub log_time: LogTime,
+    pub progress: Progress,
+    pub options: Options,
+    pub disk: DiskState,
+}
+
+impl Core {
+    /// `keyspace` has the entries up to the beginning of the log.
+    pub(crate) fn new(consensus: Consensus<Batch>, keyspace: Keyspace, options: Options, seed: u64) -> Core {
+        let store = Store::new(keyspace, consensus.log().base().index);
+        let log_time = LogTime::new(&consensus, store.keyspace.clock(), seed);
+        let (leadership, progress) = (Leadership::Leaderless, Progress::default());
+        Core { consensus, leadership, store, log_time, progress, options, disk: DiskState::Works }
+    }
+
+    pub(crate) fn id(&self) -> Id {
+        self.consensus.members().own_id()
+    }
+
+    /// The latest time that this member has been told.
+    pub(crate) fn now(&self) -> Time {
+        self.consensus.now()
+    }
+
+    pub(crate) fn set_clock(&mut self, now: Time) {
+        self.consensus.set_clock(now);
+    }
+
+    pub(crate) fn keyspace(&self) -> &Keyspace {
+        &self.store.keyspace
+    }
+
+    pub(crate) fn keyspace_mut(&mut self) -> &mut Keyspace {
+        &mut self.store.keyspace
+    }
+
+    pub(crate) fn applied(&self) -> Index {
+        self.store.applied
+    }
+
+    pub(crate) fn last_index(&self) -> Index {
+        self.consensus.log().last_index()
+    }
+
+    /// Whether this member leads and serves clients.
+    pub(crate) fn is_leading(&self) -> bool {
+        matches!(self.leadership, Leadership::Leading(_))
+    }
+
+    /// The version of the log as of the last applied entry. [`LogTime::version`] includes a leader's later entries.
+    pub(crate) fn version(&self) -> LogVersion {
+        self.store.keyspace.clock().log_version()
+    }
+
+    /// This member's estimate of the cluster-wide time that decides when keys expire, in milliseconds.
+    pub(crate) fn log_ms(&self) -> u64 {
+        self.log_time.ms_at(self.consensus.now())
+    }
+
+    /// Whether there are committed entries that are not applied yet.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.store.applied < self.consensus.log().commit_index()
+    }
+
+    pub(crate) fn has_applied_all(&self) -> bool {
+        self.store.applied == self.consensus.log().last_index()
+    }
+
+    pub(crate) fn last_committed(&self) -> LogId {
+        let log = self.consensus.log();
+        log.id_at(log.commit_index()).expect("the log begins at a committed entry")
+    }
+
+    /// Hastens the election, because a client waits for a leader. A candidate that has this member's vote is left the
+    /// whole election timeout, because it may be far away.
+    pub(crate) fn hurry_election(&mut self) {
+        let has_voted = self.consensus.voted_for().is_some_and(|id| id != self.id());
+        if !has_voted || self.consensus.log().last().term == self.consensus.term() {
+            self.consensus.hurry_election();
+        }
+    }
+
+    /// The first entry that is not applied. It must be committed.
+    pub(crate) fn next_to_apply(&self) -> LogId {
+        self.consensus.log().id_at(self.store.applied.next()).expect("committed entries are in the log")
+    }
+
+    /// Applies the [next](Self::next_to_apply) entry, and returns the size of its requests.
+    pub(crate) fn apply(
+        &mut self,
+        audience: &mut impl Audience,
+        observer: &mut Option<Box<dyn ApplyObserver>>,
+    ) -> usize {
+        let id = self.next_to_apply();
+        let batch = self.consensus.log().entry(id.index).and_then(|entry| entry.command());
+        if let Some(batch) = batch {
+            observer.iter_mut().for_each(|it| it.before(id.index, batch));
+            self.store.apply(batch, audience);
+            observer.iter_mut().for_each(|it| it.after(id.index));
+            self.log_time.note_applied(&self.consensus, id, self.store.keyspace.clock());
+        }
+        self.store.applied = id.index;
+        batch.map_or(0, |batch| batch.requests.len())
+    }
+
+    pub(crate) fn update_log_time(&mut self, wall_ms: u64) {
+        self.log_time.update(&self.consensus, self.store.applied, self.store.keyspace.clock(), wall_ms);
+    }
+
+    pub(crate) fn compact(&mut self) {
+        self.store.compact(&mut self.consensus, self.options.log_bytes);
+    }
+
+    pub(crate) fn take_snapshot(&mut self) {
+        self.store.take_snapshot(&mut self.consensus);
+    }
+
+    /// Takes in the parts of a snapshot that have arrived. Returns whether it has replaced the keys.
+    pub(crate) fn install_snapshot(&mut self) -> bool {
+        let applied = self.store.applied;
+        self.store.install_snapshot(&mut self.consensus);
+        let has_skipped = self.store.applied != applied;
+        if has_skipped {
+            self.progress.note(self.consensus.now());
+            self.log_time.note_snapshot(&self.consensus, self.store.keyspace.clock());
+        }
+        has_skipped
+    }
+}

@@ -1,0 +1,94 @@
+//! Decides when the leader switches the log to a later version, and knows what the data directory has to hold.
+
+use ::log::info;
+
+use super::batch::Batch;
+use super::core::Core;
+use crate::redis::LogVersion;
+use leasekv::consensus::{Consensus, LogId};
+
+/// The state of a switch to a later version of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Upgrade {
+    None,
+    /// The switch is allowed, but the leader must first make sure that it has a quorum. Requests are held back
+    /// meanwhile, because they may need the new format.
+    Awaited,
+    /// This leader must append the switch now.
+    Due(LogVersion),
+}
+
+#[derive(Debug)]
+pub(crate) struct Format {
+    /// The latest version of the log format that all members can read.
+    allowed: LogVersion,
+    /// The log format version to upgrade to without waiting for every member to confirm support. A membership change
+    /// that needs a newer format sets this, so that a dead member cannot block its own replacement.
+    required: LogVersion,
+    /// The highest log format version among the entries that are on disk or on their way there.
+    stored: LogVersion,
+    /// The last cluster ID among those entries. It may not be committed.
+    stored_cluster_id: Option<u64>,
+    /// Whether the member has started without a log, which an earlier release could have written.
+    is_new: bool,
+}
+
+impl Format {
+    pub(crate) fn new(consensus: &Consensus<Batch>) -> Format {
+        let (first, is_new) = (LogVersion::FIRST, !consensus.has_log());
+        let mut format = Format { allowed: first, required: first, stored: first, stored_cluster_id: None, is_new };
+        format.note_stored(consensus.log().entries().filter_map(|(_, entry)| entry.command()), true);
+        format
+    }
+
+    pub(crate) fn allow(&mut self, latest: LogVersion) {
+        self.allowed = latest.clamp(self.required, LogVersion::LATEST);
+    }
+
+    pub(crate) fn allowed(&self) -> LogVersion {
+        self.allowed
+    }
+
+    pub(crate) fn require(&mut self, version: LogVersion) {
+        self.required = version;
+    }
+
+    /// Records batches that go to the disk. `lacks_cluster_id` says that no ID is known to be committed.
+    pub(crate) fn note_stored<'b>(&mut self, batches: impl Iterator<Item = &'b Batch>, lacks_cluster_id: bool) {
+        for batch in batches {
+            self.stored = batch.version().map_or(self.stored, |it| self.stored.max(LogVersion::new(it)));
+            if lacks_cluster_id {
+                self.stored_cluster_id = batch.cluster_id().or(self.stored_cluster_id);
+            }
+        }
+    }
+
+    /// The highest version in the log and the keys. The switch to it may not be committed yet.
+    pub(crate) fn stored(&self, core: &Core) -> LogVersion {
+        self.stored.max(core.version())
+    }
+
+    pub(crate) fn stored_cluster_id(&self) -> Option<u64> {
+        self.stored_cluster_id
+    }
+
+    /// Tells the operator that the applied `entry` has switched the log to `version`.
+    pub(crate) fn log_switch(&self, entry: LogId, version: LogVersion) {
+        let consequence = match self.is_new {
+            true => "",
+            false => ": releases that only read earlier versions can no longer use this directory",
+        };
+        info!("the log's contents have version {} from entry {entry} on{consequence}", version.number());
+    }
+
+    /// A leader is sure of its quorum if it has committed in this term, or is the only voter.
+    pub(crate) fn upgrade(&self, core: &Core) -> Upgrade {
+        if core.log_time.version() >= self.allowed {
+            Upgrade::None
+        } else if core.is_leading() && (core.consensus.is_up_to_date() || core.consensus.members().is_sole_voter()) {
+            Upgrade::Due(self.allowed)
+        } else {
+            Upgrade::Awaited
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Tracks staleness: how far, in time, this member's data may lag behind the leader's.
+
+use std::time::Duration;
+
+use super::batch::Batch;
+use leasekv::consensus::{Body, Consensus, Index, Message, Time};
+
+/// How stale a member's data may be before the member stops serving `READONLY` clients, which accept stale reads. An
+/// election takes less time than this, even on slow disks, so it does not interrupt those reads.
+const MAX_AGE: Duration = Duration::from_secs(5);
+/// How long an idle leader goes without a lease before it gets a new one, just to check that it still leads. Each check
+/// costs a log entry and a disk sync.
+const IDLE_RENEWAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(crate) struct Freshness {
+    /// The last time at which this member's keys were known to be up to date with the leader's.
+    fresh_at: Option<Time>,
+    /// The last commit index at which they were up to date, and `fresh_at` when it was new. Only a commit proves that
+    /// the leader has a quorum: an idle one goes on sending heartbeats for seconds after it has been cut off.
+    proven: Option<(Index, Time)>,
+    /// Whether the last message of a leader has said that it doubts its quorum.
+    is_leader_in_doubt: bool,
+}
+
+impl Freshness {
+    /// Call this before Raft gets a message.
+    pub(crate) fn note_message(&mut self, message: &Message<Batch>, consensus: &Consensus<Batch>) {
+        match &message.body {
+            _ if message.term < consensus.term() => {}
+            Body::Append(append) => self.is_leader_in_doubt = append.in_doubt,
+            Body::Snapshot(part) => self.is_leader_in_doubt = part.in_doubt,
+            _ => {}
+        }
+    }
+
+    /// Stops trusting the heartbeats since the last commit, if this member seems to be cut off together with its leader.
+    pub(crate) fn note_links(&mut self, reaches_majority: bool) {
+        if self.is_leader_in_doubt && !reaches_majority {
+            self.fresh_at = self.proven.map(|(_, at)| at);
+        }
+    }
+
+    /// Records when this member's data was last known to be up to date. Call this each time Raft has processed its
+    /// inputs. Set `is_behind` if some committed entries are not applied yet.
+    pub(crate) fn update(&mut self, consensus: &Consensus<Batch>, is_behind: bool) {
+        self.is_leader_in_doubt &= !consensus.is_leader();
+        let is_alone = consensus.members().is_sole_voter();
+        let heard_ago = match consensus.is_leader() {
+            true if is_alone || consensus.lease_left().is_some() => Some(Duration::ZERO),
+            // A slow commit brings no lease, but shows that this member still led when it created the entry.
+            true => consensus.log().held_since(consensus.log().commit_index()).map(|at| consensus.now().since(at)),
+            false => consensus.leader_heard_ago().filter(|_| !self.is_leader_in_doubt),
+        };
+        if let Some(ago) = heard_ago.filter(|_| !is_behind && consensus.is_up_to_date()) {
+            self.fresh_at = self.fresh_at.max(Some(consensus.now() - ago));
+            let commit = consensus.log().commit_index();
+            if consensus.is_leader() || self.proven.is_none_or(|(index, _)| index < commit) {
+                self.proven = self.fresh_at.map(|at| (commit, at));
+            }
+        }
+    }
+
+    /// Whether an idle leader is due to renew its lease. The renewal shows whether this member still leads.
+    pub(crate) fn must_renew(&self, consensus: &Consensus<Batch>) -> bool {
+        !consensus.members().is_sole_voter()
+            && self.fresh_at.is_some_and(|at| consensus.now().since(at) >= IDLE_RENEWAL)
+    }
+
+    /// Whether this member has been up to date at some time since its start.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.fresh_at.is_some()
+    }
+
+    pub(crate) fn is_fresh(&self, consensus: &Consensus<Batch>, now: Time) -> bool {
+        self.staleness(consensus, now).is_some_and(|age| age <= MAX_AGE)
+    }
+
+    /// How stale this member's data may be; `None` if the member has not caught up since it started.
+    ///
+    /// An idle leader renews its lease only every few seconds, so it cannot prove that its data is current. It still
+    /// reports zero, unless a renewal is overdue or it suspects that it has lost its quorum.
+    pub(crate) fn staleness(&self, consensus: &Consensus<Batch>, now: Time) -> Option<Duration> {
+        let age = self.fresh_at.map(|at| now.since(at))?;
+        let has_no_doubt = consensus.is_leader() && !consensus.doubts_quorum();
+        let timeout = IDLE_RENEWAL + consensus.options().timing.quorum_doubt;
+        match has_no_doubt && age < timeout {
+            true => Some(Duration::ZERO),
+            false => Some(age),
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Estimates the cluster-wide time that decides when keys expire.
+//!
+//! The leader puts a timestamp into each log entry. For another member, the time is the last entry's timestamp plus the
+//! time since that entry has arrived. This is late by the entry's delay, and never early: a member cannot tell a delayed
+//! entry from its own clock having gained, so any rule that is less late can end a lock too soon.
+//!
+//! A member that has restarted does not know the age of its entries. Until it gets a new one, it takes the lowest of
+//! its own time of day and its peers' [reports](TimeReport).
+
+use std::collections::BTreeMap;
+
+use super::batch::{Batch, Record};
+use crate::member::peers::Peers;
+use crate::member::peers::handshake::TimeReport;
+use crate::redis::LogVersion;
+use crate::redis::keyspace::clock::Clock;
+use leasekv::consensus::{Consensus, Index, LogId, Term, Time};
+use leasekv::id::Id;
+
+/// The tolerance for comparing two clocks. Readings are whole milliseconds, so rounding alone can make them differ.
+const ROUNDING_MS: u64 = 1;
+/// A wall-clock adjustment larger than this counts as a jump. If any key has a TTL, the leader writes its new
+/// wall-clock time to the log at once, without waiting for a client's write.
+const JUMP_MS: u64 = 1_000;
+
+/// A clock's reading, and the monotonic time at which it was taken.
+#[derive(Clone, Copy, Debug, Default)]
+struct Reading {
+    ms: u64,
+    at: Time,
+}
+
+impl Reading {
+    /// Extrapolates this reading to `now`, by adding the time since it was taken.
+    fn ms_at(self, now: Time) -> u64 {
+        let passed = now.since(self.at).as_millis();
+        self.ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
+    }
+}
+
+/// The entry from which a member counts the time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Anchor {
+    term: Term,
+    /// The entry's timestamp, and when it arrived.
+    reading: Reading,
+    /// Whether the entry was read from disk. It then counts as having arrived at the start, but may be much older.
+    is_restored: bool,
+}
+
+/// A member's estimate of the cluster-wide time that decides when keys expire. Each log entry carries a timestamp.
+/// Between entries, the member adds the time that has passed locally.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LogTime {
+    /// The clock by which keys expire, which only log entries advance. Its value as of the last applied entry; on a
+    /// leader, as of the last appended entry.
+    clock: Clock,
+    /// The last applied entry that has a timestamp, or the snapshot that covers it.
+    anchor: Anchor,
+    /// The term in which this member leads, and the time from which it counts; `None` if it does not lead.
+    leading: Option<(Term, Reading)>,
+    /// This machine's wall-clock time.
+    wall_clock: Reading,
+    /// The peers' reports, and when they arrived. They are kept up to date only while `anchor` is restored.
+    reports: Vec<(TimeReport, Time)>,
+    /// The last log entry that this member restored from disk at startup.
+    restored: LogId,
+    /// For each peer, the last log index that it may have reloaded from disk in a restart. A peer cannot learn the time
+    /// for key expiry from a reloaded entry, whose age is unknown. So it needs an entry after this index.
+    ///
+    /// The leader sets this to its own last index when it is elected, and again when the peer disconnects.
+    restored_by_peers: BTreeMap<Id, Index>,
+    /// The random ID that the cluster gets if this member logs the switch to version 5.
+    new_cluster_id: u64,
+}
+
+impl LogTime {
+    /// `clock` is that of the keys, which the log's base has left.
+    pub(crate) fn new(consensus: &Consensus<Batch>, clock: Clock, new_cluster_id: u64) -> LogTime {
+        let reading = Reading { ms: clock.ms(), at: consensus.now() };
+        let anchor = Anchor { term: consensus.log().base().term, reading, is_restored: true };
+        LogTime { anchor, restored: consensus.log().last(), new_cluster_id, ..LogTime::default() }
+    }
+
+    /// The current version of the log format. A leader switches to a new version when it appends the upgrade entry, a
+    /// follower when it applies that entry.
+    pub(crate) fn version(&self) -> LogVersion {
+        self.clock.log_version()
+    }
+
+    /// Estimates the cluster-wide time at `now`, in milliseconds. This time decides when keys expire.
+    pub(crate) fn ms_at(&self, now: Time) -> u64 {
+        match self.leading {
+            _ if !self.version().has_own_clock() => self.wall_clock.ms_at(now),
+            Some((_, reading)) => reading.ms_at(now).max(self.clock.ms()),
+            None => self.count_from(self.anchor, now),
+        }
+    }
+
+    fn count_from(&self, anchor: Anchor, now: Time) -> u64 {
+        let least_ms = anchor.reading.ms_at(now);
+        if !anchor.is_restored {
+            return least_ms;
+        }
+        let by_time_of_day = |reading: Reading| self.clock.to_log_ms(reading.ms_at(now));
+        let reported = self.reports.iter().map(|&(report, at)| match report {
+            TimeReport::Counted { term, ms } if term == anchor.term.0 => Reading { ms, at }.ms_at(now),
+            // Each leader may be late by its own amount, so a count from another term could be ahead.
+            TimeReport::Counted { .. } => least_ms,
+            TimeReport::TimeOfDay { unix_ms } => by_time_of_day(Reading { ms: unix_ms, at }),
+        });
+        reported.fold(by_time_of_day(self.wall_clock), u64::min).max(least_ms)
+    }
+
+    /// What this member can tell a peer about the time. `clock` is the keys' clock as of the index `applied`.
+    pub(crate) fn report(&self, now: Time, consensus: &Consensus<Batch>, applied: Index, clock: Clock) -> TimeReport {
+        let (clock, anchor) = self.at_end_of_log(consensus, applied, clock);
+        match anchor.is_restored || !clock.log_version().has_own_clock() {
+            true => TimeReport::TimeOfDay { unix_ms: self.wall_clock.ms_at(now) },
+            false => TimeReport::Counted { term: anchor.term.0, ms: anchor.reading.ms_at(now) },
+        }
+    }
+
+    pub(crate) fn note_reports(&mut self, peers: &Peers) {
+        if self.anchor.is_restored {
+            self.reports = peers.time_reports().collect();
+        }
+    }
+
+    /// The age of the timestamp in a leader's last entry, in milliseconds.
+    pub(crate) fn ms_since_stamp(&self, now: Time) -> u64 {
+        self.ms_at(now).saturating_sub(self.clock.ms())
+    }
+
+    /// Whether this machine's wall clock has jumped. A leader should then write the new time to the log soon, because
+    /// commands such as `EXPIREAT` take the Unix time from the log, not from the local clock.
+    pub(crate) fn has_wall_clock_jumped(&self, now: Time) -> bool {
+        self.is_wall_clock_off(now, JUMP_MS)
+    }
+
+    /// Whether the local wall clock differs by more than `tolerated_ms` from the Unix time according to the log. That
+    /// time is the last wall-clock reading that a leader has logged (`Record::WallClock`), plus the time since then.
+    fn is_wall_clock_off(&self, now: Time, tolerated_ms: u64) -> bool {
+        let replicated_ms = self.clock.to_unix_ms(self.ms_at(now));
+        self.version().has_own_clock() && replicated_ms.abs_diff(self.wall_clock.ms_at(now)) > tolerated_ms
+    }
+
+    /// `clock` includes the timestamp of `entry`.
+    fn anchor_at(&self, entry: LogId, clock: Clock, consensus: &Consensus<Batch>) -> Anchor {
+        let at = consensus.log().held_since(entry.index).expect("the entry is in the log");
+        Anchor { term: entry.term, reading: Reading { ms: clock.ms(), at }, is_restored: entry <= self.restored }
+    }
+
+    /// The clock and the anchor as they would be if all entries were applied.
+    fn at_end_of_log(&self, consensus: &Consensus<Batch>, applied: Index, mut clock: Clock) -> (Clock, Anchor) {
+        let mut anchor = self.anchor;
+        // Entries that a snapshot has just replaced are skipped.
+        let first = applied.max(consensus.log().base().index).next();
+        for (index, entry) in (first.0..).map(Index).zip(consensus.log().entries_from(first)) {
+            if let Some(batch) = entry.command() {
+                batch.update_clock(&mut clock);
+                anchor = self.anchor_at(LogId { term: entry.term, index }, clock, consensus);
+            }
+        }
+        (clock, anchor)
+    }
+
+    /// Builds a timestamped log entry from `writes`. If needed, the entry starts with records that:
+    ///
+    /// - upgrade the log format to `version`, and give the cluster its random ID;
+    /// - hold this machine's wall-clock time, if the Unix time according to the log differs from it.
+    ///
+    /// `record` is a further record for the entry.
+    pub(crate) fn stamp(&mut self, now: Time, version: LogVersion, record: Option<Record>, writes: &[u8]) -> Batch {
+        let mut requests = Vec::new();
+        if version > self.version() {
+            self.clock.advance_to(self.ms_at(now));
+            self.clock.upgrade_to(version.number());
+            self.leading = self.leading.map(|(term, _)| (term, Reading { ms: self.clock.ms(), at: now }));
+            Record::Version(version.number()).pack(&mut requests);
+            if version.has_cluster_id() && self.clock.cluster_id().is_none() {
+                Record::ClusterId(self.new_cluster_id).pack(&mut requests);
+            }
+        }
+        if self.is_wall_clock_off(now, ROUNDING_MS) {
+            Record::WallClock(self.wall_clock.ms_at(now)).pack(&mut requests);
+        }
+        record.inspect(|record| record.pack(&mut requests));
+        let batch = Batch {
+            at_ms: self.ms_at(now),
+            requests: match requests.is_empty() {
+                true => writes.into(),
+                false => [&requests, writes].concat().into(),
+            },
+        };
+        batch.update_clock(&mut self.clock);
+        batch
+    }
+
+    /// Records that `peer` has disconnected. If it restarts, it loses track of the cluster-wide time, and needs the
+    /// timestamp of a new log entry.
+    pub(crate) fn note_disconnect(&mut self, consensus: &Consensus<Batch>, peer: Id) {
+        self.restored_by_peers.insert(peer, consensus.log().last_index());
+    }
+
+    /// Whether some follower may have lost track of the cluster-wide time in a restart, and still needs the timestamp
+    /// of a new log entry. Always `false` unless this member leads.
+    pub(crate) fn has_uninformed_peer(&self, consensus: &Consensus<Batch>) -> bool {
+        let is_uninformed = |(peer, matched)| Some(&matched) <= self.restored_by_peers.get(&peer);
+        self.version().has_own_clock() && consensus.match_indices().any(is_uninformed)
+    }
+
+    /// Records the local wall-clock time, `wall_ms`. A newly elected leader also scans its
+    /// unapplied entries, so that its timestamps continue from the last one in the log.
+    ///
+    /// `clock` is the keyspace's expiry clock as of `applied`, the last applied index.
+    pub(crate) fn update(&mut self, consensus: &Consensus<Batch>, applied: Index, clock: Clock, wall_ms: u64) {
+        let now = consensus.now();
+        self.wall_clock = Reading { ms: wall_ms, at: now };
+        if consensus.is_leader() && self.leading.is_some_and(|(term, _)| term == consensus.term()) {
+            return;
+        }
+        (self.leading, self.clock) = (None, clock);
+        if consensus.is_leader() {
+            let peers = consensus.members().peers().iter();
+            self.restored_by_peers = peers.map(|peer| (*peer, consensus.log().last_index())).collect();
+            let anchor;
+            (self.clock, anchor) = self.at_end_of_log(consensus, applied, clock);
+            self.leading = Some((consensus.term(), Reading { ms: self.count_from(anchor, now), at: now }));
+        }
+    }
+
+    /// Records that the leader's snapshot, which has `clock`, was just installed.
+    pub(crate) fn note_snapshot(&mut self, consensus: &Consensus<Batch>, clock: Clock) {
+        let reading = Reading { ms: clock.ms(), at: consensus.now() };
+        self.anchor = Anchor { term: consensus.log().base().term, reading, is_restored: false };
+    }
+
+    /// Records that `entry` was just applied, and has left the keys with `clock`.
+    pub(crate) fn note_applied(&mut self, consensus: &Consensus<Batch>, entry: LogId, clock: Clock) {
+        self.anchor = self.anchor_at(entry, clock, consensus);
+        if self.leading.is_none() {
+            self.clock = clock;
+        }
+    }
+}

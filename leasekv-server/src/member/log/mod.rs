@@ -1,0 +1,33 @@
+//! The replicated log, and the keys that its entries give. Nothing here knows of clients.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | [`batch`] | the command in a log entry: the requests of one iteration |
+//! | `observer` | lets the driver follow which entry is being applied |
+//! | `store` | the keyspace with all applied entries, and its snapshots |
+//! | `log_time` | an estimate of the cluster-wide time that decides when keys expire |
+//! | `progress` | measures how long requests have waited for a commit |
+//! | `core` | the state that all components work on: the log, the keys, and who leads |
+//! | `format` | decides when the log switches to a later version |
+//! | `freshness` | how far this member's keys may be behind the leader's |
+//! | `reads` | decides when a read may run |
+
+pub mod batch;
+mod core;
+mod format;
+mod freshness;
+mod log_time;
+mod observer;
+mod progress;
+mod reads;
+mod store;
+
+pub(super) use self::core::{Core, Leadership};
+pub use batch::Batch;
+pub(super) use format::{Format, Upgrade};
+pub(super) use freshness::Freshness;
+pub use observer::ApplyObserver;
+pub(super) use progress::{LONGEST_STEP, Progress};
+pub(super) use reads::{Reads, is_confirmed};
+pub(super) use store::{Audience, Words, run_each};
+pub use store::{Checkpoint, run_without_replies};

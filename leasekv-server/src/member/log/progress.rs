@@ -1,0 +1,77 @@
+//! Measures how long requests have waited for a commit, on both routes.
+//!
+//! A request must not time out while the log makes progress, while members are busy with a long command, or because this
+//! process was frozen.
+
+use std::mem::{replace, take};
+use std::time::Duration;
+
+use leasekv::consensus::Time;
+
+/// A longer time between two turns means that the process was frozen or busy, which says nothing about the others.
+pub(crate) const LONGEST_STEP: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// The time from which waiting counts at the earliest.
+    at: Time,
+    /// The time of the last turn, if requests were waiting then.
+    awaited_at: Option<Time>,
+    /// Whether another member has been busy with a long command or message since the last turn.
+    has_excuse: bool,
+}
+
+impl Progress {
+    /// Lets the wait for a commit count from `at` at the earliest.
+    pub(crate) fn note(&mut self, at: Time) {
+        self.at = self.at.max(at);
+    }
+
+    pub(crate) fn note_peer_busy(&mut self) {
+        self.has_excuse = true;
+    }
+
+    /// Call this in each turn, before timeouts are handled. `is_awaited` says that requests wait for the log.
+    pub(crate) fn note_turn(&mut self, now: Time, is_awaited: bool) {
+        let has_excuse = take(&mut self.has_excuse);
+        match replace(&mut self.awaited_at, is_awaited.then_some(now)) {
+            Some(last) if !has_excuse => self.note(now.min(self.at + now.since(last).saturating_sub(LONGEST_STEP))),
+            _ => self.note(now),
+        }
+    }
+
+    /// The time at which a request that arrived at `arrived_at` has waited for `timeout`.
+    pub(crate) fn timeout_at(&self, arrived_at: Time, timeout: Duration) -> Time {
+        arrived_at.max(self.at) + timeout
+    }
+
+    /// When the next turn is needed, so that a pause is not taken for a freeze.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.awaited_at.map(|at| at + LONGEST_STEP)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: u64) -> Time {
+        Time::ZERO + Duration::from_secs(second)
+    }
+
+    #[test]
+    fn a_wait_begins_again_with_progress_or_an_excuse_and_pauses_during_a_freeze() {
+        let mut progress = Progress::default();
+        let timeout_at = |progress: &Progress| progress.timeout_at(at(2), Duration::from_secs(10));
+        (2..=5).for_each(|second| progress.note_turn(at(second), true));
+        assert_eq!((timeout_at(&progress), progress.deadline()), (at(12), Some(at(6))));
+        progress.note_turn(at(66), true);
+        assert_eq!(timeout_at(&progress), at(72), "the freeze counts as one second");
+        progress.note_peer_busy();
+        progress.note_turn(at(67), true);
+        assert_eq!(timeout_at(&progress), at(77));
+        progress.note(at(68));
+        progress.note_turn(at(68), false);
+        assert_eq!((timeout_at(&progress), progress.deadline()), (at(78), None));
+    }
+}

@@ -1,0 +1,299 @@
+//! The member's state machine: applies log entries to the keyspace, and takes snapshots to compact the log.
+//!
+//! A snapshot is a copy-on-write clone of the keyspace, held in memory. This module does not write it to disk.
+
+use std::sync::Arc;
+
+use ::log::{Level, info, log};
+use smallvec::SmallVec;
+
+use super::batch::{Batch, Record};
+use crate::redis::database::split_prefix;
+use crate::redis::keyspace::PREFETCHED_REQUESTS;
+use crate::redis::keyspace::observing::Flush;
+use crate::redis::keyspace::outcome::Part;
+use crate::redis::packed::unpack_with;
+use crate::redis::{Frozen, Keyspace, Protocol, Reply, Spec, find_write, unpack};
+use leasekv::consensus::snapshot::{Restorable, SnapshotState};
+use leasekv::consensus::{Compactor, Consensus, Index};
+use leasekv::stored::codec;
+use leasekv::stored::opening::Recoverable;
+
+/// The divisor for the size of the in-memory log: it may always grow to 1/16 of the keyspace's size. The larger
+/// a snapshot is, the further a follower may thus fall behind before it needs one.
+const SHARE_OF_KEYS: usize = 16;
+/// While the keyspace has never been larger than this, its snapshots are not worth freeing early.
+const SMALL_KEYSPACE_BYTES: usize = 128 << 10;
+
+/// A member's keys after a log entry that asks all members to keep them, so that they can be compared.
+#[derive(Debug)]
+pub struct Checkpoint {
+    /// The number that was passed to [`Member::request_checkpoint`](crate::member::Member::request_checkpoint).
+    pub id: u64,
+    pub index: Index,
+    pub keys: Frozen,
+}
+
+/// Those who want to know what an entry does. A reply arises while its request runs, so they run their own requests.
+pub(crate) trait Audience {
+    fn begin_entry(&mut self) {}
+
+    /// May run some requests at the beginning of an entry's `writes`. Returns their length.
+    fn run_first<'r>(&'r mut self, _: &mut Keyspace, _writes: &'r [u8]) -> usize {
+        0
+    }
+
+    /// Is shown each other write before it is run, and returns whether it has dealt with it.
+    fn intercept(&mut self, _: &mut Keyspace, _: &Spec, _args: &[&[u8]]) -> bool {
+        false
+    }
+
+    fn end_entry(&mut self, _: &mut Keyspace) {}
+}
+
+impl Audience for () {}
+
+/// The Raft state machine: the keyspace and its snapshots.
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub keyspace: Keyspace,
+    /// The index of the last entry that was applied to the keyspace.
+    pub applied: Index,
+    /// The last checkpoint that was applied, until the driver takes it.
+    pub checkpoint: Option<Checkpoint>,
+    compactor: Compactor<Keyspace>,
+    /// Whether the keyspace has ever exceeded [`SMALL_KEYSPACE_BYTES`].
+    has_been_large: bool,
+}
+
+impl Store {
+    /// Creates the store at startup. `applied` is the index of the last log entry applied to `keyspace`.
+    pub(crate) fn new(mut keyspace: Keyspace, applied: Index) -> Store {
+        // An earlier process has logged those of the replay.
+        keyspace.take_flushes();
+        Store { keyspace, applied, checkpoint: None, compactor: Compactor::default(), has_been_large: false }
+    }
+
+    /// Applies the batch of the next entry.
+    pub(crate) fn apply(&mut self, batch: &Batch, audience: &mut impl Audience) {
+        let index = self.applied.next();
+        audience.begin_entry();
+        run_batch(&mut self.keyspace, batch, audience);
+        audience.end_entry(&mut self.keyspace);
+        self.log_flushes(index);
+        if let Some(id) = batch.checkpoint() {
+            self.checkpoint = Some(Checkpoint { id, index, keys: self.keyspace.freeze() });
+        }
+    }
+
+    /// Names the flushes in the entry `index`, which was just applied.
+    fn log_flushes(&mut self, index: Index) {
+        for Flush { database, keys } in self.keyspace.take_flushes() {
+            let command = database.map_or("FLUSHALL".to_owned(), |number| format!("FLUSHDB of database {number}"));
+            log!(
+                if keys > 0 { Level::Warn } else { Level::Info },
+                "entry {index} has run {command}, keys removed: {keys}. `--dump --until {index}` gives the keys from before"
+            );
+        }
+    }
+
+    /// Keeps the in-memory log short: frees a little of the old entries, old snapshots and deleted collections. Takes a
+    /// snapshot only if a follower needs one, because writes must copy the data that they share with it.
+    ///
+    /// `log_bytes` is the size to which the log is trimmed. With a large keyspace, more is kept: see `SHARE_OF_KEYS`.
+    pub(crate) fn compact(&mut self, consensus: &mut Consensus<Batch>, log_bytes: usize) {
+        let limit = log_bytes.max(self.keyspace.bytes() / SHARE_OF_KEYS);
+        if self.compactor.is_needed(consensus) {
+            self.take_snapshot(consensus);
+        }
+        // Removing the parts of an unfinished outcome would free nothing, and a follower may still need them.
+        let parts = self.keyspace.parts_mut().len() as u64;
+        let through = Index(self.applied.0.saturating_sub(parts));
+        self.compactor.compact_through(consensus, through, limit);
+        // An outdated snapshot holds the old value of each key that has changed since.
+        self.has_been_large |= self.keyspace.bytes() > SMALL_KEYSPACE_BYTES;
+        if self.has_been_large && self.applied > consensus.snapshot_last().index {
+            self.compactor.release_snapshot(consensus);
+        }
+        self.keyspace.free_some();
+    }
+
+    /// Whether [`compact`](Self::compact) has deleted keys or an old snapshot to free.
+    pub(crate) fn has_garbage(&self) -> bool {
+        self.keyspace.has_garbage() || self.has_been_large && self.compactor.has_unused_copy()
+    }
+
+    /// Takes a snapshot of the present keyspace, unless no entry was applied since the last one.
+    pub(crate) fn take_snapshot(&mut self, consensus: &mut Consensus<Batch>) {
+        if self.applied > consensus.snapshot_last().index {
+            let state = self.compactor.copy(&self.keyspace);
+            self.compactor.set_snapshot(consensus, self.applied, state);
+        }
+    }
+
+    /// Decodes the parts of a snapshot that have arrived from the leader. After the last part, the snapshot replaces
+    /// the keyspace and the log.
+    pub(crate) fn install_snapshot(&mut self, consensus: &mut Consensus<Batch>) {
+        if let Some(mut old) = self.compactor.install(consensus, &mut self.keyspace) {
+            let last = consensus.snapshot_last();
+            info!("a snapshot through {last} has replaced the log");
+            self.keyspace.take_local_state(&mut old);
+            self.applied = last.index;
+        }
+    }
+}
+
+/// Runs the requests of a batch without sending replies.
+///
+/// The parts of an outcome are collected, and run with the last one. A leader appends nothing between its parts. So any
+/// other batch is a later leader's, and discards the parts so far.
+pub fn run_without_replies(keyspace: &mut Keyspace, batch: &Batch) {
+    run_batch(keyspace, batch, &mut ());
+}
+
+fn run_batch(keyspace: &mut Keyspace, batch: &Batch, audience: &mut impl Audience) {
+    set_clock(keyspace, batch);
+    let mut parts = std::mem::take(keyspace.parts_mut());
+    match batch.part() {
+        None => {
+            let writes = batch.writes();
+            let done = audience.run_first(keyspace, writes);
+            run_writes(keyspace, &writes[done..], audience);
+        }
+        Some((Record::Part(0), first)) => keyspace.parts_mut().push(first),
+        Some((Record::Part(earlier), part)) if earlier == parts.len() as u64 => {
+            parts.push(part);
+            *keyspace.parts_mut() = parts;
+        }
+        Some((Record::LastPart(earlier), last)) if earlier == parts.len() as u64 => {
+            parts.push(last);
+            run_parts(keyspace, parts, audience);
+        }
+        // An operator has dropped an earlier part.
+        Some(_) => {}
+    }
+}
+
+fn run_parts(keyspace: &mut Keyspace, parts: Vec<Part>, audience: &mut impl Audience) {
+    // The bytes that are not run yet: a command can span any number of parts.
+    let mut pending = Vec::new();
+    for part in parts {
+        pending.extend_from_slice(part.bytes());
+        let used = run_writes(keyspace, &pending, audience);
+        pending.drain(..used);
+    }
+}
+
+/// Runs the complete requests at the beginning of `writes`, and returns their length.
+fn run_writes<'r>(keyspace: &mut Keyspace, writes: &'r [u8], audience: &mut impl Audience) -> usize {
+    let mut rest = writes;
+    let next = |words: &mut Words<'r>| {
+        let start = words.len();
+        loop {
+            rest = unpack_with(rest, |word| words.push(word))?;
+            if let Some(spec) = find_write(split_prefix(&words[start..]).1[0]) {
+                return Some((spec, ()));
+            }
+            words.truncate(start);
+        }
+    };
+    let mut discarded = Vec::new();
+    run_each(keyspace, next, |keyspace, spec, args, ()| {
+        if !audience.intercept(keyspace, spec, args) {
+            discarded.clear();
+            keyspace.write(spec, args, &mut Reply::new(Protocol::Resp2, &mut discarded));
+        }
+    });
+    writes.len() - rest.len()
+}
+
+/// Advances the clock by which keys expire to the batch's timestamp. The batch may also carry a new version of the log
+/// format or the leader's wall-clock time, both of which are stored with that clock.
+fn set_clock(keyspace: &mut Keyspace, batch: &Batch) {
+    let mut clock = keyspace.clock();
+    batch.update_clock(&mut clock);
+    keyspace.set_clock(clock);
+}
+
+/// The words of several requests, one after the other.
+pub(crate) type Words<'r> = SmallVec<[&'r [u8]; 4 * PREFETCHED_REQUESTS]>;
+
+/// Calls `run` for each request, in order. `next` appends the words of a request, and returns its command. Prefetches
+/// the keys of several requests at a time, so that their cache misses overlap.
+pub(crate) fn run_each<'r, W>(
+    keyspace: &mut Keyspace,
+    mut next: impl FnMut(&mut Words<'r>) -> Option<(&'static Spec, W)>,
+    mut run: impl FnMut(&mut Keyspace, &'static Spec, &[&'r [u8]], &W),
+) {
+    let (mut words, mut some) = (Words::new(), SmallVec::<[_; PREFETCHED_REQUESTS]>::new());
+    loop {
+        while some.len() < PREFETCHED_REQUESTS
+            && let start = words.len()
+            && let Some((spec, waiting)) = next(&mut words)
+        {
+            some.push((spec, start..words.len(), waiting));
+        }
+        keyspace.prefetch_requests(some.iter().map(|(spec, range, _)| (*spec, &words[range.clone()])));
+        for (spec, range, waiting) in &some {
+            run(keyspace, spec, &words[range.clone()], waiting);
+        }
+        if some.len() < PREFETCHED_REQUESTS {
+            return;
+        }
+        some.clear();
+        words.clear();
+    }
+}
+
+impl SnapshotState for Frozen {
+    fn item_count(&self) -> u64 {
+        Frozen::end_number(self)
+    }
+
+    fn free_some(&mut self) -> bool {
+        Frozen::free_some(self)
+    }
+
+    fn encode_part(&self, start: u64, max_bytes: usize) -> (Vec<u8>, u64) {
+        Frozen::encode_chunk(self, start, max_bytes)
+    }
+}
+
+impl Restorable for Keyspace {
+    fn snapshot_state(&self) -> Arc<dyn SnapshotState> {
+        Arc::new(self.freeze())
+    }
+
+    fn empty(&self) -> Keyspace {
+        Keyspace::new(self.seed())
+    }
+
+    fn load_part(&mut self, items: &[u8]) -> Result<(), String> {
+        Keyspace::load_chunk(self, items)
+    }
+}
+
+impl Recoverable<Batch> for Keyspace {
+    fn ends_with_whole_item(items: &[u8]) -> bool {
+        let mut rest = items;
+        while !rest.is_empty() {
+            match unpack(rest) {
+                Ok((_, after)) => rest = after,
+                Err(_) => return false,
+            }
+        }
+        true
+    }
+
+    fn commit_index(metadata: &[u8]) -> Result<Option<Index>, String> {
+        // `metadata` is empty if the log was written by a release that does not store the commit index.
+        match metadata.is_empty() {
+            true => Ok(Some(Index::ZERO)),
+            false => codec::read_index(metadata).map(Some),
+        }
+    }
+
+    fn apply(&mut self, batch: &Batch) {
+        run_without_replies(self, batch);
+    }
+}

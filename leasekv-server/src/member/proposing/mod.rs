@@ -1,0 +1,14 @@
+//! How the leader turns the requests of both routes into log entries.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `space` | decides whether writes have room in memory and on the disks |
+//! | `trying` | runs scripts and other costly requests before they are logged |
+//! | `proposer` | decides when the leader creates a log entry, and what it holds |
+
+mod proposer;
+mod space;
+mod trying;
+
+pub(super) use proposer::{Agenda, Proposer, Step, has_queued};
+pub(super) use space::Space;

@@ -1,0 +1,261 @@
+//! Creates log entries from the clients' requests that were gathered since the last entry.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::space::Space;
+use super::trying::try_group;
+use crate::member::clients::{Group, Load, Requests};
+use crate::member::forwarding::Inbox;
+use crate::member::log::batch::Record;
+use crate::member::log::{Core, Leadership, Upgrade};
+use crate::redis::LogVersion;
+use leasekv::consensus::{Index, Time};
+
+/// The minimum interval between log entries that only make keys expire. An idle leader appends such entries because
+/// keys expire by the timestamps in the log, not by each member's clock.
+const EXPIRY_INTERVAL_MS: u64 = 100;
+/// The interval between log entries that only tell the time to a peer that may have restarted.
+const TIMESTAMP_INTERVAL_MS: u64 = 1_000;
+/// The age from which an entry's timestamp misleads a member that receives it.
+const OLD_ENTRY_MS: u64 = 200;
+
+/// What the member's other components have to say about the next entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Agenda {
+    pub upgrade: Upgrade,
+    /// Whether the next leader needs an entry with the current time.
+    pub must_inform_successor: bool,
+    /// Whether the lease needs an entry: for clients that are reading, or to show that an idle leader has a quorum.
+    pub must_renew: bool,
+    /// Whether reads may run without an entry.
+    pub may_read: bool,
+    /// Whether the driver has taken any long replies, so that a trial may add more.
+    pub may_try: bool,
+}
+
+impl Agenda {
+    fn may_propose(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
+        let may_lead_on = match core.leadership {
+            Leadership::Leading(_) => self.upgrade != Upgrade::Awaited,
+            Leadership::Doubting(_) => self.must_inform_successor,
+            Leadership::Following(_) | Leadership::Leaderless => false,
+        };
+        let next_bytes = requests.gathered().front().map_or(0, Group::bytes) + inbox.bytes();
+        let max_in_flight = match next_bytes >= core.options.entry_bytes {
+            true => core.options.max_full_in_flight,
+            false => core.options.max_in_flight,
+        };
+        may_lead_on && requests.unfinished().is_none() && requests.proposed().len() < max_in_flight
+    }
+
+    /// Whether an idle leader has a reason to append an entry. One reason is to free the parts of an outcome that an
+    /// earlier leader has left unfinished.
+    fn needs_empty_entry(self, core: &Core) -> bool {
+        self.must_renew || self.must_inform_successor || must_log_time(core) || core.store.keyspace.has_parts()
+    }
+
+    /// Whether the leader has something to propose without further input.
+    pub(crate) fn is_urgent(self, core: &Core, requests: &Requests, inbox: &Inbox) -> bool {
+        // Requests are left over if long reads have used up the last turn.
+        let has_leftovers = has_queued(requests, inbox) && core.has_applied_all();
+        (matches!(self.upgrade, Upgrade::Due(_)) || has_leftovers) && self.may_propose(core, requests, inbox)
+    }
+
+    /// The time at which this leader must wake up and create an entry to expire keys. `None` if no key has a TTL, this
+    /// member is not the leader, requests are waiting, or a log format upgrade is pending.
+    pub(crate) fn next_expiry_wakeup(self, core: &Core, requests: &Requests, inbox: &Inbox) -> Option<Time> {
+        // Queued requests may wait for their trial. No entry can pass them, and theirs will have the time.
+        let is_idle = !requests.has_proposed() && !has_queued(requests, inbox);
+        let at_ms =
+            next_timestamp_ms(core).filter(|_| core.is_leading() && self.upgrade != Upgrade::Awaited && is_idle)?;
+        Some(core.consensus.now() + Duration::from_millis(at_ms.saturating_sub(core.log_ms())))
+    }
+}
+
+/// What the leader does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// It appends the next part of a large outcome.
+    AppendPart,
+    /// It appends one group of requests, or an entry without any.
+    Append,
+    /// It serves the queued requests, which are all reads.
+    Read,
+    Rest,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Proposer {
+    /// Whether to propose a log entry even without writes. This is set in two cases:
+    /// - A read has found an expired key, and only applying an entry can remove the key.
+    /// - A membership change must know which followers are alive, and a new entry makes them respond.
+    pub needs_entry: bool,
+    /// The number of a checkpoint that this leader has to log.
+    checkpoint_wanted: Option<u64>,
+    /// Whether a link has opened since the last turn, or the leadership has changed.
+    may_send_old_entries: bool,
+}
+
+impl Proposer {
+    /// Returns whether the checkpoint can be logged.
+    pub(crate) fn request_checkpoint(&mut self, id: u64, core: &Core) -> bool {
+        let can_log = core.is_leading() && core.log_time.version().has_checkpoints();
+        self.checkpoint_wanted = can_log.then_some(id);
+        can_log
+    }
+
+    pub(crate) fn note_link_opened(&mut self) {
+        self.may_send_old_entries = true;
+    }
+
+    pub(crate) fn note_leadership_changed(&mut self) {
+        (self.needs_entry, self.checkpoint_wanted) = (false, None);
+        self.may_send_old_entries = true;
+    }
+
+    pub(crate) fn next_step(
+        &self,
+        agenda: Agenda,
+        core: &Core,
+        requests: &Requests,
+        inbox: &Inbox,
+        space: &Space,
+    ) -> Step {
+        let window = core.options.max_full_in_flight as u64;
+        if requests.unfinished().is_some_and(|last| last.index.0 < core.store.applied.0 + window) {
+            return Step::AppendPart;
+        }
+        if !agenda.may_propose(core, requests, inbox) {
+            return Step::Rest;
+        }
+        let has_work = |group: &Group| !group.writes.is_empty() || space.needs_trial(group.load(), core, requests);
+        let changes_something = requests.gathered().iter().any(has_work)
+            || !inbox.is_empty()
+            || self.needs_entry
+            || self.checkpoint_wanted.is_some()
+            || matches!(agenda.upgrade, Upgrade::Due(_));
+        let has_reads = !requests.gathered().is_empty();
+        if changes_something {
+            Step::Append
+        } else if requests.has_proposed() {
+            // Reads and questions wait for the entries in flight, which may bring a lease.
+            Step::Rest
+        } else if has_reads && !agenda.may_read || inbox.has_question_after(core.consensus.log().last_index()) {
+            // Only a later entry can confirm them.
+            Step::Append
+        } else if has_reads {
+            Step::Read
+        } else if agenda.needs_empty_entry(core) {
+            Step::Append
+        } else {
+            Step::Rest
+        }
+    }
+
+    /// Carries out [`Step::Append`]. Returns `false` if the requests have to wait for their trial.
+    ///
+    /// `clock` is read again after a trial, which can take seconds.
+    pub(crate) fn append(
+        &mut self,
+        agenda: Agenda,
+        core: &mut Core,
+        requests: &mut Requests,
+        inbox: &mut Inbox,
+        space: &Space,
+        clock: &impl Fn() -> Time,
+    ) -> bool {
+        let now = core.consensus.now();
+        // An upgrade has an entry of its own, because the new format decides how requests are logged.
+        let own_bytes = requests.gathered().front().map_or(0, Group::bytes);
+        let (version, (has_own, parcels, forwarded)) = match agenda.upgrade {
+            Upgrade::Due(version) => (version, (false, 0, Load::default())),
+            Upgrade::None | Upgrade::Awaited => (LogVersion::FIRST, inbox.plan(own_bytes, core.options.entry_bytes)),
+        };
+        let mut group = if has_own { requests.next_group() } else { Group::default() };
+        let mut entries = if !space.needs_trial(group.load() + forwarded, core, requests) {
+            Requests::refuse_too_new_writes(&mut group, core.log_time.version());
+            (group.logged_bytes, group.growth) = (group.writes.len(), group.growth + forwarded.growth);
+            inbox.pack(parcels, &mut group.writes);
+            let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
+            VecDeque::from([core.log_time.stamp(now, version, checkpoint, &group.writes)])
+        } else if core.has_applied_all() && agenda.may_try {
+            let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
+            let first = core.log_time.stamp(now, version, checkpoint, &[]);
+            let entries = try_group(&mut group, parcels, &first, core, requests, inbox, space);
+            core.consensus.set_clock(clock());
+            core.progress.note(core.consensus.now());
+            entries
+        } else {
+            requests.put_back(group);
+            return false;
+        };
+        let first = entries.pop_front().expect("a group has an entry");
+        let id = core.consensus.propose(first).expect("this member leads");
+        requests.note_proposed(id, entries, group);
+        self.needs_entry = false;
+        true
+    }
+
+    /// Appends an entry with the current time if old ones are being sent. The log ended at `last` before this turn's steps.
+    pub(crate) fn end_turn(&mut self, last: Index, core: &mut Core, requests: &mut Requests) {
+        let is_sending = std::mem::take(&mut self.may_send_old_entries) || core.consensus.log().last_index() > last;
+        if is_sending && must_follow_old_entries(core, requests) {
+            let batch = core.log_time.stamp(core.consensus.now(), LogVersion::FIRST, None, &[]);
+            let id = core.consensus.propose(batch).expect("this member leads");
+            requests.note_proposed(id, VecDeque::new(), Group::default());
+            self.needs_entry = false;
+        }
+    }
+}
+
+/// Whether requests wait for this leader to propose them.
+pub(crate) fn has_queued(requests: &Requests, inbox: &Inbox) -> bool {
+    !requests.gathered().is_empty() || !inbox.is_empty()
+}
+
+/// Whether entries that have waited for a link, a trial or earlier parts must be followed by one with the current
+/// time, even if this leader doubts its quorum. A peer cannot tell their age. If it were elected, keys would expire
+/// late.
+fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
+    let log = core.consensus.log();
+    let may_append = core.leadership.term().is_some()
+        && requests.unfinished().is_none()
+        && requests.proposed().len() <= core.options.max_full_in_flight;
+    may_append
+        && core.store.keyspace.next_expiry_ms().is_some()
+        && core.log_time.ms_since_stamp(core.consensus.now()) >= OLD_ENTRY_MS
+        && core.consensus.match_indices().any(|(_, matched)| matched < log.last_index())
+}
+
+/// Whether the leader must append an entry just to log the current time, which members need for expiring keys. It
+/// must do so if:
+///
+/// - Keys are due to expire.
+/// - Some keys have a TTL, and a peer may have restarted. That peer needs a new entry to learn the leader's time.
+/// - The wall clock has jumped, and some keys have a TTL.
+fn must_log_time(core: &Core) -> bool {
+    let has_jumped = || core.log_time.has_wall_clock_jumped(core.consensus.now());
+    let is_due = |at_ms| at_ms <= core.log_ms() || has_jumped();
+    next_timestamp_ms(core).is_some_and(is_due)
+}
+
+/// The time at which the leader must next append an entry, because keys expire only by the timestamps in log
+/// entries. `None` if no key has a TTL.
+///
+/// Normally this is when the next key is due. It is sooner if a peer may have restarted since its last entry. That
+/// peer does not know how old its entries are. If elected, it would have to rely on wall clocks and on its peers.
+fn next_timestamp_ms(core: &Core) -> Option<u64> {
+    let keyspace = &core.store.keyspace;
+    let next_end_ms = keyspace.next_expiry_ms()?;
+    // The last entry has left expired keys, because one entry removes only so many.
+    if next_end_ms <= keyspace.time_ms() {
+        return Some(next_end_ms);
+    }
+    let after = |interval_ms| keyspace.time_ms().saturating_add(interval_ms);
+    let due_ms = next_end_ms.max(after(EXPIRY_INTERVAL_MS));
+    match core.log_time.has_uninformed_peer(&core.consensus) {
+        true => Some(due_ms.min(after(TIMESTAMP_INTERVAL_MS))),
+        false => Some(due_ms),
+    }
+}

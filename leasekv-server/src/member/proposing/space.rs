@@ -1,0 +1,85 @@
+//! Decides whether writes have room in memory and on the disks.
+
+use crate::member::clients::{Load, Requests};
+use crate::member::log::Core;
+use crate::redis::database::split_prefix;
+use crate::redis::transaction::commands;
+use crate::redis::{Command, DiskRoom, Error, Keyspace, Kind, Spec};
+
+#[derive(Debug)]
+pub(crate) struct Space {
+    /// Whether writes must be refused because too many members are short of disk space.
+    pub lacks_disk: bool,
+    /// The disk space that requests may use, and the keyspace's size when that was measured.
+    measured_room: (DiskRoom, usize),
+}
+
+impl Default for Space {
+    fn default() -> Space {
+        Space { lacks_disk: false, measured_room: (DiskRoom::UNLIMITED, 0) }
+    }
+}
+
+impl Space {
+    pub(crate) fn set_disk_room(&mut self, room: DiskRoom, keyspace: &Keyspace) {
+        self.measured_room = (room, keyspace.bytes());
+    }
+
+    /// The disk space that requests may still use.
+    pub(crate) fn disk_room(&self, keyspace: &Keyspace) -> DiskRoom {
+        let (room, bytes) = self.measured_room;
+        room.without(2 * keyspace.bytes().saturating_sub(bytes))
+    }
+
+    /// Whether requests may enter the log only after a trial: one is costly, or the writes may find no space.
+    pub(crate) fn needs_trial(&self, load: Load, core: &Core, requests: &Requests) -> bool {
+        let keyspace = &core.store.keyspace;
+        let may_lack_space = || {
+            let growth = requests.proposed_growth() + load.growth;
+            self.lacks_disk
+                || !self.disk_room(keyspace).is_ample_for(growth)
+                || keyspace.limits().max_memory.is_some_and(|max| keyspace.key_bytes() + growth > max)
+        };
+        core.log_time.version().has_trials() && (load.is_costly || load.growth > 0 && may_lack_space())
+    }
+
+    /// The error for a request that need not even be tried.
+    pub(crate) fn refusal(&self, spec: &Spec, args: &[&[u8]]) -> Option<Error> {
+        // `ONCE` passes, because a repeated request must get its first reply.
+        (self.lacks_disk && spec.command != Command::Once && spec.may_add(args)).then_some(Error::DISK_FULL)
+    }
+
+    /// The leader's error for a request that may find no room, if the log's version has no trials.
+    pub(crate) fn refusal_without_trials(
+        &self,
+        spec: &Spec,
+        args: &[&[u8]],
+        max_memory: Option<usize>,
+        core: &Core,
+        requests: &Requests,
+    ) -> Option<Error> {
+        if spec.kind != Kind::Write || !self.lacks_disk && max_memory.is_none() {
+            return None;
+        }
+        let keyspace = &core.store.keyspace;
+        if self.lacks_disk {
+            let logged = args.iter().map(|arg| arg.len() + 1).sum();
+            let fits = self.disk_room(keyspace).fits(logged, [0, 0], false);
+            return (!fits || needs_room(spec, args)).then_some(Error::DISK_FULL);
+        }
+        let max_memory = max_memory.filter(|_| needs_room(spec, args))?;
+        let proposed = requests.proposed().filter_map(|id| core.consensus.log().entry(id.index)?.command());
+        let bytes: usize = proposed.map(|batch| batch.requests.len()).sum();
+        (keyspace.key_bytes() + bytes + requests.unlogged_bytes() > max_memory).then_some(Error::MEMORY_FULL)
+    }
+}
+
+/// Whether a command can add data. For a wrapper such as `EXEC` or `ONCE`, checks the commands inside it.
+fn needs_room(spec: &Spec, args: &[&[u8]]) -> bool {
+    let needs_memory = |spec: &Spec, args: &[&[u8]]| {
+        let (spec, args) = spec.inner(args);
+        spec.needs_memory(args)
+    };
+    needs_memory(spec, args)
+        || spec.command == Command::Exec && commands(args).any(|(spec, args)| needs_memory(spec, split_prefix(&args).1))
+}

@@ -1,0 +1,181 @@
+//! Takes the clients' requests, sends each on its way, and gives out the replies.
+
+use ::log::debug;
+
+use super::clients::tracking::Mode;
+use super::clients::{ConnectionId, Delivery, Interest, Outgoing, Packed, Port, Request, Route, Submitted, may_wait};
+use super::log::Leadership;
+use super::state::Member;
+use crate::redis::keyspace::observing::Calls;
+use crate::redis::{Command, Error, unpack};
+
+/// The reply to a read on a `READONLY` connection if this member's data is too stale.
+const LOADING: Error = Error::constant("LOADING Redis is loading the dataset in memory");
+
+impl Member {
+    /// Handles a client's request. If it is a blocking one, such as `BLPOP`, the event loop must hold back the
+    /// connection's later requests until this one is answered.
+    pub fn submit(&mut self, request: Request, args: &[&[u8]]) {
+        self.submit_with(request, Interest::default(), args);
+    }
+
+    /// Like [`submit`](Self::submit), for a request that may be tracked or monitored.
+    pub(crate) fn submit_with(&mut self, request: Request, interest: Interest, args: &[&[u8]]) {
+        let request = Submitted::new(request, interest);
+        // Check who leads before serving the request. A write on the leader can skip the check: the write is only
+        // queued here, and the turn checks before appending it to the log.
+        if !(request.is_write() && self.core.is_leading()) {
+            self.core.set_clock(request.arrived_at);
+            self.update_leadership();
+        }
+        if may_wait(request.spec, args) {
+            self.clients.blocked.assign_position(&request, self.core.applied());
+        }
+        self.serve(request, args);
+    }
+
+    /// Dispatches a request: answers it, queues it for the next log entry, forwards or redirects it to the leader, or
+    /// holds it until there is a working leader.
+    pub(super) fn serve(&mut self, request: Submitted, args: &[&[u8]]) {
+        let (route, is_next_read) = self.clients.route(&request, self.core.version());
+        // A leader passes `SCRIPT` on to the other members by a log entry.
+        let is_logged = request.spec.command == Command::Script && self.has_trials();
+        let is_confirmed =
+            is_next_read && !is_logged && self.reads.may_run(&self.core) && !self.awaits_pop(route, &request, args);
+        let Member { core, clients, requests, .. } = self;
+        if is_confirmed && !core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
+            return self.read(&request, args);
+        }
+        match core.leadership {
+            _ if route == Route::Forwarded => self.forwarding.origin.add(request, args, core.keyspace(), clients),
+            _ if is_confirmed || core.is_leading() => {
+                self.proposer.needs_entry |= is_confirmed;
+                requests.gather(request, args, core.options.entry_bytes, clients);
+            }
+            Leadership::Following(_) | Leadership::Leaderless if is_next_read && request.is_readonly => {
+                match self.freshness.is_fresh(&core.consensus, core.now()) {
+                    true => self.read(&request, args),
+                    false => clients.refuse(&request, &LOADING),
+                }
+            }
+            Leadership::Following(leader) => {
+                let moved = self.moved(leader, request.spec, args);
+                self.clients.redirect(&request, &moved);
+            }
+            _ => {
+                requests.hold(request, args, &core.options, clients);
+                core.hurry_election();
+            }
+        }
+    }
+
+    /// Whether `read` must wait for a pending pop from one of its keys. When a push wakes a blocked client such as a
+    /// `BLPOP`, Redis runs the pop at once. So no read may see the state between the push and the pop.
+    fn awaits_pop(&self, route: Route, read: &Submitted, args: &[&[u8]]) -> bool {
+        let (keyspace, popping) = (self.keyspace(), &self.clients.blocked.popping);
+        match route {
+            Route::Forwarded => self.forwarding.origin.awaits_pop(read, args, keyspace),
+            Route::Direct => {
+                !popping.is_empty()
+                    && self.requests.waiting_for_log() > 0
+                    && keyspace.key_ids(read.spec, args).any(|key| popping.contains_key(&key))
+            }
+        }
+    }
+
+    fn read(&mut self, request: &Submitted, args: &[&[u8]]) {
+        self.reads.has_readers = true;
+        let (keyspace, now_ms) = (self.core.keyspace(), self.core.log_ms());
+        self.reads.timed(request.spec.is_costly(args), keyspace, || {
+            self.clients
+                .run(request, args, keyspace, |keyspace, reply| keyspace.read(request.spec, args, now_ms, reply));
+        });
+    }
+
+    /// Retries blocking requests, such as `BLPOP`, as if they had just arrived.
+    pub(super) fn wake(&mut self, blocked: Vec<Packed>) {
+        for (request, args) in blocked {
+            let (args, _) = unpack(&args).expect("this process packed the request");
+            if request.is_write() {
+                let next = self.core.last_index().next();
+                let keys = self.core.keyspace().key_ids(request.spec, &args);
+                match self.clients.route(&request, self.core.version()).0 {
+                    Route::Forwarded => self.forwarding.origin.note_popping(keys),
+                    Route::Direct => self.clients.blocked.popping.extend(keys.map(|key| (key, next))),
+                }
+            }
+            self.serve(Submitted { arrived_at: self.core.now(), ..request }, &args);
+        }
+    }
+
+    /// Checks whether the leader, or its ability to serve clients, has changed. If so, dispatches the waiting requests
+    /// again, except those that are already in the log.
+    pub(super) fn update_leadership(&mut self) {
+        let (consensus, term) = (self.consensus(), self.term());
+        let leadership = match consensus.leader() {
+            None => Leadership::Leaderless,
+            Some(leader) if !consensus.is_leader() => Leadership::Following(leader),
+            Some(_) if self.succession.is_stopping_alone(&self.core) => Leadership::Leading(term),
+            Some(_) if consensus.doubts_quorum() || self.succession.is_resigning() => Leadership::Doubting(term),
+            Some(_) => Leadership::Leading(term),
+        };
+        let before = std::mem::replace(&mut self.core.leadership, leadership);
+        if before == leadership {
+            return;
+        }
+        self.proposer.note_leadership_changed();
+        let again = self.requests.take_all(before.term() != leadership.term(), &mut self.clients);
+        if !again.is_empty() {
+            debug!("requests to process again: {}; the leadership is now {leadership:?}", again.len());
+        }
+        let blocked = self.clients.take_blocked_direct(self.core.version());
+        self.wake(blocked);
+        for (request, args) in again {
+            let (args, _) = unpack(&args).expect("this process packed the request");
+            self.serve(request, &args);
+        }
+    }
+
+    /// Makes this member serve `connection` itself, whoever leads, until its client
+    /// [disconnects](Self::note_client_disconnected).
+    ///
+    /// The driver must [submit](Self::submit) requests only while the member is [`Open`](super::forwarding::Availability::Open). After a
+    /// [costly](crate::redis::Spec::is_costly) read, it must hold back the connection's later requests until that one is
+    /// answered.
+    pub fn open_standalone(&mut self, connection: ConnectionId) {
+        self.clients.open_standalone(connection);
+        self.keyspace().channels().changed.get_or_insert_default();
+    }
+
+    /// Begins, changes or ends the tracking of a client. The table of all tracked keys may take `max_bytes`.
+    pub(crate) fn track(&mut self, connection: ConnectionId, mode: Option<Mode>, max_bytes: usize) {
+        self.clients.tracking.max_bytes = max_bytes;
+        self.clients.tracking.set_mode(connection, mode, self.core.keyspace_mut());
+    }
+
+    /// Times out a client's blocking request early, because the client seems to have disconnected.
+    pub fn unblock(&mut self, connection: ConnectionId) {
+        self.clients.unblock(connection);
+    }
+
+    /// Records that a client has disconnected. Its requests may still take effect.
+    pub fn note_client_disconnected(&mut self, connection: ConnectionId) {
+        self.clients.remove(connection);
+        self.clients.tracking.set_mode(connection, None, self.core.keyspace_mut());
+    }
+
+    /// Passes the replies to `give` and removes them. Each connection's replies are in the order of its requests.
+    pub fn drain_outgoing(&mut self, give: impl FnMut(ConnectionId, Outgoing<'_>)) {
+        self.clients.replies.drain(give);
+    }
+
+    /// Like [`drain_outgoing`](Self::drain_outgoing), with the invalidations between the replies.
+    pub(crate) fn drain_deliveries(&mut self, give: impl FnMut(ConnectionId, Delivery<'_>)) {
+        self.clients.replies.drain_all(give);
+    }
+
+    /// Takes the calls of scripts that monitors are to see, each with the port of its client.
+    pub(crate) fn take_calls(&mut self) -> Vec<(Port, Calls)> {
+        std::mem::take(&mut self.clients.tracking.calls)
+    }
+}

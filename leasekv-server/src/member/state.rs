@@ -1,0 +1,131 @@
+//! The components of a [`Member`], its start, and its settings.
+
+use std::collections::BTreeMap;
+
+use super::clients::{Clients, Requests};
+use super::cluster::{Configurator, LostLeader, Succession};
+use super::forwarding::Forwarding;
+use super::log::{ApplyObserver, Batch, Core, Format, Freshness, Reads};
+use super::options::Options;
+use super::proposing::{Proposer, Space};
+use crate::redis::{DiskRoom, Keyspace, LogVersion, RequestLimits};
+use leasekv::consensus::{Consensus, Members, Time};
+use leasekv::id::Id;
+use leasekv::stored::opening;
+
+/// The state that a restarted member reads from its directory.
+pub type Recovered = opening::Recovered<Batch, Keyspace>;
+
+/// The membership to use until the log contains a configuration. For an initial member of the cluster, this is everyone
+/// in `addresses`. For a member that joins later, and so is not listed there, the membership is empty.
+pub fn initial_members(id: Id, addresses: &BTreeMap<Id, String>) -> Members {
+    let peers: Vec<Id> = addresses.keys().copied().filter(|it| *it != id).collect();
+    match addresses.contains_key(&id) {
+        true => Members::new(id, &peers),
+        false => Members::unknown(id),
+    }
+}
+
+/// One member of the cluster.
+///
+/// The event loop first passes in all available inputs, through [`receive`](Self::receive), [`submit`](Self::submit)
+/// and similar functions. Then it calls [`advance_timed`](Self::advance_timed) once, which processes them as a batch.
+/// Finally it sends the output of [`take_messages`](Self::take_messages) and [`drain_outgoing`](Self::drain_outgoing),
+/// and stores that of [`take_write`](Self::take_write). Even without input, it must begin such a *turn* at the
+/// [`deadline`](Self::deadline).
+#[derive(Debug)]
+pub struct Member {
+    pub(super) core: Core,
+    pub(super) clients: Clients,
+    pub(super) requests: Requests,
+    pub(super) forwarding: Forwarding,
+    pub(super) reads: Reads,
+    pub(super) proposer: Proposer,
+    pub(super) space: Space,
+    pub(super) format: Format,
+    pub(super) configurator: Configurator,
+    pub(super) succession: Succession,
+    pub(super) freshness: Freshness,
+    pub(super) lost_leader: Option<LostLeader>,
+    /// The maximum memory for the keyspace in bytes; `None` if there is no limit.
+    pub max_memory: Option<usize>,
+    /// Is told about each entry that is applied.
+    pub observer: Option<Box<dyn ApplyObserver>>,
+}
+
+impl Member {
+    /// Creates a member.
+    ///
+    /// - `addresses`: the "host:port" of each initial member of the cluster. Empty if this member joined later.
+    /// - `keyspace_seed`: the seed for hashing keys. It must be the same on all members.
+    /// - `recovered`: the state recovered from disk, or `None` for a new member.
+    /// - `seed`: the seed for all of this member's random choices.
+    ///
+    /// # Errors
+    ///
+    /// If the recovered state is not valid for this member and cluster.
+    ///
+    /// # Panics
+    ///
+    /// If the options are inconsistent.
+    pub fn start(
+        id: Id,
+        addresses: BTreeMap<Id, String>,
+        keyspace_seed: u64,
+        options: Options,
+        recovered: Option<Recovered>,
+        seed: u64,
+        now: Time,
+    ) -> Result<Member, String> {
+        let members = initial_members(id, &addresses);
+        let consensus_options = options.consensus.clone();
+        let (mut consensus, keyspace) = match recovered {
+            Some(recovered) => {
+                let restored = recovered.consensus;
+                let consensus = Consensus::restore(members, consensus_options, restored, seed, now)?;
+                (consensus, recovered.store)
+            }
+            None => (Consensus::with_members(members, consensus_options, seed, now), Keyspace::new(keyspace_seed)),
+        };
+        consensus.rely_on_links();
+        let voters = consensus.members();
+        let may_be_behind = !voters.is_voter(id) || consensus.has_log() && !voters.is_sole_voter();
+        Ok(Member {
+            clients: Clients::new(options.max_reply_bytes),
+            format: Format::new(&consensus),
+            core: Core::new(consensus, keyspace, options, seed),
+            requests: Requests::default(),
+            forwarding: Forwarding::new(id, seed, may_be_behind, now),
+            reads: Reads::default(),
+            proposer: Proposer::default(),
+            space: Space::default(),
+            configurator: Configurator::new(addresses),
+            succession: Succession::default(),
+            freshness: Freshness::default(),
+            lost_leader: None,
+            max_memory: None,
+            observer: None,
+        })
+    }
+
+    /// Sets the disk space that requests may use, given the present keyspace.
+    pub fn set_disk_room(&mut self, room: DiskRoom) {
+        self.space.set_disk_room(room, self.core.keyspace());
+    }
+
+    /// Sets the limits for one request, and [`max_memory`](Self::max_memory).
+    pub fn set_limits(&mut self, limits: RequestLimits) {
+        self.max_memory = limits.max_memory;
+        self.core.keyspace_mut().set_limits(limits);
+    }
+
+    /// Sets whether the scripts that this member runs as the leader may flush.
+    pub(crate) fn refuse_flushes(&mut self, is_refused: bool) {
+        self.core.keyspace_mut().refuse_flushes(is_refused);
+    }
+
+    /// Allows the log format to be upgraded to version `latest`. All members must be able to read that version.
+    pub fn allow_version(&mut self, latest: u32) {
+        self.format.allow(LogVersion::new(latest));
+    }
+}

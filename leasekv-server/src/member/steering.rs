@@ -1,0 +1,83 @@
+//! What an operator can ask of a member: changes of the members and the leader, a shutdown, and checkpoints.
+
+use super::cluster::goal::{Goal, GoalError};
+use super::log::Checkpoint;
+use super::peers::Peers;
+use super::state::Member;
+use leasekv::consensus::Time;
+use leasekv::id::Id;
+
+impl Member {
+    /// Takes the next step towards `goal`, a requested membership change. Once the change is complete, returns the ID
+    /// of the member that was added or removed.
+    ///
+    /// # Errors
+    ///
+    /// The change is still in progress, or was refused. The error says why.
+    pub fn pursue(&mut self, goal: &Goal, peers: &Peers) -> Result<Id, GoalError> {
+        self.update_leadership();
+        let Member { core, format, configurator, succession, proposer, .. } = self;
+        configurator.pursue(goal, peers, core, format, succession, proposer)
+    }
+
+    /// Corrects the address of a learner that the leader cannot reach. Returns `Ok` once the address is stored.
+    ///
+    /// # Errors
+    ///
+    /// The change is still in progress, or was refused. The error says why.
+    pub fn move_learner(&mut self, id: Id, address: &str, peers: &Peers) -> Result<(), GoalError> {
+        self.update_leadership();
+        self.configurator.move_learner(id, address, peers, &mut self.core)
+    }
+
+    /// Chooses a voter that could take over from this leader now.
+    ///
+    /// # Errors
+    ///
+    /// There is none, or none yet. The error says why.
+    pub fn choose_successor(&mut self, peers: &Peers) -> Result<Id, GoalError> {
+        self.succession.check_transfer(&self.core)?;
+        let id = self.configurator.choose_successor(peers, &self.core)?;
+        self.configurator.check_successor(id, peers, &self.core, &mut self.proposer).map(|()| id)
+    }
+
+    /// Takes the next step to make `to` the leader. Returns `Ok` only at that member, once it leads.
+    ///
+    /// # Errors
+    ///
+    /// The transfer is still in progress, or was refused. The error says why.
+    pub fn transfer_to(&mut self, to: Id, peers: &Peers) -> Result<(), GoalError> {
+        self.succession.check_transfer(&self.core)?;
+        if to == self.id() {
+            return Ok(());
+        }
+        self.configurator.check_successor(to, peers, &self.core, &mut self.proposer)?;
+        self.begin_transfer(Some(to));
+        Err(GoalError::Waiting(format!("the leader hands over to member {to}")))
+    }
+
+    /// Begins to hand over to `to`, or to any voter. If that voter does not catch up soon, this member goes on leading.
+    /// Does nothing unless this member leads, and is not handing over already.
+    pub fn begin_transfer(&mut self, to: Option<Id>) {
+        self.succession.begin_transfer(to, self.configurator.handover_timeout(&self.core), &self.core);
+    }
+
+    /// Begins an orderly shutdown. A leader first answers the requests that it has already logged, and then hands over
+    /// the leadership. The only voter has no successor, so it answers all that were submitted, and has no
+    /// [room](Self::has_room) for more.
+    pub fn resign(&mut self, now: Time) {
+        self.core.set_clock(now);
+        self.succession.begin_shutdown(now);
+    }
+
+    /// Asks all members to keep their keys at one log index. Returns `false` unless this member leads, and the log has
+    /// version 5 or later. The request is lost if the leader changes, or if another one follows before it is logged.
+    pub fn request_checkpoint(&mut self, id: u64) -> bool {
+        self.proposer.request_checkpoint(id, &self.core)
+    }
+
+    /// Takes the last checkpoint that this member has applied.
+    pub fn take_checkpoint(&mut self) -> Option<Checkpoint> {
+        self.core.store.checkpoint.take()
+    }
+}

@@ -1,0 +1,210 @@
+//! A member's turn: what it does with the inputs since the last one, and with the time that has passed.
+
+use std::time::Duration;
+
+use super::answering::Answering;
+use super::forwarding::Forwarding;
+use super::log::{Core, Leadership};
+use super::options::{APPLIED_AT_ONCE, WORK_PER_TURN};
+use super::proposing::{Agenda, Step};
+use super::state::Member;
+use crate::redis::RequestLimits;
+use leasekv::consensus::Time;
+
+impl Member {
+    /// Takes a turn: handles expired timers, applies committed entries, and proposes the queued writes.
+    ///
+    /// `clock` is read again after work that can take long. With the earlier time, a new entry would look overdue as
+    /// soon as it is sent. `wall_ms` is the system clock's Unix time in milliseconds, which may be wrong or jump.
+    pub fn advance_timed(&mut self, clock: impl Fn() -> Time, wall_ms: u64) {
+        // Time comes first: it may end a lease or a term, and all else depends on who leads.
+        self.tick(clock(), wall_ms);
+        // Then the keys, because waiting reads, blocked requests and trials need all that is committed.
+        let has_applied = self.catch_up(&clock);
+        // A request that is woken or forwarded now can still join this turn's entry.
+        self.resume_requests();
+        self.lead(has_applied, &clock);
+        // Messages come last, so that one to each member covers the whole turn.
+        self.flush();
+        self.assert_invariants();
+    }
+
+    /// Lets time pass: for elections and leases, for the budget of reads, and for the expiry of keys.
+    fn tick(&mut self, now: Time, wall_ms: u64) {
+        let Member { core, lost_leader, reads, .. } = self;
+        core.set_clock(now);
+        *lost_leader = lost_leader.and_then(|it| it.advance(&mut core.consensus));
+        core.consensus.advance(core.now());
+        if reads.begin_turn() {
+            core.progress.note(core.now());
+        }
+        core.update_log_time(wall_ms);
+    }
+
+    /// Brings the keys up to date with what is committed. Returns whether they have moved on in the log.
+    fn catch_up(&mut self, clock: &impl Fn() -> Time) -> bool {
+        // The driver may have assigned to the public field.
+        if self.max_memory != self.keyspace().limits().max_memory {
+            self.set_limits(RequestLimits { max_memory: self.max_memory, ..self.keyspace().limits().clone() });
+        }
+        let before = self.core.applied();
+        self.core.compact();
+        let has_skipped = self.core.install_snapshot();
+        if has_skipped {
+            self.clients.note_snapshot(self.core.keyspace_mut());
+        }
+        // A deposed leader gives up its proposals before it applies the entries that may have replaced them.
+        self.update_leadership();
+        self.forwarding.begin_turn(has_skipped, &mut self.core, &mut self.clients);
+        self.apply_committed(clock);
+        let has_applied = self.core.applied() != before;
+        if has_applied && self.awaits_trial() {
+            // The last outcome must not take memory beside the next trial's.
+            self.core.compact();
+        }
+        has_applied
+    }
+
+    /// Goes on with the requests that have waited: for data, for the leader, or for an entry. Only those that must
+    /// still wait can time out.
+    fn resume_requests(&mut self) {
+        let ready = self.clients.take_ready(&self.core);
+        self.wake(ready);
+        self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);
+        self.handle_timeouts();
+    }
+
+    /// The leader's work. A hand-over begins before the proposals, because it needs a last entry. It asks the successor
+    /// after them, because that must have the whole log.
+    fn lead(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
+        self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
+        self.configurator.maintain(&mut self.core);
+        self.propose(has_applied, clock);
+        self.succession.advance(&mut self.core, &self.requests);
+        self.configurator.measure_commits(&self.core);
+    }
+
+    /// Prepares what the driver sends: Raft's messages, those about forwarded requests, and the last invalidations.
+    fn flush(&mut self) {
+        let Core { consensus, .. } = &mut self.core;
+        consensus.flush(consensus.now());
+        // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
+        self.update_leadership();
+        let Member { core, clients, requests, forwarding, freshness, format, .. } = self;
+        freshness.update(&core.consensus, core.is_behind());
+        forwarding.end_turn(core, clients, requests, freshness, format);
+        clients.end_turn();
+    }
+
+    /// Applies committed entries in order. Stops early after [`APPLIED_AT_ONCE`] bytes of requests, or after
+    /// [`WORK_PER_TURN`].
+    fn apply_committed(&mut self, clock: &impl Fn() -> Time) {
+        let Member { core, clients, requests, forwarding, freshness, format, observer, .. } = self;
+        let (started, has_caught_up) = (core.now(), freshness.has_caught_up());
+        let (mut bytes, mut work) = (0, Duration::ZERO);
+        while core.is_behind() && bytes < APPLIED_AT_ONCE && work < WORK_PER_TURN {
+            let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
+            let (group, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
+            bytes += core.apply(&mut Answering { clients, origin, group, now_ms, has_caught_up }, observer);
+            if core.version() != version {
+                format.log_switch(entry, core.version());
+            }
+            core.set_clock(clock());
+            work = core.now().since(started);
+            // The followers apply the same entries after the leader, and may be slower.
+            core.progress.note(core.now() + 2 * work);
+        }
+    }
+
+    /// Whether the next entry has a costly request.
+    fn awaits_trial(&self) -> bool {
+        let Member { core, requests, forwarding: Forwarding { inbox, .. }, .. } = self;
+        let (.., forwarded) = inbox.plan(0, core.options.entry_bytes);
+        forwarded.is_costly || requests.gathered().front().is_some_and(|next| next.is_costly)
+    }
+
+    fn handle_timeouts(&mut self) {
+        let is_awaited = self.waiting_for_log() > 0;
+        let Core { consensus, progress, options, .. } = &mut self.core;
+        progress.note(consensus.follower_busy_at());
+        progress.note_turn(consensus.now(), is_awaited);
+        self.clients.time_out_blocked(consensus.now());
+        self.requests.handle_timeouts(consensus.now(), options, progress, &mut self.clients);
+    }
+
+    /// Creates log entries from the queued requests, until too many entries are in flight. An entry may also be created
+    /// without requests: to renew the lease, to log the current time, or to upgrade the log format.
+    ///
+    /// `has_applied` says that this turn has applied entries. Their replies must leave before a slow trial begins.
+    fn propose(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
+        let last = self.core.last_index();
+        loop {
+            let mut agenda = self.agenda();
+            let Member { core, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, .. } = self;
+            agenda.may_try &= !(has_applied && inbox.is_slow_turn(!requests.gathered().is_empty()));
+            match proposer.next_step(agenda, core, requests, inbox, space) {
+                Step::AppendPart => requests.propose_part(|it| core.consensus.propose(it).expect("this member leads")),
+                Step::Append if proposer.append(agenda, core, requests, inbox, space, clock) => {
+                    reads.has_readers = false;
+                }
+                Step::Read => {
+                    for group in requests.take_gathered(&mut self.clients) {
+                        group.each_read().for_each(|(request, args)| self.serve(*request, &args));
+                    }
+                    // `serve` queues a read again if it needs a log entry first, for example because its key has expired.
+                    if !self.proposer.needs_entry {
+                        break;
+                    }
+                }
+                Step::Append | Step::Rest => break,
+            }
+        }
+        self.proposer.end_turn(last, &mut self.core, &mut self.requests);
+    }
+
+    fn agenda(&self) -> Agenda {
+        let core = &self.core;
+        Agenda {
+            upgrade: self.format.upgrade(core),
+            must_inform_successor: self.succession.must_inform_successor(core),
+            must_renew: self.reads.must_renew(core) || self.freshness.must_renew(&core.consensus),
+            may_read: self.reads.may_run(core),
+            may_try: self.clients.replies.bytes() < core.options.max_gathered_bytes,
+        }
+    }
+
+    fn assert_invariants(&self) {
+        assert!(self.core.applied() <= self.commit_index());
+        assert!(
+            !self.requests.has_proposed() || self.core.leadership.term().is_some(),
+            "only a leader's requests are in the log"
+        );
+        let is_known = matches!(self.core.leadership, Leadership::Leading(_) | Leadership::Following(_));
+        assert!(
+            self.requests.held() == 0 || !is_known,
+            "no request is held while it is known which member serves clients"
+        );
+    }
+
+    /// The time of the next [turn](Self::advance_timed) if no input arrives first.
+    pub fn deadline(&self) -> Time {
+        let (core, requests, inbox, agenda) = (&self.core, &self.requests, &self.forwarding.inbox, self.agenda());
+        if core.is_behind()
+            || core.store.has_garbage()
+            || self.clients.blocked.has_changes()
+            || agenda.is_urgent(core, requests, inbox)
+        {
+            return core.now();
+        }
+        let times = [
+            requests.next_timeout(&core.options, &core.progress),
+            core.progress.deadline(),
+            self.clients.blocked.next_timeout(),
+            agenda.next_expiry_wakeup(core, requests, inbox),
+            self.forwarding.deadline(core, &self.clients),
+            self.succession.deadline(core, requests),
+            self.lost_leader.and_then(|it| it.failed_at()),
+        ];
+        times.into_iter().flatten().fold(core.consensus.deadline(), Time::min)
+    }
+}
