@@ -124,7 +124,7 @@ const LIMITS: &[[&str; 4]] = &[
     ["guarantees", "token has up to #", "redis/keyspace/limits", "MAX_TOKEN_BYTES"],
     ["guarantees", "stream has up to #", "redis/keyspace/limits", "MAX_VALUE_BYTES"],
     ["guarantees", "a reply up to #", "redis/request_limits", "MAX_REPLY_BYTES"],
-    ["commands", "up to # commands", "server/session/commands/transactions", "MAX_COMMANDS"],
+    ["commands", "up to # commands", "server/session/client/transaction", "MAX_COMMANDS"],
     ["guarantees", "up to # together", "server/session/commands/transactions", "MAX_WATCHED_BYTES"],
     ["guarantees", "more than # keys of a database", "redis/keyspace/storage/watched", "MAX_WATCHED"],
     ["guarantees", "database with more than # keys", "redis/keyspace/commands/scans", "MAX_KEYS"],

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::Shared;
 use super::client::Client;
 use super::commands::databases;
 use super::connections::Connection;
+use super::shared::Shared;
 use crate::member::forwarding::Availability;
 use leasekv::consensus::Time;
 

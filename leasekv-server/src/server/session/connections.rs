@@ -1,10 +1,10 @@
 //! The connections that were opened by clients, other members and HTTP clients.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::client::Client;
-use super::commands::monitor::Monitors;
-use super::places::Places;
+use super::monitors::Monitors;
 use crate::server::process::liveness::Incoming;
 use crate::server::process::stream::{Output, Stream};
 use leasekv::consensus::Time;
@@ -133,6 +133,37 @@ impl Connection {
             client.write_refusals(&mut self.output);
         }
         !self.output.is_empty()
+    }
+}
+
+/// The limit that a connection counts towards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// One of `--max-clients`, at either port.
+    Client,
+    /// At `--listen`, for members and operators.
+    Operator,
+    /// At the standalone port, until the connection can be told that there are too many.
+    Surplus,
+    Http,
+}
+
+/// The IDs of the connections in each kind of place.
+#[derive(Debug, Default)]
+pub(crate) struct Places([BTreeSet<u64>; 4]);
+
+impl Places {
+    pub(crate) fn of(&self, place: Place) -> &BTreeSet<u64> {
+        &self.0[place as usize]
+    }
+
+    pub(crate) fn assign(&mut self, id: u64, place: Place) {
+        self.release(id);
+        self.0[place as usize].insert(id);
+    }
+
+    pub(crate) fn release(&mut self, id: u64) {
+        self.0.iter_mut().for_each(|ids| _ = ids.remove(&id));
     }
 }
 

@@ -5,7 +5,8 @@ use log::{info, warn};
 
 use super::client::Client;
 use super::connections::{Connection, Remote};
-use super::{Shared, places};
+use super::places;
+use super::shared::Shared;
 use crate::member::ConnectionId;
 use crate::member::peers::handshake::{Handshake, Refusal};
 use crate::member::peers::{self, former};

@@ -1,7 +1,7 @@
 //! The HTTP server for health checks and Prometheus. It answers one request on each connection, and ignores the
 //! request's body.
 
-use super::Shared;
+use super::shared::Shared;
 use crate::server::process::links::Links;
 
 /// The maximum length of a request line and its headers.

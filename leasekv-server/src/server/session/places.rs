@@ -4,14 +4,15 @@
 //! so it gets one if the clients' places are taken. It loses that place by sending an application's command, or to a
 //! newer connection if it takes too long.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Shared;
 use super::client::Client;
 use super::connections::{Connection, Remote};
+use super::shared::Shared;
 use crate::redis::{self, Command};
 use leasekv::consensus::Time;
+
+pub(crate) use super::connections::Place;
 
 /// How long a connection keeps a place that another one needs: if it has sent nothing, if it has sent something, and
 /// after a request of this project's tools.
@@ -20,17 +21,6 @@ const GREETING_GRACE: Duration = Duration::from_millis(200);
 const TOOL_GRACE: Duration = Duration::from_secs(1);
 /// An idle connection without a client's place is closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// One of `--max-clients`, at either port.
-    Client,
-    /// At `--listen`, for members and operators.
-    Operator,
-    /// At the standalone port, until the connection can be told that there are too many.
-    Surplus,
-    Http,
-}
 
 impl Place {
     /// The number of places of this kind.
@@ -44,25 +34,6 @@ impl Place {
 
     pub(crate) fn is_free(self, shared: &Shared) -> bool {
         shared.connections.places.of(self).len() < self.limit(shared.settings.max_clients)
-    }
-}
-
-/// The IDs of the connections in each kind of place.
-#[derive(Debug, Default)]
-pub(crate) struct Places([BTreeSet<u64>; 4]);
-
-impl Places {
-    pub(crate) fn of(&self, place: Place) -> &BTreeSet<u64> {
-        &self.0[place as usize]
-    }
-
-    pub(crate) fn assign(&mut self, id: u64, place: Place) {
-        self.release(id);
-        self.0[place as usize].insert(id);
-    }
-
-    pub(crate) fn release(&mut self, id: u64) {
-        self.0.iter_mut().for_each(|ids| _ = ids.remove(&id));
     }
 }
 

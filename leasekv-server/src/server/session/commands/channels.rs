@@ -8,16 +8,19 @@ use std::sync::Arc;
 
 use log::warn;
 
-use super::{Caller, sentinel};
-use crate::member::Member;
-use crate::redis::channels::{ChannelKind, Subscribers, Topic};
+use super::caller::Caller;
+use super::sentinel;
+use crate::redis::channels::{ChannelKind, Topic};
 use crate::redis::glob::matches;
 use crate::redis::{Command, Error, Protocol, Reply, Spec};
 use crate::server::config::settings::Settings;
-use crate::server::session::Shared;
 use crate::server::session::client::Client;
+use crate::server::session::client::subscriptions::leave;
 use crate::server::session::connections::{Connection, Connections, Remote, mark_dirty};
+use crate::server::session::shared::Shared;
 use leasekv::id::Id;
+
+pub use crate::server::session::client::subscriptions::Subscriptions;
 
 /// The maximum number of channels and patterns to which a client can subscribe.
 const MAX_NAMES: usize = 100_000;
@@ -27,45 +30,6 @@ const MAX_NAME_BYTES: usize = 4_096;
 const OVERHEAD_BYTES: usize = 200;
 /// A subscriber is disconnected if its unread messages exceed this many bytes. Redis has the same limit.
 const MAX_UNREAD_BYTES: usize = 32 << 20;
-
-/// The channels and patterns to which a client has subscribed.
-#[derive(Debug, Default)]
-pub struct Subscriptions {
-    /// The channel names given to `SUBSCRIBE`.
-    pub channels: BTreeSet<Arc<[u8]>>,
-    /// The glob patterns given to `PSUBSCRIBE`.
-    pub patterns: BTreeSet<Arc<[u8]>>,
-    /// The channel names given to `SSUBSCRIBE`.
-    pub shard_channels: BTreeSet<Arc<[u8]>>,
-    /// The approximate memory for all these names, in bytes.
-    pub bytes: usize,
-}
-
-impl Subscriptions {
-    pub fn count(&self) -> usize {
-        self.channels.len() + self.patterns.len() + self.shard_channels.len()
-    }
-
-    /// Unsubscribes a client from all its channels and patterns. `connection_id` identifies the client's connection.
-    pub fn unsubscribe_all(&self, connection_id: u64, member: &Member) {
-        let mut all = member.keyspace().channels();
-        self.channels.iter().for_each(|name| leave(&mut all.by_name, name, connection_id));
-        self.patterns.iter().for_each(|name| leave(&mut all.by_pattern, name, connection_id));
-        self.channels.iter().for_each(|name| all.note_change(|| Topic::Channel(name.to_vec())));
-        self.patterns.iter().for_each(|name| all.note_change(|| Topic::Pattern(name.to_vec())));
-        self.shard_channels.iter().for_each(|name| leave(&mut all.by_shard_name, name, connection_id));
-        self.shard_channels.iter().for_each(|name| all.note_change(|| Topic::Shard(name.to_vec())));
-    }
-}
-
-fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
-    if let Some(numbers) = subscribers.get_mut(name)
-        && numbers.remove(&number)
-        && numbers.is_empty()
-    {
-        subscribers.remove(name);
-    }
-}
 
 /// Whether this is `SUBSCRIBE`, `PSUBSCRIBE` or `SSUBSCRIBE`.
 pub(super) fn subscribes(command: Command) -> bool {

@@ -8,7 +8,7 @@
 
 use crate::redis::{Error, Reply};
 use crate::server::process::node::Node;
-use crate::server::session::Shared;
+use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 use leasekv::id::Id;
 

@@ -7,7 +7,7 @@ use super::{databases, standalone};
 use crate::redis::keyspace::events;
 use crate::redis::number::integer;
 use crate::redis::{self, Command, Error, Reply, Spec};
-use crate::server::session::Shared;
+use crate::server::session::shared::Shared;
 
 /// Redis' settings for the encoding of collections, with their defaults. They have no effect in this server, which has
 /// only one encoding per type.

@@ -1,11 +1,11 @@
 //! Implements `SELECT`, and determines how many databases clients can use.
 
-use super::Caller;
+use super::caller::Caller;
 use crate::redis::database::{DATABASES, parse_number};
 use crate::redis::keyspace::events::SETTING_NAME;
 use crate::redis::{Command, Error, LogVersion, Spec};
-use crate::server::session::Shared;
 use crate::server::session::client::Client;
+use crate::server::session::shared::Shared;
 
 /// Returns the number of databases that clients can select. It is 1 in two cases:
 /// - The store was created as a cluster, and has not switched to log version 5 yet.

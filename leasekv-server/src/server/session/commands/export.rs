@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use log::{info, warn};
 use rustix::net::Shutdown;
 
-use super::Caller;
+use super::caller::Caller;
 use super::members::TRY_AGAIN;
 use crate::redis::Error;
 use crate::server::backup::label::{self, Origin};
@@ -27,9 +27,9 @@ use crate::server::process::machine;
 use crate::server::process::node::Node;
 use crate::server::process::stream::{Output, Stream};
 use crate::server::process::system::{self, Registry};
-use crate::server::session::Shared;
 use crate::server::session::client::Client;
 use crate::server::session::connections::{Connection, Remote};
+use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
 /// The internal Redis command with which `leasekv-server --dump` fetches a server's keys.

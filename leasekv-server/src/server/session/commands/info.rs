@@ -2,10 +2,12 @@
 
 use std::fmt::{Display, Write};
 
-use super::{REDIS_VERSION, cluster, standalone};
+use super::{cluster, standalone};
+use crate::redis::REDIS_VERSION;
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::machine;
-use crate::server::session::{Shared, metrics};
+use crate::server::session::metrics;
+use crate::server::session::shared::Shared;
 use leasekv::consensus::RoleName;
 use leasekv::disk::header::LATEST_FORMAT;
 

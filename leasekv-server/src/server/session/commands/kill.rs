@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 
+use super::caller::Caller;
 use super::own::{self, USER};
-use super::{Caller, standalone};
+use super::standalone;
 use crate::redis::Error;
 use crate::redis::number::integer;
-use crate::server::session::Shared;
 use crate::server::session::client::Client;
+use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
 /// The conditions that a client must all meet. `None` allows any value.

@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use super::Caller;
+use super::caller::Caller;
 use crate::redis::statistics::{Sender, Statistics};
 use crate::redis::{Error, Reply, Spec};
 use crate::server::process::machine::unix_time;
-use crate::server::session::Shared;
 use crate::server::session::connections::Connections;
 use crate::server::session::delays::{Delays, Event, History};
+use crate::server::session::shared::Shared;
 
 /// The length of the longest bar in `LATENCY GRAPH`.
 const BAR_COLUMNS: u64 = 60;

@@ -21,14 +21,14 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use super::Caller;
+use super::caller::Caller;
 use crate::member::goal::{Goal, GoalError, Health};
 use crate::member::peers::handshake::DiskState;
 use crate::redis::Error;
 use crate::server::config::settings::{Settings, is_local, read_address, read_addresses, read_id};
 use crate::server::process::checkpoints::Question;
 use crate::server::process::node::Node;
-use crate::server::session::Shared;
+use crate::server::session::shared::Shared;
 use leasekv::consensus::RoleName;
 use leasekv::id::Id;
 

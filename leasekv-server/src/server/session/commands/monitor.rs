@@ -2,25 +2,26 @@
 //!
 //! The commands of a transaction are shown only if it runs, which its reply tells. Later lines wait behind them.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::Caller;
+use super::caller::Caller;
 use super::channels::Allowance;
-use super::transactions::Transaction;
 use crate::member::Port;
 use crate::redis::database::{parse_number, split_prefix};
 use crate::redis::statistics::is_secret;
 use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, Spec, look_up};
 use crate::server::process::system::unix_time;
-use crate::server::session::Shared;
 use crate::server::session::client::HasRun;
+use crate::server::session::client::transaction::Transaction;
 use crate::server::session::connections::{Remote, mark_dirty};
+use crate::server::session::monitors::Lines;
+use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
 /// Later lines overtake those of an unanswered transaction after this time, or when the held lines exceed this size.
@@ -29,46 +30,6 @@ const MAX_HELD_BYTES: usize = 16 << 20;
 
 /// Redis' reply to a monitor that reads or writes keys.
 pub(crate) const NO_KEYS: Error = Error::constant("ERR Replica can't interact with the keyspace");
-
-#[derive(Debug, Default)]
-pub(crate) struct Monitors {
-    /// The IDs of their connections.
-    ids: BTreeSet<u64>,
-    /// The indices of those that are to be closed, because they have missed a line.
-    slow: BTreeSet<usize>,
-    /// The lines of unanswered transactions, and those behind them.
-    held: VecDeque<Lines>,
-    held_bytes: usize,
-}
-
-/// The line of a request or a call, or the lines of a transaction.
-#[derive(Debug)]
-struct Lines {
-    texts: SmallVec<[Vec<u8>; 1]>,
-    is_of_standalone: bool,
-    /// The ID of the connection that has sent the request. If that is a monitor, it has the line already.
-    sender: Option<u64>,
-    /// For a transaction: the outcome, and the time of `EXEC`.
-    transaction: Option<(HasRun, Time)>,
-}
-
-impl Lines {
-    fn bytes(&self) -> usize {
-        size_of::<Lines>() + self.texts.iter().map(Vec::len).sum::<usize>()
-    }
-}
-
-impl Monitors {
-    #[inline]
-    pub(crate) fn are_present(&self) -> bool {
-        !self.ids.is_empty()
-    }
-
-    pub(crate) fn remove(&mut self, id: u64, index: usize) {
-        self.ids.remove(&id);
-        self.slow.remove(&index);
-    }
-}
 
 /// Makes the caller a monitor, or an ordinary client.
 pub(super) fn switch(is_on: bool, caller: &mut Caller<'_>, shared: &mut Shared) {

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use super::channels::Subscriptions;
-use super::{Caller, REDIS_VERSION, databases, standalone, text, tracking};
-use crate::redis::{Command, Error, Protocol};
-use crate::server::session::Shared;
+use super::caller::{Caller, text};
+use super::{databases, standalone, tracking};
+use crate::redis::{Command, Error, Protocol, REDIS_VERSION};
 use crate::server::session::client::Client;
+use crate::server::session::client::subscriptions::Subscriptions;
 use crate::server::session::connections::{BufferUsage, Connections};
+use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
 /// The name of the only user.

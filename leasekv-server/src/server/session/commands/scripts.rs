@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use super::{Caller, text};
+use super::caller::{Caller, text};
 use crate::redis::transaction::SCRIPT_READ;
 use crate::redis::{Args, Command, Spec, find};
-use crate::server::session::Shared;
+use crate::server::session::shared::Shared;
 
 /// The index of the command name in a request: 0, or 2 if the command is wrapped as `ONCE token command …`.
 fn name_position(args: &[&[u8]]) -> usize {

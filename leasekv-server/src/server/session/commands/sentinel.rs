@@ -11,8 +11,8 @@ use super::cluster::{self, NodeInfo};
 use crate::member::goal::Health;
 use crate::redis::{Error, Reply, Spec};
 use crate::server::process::node::Node;
-use crate::server::session::Shared;
 use crate::server::session::client::Client;
+use crate::server::session::shared::Shared;
 use leasekv::id::Id;
 
 /// The name by which Sentinel clients ask for the master. Redis and most clients use this name in their documentation.

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use super::channels::{changes_subscriptions, subscribes};
 use crate::redis::keyspace::events::SETTING_NAME;
 use crate::redis::{Command, Error, Kind, Reply, Spec, find};
-use crate::server::session::Shared;
 use crate::server::session::client::Client;
+use crate::server::session::shared::Shared;
 
 /// How many requests of a pipeline a follower admits before it has caught up.
 const UNCHECKED_READS: usize = 16;

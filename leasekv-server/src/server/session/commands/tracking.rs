@@ -1,15 +1,17 @@
 //! `CLIENT TRACKING` and its relatives, and the messages to clients with caches. The member decides what to invalidate.
 
+use super::caller::Caller;
 use super::channels::Allowance;
-use super::{Caller, standalone};
-use crate::member::tracking::{Interest, Invalidation, Key, Mode};
-use crate::member::{ConnectionId, Port};
+use super::standalone;
+use crate::member::ConnectionId;
+use crate::member::tracking::{Interest, Invalidation, Key};
 use crate::redis::number::integer;
 use crate::redis::table::Tag;
 use crate::redis::{Error, Protocol, Reply, Spec};
-use crate::server::session::Shared;
 use crate::server::session::client::Client;
+use crate::server::session::client::tracking::Tracking;
 use crate::server::session::connections::{Connections, Remote, mark_dirty};
+use crate::server::session::shared::Shared;
 
 /// The channel on which a RESP2 client gets the invalidations that are redirected to it.
 pub(crate) const CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -19,47 +21,15 @@ const MAX_PREFIX_BYTES: usize = 1_024;
 /// The approximate memory of a prefix besides its bytes.
 const PREFIX_OVERHEAD_BYTES: usize = 200;
 
-/// The state of a client that has switched tracking on.
-#[derive(Debug, Default)]
-pub(crate) struct Tracking {
-    mode: Mode,
-    /// The approximate memory of the prefixes.
-    pub(crate) bytes: usize,
-    /// The ID of the connection that gets the invalidations.
-    pub(crate) redirect: Option<u64>,
-    is_redirect_broken: bool,
-    is_opt_in: bool,
-    is_opt_out: bool,
-    /// Whether `CLIENT CACHING` has made an exception for the next request.
-    has_exception: bool,
-}
-
-impl Tracking {
-    fn is_broadcast(&self) -> bool {
-        !self.mode.prefixes.is_empty()
-    }
-
-    /// The letters for `CLIENT LIST`.
-    pub(super) fn flags(&self) -> [(bool, char); 3] {
-        [(true, 't'), (self.is_redirect_broken, 'R'), (self.is_broadcast(), 'B')]
-    }
-
-    /// Ends an exception once its command or transaction is over. `name` is that of the last command.
-    pub(crate) fn note_request(&mut self, name: &[u8], is_in_transaction: bool) {
-        self.has_exception &= is_in_transaction || name.eq_ignore_ascii_case(b"client");
-    }
-}
-
 /// What the member must observe of a client's next request.
 #[inline]
 pub(crate) fn interest(client: &Client, shared: &Shared) -> Interest {
     let tracks_reads =
         |it: &Tracking| !it.is_broadcast() && if it.has_exception { !it.is_opt_out } else { !it.is_opt_in };
-    let port = if client.is_standalone { Port::Standalone } else { Port::Listen };
     Interest {
         is_of_tracker: client.tracking.is_some(),
         tracks_reads: client.tracking.as_deref().is_some_and(tracks_reads),
-        shows_calls: shared.connections.monitors.are_present().then_some(port),
+        shows_calls: shared.connections.monitors.are_present().then_some(client.port()),
     }
 }
 

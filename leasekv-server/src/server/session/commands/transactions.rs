@@ -6,159 +6,27 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 
-use super::{Caller, channels, config, databases};
+use super::caller::Caller;
+use super::{channels, databases, submitting};
 use crate::member::{self, Member};
 use crate::redis::database::{split_prefix, with_prefix};
-use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::redis::table::Tag;
-use crate::redis::transaction::{EXEC_READS, EXEC_WRITES, SET_EVENTS, watches};
-use crate::redis::{Args, Command, Error, Kind, Protocol, Spec, look_up, pack, unpack};
-use crate::server::process::stream::Output;
+use crate::redis::transaction::{EXEC_WRITES, WATCH_WRITE, watches};
+use crate::redis::{Command, Error, Kind, Protocol, Spec, pack};
+use crate::server::process::system;
 use crate::server::session::client::Client;
-use crate::server::session::{Shared, serving};
+use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
 
-/// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
-/// has the same limit as a single value.
-const MAX_BYTES: usize = MAX_VALUE_BYTES;
-/// The maximum number of commands in a transaction. All other clients wait while a transaction runs.
-const MAX_COMMANDS: usize = 100_000;
+pub use crate::server::session::client::transaction::{Transaction, discarded};
+
 /// The maximum total length of one client's watched keys, in bytes. A database has limited room for watched keys, and
 /// one client must not use it all.
 const MAX_WATCHED_BYTES: usize = 65_536;
 
-/// The reply to `EXEC` after a command could not be queued. The text must match Redis exactly, because some clients
-/// check it.
-const ABORTED: Error = Error::constant("EXECABORT Transaction discarded because of previous errors.");
 const NOT_ALLOWED: Error = Error::constant("ERR Command not allowed inside a transaction");
 const NESTED: Error = Error::constant("ERR MULTI calls can not be nested");
 const NO_WATCH_INSIDE: Error = Error::constant("ERR WATCH inside MULTI is not allowed");
-
-/// The commands that a client has sent since `MULTI`.
-#[derive(Debug, Default)]
-pub struct Transaction {
-    /// The queued commands, encoded one after another. Commands for a database other than 0 have a prefix that names
-    /// it.
-    packed: Vec<u8>,
-    count: usize,
-    /// The database that will be selected once the queued commands have run.
-    database: usize,
-    /// Whether the transaction must go through the Raft log. True if it contains a write or a `SELECT`, or changes the
-    /// known scripts.
-    ///
-    /// After a `SELECT`, a transaction may read from several databases. A read that bypasses the log is checked for
-    /// expired keys in only one database, so it could return an expired key from another.
-    needs_entry: bool,
-    /// Whether any command could not be queued. `EXEC` then runs nothing.
-    is_aborted: bool,
-    /// Whether it has a command that the server answers itself: see [`is_own`].
-    has_own: bool,
-}
-
-/// Whether this is a command about the server or the connection that the keyspace cannot answer in a transaction.
-fn is_own(spec: &Spec) -> bool {
-    use Command::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
-    spec.kind == Kind::Connection
-        && !matches!(spec.command, Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad)
-}
-
-impl Transaction {
-    /// The length of the queued commands, in bytes.
-    pub fn bytes(&self) -> usize {
-        self.packed.len()
-    }
-
-    pub fn count(&self) -> usize {
-        self.count
-    }
-
-    /// The number of the database that is selected after `EXEC`.
-    pub fn database(&self) -> usize {
-        self.database
-    }
-
-    /// Combines the queued commands and the client's watched keys into one request. The request will do nothing if a
-    /// watched key has changed.
-    ///
-    /// # Errors
-    ///
-    /// If a command could not be queued.
-    pub fn request<'a>(&'a self, watches: &'a [u8]) -> Result<(&'static Spec, Args<'a>), Error> {
-        if self.is_aborted {
-            return Err(ABORTED);
-        }
-        let mut args = Args::from_slice(&[b"exec", &self.packed]);
-        if !watches.is_empty() {
-            args.push(watches);
-        }
-        let spec = match self.needs_entry || !watches.is_empty() {
-            true => &EXEC_WRITES,
-            false => &EXEC_READS,
-        };
-        Ok((spec, args))
-    }
-
-    /// Runs the commands about the server and the connection, and replaces each one by its reply.
-    pub fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
-        if !self.has_own {
-            return;
-        }
-        let queued = take(&mut self.packed);
-        let mut rest = &queued[..];
-        while let Ok((args, after)) = unpack(rest) {
-            rest = after;
-            let Some(spec) = look_up(&args).ok().filter(|spec| is_own(spec)) else {
-                pack(&args, &mut self.packed);
-                continue;
-            };
-            let mut output = Output::with_idle_capacity(0);
-            let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);
-            let mut event_setting = config::new_event_setting(spec, &args);
-            let timer = shared.statistics().start(spec);
-            caller.client.out_of_turn(|client| {
-                let output = &mut output;
-                let mut inner = Caller { connection_id, from, since, client, output };
-                if let Err(error) = super::answer(&mut inner, spec, &args, shared, now) {
-                    inner.reply(|reply| reply.error(&error));
-                    event_setting = None;
-                }
-            });
-            shared.statistics().stop(timer, spec, &args, None);
-            shared.statistics().note_reply(spec.number, &take(&mut caller.client.error));
-            match event_setting {
-                Some(letters) => pack(&[SET_EVENTS.name.as_bytes(), letters], &mut self.packed),
-                None => pack(&[b"echo", b"", output.buffer_mut()], &mut self.packed),
-            }
-            self.needs_entry |= event_setting.is_some();
-            if self.packed.len() > MAX_BYTES {
-                return self.abort();
-            }
-        }
-    }
-
-    fn abort(&mut self) {
-        self.is_aborted = true;
-        self.packed = Vec::new();
-    }
-
-    fn add(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
-        let database = match spec.kind {
-            Kind::Connection => 0,
-            Kind::Read | Kind::Write => self.database,
-        };
-        pack(&with_prefix(database, args), &mut self.packed);
-        self.count += 1;
-        self.has_own |= is_own(spec);
-        self.needs_entry |= spec.kind == Kind::Write
-            || matches!(spec.command, Command::Select | Command::ScriptFlush | Command::ScriptLoad);
-        match self.packed.len() > MAX_BYTES || self.count > MAX_COMMANDS {
-            true => Err(Error::new(format!(
-                "ERR a transaction can have up to {MAX_COMMANDS} commands and {MAX_BYTES} bytes"
-            ))),
-            false => Ok(()),
-        }
-    }
-}
 
 /// Whether a command is run immediately, even between `MULTI` and `EXEC`.
 pub fn is_never_queued(command: Command) -> bool {
@@ -177,7 +45,7 @@ pub(super) fn begin(client: &mut Client) -> Result<(), Error> {
     if client.transaction.is_some() {
         return Err(NESTED);
     }
-    client.transaction = Some(Box::new(Transaction { database: client.database, ..Transaction::default() }));
+    client.transaction = Some(Box::new(Transaction::new(client.database)));
     Ok(())
 }
 
@@ -201,6 +69,31 @@ pub(super) fn discard(client: &mut Client) -> Result<(), Error> {
 pub fn end(client: &mut Client) -> Result<Box<Transaction>, Error> {
     let transaction = client.transaction.take();
     transaction.ok_or(Error::constant("ERR EXEC without MULTI"))
+}
+
+/// Runs `WATCH`: records the watched keys in the log and in the client's state. If the client already watches all of
+/// the keys, this only replies `OK`, and the earlier `WATCH` stays in force.
+pub(super) fn watch(
+    caller: &mut Caller<'_>,
+    spec: &Spec,
+    args: &[&[u8]],
+    shared: &mut Shared,
+    now: Time,
+) -> Result<(), Error> {
+    let has_new_keys = check_watch(caller.client, args, shared)?;
+    if let Some(moved) = shared.member().redirect(spec, args).filter(|_| !caller.client.is_standalone) {
+        return Err(moved);
+    }
+    if !has_new_keys {
+        caller.reply(|reply| reply.ok());
+        return Ok(());
+    }
+    let number = system::random::<u64>().to_le_bytes();
+    let args = [args, &[&number[..]]].concat();
+    submitting::submit(caller, &WATCH_WRITE, &args, shared, now)?;
+    let client = &mut *caller.client;
+    pack(&with_prefix(client.database, &args), &mut client.watches);
+    Ok(())
 }
 
 /// Checks a `WATCH` request. Returns whether it has keys that the client does not watch yet.
@@ -280,12 +173,9 @@ pub fn queue(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, 
     };
     let queued = check(client, spec, args, shared, now).and_then(|()| {
         if spec.command == Command::Select {
-            transaction.database = databases::selected(args, shared)?;
+            transaction.select(databases::selected(args, shared)?);
         }
-        match transaction.is_aborted {
-            true => Ok(()),
-            false => transaction.add(spec, args),
-        }
+        transaction.add(spec, args)
     });
     if queued.is_err() {
         transaction.abort();
@@ -310,10 +200,9 @@ fn check(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now:
             _ => Err(NOT_ALLOWED),
         };
     }
-    let needs_leader = !client.is_standalone && (spec.kind == Kind::Write || !client.is_readonly);
     let redirect = || shared.member().redirect(spec, args);
-    let refusal = serving::refusal(client, spec, args, shared, now);
-    match refusal.or_else(|| needs_leader.then(redirect)?) {
+    let refusal = submitting::refusal(client, spec, args, shared, now);
+    match refusal.or_else(|| client.needs_leader_for(spec).then(redirect)?) {
         Some(error) => Err(error),
         None => Ok(()),
     }
@@ -336,13 +225,6 @@ pub fn abort(client: &mut Client, name: &[u8], error: Error, member: &mut Member
     error
 }
 
-/// Builds the `EXECABORT` reply, with `error` as the reason.
-pub fn discarded(error: &Error) -> Error {
-    let reason = error.text();
-    let reason = reason.strip_prefix(b"ERR ").unwrap_or(reason);
-    Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
-}
-
 /// Records that the command `name` was refused because the client has too many unread replies.
 ///
 /// A transaction must not run with parts missing. So if the command was `WATCH` or `MULTI`, or was inside a
@@ -355,8 +237,7 @@ pub fn note_refusal(client: &mut Client, name: &[u8]) {
         None if name.eq_ignore_ascii_case(b"multi") => {
             // Begin a transaction that is already aborted. The client may have pipelined commands after the refused
             // `MULTI`, and outside a transaction they would run one by one.
-            client.transaction =
-                Some(Box::new(Transaction { database: client.database, is_aborted: true, ..Transaction::default() }));
+            client.transaction.insert(Box::new(Transaction::new(client.database))).abort();
         }
         None if name.eq_ignore_ascii_case(b"watch") => {
             // The keys of the refused `WATCH` could change unnoticed, so the next `EXEC` must abort. To force that, add
@@ -375,6 +256,7 @@ pub fn note_refusal(client: &mut Client, name: &[u8]) {
 mod tests {
     use super::*;
     use crate::redis::{Keyspace, Reply};
+    use crate::server::session::client::transaction::ABORTED;
 
     #[test]
     fn the_commands_after_a_refused_multi_do_not_run() {

@@ -1,76 +1,15 @@
 //! `WAIT` and `WAITAOF`. A write is on a quorum's disks when it is answered, so they only wait for further members.
 
-use std::time::Duration;
-
-use super::Caller;
-use crate::redis::number::integer;
-use crate::redis::{Command, Error, Reply, Spec};
+use super::caller::Caller;
+use crate::redis::{Error, Spec};
 use crate::server::process::node::Node;
 use crate::server::process::stream::Output;
-use crate::server::session::Shared;
 use crate::server::session::client::Client;
-use leasekv::consensus::{Index, Time};
+use crate::server::session::client::wait::Copies;
+use crate::server::session::shared::Shared;
+use leasekv::consensus::Time;
 
-/// A longer timeout counts as none.
-const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
-
-/// A request that waits for copies of its connection's writes. The connection's later requests wait behind it.
-#[derive(Clone, Copy, Debug)]
-pub struct Wait {
-    /// For `WAITAOF`, whether this member's own disk is needed. `None` for `WAIT`.
-    local: Option<bool>,
-    replicas: i64,
-    pub since: Time,
-    pub deadline: Option<Time>,
-}
-
-/// The disks that have an entry.
-#[derive(Clone, Copy, Debug)]
-struct Copies {
-    is_local: bool,
-    elsewhere: usize,
-}
-
-impl Copies {
-    fn of(index: Index, node: &Node) -> Copies {
-        Copies {
-            is_local: node.member.consensus().log().durable_index() >= index,
-            elsewhere: node.member.copies_elsewhere(index, |id| node.is_reachable(id)),
-        }
-    }
-}
-
-impl Wait {
-    fn parse(spec: &Spec, args: &[&[u8]], now: Time) -> Result<Wait, Error> {
-        let (local, replicas) = match spec.command {
-            Command::Wait => (None, integer(args[1]).ok_or(Error::NOT_INTEGER)?),
-            _ => {
-                let local @ (0 | 1) = integer(args[1]).ok_or(Error::NOT_INTEGER)? else {
-                    return Err(Error::constant("ERR value is out of range, value must between 0 and 1"));
-                };
-                let replicas = integer(args[2]).filter(|it| *it >= 0);
-                (Some(local == 1), replicas.ok_or(Error::constant("ERR value is out of range, must be positive"))?)
-            }
-        };
-        let ms =
-            integer(args[args.len() - 1]).ok_or(Error::constant("ERR timeout is not an integer or out of range"))?;
-        let timeout = Duration::from_millis(u64::try_from(ms).map_err(|_| Error::constant("ERR timeout is negative"))?);
-        let deadline = (!timeout.is_zero() && timeout <= MAX_TIMEOUT).then(|| now + timeout);
-        Ok(Wait { local, replicas, since: now, deadline })
-    }
-
-    fn is_met(self, copies: Copies) -> bool {
-        (copies.is_local || self.local != Some(true)) && copies.elsewhere as i64 >= self.replicas
-    }
-
-    fn reply(self, copies: Copies, reply: &mut Reply<'_>) {
-        if self.local.is_some() {
-            reply.array(2);
-            reply.integer(copies.is_local.into());
-        }
-        reply.count(copies.elsewhere);
-    }
-}
+pub use crate::server::session::client::wait::Wait;
 
 /// Begins to wait. The event loop [ends](end) that.
 pub(super) fn begin(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Result<(), Error> {

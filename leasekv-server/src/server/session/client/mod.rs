@@ -1,19 +1,33 @@
 //! The state of a client's connection: its settings, and the requests that have no reply yet.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `subscriptions` | its channels and patterns |
+//! | `tracking` | its options of `CLIENT TRACKING` |
+//! | `transaction` | its commands since `MULTI` |
+//! | `wait` | its unanswered `WAIT` |
+//! | this one | [`Client`], which keeps the replies in order |
+
+pub(super) mod subscriptions;
+pub(super) mod tracking;
+pub(super) mod transaction;
+pub(super) mod wait;
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use super::commands::channels::Subscriptions;
-use super::commands::tracking::Tracking;
-use super::commands::transactions::Transaction;
-use super::commands::wait::Wait;
+use crate::member::Port;
 use crate::redis::reply::Shape;
-use crate::redis::{Error, Parser, Protocol, Reply};
+use crate::redis::{Error, Kind, Parser, Protocol, Reply, Spec};
 use crate::server::backup::requests::Export;
 use crate::server::process::stream::Output;
 use leasekv::consensus::{Index, Time};
+use subscriptions::Subscriptions;
+use tracking::Tracking;
+use transaction::Transaction;
+use wait::Wait;
 
 /// The reply to a request that was refused because the clients' unread replies take too much memory.
 pub(super) const NO_ROOM: Error = Error::constant("ERR not run: clients must read their replies first (--max-buffers)");
@@ -234,6 +248,15 @@ impl Client {
             export: None,
             backlog: Backlog::default(),
         }
+    }
+
+    pub(super) fn port(&self) -> Port {
+        if self.is_standalone { Port::Standalone } else { Port::Listen }
+    }
+
+    /// Whether only the leader answers this read or write of the client.
+    pub(super) fn needs_leader_for(&self, spec: &Spec) -> bool {
+        !self.is_standalone && (spec.kind == Kind::Write || !self.is_readonly)
     }
 
     /// The number of this client's requests that the Raft layer has not answered yet.

@@ -1,0 +1,46 @@
+//! A client's subscriptions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::member::Member;
+use crate::redis::channels::{Subscribers, Topic};
+
+/// The channels and patterns to which a client has subscribed.
+#[derive(Debug, Default)]
+pub struct Subscriptions {
+    /// The channel names given to `SUBSCRIBE`.
+    pub channels: BTreeSet<Arc<[u8]>>,
+    /// The glob patterns given to `PSUBSCRIBE`.
+    pub patterns: BTreeSet<Arc<[u8]>>,
+    /// The channel names given to `SSUBSCRIBE`.
+    pub shard_channels: BTreeSet<Arc<[u8]>>,
+    /// The approximate memory for all these names, in bytes.
+    pub bytes: usize,
+}
+
+impl Subscriptions {
+    pub fn count(&self) -> usize {
+        self.channels.len() + self.patterns.len() + self.shard_channels.len()
+    }
+
+    /// Unsubscribes a client from all its channels and patterns. `connection_id` identifies the client's connection.
+    pub fn unsubscribe_all(&self, connection_id: u64, member: &Member) {
+        let mut all = member.keyspace().channels();
+        self.channels.iter().for_each(|name| leave(&mut all.by_name, name, connection_id));
+        self.patterns.iter().for_each(|name| leave(&mut all.by_pattern, name, connection_id));
+        self.channels.iter().for_each(|name| all.note_change(|| Topic::Channel(name.to_vec())));
+        self.patterns.iter().for_each(|name| all.note_change(|| Topic::Pattern(name.to_vec())));
+        self.shard_channels.iter().for_each(|name| leave(&mut all.by_shard_name, name, connection_id));
+        self.shard_channels.iter().for_each(|name| all.note_change(|| Topic::Shard(name.to_vec())));
+    }
+}
+
+pub(crate) fn leave(subscribers: &mut Subscribers, name: &[u8], number: u64) {
+    if let Some(numbers) = subscribers.get_mut(name)
+        && numbers.remove(&number)
+        && numbers.is_empty()
+    {
+        subscribers.remove(name);
+    }
+}

@@ -1,0 +1,147 @@
+//! The commands that a client has queued since `MULTI`.
+
+use std::mem::take;
+
+use crate::redis::database::with_prefix;
+use crate::redis::keyspace::MAX_VALUE_BYTES;
+use crate::redis::transaction::{EXEC_READS, EXEC_WRITES};
+use crate::redis::{Args, Command, Error, Kind, Spec, look_up, pack, unpack};
+
+/// The maximum total size of a transaction's commands, in bytes. A transaction must fit into one Raft message, so it
+/// has the same limit as a single value.
+const MAX_BYTES: usize = MAX_VALUE_BYTES;
+/// The maximum number of commands in a transaction. All other clients wait while a transaction runs.
+const MAX_COMMANDS: usize = 100_000;
+
+/// The reply to `EXEC` after a command could not be queued. The text must match Redis exactly, because some clients
+/// check it.
+pub(crate) const ABORTED: Error = Error::constant("EXECABORT Transaction discarded because of previous errors.");
+
+/// The commands that a client has sent since `MULTI`.
+#[derive(Debug, Default)]
+pub struct Transaction {
+    /// The queued commands, encoded one after another. Commands for a database other than 0 have a prefix that names
+    /// it.
+    packed: Vec<u8>,
+    count: usize,
+    /// The database that will be selected once the queued commands have run.
+    database: usize,
+    /// Whether the transaction must go through the Raft log. True if it contains a write or a `SELECT`, or changes the
+    /// known scripts.
+    ///
+    /// After a `SELECT`, a transaction may read from several databases. A read that bypasses the log is checked for
+    /// expired keys in only one database, so it could return an expired key from another.
+    needs_entry: bool,
+    /// Whether any command could not be queued. `EXEC` then runs nothing.
+    is_aborted: bool,
+    /// Whether it has a command that the server answers itself: see [`is_own`].
+    has_own: bool,
+}
+
+/// Whether this is a command about the server or the connection that the keyspace cannot answer in a transaction.
+fn is_own(spec: &Spec) -> bool {
+    use Command::{Echo, Ping, ScriptExists, ScriptFlush, ScriptLoad, Select, Unwatch};
+    spec.kind == Kind::Connection
+        && !matches!(spec.command, Ping | Echo | Select | Unwatch | ScriptExists | ScriptFlush | ScriptLoad)
+}
+
+impl Transaction {
+    pub(crate) fn new(database: usize) -> Transaction {
+        Transaction { database, ..Transaction::default() }
+    }
+
+    /// The length of the queued commands, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.packed.len()
+    }
+
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The number of the database that is selected after `EXEC`.
+    pub fn database(&self) -> usize {
+        self.database
+    }
+
+    /// Combines the queued commands and the client's watched keys into one request. The request will do nothing if a
+    /// watched key has changed.
+    ///
+    /// # Errors
+    ///
+    /// If a command could not be queued.
+    pub fn request<'a>(&'a self, watches: &'a [u8]) -> Result<(&'static Spec, Args<'a>), Error> {
+        if self.is_aborted {
+            return Err(ABORTED);
+        }
+        let mut args = Args::from_slice(&[b"exec", &self.packed]);
+        if !watches.is_empty() {
+            args.push(watches);
+        }
+        let spec = match self.needs_entry || !watches.is_empty() {
+            true => &EXEC_WRITES,
+            false => &EXEC_READS,
+        };
+        Ok((spec, args))
+    }
+
+    /// Replaces each command about the server or the connection. `replace` packs the new command, and returns whether
+    /// that is a write.
+    pub(crate) fn replace_own_commands(&mut self, mut replace: impl FnMut(&Spec, &[&[u8]], &mut Vec<u8>) -> bool) {
+        if !self.has_own {
+            return;
+        }
+        let queued = take(&mut self.packed);
+        let mut rest = &queued[..];
+        while let Ok((args, after)) = unpack(rest) {
+            rest = after;
+            let Some(spec) = look_up(&args).ok().filter(|spec| is_own(spec)) else {
+                pack(&args, &mut self.packed);
+                continue;
+            };
+            self.needs_entry |= replace(spec, &args, &mut self.packed);
+            if self.packed.len() > MAX_BYTES {
+                return self.abort();
+            }
+        }
+    }
+
+    pub(crate) fn abort(&mut self) {
+        self.is_aborted = true;
+        self.packed = Vec::new();
+    }
+
+    /// Sets the database of the commands that follow.
+    pub(crate) fn select(&mut self, database: usize) {
+        self.database = database;
+    }
+
+    /// Queues a command, unless the transaction is aborted.
+    pub(crate) fn add(&mut self, spec: &Spec, args: &[&[u8]]) -> Result<(), Error> {
+        if self.is_aborted {
+            return Ok(());
+        }
+        let database = match spec.kind {
+            Kind::Connection => 0,
+            Kind::Read | Kind::Write => self.database,
+        };
+        pack(&with_prefix(database, args), &mut self.packed);
+        self.count += 1;
+        self.has_own |= is_own(spec);
+        self.needs_entry |= spec.kind == Kind::Write
+            || matches!(spec.command, Command::Select | Command::ScriptFlush | Command::ScriptLoad);
+        match self.packed.len() > MAX_BYTES || self.count > MAX_COMMANDS {
+            true => Err(Error::new(format!(
+                "ERR a transaction can have up to {MAX_COMMANDS} commands and {MAX_BYTES} bytes"
+            ))),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Builds the `EXECABORT` reply, with `error` as the reason.
+pub fn discarded(error: &Error) -> Error {
+    let reason = error.text();
+    let reason = reason.strip_prefix(b"ERR ").unwrap_or(reason);
+    Error::new([b"EXECABORT Transaction discarded because of: ", reason].concat())
+}

@@ -1,0 +1,69 @@
+//! A client's unanswered `WAIT` or `WAITAOF`.
+
+use std::time::Duration;
+
+use crate::redis::number::integer;
+use crate::redis::{Command, Error, Reply, Spec};
+use crate::server::process::node::Node;
+use leasekv::consensus::{Index, Time};
+
+/// A longer timeout counts as none.
+const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
+
+/// A request that waits for copies of its connection's writes. The connection's later requests wait behind it.
+#[derive(Clone, Copy, Debug)]
+pub struct Wait {
+    /// For `WAITAOF`, whether this member's own disk is needed. `None` for `WAIT`.
+    local: Option<bool>,
+    replicas: i64,
+    pub since: Time,
+    pub deadline: Option<Time>,
+}
+
+/// The disks that have an entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Copies {
+    is_local: bool,
+    elsewhere: usize,
+}
+
+impl Copies {
+    pub(crate) fn of(index: Index, node: &Node) -> Copies {
+        Copies {
+            is_local: node.member.consensus().log().durable_index() >= index,
+            elsewhere: node.member.copies_elsewhere(index, |id| node.is_reachable(id)),
+        }
+    }
+}
+
+impl Wait {
+    pub(crate) fn parse(spec: &Spec, args: &[&[u8]], now: Time) -> Result<Wait, Error> {
+        let (local, replicas) = match spec.command {
+            Command::Wait => (None, integer(args[1]).ok_or(Error::NOT_INTEGER)?),
+            _ => {
+                let local @ (0 | 1) = integer(args[1]).ok_or(Error::NOT_INTEGER)? else {
+                    return Err(Error::constant("ERR value is out of range, value must between 0 and 1"));
+                };
+                let replicas = integer(args[2]).filter(|it| *it >= 0);
+                (Some(local == 1), replicas.ok_or(Error::constant("ERR value is out of range, must be positive"))?)
+            }
+        };
+        let ms =
+            integer(args[args.len() - 1]).ok_or(Error::constant("ERR timeout is not an integer or out of range"))?;
+        let timeout = Duration::from_millis(u64::try_from(ms).map_err(|_| Error::constant("ERR timeout is negative"))?);
+        let deadline = (!timeout.is_zero() && timeout <= MAX_TIMEOUT).then(|| now + timeout);
+        Ok(Wait { local, replicas, since: now, deadline })
+    }
+
+    pub(crate) fn is_met(self, copies: Copies) -> bool {
+        (copies.is_local || self.local != Some(true)) && copies.elsewhere as i64 >= self.replicas
+    }
+
+    pub(crate) fn reply(self, copies: Copies, reply: &mut Reply<'_>) {
+        if self.local.is_some() {
+            reply.array(2);
+            reply.integer(copies.is_local.into());
+        }
+        reply.count(copies.elsewhere);
+    }
+}

@@ -1,0 +1,73 @@
+//! `EXEC`.
+
+use std::mem::take;
+
+use super::caller::Caller;
+use super::submitting::submit_with;
+use super::{answering, config, monitor, tracking, transactions};
+use crate::redis::transaction::SET_EVENTS;
+use crate::redis::{Error, pack};
+use crate::server::process::stream::Output;
+use crate::server::session::client::transaction::Transaction;
+use crate::server::session::shared::Shared;
+use leasekv::consensus::Time;
+
+/// Submits the transaction's queued commands to the Raft layer as a single request.
+pub(super) fn run(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> Result<(), Error> {
+    let mut transaction = transactions::end(caller.client)?;
+    let shown = shared.connections.monitors.are_present().then(|| monitor::queued_lines(caller, &transaction));
+    // The transaction may change the tracking between two reads. In doubt, a read is tracked.
+    let was_tracked = tracking::interest(caller.client, shared).tracks_reads;
+    transaction.answer_own_commands(caller, shared, now);
+    let may_be_tracked = was_tracked || caller.client.has_changed_tracking;
+    tracking::update_member(caller, shared);
+    let mut interest = tracking::interest(caller.client, shared);
+    interest.tracks_reads |= may_be_tracked && interest.is_of_tracker;
+    let watches = take(&mut caller.client.watches);
+    let request = transaction.request(&watches);
+    let submitted = request.and_then(|(spec, args)| match transaction.count() {
+        0 if watches.is_empty() => {
+            caller.reply(|reply| reply.array(0));
+            Ok(())
+        }
+        _ => submit_with(caller, spec, &args, interest, shared, now),
+    });
+    match submitted {
+        Ok(()) => {
+            let selected = Some(transaction.database());
+            caller.client.next_database = selected.filter(|it| *it != caller.client.database);
+            if let Some(lines) = shown {
+                monitor::show_queued(caller, lines, shared);
+            }
+        }
+        Err(_) => transactions::unwatch_for(caller.client, &watches, &mut shared.node.member, now),
+    }
+    submitted
+}
+
+impl Transaction {
+    /// Runs the commands about the server and the connection, and replaces each one by its reply.
+    pub fn answer_own_commands(&mut self, caller: &mut Caller<'_>, shared: &Shared, now: Time) {
+        self.replace_own_commands(|spec, args, packed| {
+            let mut output = Output::with_idle_capacity(0);
+            let (connection_id, from, since) = (caller.connection_id, caller.from, caller.since);
+            let mut event_setting = config::new_event_setting(spec, args);
+            let timer = shared.statistics().start(spec);
+            caller.client.out_of_turn(|client| {
+                let output = &mut output;
+                let mut inner = Caller { connection_id, from, since, client, output };
+                if let Err(error) = answering::answer(&mut inner, spec, args, shared, now) {
+                    inner.reply(|reply| reply.error(&error));
+                    event_setting = None;
+                }
+            });
+            shared.statistics().stop(timer, spec, args, None);
+            shared.statistics().note_reply(spec.number, &take(&mut caller.client.error));
+            match event_setting {
+                Some(letters) => pack(&[SET_EVENTS.name.as_bytes(), letters], packed),
+                None => pack(&[b"echo", b"", output.buffer_mut()], packed),
+            }
+            event_setting.is_some()
+        });
+    }
+}

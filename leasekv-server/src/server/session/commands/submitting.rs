@@ -1,0 +1,118 @@
+//! Passes reads and writes to the member, which produces their replies.
+
+use super::caller::Caller;
+use super::{databases, tracking};
+use crate::member::tracking::Interest;
+use crate::member::{self, Member};
+use crate::redis::database::with_prefix;
+use crate::redis::{Command, Error, Kind, Spec};
+use crate::server::session::client::transaction::discarded;
+use crate::server::session::client::{Client, PendingRequest};
+use crate::server::session::shared::Shared;
+use leasekv::consensus::Time;
+
+const LOST_FILES: Error = Error::constant(
+    "MISCONF files of this server's data directory were removed, so it stores nothing more; see its log",
+);
+
+/// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
+pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
+    let member = shared.member();
+    let needs_leader = client.needs_leader_for(spec);
+    client.needs_leader |= needs_leader;
+    client.redirected_since = match needs_leader && member.is_following() {
+        true => client.redirected_since.or(Some(now)),
+        false => None,
+    };
+    // Without commits, only a sole voter can serve reads that are up to date.
+    let needs_commit =
+        || spec.kind == Kind::Write || !client.is_readonly && !shared.consensus().members().is_sole_voter();
+    let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
+        Some(LOST_FILES)
+    } else if needs_leader && shared.node.is_down(now) {
+        return Some(Error::CLUSTER_DOWN);
+    } else if databases::is_forbidden_flush(spec, args, shared) {
+        Some(Error::FLUSH_REFUSED)
+    } else {
+        databases::flush_refusal(client, spec, args)
+    };
+    let refusal = refusal.or_else(|| member.refusal_at(client.port(), spec, args));
+    refusal.map(|error| match spec.command {
+        Command::Exec => discarded(&error),
+        _ => error,
+    })
+}
+
+/// Submits a read or write to the Raft layer, which produces the reply.
+///
+/// # Errors
+///
+/// If the request cannot be run now.
+pub(crate) fn submit(
+    caller: &mut Caller<'_>,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    shared: &mut Shared,
+    now: Time,
+) -> Result<(), Error> {
+    submit_with(caller, spec, args, tracking::interest(caller.client, shared), shared, now)
+}
+
+pub(crate) fn submit_with(
+    caller: &mut Caller<'_>,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    interest: Interest,
+    shared: &mut Shared,
+    now: Time,
+) -> Result<(), Error> {
+    let client = &mut *caller.client;
+    if let Some(error) = refusal(client, spec, args, shared, now) {
+        return Err(error);
+    }
+    let returns_values = spec.returns_values(args);
+    let addressed;
+    let args = match client.database {
+        0 => args,
+        database => {
+            addressed = with_prefix(database, args);
+            &addressed
+        }
+    };
+    let is_write = spec.kind == Kind::Write;
+    let keyspace = shared.keyspace();
+    let has_long_reply = match is_write {
+        true => returns_values,
+        false => !reads_at_once(client, shared.member()),
+    };
+    let reply_bytes = match has_long_reply {
+        true => keyspace.reply_bytes(spec, args).max(client.longest_write()),
+        false => 0,
+    };
+    let value_bytes = match is_write {
+        true => keyspace.value_bytes(spec, args),
+        false => 0,
+    };
+    let request_bytes = args.iter().map(|arg| arg.len()).sum();
+    let blocking_bytes = member::may_wait(spec, args).then_some(request_bytes);
+    let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
+    client.add_pending(pending, value_bytes.max(request_bytes));
+    client.must_drain = client.is_standalone && !is_write && spec.command != Command::Script && spec.is_costly(args);
+    let request = member::Request {
+        connection: member::ConnectionId(caller.connection_id),
+        protocol: client.protocol,
+        is_readonly: client.is_readonly,
+        spec,
+        arrived_at: now,
+    };
+    shared.node.member.submit_with(request, interest, args);
+    Ok(())
+}
+
+/// Whether a read from this client can be answered immediately, without waiting for a leader lease or an earlier write.
+fn reads_at_once(client: &Client, member: &Member) -> bool {
+    let consensus = member.consensus();
+    client.longest_write() == 0
+        && consensus.lease_left().is_some()
+        && member.stats().applied == consensus.log().commit_index()
+}

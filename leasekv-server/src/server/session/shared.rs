@@ -1,0 +1,43 @@
+//! The state that all connections share.
+
+use super::connections::Connections;
+use super::metrics::Metrics;
+use crate::member::{Batch, Member};
+use crate::redis::Keyspace;
+use crate::redis::statistics::Statistics;
+use crate::server::config::settings::Settings;
+use crate::server::process::node::Node;
+use leasekv::consensus::Consensus;
+
+/// State shared by all connections.
+#[derive(Debug)]
+pub struct Shared {
+    /// The validated options from the command line and the config file.
+    pub settings: Settings,
+    /// This server's Raft node, including its storage.
+    pub node: Node,
+    pub metrics: Metrics,
+    /// All connections except the one that is being served.
+    pub connections: Connections,
+    /// Whether a signal or the command `SHUTDOWN` has requested a stop.
+    pub is_shutdown_requested: bool,
+}
+
+impl Shared {
+    /// This member's statistics of commands.
+    pub fn statistics(&self) -> &Statistics {
+        self.keyspace().statistics()
+    }
+
+    pub(crate) fn member(&self) -> &Member {
+        &self.node.member
+    }
+
+    pub(crate) fn keyspace(&self) -> &Keyspace {
+        self.node.member.keyspace()
+    }
+
+    pub(crate) fn consensus(&self) -> &Consensus<Batch> {
+        self.node.member.consensus()
+    }
+}
