@@ -69,7 +69,7 @@ pub fn follower_lags(node: &Node) -> Vec<Lag> {
 
 /// The numbers of voters and of learners, as far as this member knows.
 pub fn voters_and_learners(node: &Node) -> (usize, usize) {
-    let members = node.member.consensus().members();
+    let members = node.member.members();
     let all = members.peers().iter().copied().chain([members.own_id()]);
     let learners = all.filter(|id| members.contains(*id) && !members.is_voter(*id));
     (members.voters().len(), learners.count())

@@ -2,12 +2,11 @@
 
 use super::connections::Connections;
 use super::metrics::Metrics;
-use crate::member::{Batch, Member};
+use crate::member::Member;
 use crate::redis::Keyspace;
 use crate::redis::statistics::Statistics;
 use crate::server::config::settings::Settings;
 use crate::server::process::node::Node;
-use leasekv::consensus::Consensus;
 
 /// State shared by all connections.
 #[derive(Debug)]
@@ -35,9 +34,5 @@ impl Shared {
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
         self.node.member.keyspace()
-    }
-
-    pub(crate) fn consensus(&self) -> &Consensus<Batch> {
-        self.node.member.consensus()
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Copies {
 impl Copies {
     pub(crate) fn of(index: Index, node: &Node) -> Copies {
         Copies {
-            is_local: node.member.consensus().log().durable_index() >= index,
+            is_local: node.member.durable_index() >= index,
             elsewhere: node.member.copies_elsewhere(index, |id| node.is_reachable(id)),
         }
     }

@@ -27,7 +27,7 @@ pub(super) struct NodeInfo {
 /// But a server always lists itself.
 pub(super) fn members(shared: &Shared) -> Vec<NodeInfo> {
     let (node, leader) = (&shared.node, shared.node.leader());
-    let mut ids = [node.member.consensus().members().voters(), &[leader, node.identity.id]].concat();
+    let mut ids = [node.member.members().voters(), &[leader, node.identity.id]].concat();
     ids.sort_by_key(|id| (*id != leader, *id));
     ids.dedup();
     ids.into_iter().map(|id| node_info(node, id)).collect()
@@ -118,7 +118,7 @@ pub(super) fn shards(shared: &Shared, reply: &mut Reply<'_>) {
 
 pub(super) fn nodes(shared: &Shared) -> String {
     let members = shard(shared);
-    let term = shared.consensus().term();
+    let term = shared.member().term();
     let master = &members[0].name;
     let lines = members.iter().enumerate().map(|(position, member)| {
         let NodeInfo { id, name, host, port, is_reachable } = member;
@@ -142,7 +142,7 @@ pub(super) fn info(shared: &Shared, now: Time) -> String {
         false => ("fail", 0),
     };
     let failed = LAST_SLOT + 1 - served;
-    let term = shared.consensus().term();
+    let term = shared.member().term();
     let count = members(shared).len();
     format!(
         "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:16384\r\ncluster_slots_ok:{served}\r\n\

@@ -20,15 +20,10 @@ pub(super) fn count(shared: &Shared) -> usize {
 /// Returns the server mode for `INFO` and `HELLO`. A single server reports `standalone`, because some clients refuse to
 /// send `SELECT` to a cluster.
 pub(super) fn mode(shared: &Shared) -> &'static str {
-    match is_cluster(shared) {
-        true => "cluster",
-        false => "standalone",
+    match shared.member().is_alone() {
+        true => "standalone",
+        false => "cluster",
     }
-}
-
-fn is_cluster(shared: &Shared) -> bool {
-    let members = shared.consensus().members();
-    !members.is_sole_voter() || !members.peers().is_empty()
 }
 
 /// Whether all members support log version 5. The leader then switches to it before it runs any request.
@@ -43,9 +38,9 @@ fn has_databases(shared: &Shared) -> bool {
     if supports_version_5(shared) {
         return true;
     }
-    match node.member.consensus().log().configuration() {
+    match node.member.configuration() {
         Some(configuration) => configuration.ids().any(|id| node.identity.is_only_initial_member(id)),
-        None => !is_cluster(shared),
+        None => node.member.is_alone(),
     }
 }
 

@@ -105,7 +105,7 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
 /// Starts an export for format 2.
 fn begin_backup(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     let Node { member, identity, peers, .. } = &shared.node;
-    let origin = match member.consensus().is_leader() {
+    let origin = match member.is_leader() {
         _ if shared.node.may_hold_last_copy() => Origin::Memory(peers.own_address()),
         true => Origin::Leader(peers.own_address()),
         false => return Err(Error::new(format!("{TRY_AGAIN}this member does not lead"))),

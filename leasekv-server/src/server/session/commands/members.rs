@@ -64,10 +64,10 @@ impl State {
     }
 
     fn of(shared: &Shared) -> State {
-        let consensus = shared.consensus();
+        let member = shared.member();
         let is_founder = !shared.settings.members.is_empty() && !shared.node.identity.initial_members.is_empty();
         // A candidate may count a vote that the asking server has given before it lost its directory.
-        match is_founder && !consensus.has_log() && consensus.role() != RoleName::Candidate {
+        match is_founder && !member.has_log() && member.consensus().role() != RoleName::Candidate {
             true => State::empty(&shared.settings),
             false => State::Member,
         }
@@ -88,7 +88,7 @@ pub(crate) fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) 
     let words = args[1..].iter().map(|arg| str::from_utf8(arg).unwrap_or_default());
     let member = shared.member();
     let is_own = args.get(1).is_some_and(|it| it == b"DIGEST" || it == b"STATE");
-    let leader = member.consensus().leader().filter(|id| *id != member.id() && !is_own);
+    let leader = member.leader().filter(|id| *id != member.id() && !is_own);
     let answer = match leader.and_then(|id| member.address(id)) {
         Some(address) => Err(Error::moved(0, address)),
         None => carry_out(&words.collect::<Vec<_>>(), shared).map_err(|unreached| match unreached {
@@ -158,7 +158,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
         }
         ["CLAIM", learner, address, _] => {
             let (learner, Node { member, peers, .. }) = (id(learner)?, &shared.node);
-            match member.consensus().log().configuration() {
+            match member.configuration() {
                 Some(present) => Goal::of_claim(learner, address, present, |id| member.health(id, peers))?,
                 None => Goal::Add(learner),
             }
@@ -182,7 +182,7 @@ fn carry_out(words: &[&str], shared: &mut Shared) -> Result<String, GoalError> {
 fn checkpoint(id: u64, node: &mut Node) -> Result<String, GoalError> {
     let is_held = !node.member.keyspace().clock().log_version().max(node.peers.log_version()).has_checkpoints();
     // Only a leader that has applied its log knows the version.
-    if is_held && node.member.consensus().is_leader() && node.staleness().is_some() {
+    if is_held && node.member.is_leader() && node.staleness().is_some() {
         return Err(GoalError::Refused(
             "the cluster's data format has no checkpoints yet, at which members could be compared. It switches once all members \
              have started on this release, and none has --hold-version"
@@ -218,14 +218,14 @@ fn digest(member: Id, id: u64, question: &str, node: &mut Node) -> Result<String
         Some((index, Some(answer))) => Ok(format!("ready {} {answer}", index.0)),
         Some((index, None)) => Ok(format!("busy {}", index.0)),
         // A member that is receiving its first snapshot is not ready, but has a leader.
-        None if node.member.consensus().leader().is_some() => Ok(format!("applied {}", node.member.stats().applied.0)),
+        None if node.member.leader().is_some() => Ok(format!("applied {}", node.member.stats().applied.0)),
         None => Err(GoalError::Waiting(node.problem().unwrap_or_default())),
     }
 }
 
 /// The IDs of all members, in ascending order.
 fn ids(node: &Node) -> Vec<Id> {
-    let members = node.member.consensus().members();
+    let members = node.member.members();
     let mut ids = [members.peers(), &[members.own_id()]].concat();
     ids.sort_unstable();
     ids
@@ -236,7 +236,7 @@ fn ids(node: &Node) -> Vec<Id> {
 /// A previous member with the same address may still be in the configuration. So the search skips the member being
 /// replaced (`old`) and all unreachable voters.
 fn find(address: &str, old: Option<Id>, node: &Node) -> Result<Id, GoalError> {
-    let members = node.member.consensus().log().configuration().into_iter().flat_map(|it| &it.seats);
+    let members = node.member.configuration().into_iter().flat_map(|it| &it.seats);
     let there = members.filter(|(id, member)| member.address == address && Some(**id) != old);
     let found = there
         .filter(|(id, member)| !member.is_voter || node.is_reachable(**id))
@@ -265,28 +265,28 @@ fn check_growth(address: &str, shared: &Shared) -> Result<(), String> {
 }
 
 fn list(node: &Node) -> String {
-    let (member, consensus) = (&node.member, node.member.consensus());
-    let (members, ids) = (consensus.members(), ids(node));
+    let member = &node.member;
+    let (members, ids) = (member.members(), ids(node));
     let address = |id| node.address(id).unwrap_or("-");
     let width = ids.iter().map(|id| address(*id).len()).fold(7, usize::max);
     let mut text = format!("ID    {:width$}  ROLE      STATE\n", "ADDRESS");
-    let is_cut_off = !node.peers.reaches_majority() || consensus.is_leader() && !node.has_working_leader();
+    let is_cut_off = !node.peers.reaches_majority() || member.is_leader() && !node.has_working_leader();
     for id in ids {
         let role = match members.is_voter(id) {
-            true if consensus.leader() == Some(id) => "leader",
+            true if member.leader() == Some(id) => "leader",
             true => "follower",
             false => "learner",
         };
-        let has_all = |(other, index)| other == id && index >= consensus.log().commit_index();
+        let has_all = |(other, index)| other == id && index >= member.commit_index();
         let is_in_touch = id == member.id() || node.peers.is_linked(id);
         let state = match member.health(id, &node.peers) {
             _ if is_in_touch && node.peers.disk(id) == DiskState::Hangs => "disk hangs",
             _ if is_in_touch && node.peers.disk(id) == DiskState::LostFiles => "files removed",
             Health::Lost => "unreachable",
             _ if id == member.id() && is_cut_off => "cut off",
-            _ if !consensus.is_leader() || is_cut_off => "no leader",
+            _ if !member.is_leader() || is_cut_off => "no leader",
             _ if !is_in_touch => "unreachable",
-            Health::Behind if !consensus.match_indices().any(has_all) => "catching up",
+            Health::Behind if !member.consensus().match_indices().any(has_all) => "catching up",
             Health::Behind | Health::Current => "up to date",
         };
         text += &format!("{id}  {:width$}  {role:8}  {state}\n", address(id));

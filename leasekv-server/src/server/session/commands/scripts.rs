@@ -75,7 +75,7 @@ pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool 
         Command::ScriptExists => caller.client.waiting() > 0 || caller.client.is_standalone,
         _ => false,
     };
-    is_ordered && (member.consensus().is_leader() || caller.client.is_standalone) && member.has_trials()
+    is_ordered && (member.is_leader() || caller.client.is_standalone) && member.has_trials()
 }
 
 /// Runs `SCRIPT EXISTS`, `FLUSH`, `KILL` or `LOAD` on this member's own cache.

@@ -73,13 +73,13 @@ pub(super) fn failover(name: &[u8], node: &mut Node) -> Result<(), Error> {
     const IN_PROGRESS: Error = Error::constant("INPROG Failover already in progress");
     const NO_SUCCESSOR: Error = Error::constant("NOGOODSLAVE No suitable replica to promote");
     check_name(name)?;
-    let (member, consensus) = (&node.member, node.member.consensus());
-    let mut candidates = (consensus.members().voters().iter()).filter(|id| Some(**id) != consensus.leader());
+    let member = &node.member;
+    let mut candidates = member.members().voters().iter().filter(|id| Some(**id) != member.leader());
     if !node.peers.reaches_majority() || !candidates.any(|id| member.health(*id, &node.peers) != Health::Lost) {
         return Err(NO_SUCCESSOR);
     }
     let is_settled = node.has_working_leader() && !member.is_handing_over();
-    match consensus.leader().filter(|_| is_settled) {
+    match member.leader().filter(|_| is_settled) {
         None => Err(IN_PROGRESS),
         Some(leader) if leader == member.id() => {
             node.member.begin_transfer(None);
@@ -102,7 +102,7 @@ pub(super) fn master(shared: &Shared, reply: &mut Reply<'_>) {
     };
     let others = (members.len() - 1).to_string();
     let majority = (members.len() / 2 + 1).to_string();
-    let term = shared.consensus().term().to_string();
+    let term = shared.member().term().to_string();
     let more = [
         ("role-reported", "master"),
         ("config-epoch", &term),
@@ -162,9 +162,7 @@ fn state(name: &str, member: &NodeInfo, flags: &str, more: &[(&str, &str)], repl
 /// Replies to `ROLE`.
 pub(super) fn role(shared: &Shared, reply: &mut Reply<'_>) {
     let members = cluster::members(shared);
-    let consensus = shared.consensus();
-    let commit = consensus.log().commit_index().0;
-    let offset = i64::try_from(commit).unwrap_or(i64::MAX);
+    let offset = i64::try_from(shared.member().commit_index().0).unwrap_or(i64::MAX);
     if shared.node.leads() {
         let followers = members[1..].iter().filter(|member| member.is_reachable);
         let followers: Vec<&NodeInfo> = followers.collect();

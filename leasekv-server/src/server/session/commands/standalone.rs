@@ -51,7 +51,7 @@ pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], shared: &Shared) ->
     find(args[0]).is_some_and(|spec| match spec.command {
         command if subscribes(command) => true,
         command if changes_subscriptions(command) || command == Command::Ping => client.subscriptions.count() > 0,
-        _ if spec.kind == Kind::Read => client.waiting() >= UNCHECKED_READS && !shared.consensus().is_leader(),
+        _ if spec.kind == Kind::Read => client.waiting() >= UNCHECKED_READS && !shared.member().is_leader(),
         Command::Config => args.len() == 3 && args[2].eq_ignore_ascii_case(SETTING_NAME.as_bytes()),
         // The wait also lets the other members' news of their subscribers arrive.
         _ => spec.name == "pubsub",

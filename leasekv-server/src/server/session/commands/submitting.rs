@@ -2,8 +2,8 @@
 
 use super::caller::Caller;
 use super::{databases, tracking};
+use crate::member;
 use crate::member::tracking::Interest;
-use crate::member::{self, Member};
 use crate::redis::database::with_prefix;
 use crate::redis::{Command, Error, Kind, Spec};
 use crate::server::session::client::transaction::discarded;
@@ -25,8 +25,7 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
         false => None,
     };
     // Without commits, only a sole voter can serve reads that are up to date.
-    let needs_commit =
-        || spec.kind == Kind::Write || !client.is_readonly && !shared.consensus().members().is_sole_voter();
+    let needs_commit = || spec.kind == Kind::Write || !client.is_readonly && !member.is_sole_voter();
     let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
         Some(LOST_FILES)
     } else if needs_leader && shared.node.is_down(now) {
@@ -83,7 +82,7 @@ pub(crate) fn submit_with(
     let keyspace = shared.keyspace();
     let has_long_reply = match is_write {
         true => returns_values,
-        false => !reads_at_once(client, shared.member()),
+        false => client.longest_write() > 0 || !shared.member().reads_at_once(),
     };
     let reply_bytes = match has_long_reply {
         true => keyspace.reply_bytes(spec, args).max(client.longest_write()),
@@ -107,12 +106,4 @@ pub(crate) fn submit_with(
     };
     shared.node.member.submit_with(request, interest, args);
     Ok(())
-}
-
-/// Whether a read from this client can be answered immediately, without waiting for a leader lease or an earlier write.
-fn reads_at_once(client: &Client, member: &Member) -> bool {
-    let consensus = member.consensus();
-    client.longest_write() == 0
-        && consensus.lease_left().is_some()
-        && member.stats().applied == consensus.log().commit_index()
 }
