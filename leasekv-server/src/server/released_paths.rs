@@ -16,6 +16,7 @@ pub mod export {
     use crate::server::session::{Shared, commands::Caller};
 
     /// Answers [`COMMAND`], and returns whether an export starts. `None` for any other command.
+    #[deprecated = "use `session::commands::run`, which answers this command like any other"]
     pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Option<bool> {
         args[0].eq_ignore_ascii_case(COMMAND.as_bytes()).then(|| {
             if let Err(error) = run(caller, args, shared) {
@@ -34,6 +35,7 @@ pub mod members {
         use crate::server::session::commands::{Caller, members};
 
         /// Answers a `LEASEKV.MEMBER` request. Returns `false` for any other command.
+        #[deprecated = "use `session::commands::run`, which answers this command like any other"]
         pub fn answer(caller: &mut Caller<'_>, args: &[&[u8]], shared: &mut Shared) -> bool {
             let is_meant = args[0].eq_ignore_ascii_case(members::COMMAND.as_bytes());
             if is_meant && let Err(error) = members::run(caller, args, shared) {

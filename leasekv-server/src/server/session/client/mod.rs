@@ -362,13 +362,13 @@ impl Client {
         }
     }
 
-    /// Writes the reply to the oldest unanswered request, followed by any finished replies that this request was
-    /// holding up. Returns the request, or `None` if all were already answered.
+    #[deprecated = "use `answer_with`, which need not copy the reply"]
     pub fn answer(&mut self, reply: &[u8], output: &mut Output) -> Option<PendingRequest> {
         self.answer_with(reply.into(), output)
     }
 
-    /// Like [`answer`](Self::answer), but may take over the reply's buffer.
+    /// Writes the reply to the oldest unanswered request, followed by any finished replies that this request was
+    /// holding up. Returns the request, or `None` if all were already answered.
     pub fn answer_with(&mut self, reply: Cow<'_, [u8]>, output: &mut Output) -> Option<PendingRequest> {
         let (request, following) = self.backlog.pop()?;
         let answered = self.backlog.answered;
@@ -437,11 +437,11 @@ mod tests {
         client.add_pending(pending(false), 0);
         client.reply(&mut output, |reply| reply.integer(6));
         assert_eq!((output.buffer_mut().as_slice(), client.waiting()), (&b":1\r\n"[..], 2));
-        assert_eq!(client.answer(b":2\r\n", &mut output), Some(pending(true)));
+        assert_eq!(client.answer_with(b":2\r\n".into(), &mut output), Some(pending(true)));
         assert_eq!(output.buffer_mut(), b":1\r\n:2\r\n:3\r\n:4\r\n");
-        assert_eq!(client.answer(b":5\r\n", &mut output), Some(pending(false)));
+        assert_eq!(client.answer_with(b":5\r\n".into(), &mut output), Some(pending(false)));
         assert!(output.buffer_mut().ends_with(b":5\r\n:6\r\n"));
-        assert_eq!(client.answer(b"", &mut output), None);
+        assert_eq!(client.answer_with(b"".into(), &mut output), None);
         assert_eq!(client.held_bytes(), 0);
     }
 
@@ -453,7 +453,7 @@ mod tests {
         client.reply(&mut output, |reply| reply.integer(2));
         client.add_pending(PendingRequest { blocking_bytes: Some(1), ..pending(true) }, 0);
         client.push_message(&mut output, |reply| reply.integer(3));
-        client.answer(b":1\r\n", &mut output);
+        client.answer_with(b":1\r\n".into(), &mut output);
         client.push_message(&mut output, |reply| reply.integer(4));
         assert_eq!((output.buffer_mut().as_slice(), client.waiting()), (&b":1\r\n:2\r\n:3\r\n:4\r\n"[..], 1));
     }
@@ -466,17 +466,17 @@ mod tests {
         for (position, length) in lengths.into_iter().enumerate() {
             client.add_pending(pending(true), length);
             if position % 2 == 1 {
-                client.answer(b"", &mut output);
+                client.answer_with(b"".into(), &mut output);
             }
             let waiting = &lengths[position.div_ceil(2)..=position];
             assert!(client.longest_write() >= waiting.iter().copied().max().unwrap_or(0));
         }
         for _ in 0..5 {
-            client.answer(b"", &mut output);
+            client.answer_with(b"".into(), &mut output);
         }
         assert_eq!(client.longest_write(), 0);
         client.add_pending(pending(true), 900);
-        client.answer(b"", &mut output);
+        client.answer_with(b"".into(), &mut output);
         assert_eq!(client.longest_write(), 0, "after a single write");
     }
 
@@ -489,7 +489,7 @@ mod tests {
         (0..1_000_000).for_each(|_| client.refuse());
         client.write_refusals(&mut output);
         assert_eq!((client.held_bytes(), output.len()), (held, 0));
-        client.answer(b":1\r\n", &mut output);
+        client.answer_with(b":1\r\n".into(), &mut output);
         client.write_refusals(&mut output);
         assert_eq!(output.buffer_mut(), b":1\r\n", "the others are not taken yet");
         let mut errors = 0;
