@@ -1,12 +1,20 @@
-//! Decides whether a client's next request runs now, and if not, what it waits for.
+//! Decides whether a request runs, is held or is refused. Nothing here changes any state.
+//!
+//! [`decide`] is asked once for each parsed request. A held request stays in the input, and its reason is recorded in
+//! the [`Client`]. [`admit`] tells from those fields, and from the load, whether it is worth parsing the next request.
 
 use std::time::Duration;
 
 use super::client::Client;
-use super::commands::databases;
+use super::commands::{channels, databases, monitor, standalone, submitting, transactions};
 use super::connections::Connection;
+use super::places;
 use super::shared::Shared;
+use crate::member::SHORT_REPLY_BYTES;
 use crate::member::forwarding::Availability;
+use crate::redis::database::with_prefix;
+use crate::redis::table::Tag;
+use crate::redis::{self, Command, Error, Kind, Spec};
 use leasekv::consensus::Time;
 
 /// The server pauses reading from a client that has this many requests in flight. Requests from all clients are batched
@@ -20,10 +28,156 @@ const MAX_EXPECTED_BYTES: usize = 16 << 20;
 /// its pipeline first.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
 
-/// The server's decision on a client's next request: run, delay or refuse it.
+/// A parsed request.
+#[derive(Debug)]
+pub(super) struct Request<'a> {
+    /// The words that the client has sent.
+    pub sent: &'a [&'a [u8]],
+    /// The words to run. They differ if a script's source has replaced its SHA-1.
+    pub args: &'a [&'a [u8]],
+    /// Its command, or the error if the client's port has no such command, or the number of arguments is wrong.
+    pub spec: Result<&'static Spec, Error>,
+    /// Whether the member has [caught up](Hold::CatchUp) since the request arrived.
+    pub has_caught_up: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum Decision {
+    Run(&'static Spec),
+    /// The request is parsed and decided again later.
+    Hold(Hold),
+    /// The request gets an error.
+    Refuse(Refusal),
+}
+
+/// What a request needs before it can run.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Hold {
+    /// Memory for its long reply.
+    Memory { reply_bytes: usize },
+    /// The databases of a new cluster.
+    Databases,
+    /// That this member applies all that is committed by now.
+    CatchUp,
+    /// The replies to the client's earlier requests.
+    EarlierReplies,
+}
+
+#[derive(Debug)]
+pub(super) enum Refusal {
+    /// The unread replies take too much memory.
+    NoRoom,
+    /// The client has an operator's place, and this is an application's request.
+    NoPlace,
+    /// It is not a command that this client can send. This also aborts its transaction.
+    Invalid(Error),
+    /// The client must first authenticate, or end its subscriptions.
+    NotNow(Error),
+}
+
+/// The replies that wait to be read or produced.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Load {
+    /// The size of those for this client.
+    pub own_bytes: usize,
+    /// The size of those for all other clients.
+    pub others_bytes: usize,
+    /// The time at which the client's connection [stalled](Connection::stuck_since), if it has.
+    pub stuck_since: Option<Time>,
+}
+
+impl Load {
+    fn is_full(self, shared: &Shared) -> bool {
+        self.own_bytes + self.others_bytes >= shared.settings.max_buffer_bytes
+    }
+}
+
+/// Decides what becomes of a request. `admission` is what [`admit`] has said before it was parsed.
+pub(super) fn decide(
+    client: &Client,
+    request: &Request<'_>,
+    admission: Admission,
+    load: Load,
+    shared: &Shared,
+    now: Time,
+) -> Decision {
+    let sent = request.sent;
+    if admission == Admission::Refuse {
+        return Decision::Refuse(Refusal::NoRoom);
+    }
+    if !client.is_counted && !places::is_for_operators(sent) {
+        return Decision::Refuse(Refusal::NoPlace);
+    }
+    if load.is_full(shared)
+        && client.wanted_bytes == 0
+        && let Some(reply_bytes) = long_reply_bytes(client, sent, shared)
+    {
+        return Decision::Hold(Hold::Memory { reply_bytes });
+    }
+    if client.awaits_databases_until.is_none() && databases::selects_awaited(sent, shared) {
+        return Decision::Hold(Hold::Databases);
+    }
+    if !request.has_caught_up
+        && standalone::must_catch_up(client, sent, shared)
+        && submitting::can_catch_up(client, shared, now)
+    {
+        return Decision::Hold(Hold::CatchUp);
+    }
+    let spec = match &request.spec {
+        Ok(spec) => *spec,
+        Err(error) => return Decision::Refuse(Refusal::Invalid(error.clone())),
+    };
+    if client.is_monitor && spec.kind != Kind::Connection {
+        return Decision::Refuse(Refusal::Invalid(monitor::NO_KEYS));
+    }
+    if transactions::is_queued(client, spec) {
+        return Decision::Run(spec);
+    }
+    let needs_no_password = matches!(spec.command, Command::Auth | Command::Hello | Command::Quit | Command::Reset);
+    if !client.is_authenticated && !needs_no_password {
+        return Decision::Refuse(Refusal::NotNow(Error::NO_AUTH));
+    }
+    if let Some(error) = channels::refusal(client, spec) {
+        return Decision::Refuse(Refusal::NotNow(error));
+    }
+    if spec.kind == Kind::Connection && client.waiting() > 0 && follows_earlier_requests(spec, client) {
+        return Decision::Hold(Hold::EarlierReplies);
+    }
+    Decision::Run(spec)
+}
+
+/// Estimates the length of the reply to a request; `None` if it is short.
+fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<usize> {
+    let spec = redis::look_up(args).ok().filter(|_| client.is_authenticated)?;
+    let keyspace = shared.keyspace();
+    let bytes = match &client.transaction {
+        Some(transaction) if spec.command == Command::Exec => {
+            let (spec, args) = transaction.request(&[]).ok()?;
+            keyspace.reply_bytes(spec, &args)
+        }
+        None if spec.kind == Kind::Read || spec.kind == Kind::Write && spec.returns_values(args) => {
+            keyspace.reply_bytes(spec, &with_prefix(client.database, args))
+        }
+        _ => 0,
+    };
+    (bytes > SHORT_REPLY_BYTES).then_some(bytes)
+}
+
+/// Whether this command about the server or the connection must wait for the connection's earlier reads and writes.
+/// Either it must see their effects, or they and the messages that they publish must not see its own.
+fn follows_earlier_requests(spec: &Spec, client: &Client) -> bool {
+    use Command::{ClientKill, ConfigResetstat, ConfigSet, Hello, Info, Latency, Ping, Reset, Shutdown, Slowlog};
+    match spec.command {
+        ClientKill | ConfigResetstat | ConfigSet | Hello | Info | Latency | Reset | Shutdown | Slowlog => true,
+        Ping => client.subscriptions.count() > 0,
+        command => channels::changes_subscriptions(command) || matches!(spec.tag, Tag::ClientTracking | Tag::Monitor),
+    }
+}
+
+/// Whether a client's next request may be parsed, whatever it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// The request is run.
+    /// The request is parsed, and then runs unless it has a reason of its own not to.
     Run,
     /// The request stays unread for now, which applies backpressure to the client.
     Wait,
@@ -57,9 +211,8 @@ enum Awaited {
 /// The reply buffers of all clients share one memory budget. A single client may use the whole budget, because clients
 /// often send a long pipeline before reading any replies. Once the budget is used up, a client is served only if it
 /// uses less than `budget / number of clients`, including the reply to a request that [waits](Client::wanted_bytes).
-fn awaited(client: &Client, own_bytes: usize, others_bytes: usize, shared: &Shared, now: Time) -> Option<Awaited> {
-    let room = shared.settings.max_buffer_bytes;
-    let share = || room / shared.connections.clients.max(1);
+fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Awaited> {
+    let share = || shared.settings.max_buffer_bytes / shared.connections.clients.max(1);
     if client.blocking_bytes().is_some() {
         Some(Awaited::Data)
     } else if client.wait.is_some() {
@@ -74,7 +227,7 @@ fn awaited(client: &Client, own_bytes: usize, others_bytes: usize, shared: &Shar
         Some(Awaited::CatchingUp)
     } else if client.awaits_databases_until.is_some_and(|until| now < until) && databases::are_awaited(shared) {
         Some(Awaited::Databases)
-    } else if own_bytes + others_bytes >= room && own_bytes + client.wanted_bytes >= share() {
+    } else if load.is_full(shared) && load.own_bytes + client.wanted_bytes >= share() {
         Some(Awaited::Memory)
     } else if client.waiting() >= MAX_WAITING
         || client.expected_bytes() >= MAX_EXPECTED_BYTES
@@ -86,25 +239,13 @@ fn awaited(client: &Client, own_bytes: usize, others_bytes: usize, shared: &Shar
     }
 }
 
-/// Decides whether to run, delay or refuse a client's next request.
-///
-/// - `own_bytes`: the size of the replies buffered for this client.
-/// - `others_bytes`: the size of the replies buffered for all other clients.
-/// - `stuck_since`: the time at which the connection [stalled](Connection::stuck_since), if it has.
-pub(super) fn admit(
-    client: &Client,
-    own_bytes: usize,
-    others_bytes: usize,
-    stuck_since: Option<Time>,
-    shared: &Shared,
-    now: Time,
-) -> Admission {
+pub(super) fn admit(client: &Client, load: Load, shared: &Shared, now: Time) -> Admission {
     if client.is_refused() {
         return Admission::Refuse;
     }
-    match awaited(client, own_bytes, others_bytes, shared, now) {
+    match awaited(client, load, shared, now) {
         None => Admission::Run,
-        Some(Awaited::Memory) if stuck_since.is_some_and(|since| now.since(since) >= REFUSED_AFTER) => {
+        Some(Awaited::Memory) if load.stuck_since.is_some_and(|since| now.since(since) >= REFUSED_AFTER) => {
             Admission::Refuse
         }
         Some(_) => Admission::Wait,
@@ -115,7 +256,6 @@ pub(super) fn admit(
 pub fn must_wait(connection: &Connection, shared: &Shared, now: Time) -> bool {
     let (own_bytes, stuck_since) = (connection.measured_usage.replies, connection.stuck_since);
     let others_bytes = shared.connections.buffer_usage.replies - own_bytes;
-    connection
-        .client()
-        .is_some_and(|client| admit(client, own_bytes, others_bytes, stuck_since, shared, now) == Admission::Wait)
+    let load = Load { own_bytes, others_bytes, stuck_since };
+    connection.client().is_some_and(|client| admit(client, load, shared, now) == Admission::Wait)
 }

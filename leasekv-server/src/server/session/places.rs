@@ -47,19 +47,17 @@ pub(super) fn count_as_client(id: u64, shared: &mut Shared) -> bool {
     has_place
 }
 
-/// Whether a client in an operator's place may send this request. If it is not an operator's, it needs a client's place.
-pub(super) fn admits(id: u64, client: &mut Client, args: &[&[u8]], shared: &mut Shared) -> bool {
+/// Whether a client in an operator's place may send this request. Any other needs a client's place.
+pub(super) fn is_for_operators(args: &[&[u8]]) -> bool {
     use Command::{Auth, ClientKill, ClientList, Info, Latency, Ping, Quit, SentinelFailover, Shutdown, Slowlog};
     // The tools begin with `AUTH` or `PING`.
-    let is_for_operators = redis::look_up(args).is_ok_and(|spec| {
+    redis::look_up(args).is_ok_and(|spec| {
         is_of_tool(spec.name)
             || matches!(
                 spec.command,
                 Auth | ClientKill | ClientList | Info | Latency | Ping | Quit | SentinelFailover | Shutdown | Slowlog
             )
-    });
-    client.is_counted = !is_for_operators && count_as_client(id, shared);
-    is_for_operators || client.is_counted
+    })
 }
 
 /// Whether `member`, `--join` or `--dump` sends this command after its greeting.

@@ -1,21 +1,16 @@
-//! Reads and dispatches client requests. Requests that read or write keys go to the Raft layer. All others, such as
-//! PING, are answered directly.
+//! The path of a request: [`serve`] parses it, asks `admission::decide`, and then runs, holds or refuses it.
 
+use std::mem::take;
 use std::time::Duration;
 
-use super::admission::admit;
+use super::admission::{Decision, Hold, Load, Refusal, Request, admit, decide};
 use super::client::{Client, NO_ROOM};
 use super::commands::caller::Caller;
-use super::commands::dispatch::{Next, request};
-use super::commands::submitting::submit_with;
-use super::commands::{databases, standalone, transactions};
+use super::commands::{dispatch, scripts, standalone, submitting, transactions};
 use super::connections::{Connection, Remote};
 use super::shared::Shared;
 use super::{greeting, look_ahead, places};
-use crate::member::{self, tracking::Interest};
-use crate::redis::database::with_prefix;
-use crate::redis::transaction::CATCH_UP;
-use crate::redis::{self, Command, Kind, Limits};
+use crate::redis::{self, Error, Limits};
 use leasekv::consensus::Time;
 
 pub use super::admission::{Admission, must_wait};
@@ -42,130 +37,144 @@ const LONG_READ_BYTES: usize = 4 << 10;
 /// If the connection is not a client's.
 pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now: Time) -> usize {
     let others_bytes = shared.connections.buffer_usage.replies - connection.measured_usage.replies;
-    let Connection { remote: Remote::Client(client), output, stuck_since, .. } = connection else {
+    let Connection { remote: Remote::Client(client), output, .. } = connection else {
         panic!("only clients make requests");
     };
     // Move the parser out of `client`, so that `client` can be modified while parsed arguments borrow the parser.
-    let mut parser = std::mem::take(&mut client.parser);
+    let mut parser = take(&mut client.parser);
+    let caller =
+        &mut Caller { connection_id: connection.id, from: connection.from, since: connection.since, client, output };
     let (mut at, mut prefetched) = (0, 0);
     let (mut is_closing, mut has_caught_up) = (false, false);
     while at < bytes.len() && !is_closing {
-        let own_bytes = output.held_bytes() + client.held_bytes();
-        let admission = admit(client, own_bytes, others_bytes, *stuck_since, shared, now);
+        let own_bytes = caller.output.held_bytes() + caller.client.held_bytes();
+        let load = Load { own_bytes, others_bytes, stuck_since: connection.stuck_since };
+        let admission = admit(caller.client, load, shared, now);
         if admission == Admission::Wait {
             connection.is_paused = true;
             break;
         }
-        if at >= prefetched && client.is_authenticated {
-            prefetched = at + look_ahead::prefetch(&bytes[at..], client.database, shared.keyspace());
+        has_caught_up |= caller.client.waiting() == 0 && take(&mut caller.client.is_catching_up);
+        if at >= prefetched && caller.client.is_authenticated {
+            prefetched = at + look_ahead::prefetch(&bytes[at..], caller.client.database, shared.keyspace());
         }
-        has_caught_up |= client.waiting() == 0 && std::mem::take(&mut client.is_catching_up);
-        let limits = Limits {
-            request_bytes: shared.settings.max_request_bytes,
-            is_authenticated: client.is_authenticated,
-            ..Limits::default()
-        };
-        let (start, has_waited) = (at, std::mem::take(&mut client.wanted_bytes) > 0);
-        let is_full = own_bytes + others_bytes >= shared.settings.max_buffer_bytes;
-        match parser.next(bytes, &mut at, &limits) {
-            Ok(Some(args)) if admission == Admission::Refuse => {
-                transactions::note_refusal(client, args[0]);
-                shared.statistics().note_rejected(&args, NO_ROOM.text());
-                client.refuse();
-                end_request(client, args[0]);
-            }
-            Ok(Some(args)) if !client.is_counted && !places::admits(connection.id, client, &args, shared) => {
-                client.reply(output, |reply| reply.encoded(greeting::TOO_MANY));
-                shared.metrics.rejected_connections += 1;
-                is_closing = true;
-            }
-            Ok(Some(args)) => {
-                if is_full
-                    && !has_waited
-                    && let Some(bytes) = long_reply_bytes(client, &args, shared)
-                {
-                    // Decide again, with the reply's length.
-                    (at, client.wanted_bytes) = (start, bytes);
-                    continue;
-                }
-                if client.awaits_databases_until.is_none() && databases::selects_awaited(&args, shared) {
-                    (at, client.awaits_databases_until) = (start, Some(now + DATABASES_TIMEOUT));
-                    continue;
-                }
-                let must_catch_up = !has_caught_up && standalone::must_catch_up(client, &args, shared);
-                let mut caller = Caller {
-                    connection_id: connection.id,
-                    from: connection.from,
-                    since: connection.since,
-                    client,
-                    output,
-                };
-                if must_catch_up && catch_up(&mut caller, shared, now) {
-                    at = start;
-                    continue;
-                }
-                match request(caller, &args, &args, shared, now) {
-                    Next::Repeat => (at, client.must_drain) = (start, true),
-                    next => {
-                        shared.metrics.commands += 1;
-                        end_request(client, args[0]);
-                        is_closing = next == Next::Close;
-                    }
-                }
-            }
+
+        let start = at;
+        let parsed = parser.next(bytes, &mut at, &limits(caller.client, shared));
+        let sent: &[&[u8]] = match &parsed {
+            Ok(Some(words)) => words,
             Ok(None) => break,
             Err(error) => {
-                shared.statistics().note_error(error.text());
-                match client.is_refused() {
-                    true => client.refuse(),
-                    false => client.reply(output, |reply| reply.error(&error)),
-                }
+                report_protocol_error(caller, error, shared);
                 is_closing = true;
+                break;
             }
+        };
+        let source = scripts::cached_source(sent, caller, shared);
+        let replaced = source.as_ref().map(|text| scripts::with_source(sent, text));
+        let args = replaced.as_deref().unwrap_or(sent);
+        let spec = redis::look_up(args).and_then(|spec| standalone::check(caller.client, spec, args));
+        let request = Request { sent, args, spec, has_caught_up };
+        if !caller.client.is_counted && admission == Admission::Run && !places::is_for_operators(sent) {
+            caller.client.is_counted = places::count_as_client(caller.connection_id, shared);
+        }
+
+        let decision = decide(caller.client, &request, admission, load, shared, now);
+        caller.client.wanted_bytes = 0;
+        match decision {
+            Decision::Run(spec) => {
+                note_command(caller.client, &request, now);
+                is_closing = dispatch::run(caller, spec, args, sent, shared, now);
+                shared.metrics.commands += 1;
+            }
+            Decision::Hold(reason) => {
+                hold(caller, &request, reason, shared, now);
+                at = start;
+                continue;
+            }
+            Decision::Refuse(refusal) => is_closing = refuse(caller, &request, refusal, shared, now),
+        }
+        if let Some(tracking) = &mut caller.client.tracking {
+            tracking.note_request(sent[0], caller.client.transaction.is_some());
         }
     }
-    client.parser = parser;
+    caller.client.parser = parser;
     shared.metrics.input_bytes += at as u64;
-    // Disconnect a client that keeps ignoring `MOVED`. Do so after the loop, so that every request in its pipeline
-    // still gets a reply.
-    let since = client.redirected_since;
     if at < bytes.len() || bytes.len() >= LONG_READ_BYTES {
-        client.pipelined_at = Some(now);
+        caller.client.pipelined_at = Some(now);
     }
-    let is_amid_pipeline = client.pipelined_at.is_some_and(|at| now.since(at) < REDIRECTED_FOR);
-    let patience = if is_amid_pipeline { 10 * REDIRECTED_FOR } else { REDIRECTED_FOR };
-    is_closing |= since.is_some_and(|since| now.since(since) >= patience);
-    connection.is_closing |= is_closing;
+    // This comes after the loop, so that every request in the pipeline still gets a reply.
+    connection.is_closing |= is_closing || ignores_redirects(caller.client, now);
     at
 }
 
-fn end_request(client: &mut Client, name: &[u8]) {
-    if let Some(tracking) = &mut client.tracking {
-        tracking.note_request(name, client.transaction.is_some());
+fn limits(client: &Client, shared: &Shared) -> Limits {
+    Limits {
+        request_bytes: shared.settings.max_request_bytes,
+        is_authenticated: client.is_authenticated,
+        ..Limits::default()
     }
 }
 
-/// Estimates the length of the reply to a request; `None` if it is short.
-fn long_reply_bytes(client: &Client, args: &[&[u8]], shared: &Shared) -> Option<usize> {
-    let spec = redis::look_up(args).ok().filter(|_| client.is_authenticated)?;
-    let keyspace = shared.keyspace();
-    let bytes = match &client.transaction {
-        Some(transaction) if spec.command == Command::Exec => {
-            let (spec, args) = transaction.request(&[]).ok()?;
-            keyspace.reply_bytes(spec, &args)
-        }
-        None if spec.kind == Kind::Read || spec.kind == Kind::Write && spec.returns_values(args) => {
-            keyspace.reply_bytes(spec, &with_prefix(client.database, args))
-        }
-        _ => 0,
-    };
-    (bytes > member::SHORT_REPLY_BYTES).then_some(bytes)
+fn report_protocol_error(caller: &mut Caller<'_>, error: &Error, shared: &Shared) {
+    shared.statistics().note_error(error.text());
+    match caller.client.is_refused() {
+        true => caller.client.refuse(),
+        false => caller.reply(|reply| reply.error(error)),
+    }
 }
 
-/// Holds a client back until this member has applied all that was committed before now. Returns whether it does.
-fn catch_up(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) -> bool {
-    caller.client.command = CATCH_UP.number;
-    let is_waiting = submit_with(caller, &CATCH_UP, &[b"exists", b""], Interest::default(), shared, now).is_ok();
-    (caller.client.must_drain, caller.client.is_catching_up) = (is_waiting, is_waiting);
-    is_waiting
+/// Records the client's present command, for `CLIENT LIST` and the statistics.
+fn note_command(client: &mut Client, request: &Request<'_>, now: Time) {
+    if let Ok(spec) = request.spec {
+        (client.last_command, client.command) = ((spec.name, now), spec.number);
+    }
+}
+
+/// Records in the client what its next request waits for. [`admit`] finds it there.
+fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &mut Shared, now: Time) {
+    match reason {
+        Hold::Memory { reply_bytes } => caller.client.wanted_bytes = reply_bytes,
+        Hold::Databases => caller.client.awaits_databases_until = Some(now + DATABASES_TIMEOUT),
+        Hold::CatchUp => {
+            submitting::catch_up(caller, shared, now);
+            caller.client.must_drain = true;
+        }
+        Hold::EarlierReplies => {
+            note_command(caller.client, request, now);
+            caller.client.must_drain = true;
+        }
+    }
+}
+
+/// Replies with an error. Returns whether the connection ends after it.
+fn refuse(caller: &mut Caller<'_>, request: &Request<'_>, refusal: Refusal, shared: &mut Shared, now: Time) -> bool {
+    let error = match refusal {
+        Refusal::NoRoom => {
+            transactions::note_refusal(caller.client, request.sent[0]);
+            shared.statistics().note_rejected(request.sent, NO_ROOM.text());
+            caller.client.refuse();
+            return false;
+        }
+        Refusal::NoPlace => {
+            caller.reply(|reply| reply.encoded(greeting::TOO_MANY));
+            shared.metrics.rejected_connections += 1;
+            return true;
+        }
+        Refusal::Invalid(error) => {
+            transactions::abort(caller.client, request.args[0], error, &mut shared.node.member, now)
+        }
+        Refusal::NotNow(error) => error,
+    };
+    note_command(caller.client, request, now);
+    dispatch::reject(caller, request.args, &error, shared);
+    shared.metrics.commands += 1;
+    false
+}
+
+/// Whether the client has been redirected for so long that it is disconnected.
+fn ignores_redirects(client: &Client, now: Time) -> bool {
+    let is_amid_pipeline = client.pipelined_at.is_some_and(|at| now.since(at) < REDIRECTED_FOR);
+    let patience = if is_amid_pipeline { 10 * REDIRECTED_FOR } else { REDIRECTED_FOR };
+    client.redirected_since.is_some_and(|since| now.since(since) >= patience)
 }

@@ -5,11 +5,14 @@ use super::{databases, tracking};
 use crate::member;
 use crate::member::tracking::Interest;
 use crate::redis::database::with_prefix;
+use crate::redis::transaction::CATCH_UP;
 use crate::redis::{Command, Error, Kind, Spec};
 use crate::server::session::client::transaction::discarded;
 use crate::server::session::client::{Client, PendingRequest};
 use crate::server::session::shared::Shared;
 use leasekv::consensus::Time;
+
+const CATCH_UP_ARGS: &[&[u8]] = &[b"exists", b""];
 
 const LOST_FILES: Error = Error::constant(
     "MISCONF files of this server's data directory were removed, so it stores nothing more; see its log",
@@ -17,18 +20,23 @@ const LOST_FILES: Error = Error::constant(
 
 /// Returns the error reply, such as `CLUSTERDOWN`, if the server must refuse this read or write right now.
 pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
-    let member = shared.member();
     let needs_leader = client.needs_leader_for(spec);
     client.needs_leader |= needs_leader;
-    client.redirected_since = match needs_leader && member.is_following() {
+    client.redirected_since = match needs_leader && shared.member().is_following() {
         true => client.redirected_since.or(Some(now)),
         false => None,
     };
+    obstacle(client, spec, args, shared, now)
+}
+
+/// Like [`refusal`], but does not record that the client has asked.
+fn obstacle(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
+    let member = shared.member();
     // Without commits, only a sole voter can serve reads that are up to date.
     let needs_commit = || spec.kind == Kind::Write || !client.is_readonly && !member.is_sole_voter();
     let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
         Some(LOST_FILES)
-    } else if needs_leader && shared.node.is_down(now) {
+    } else if client.needs_leader_for(spec) && shared.node.is_down(now) {
         return Some(Error::CLUSTER_DOWN);
     } else if databases::is_forbidden_flush(spec, args, shared) {
         Some(Error::FLUSH_REFUSED)
@@ -47,7 +55,7 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
 /// # Errors
 ///
 /// If the request cannot be run now.
-pub(crate) fn submit(
+pub(super) fn submit(
     caller: &mut Caller<'_>,
     spec: &'static Spec,
     args: &[&[u8]],
@@ -57,7 +65,7 @@ pub(crate) fn submit(
     submit_with(caller, spec, args, tracking::interest(caller.client, shared), shared, now)
 }
 
-pub(crate) fn submit_with(
+pub(super) fn submit_with(
     caller: &mut Caller<'_>,
     spec: &'static Spec,
     args: &[&[u8]],
@@ -65,10 +73,33 @@ pub(crate) fn submit_with(
     shared: &mut Shared,
     now: Time,
 ) -> Result<(), Error> {
-    let client = &mut *caller.client;
-    if let Some(error) = refusal(client, spec, args, shared, now) {
+    if let Some(error) = refusal(caller.client, spec, args, shared, now) {
         return Err(error);
     }
+    pass_on(caller, spec, args, interest, shared, now);
+    Ok(())
+}
+
+/// Whether the member takes the read of [`catch_up`] now.
+pub(crate) fn can_catch_up(client: &Client, shared: &Shared, now: Time) -> bool {
+    obstacle(client, &CATCH_UP, CATCH_UP_ARGS, shared, now).is_none()
+}
+
+/// Submits a read whose reply is dropped. Once it is answered, this member has applied all that was committed before now.
+pub(crate) fn catch_up(caller: &mut Caller<'_>, shared: &mut Shared, now: Time) {
+    (caller.client.command, caller.client.is_catching_up) = (CATCH_UP.number, true);
+    pass_on(caller, &CATCH_UP, CATCH_UP_ARGS, Interest::default(), shared, now);
+}
+
+fn pass_on(
+    caller: &mut Caller<'_>,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    interest: Interest,
+    shared: &mut Shared,
+    now: Time,
+) {
+    let client = &mut *caller.client;
     let returns_values = spec.returns_values(args);
     let addressed;
     let args = match client.database {
@@ -96,7 +127,7 @@ pub(crate) fn submit_with(
     let blocking_bytes = member::may_wait(spec, args).then_some(request_bytes);
     let pending = PendingRequest { blocking_bytes, at: now, is_write, reply_bytes };
     client.add_pending(pending, value_bytes.max(request_bytes));
-    client.must_drain = client.is_standalone && !is_write && spec.command != Command::Script && spec.is_costly(args);
+    client.must_drain = is_barrier(client, spec, args);
     let request = member::Request {
         connection: member::ConnectionId(caller.connection_id),
         protocol: client.protocol,
@@ -105,5 +136,14 @@ pub(crate) fn submit_with(
         arrived_at: now,
     };
     shared.node.member.submit_with(request, interest, args);
-    Ok(())
+}
+
+/// Whether the client's later requests must wait for the reply to this one.
+fn is_barrier(client: &Client, spec: &Spec, args: &[&[u8]]) -> bool {
+    match spec.command {
+        // A `CONFIG GET` behind it would not wait by itself.
+        Command::SetEvents => true,
+        Command::Script => false,
+        _ => client.is_standalone && spec.kind != Kind::Write && spec.is_costly(args),
+    }
 }

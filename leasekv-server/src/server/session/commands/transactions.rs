@@ -36,6 +36,11 @@ pub fn is_never_queued(command: Command) -> bool {
     )
 }
 
+/// Whether this command goes into the client's transaction.
+pub(crate) fn is_queued(client: &Client, spec: &Spec) -> bool {
+    client.transaction.is_some() && !is_never_queued(spec.command)
+}
+
 /// Runs `MULTI`.
 ///
 /// # Errors
