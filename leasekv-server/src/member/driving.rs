@@ -69,26 +69,27 @@ impl Member {
     /// Exchanges state with `peers`, the local record of the other members' versions, disk space and addresses. Call
     /// this before each [turn](Self::advance_timed).
     pub fn sync_with_peers(&mut self, now: Time, peers: &mut Peers) {
-        self.core.set_clock(now);
-        peers.emptied.drain(..).for_each(|peer| self.core.consensus.accept_emptied(peer));
-        peers.update_from(&self.core.consensus);
-        if let Some(lost) = &mut self.lost_leader {
+        let Member { core, forwarding, space, format, configurator, succession, freshness, lost_leader, .. } = self;
+        core.set_clock(now);
+        peers.emptied.drain(..).for_each(|peer| core.consensus.accept_emptied(peer));
+        peers.update_from(&core.consensus);
+        if let Some(lost) = lost_leader {
             lost.link = peers.link(lost.id);
         }
-        let committed_id = self.keyspace().clock().cluster_id();
-        peers.set_cluster_id(committed_id, self.format.stored_cluster_id());
-        if peers.take_failover_request() == Some(self.term().0) {
-            self.begin_transfer(None);
+        peers.set_cluster_id(core.keyspace().clock().cluster_id(), format.stored_cluster_id());
+        let handover_timeout = configurator.handover_timeout(core);
+        if peers.take_failover_request() == Some(core.consensus.term().0) {
+            succession.begin_transfer(None, handover_timeout, core);
         }
-        self.succession.leave_broken_disk(peers, self.configurator.handover_timeout(&self.core), &self.core);
-        self.core.log_time.note_reports(peers);
-        self.core.disk = peers.disk(self.id());
-        self.space.lacks_disk = peers.lacks_disk_space();
+        succession.leave_broken_disk(peers, handover_timeout, core);
+        core.log_time.note_reports(peers);
+        core.disk = peers.disk(core.id());
+        space.lacks_disk = peers.lacks_disk_space();
+        core.consensus.allow_bootstrap(peers.may_bootstrap(now));
+        configurator.update_addresses(peers, core);
+        freshness.note_links(peers.reaches_majority());
+        forwarding.update_links(peers, core, freshness);
         self.allow_version(peers.version());
-        self.core.consensus.allow_bootstrap(peers.may_bootstrap(now));
-        self.configurator.update_addresses(peers, &mut self.core);
-        self.freshness.note_links(peers.reaches_majority());
-        self.forwarding.update_links(peers, &self.core, &self.freshness);
     }
 
     /// Asks the leader for the news that [`copies_elsewhere`](Self::copies_elsewhere) needs at other members.

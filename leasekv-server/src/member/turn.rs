@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::answering::Answering;
+use super::clients::Clients;
 use super::forwarding::Forwarding;
 use super::log::{Core, Leadership};
 use super::options::{APPLIED_AT_ONCE, WORK_PER_TURN};
@@ -143,7 +144,7 @@ impl Member {
             let Member { core, requests, forwarding: Forwarding { inbox, .. }, proposer, space, reads, .. } = self;
             agenda.may_try &= !(has_applied && inbox.is_slow_turn(!requests.gathered().is_empty()));
             match proposer.next_step(agenda, core, requests, inbox, space) {
-                Step::AppendPart => requests.propose_part(|it| core.consensus.propose(it).expect("this member leads")),
+                Step::AppendPart => requests.propose_part(|it| core.propose(it)),
                 Step::Append if proposer.append(agenda, core, requests, inbox, space, clock) => {
                     reads.has_readers = false;
                 }
@@ -175,23 +176,20 @@ impl Member {
 
     fn assert_invariants(&self) {
         assert!(self.core.applied() <= self.commit_index());
-        assert!(
-            !self.requests.has_proposed() || self.core.leadership.term().is_some(),
-            "only a leader's requests are in the log"
-        );
-        let is_known = matches!(self.core.leadership, Leadership::Leading(_) | Leadership::Following(_));
-        assert!(
-            self.requests.held() == 0 || !is_known,
-            "no request is held while it is known which member serves clients"
-        );
+        let Member { core: Core { leadership, .. }, requests, .. } = self;
+        assert!(!requests.has_proposed() || leadership.term().is_some(), "only a leader's requests are in the log");
+        let is_known = matches!(leadership, Leadership::Leading(_) | Leadership::Following(_));
+        assert!(requests.held() == 0 || !is_known, "no request is held while it is known which member serves clients");
     }
 
     /// The time of the next [turn](Self::advance_timed) if no input arrives first.
     pub fn deadline(&self) -> Time {
-        let (core, requests, inbox, agenda) = (&self.core, &self.requests, &self.forwarding.inbox, self.agenda());
+        let Member { core, clients: Clients { blocked, .. }, requests, forwarding: Forwarding { inbox, .. }, .. } =
+            self;
+        let agenda = self.agenda();
         if core.is_behind()
             || core.store.has_garbage()
-            || self.clients.blocked.has_changes()
+            || blocked.has_changes()
             || agenda.is_urgent(core, requests, inbox)
         {
             return core.now();
@@ -199,7 +197,7 @@ impl Member {
         let times = [
             requests.next_timeout(&core.options, &core.progress),
             core.progress.deadline(),
-            self.clients.blocked.next_timeout(),
+            blocked.next_timeout(),
             agenda.next_expiry_wakeup(core, requests, inbox),
             self.forwarding.deadline(core, &self.clients),
             self.succession.deadline(core, requests),

@@ -83,13 +83,11 @@ impl Member {
     }
 
     /// The last entry that is on this member's disk.
-    #[allow(dead_code)]
     pub(crate) fn durable_index(&self) -> Index {
         self.consensus().log().durable_index()
     }
 
     /// Whether a read is answered while it is submitted, unless an earlier request of its connection waits.
-    #[allow(dead_code)]
     pub(crate) fn reads_at_once(&self) -> bool {
         self.consensus().lease_left().is_some() && self.core.applied() == self.commit_index()
     }
@@ -228,7 +226,7 @@ impl Member {
 
     /// Whether the log has a version in which the leader tries requests before it logs them.
     pub fn has_trials(&self) -> bool {
-        self.core.log_time.version().has_trials()
+        self.core.has_trials()
     }
 
     /// The format version of the log's entries, as of the last applied entry. It never decreases. For the differences

@@ -67,7 +67,7 @@ impl Configurator {
         match goal.step(present, health) {
             Ok(Step::Reached(id)) => Ok(id),
             Ok(Step::Configure(next)) if next.removed.contains(&core.id()) => {
-                succession.begin_removal(self.handover_timeout(core), core.consensus.now());
+                succession.begin_removal(self.handover_timeout(core), core.now());
                 waiting(HANDING_OVER)
             }
             Ok(Step::Configure(next)) => {

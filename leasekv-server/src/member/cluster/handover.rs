@@ -104,7 +104,7 @@ impl Succession {
     /// Does nothing unless this member leads, and is not handing over already.
     pub(crate) fn begin_transfer(&mut self, to: Option<Id>, timeout: Duration, core: &Core) {
         if core.consensus.is_leader() && !self.is_resigning() {
-            let now = core.consensus.now();
+            let now = core.now();
             self.begin(Handover::Transfer { ends_at: now + timeout, to }, now);
             let until = self.failover.map_or(now + FAILOVER_TIMEOUT, |it| it.until);
             self.failover = to.is_none().then_some(Failover { term: core.consensus.term(), until });
@@ -113,7 +113,7 @@ impl Succession {
 
     /// Hands over if this leader's disk does not work, as soon as the others can do without it.
     pub(crate) fn leave_broken_disk(&mut self, peers: &Peers, timeout: Duration, core: &Core) {
-        let now = core.consensus.now();
+        let now = core.now();
         if peers.disk(core.id()) == DiskState::Works {
             self.left_disk_at = None;
         } else if self.left_disk_at.is_none_or(|at| now.since(at) >= BROKEN_DISK_INTERVAL)
@@ -151,7 +151,7 @@ impl Succession {
 
     /// Starts or retries the leadership transfer, and ends a hand-over that has succeeded or taken too long.
     pub(crate) fn advance(&mut self, core: &mut Core, requests: &Requests) {
-        let now = core.consensus.now();
+        let now = core.now();
         let is_over = |it: &mut Handover| it.ends_at().is_some_and(|at| at <= now || !core.consensus.is_leader());
         match self.handover.take_if(is_over) {
             // A leader that has asked nobody to take over still has its lease, and can go on.
@@ -199,7 +199,7 @@ impl Succession {
     }
 
     pub(crate) fn deadline(&self, core: &Core, requests: &Requests) -> Option<Time> {
-        let now = core.consensus.now();
+        let now = core.now();
         let retry_at = self.asked_until.filter(|at| *at > now).unwrap_or(now + RETRY_INTERVAL);
         self.has_finished_work(core, requests).then_some(retry_at).into_iter().chain(self.handover?.ends_at()).min()
     }

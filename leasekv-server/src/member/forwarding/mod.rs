@@ -140,7 +140,7 @@ impl Forwarding {
         if is_for_leader && inbox.term.is_none() {
             return;
         }
-        let has_missed_commits = is_for_leader && inbox.note_listener(from, core.consensus.now());
+        let has_missed_commits = is_for_leader && inbox.note_listener(from, core.now());
         match message {
             Message::Parcel(Parcel { appendix: Some(Appendix::Accesses(all)), .. }) => origin.note_accesses(all),
             Message::Parcel(parcel) => inbox.accept(from, parcel),
@@ -151,7 +151,7 @@ impl Forwarding {
                 }
             }
             Message::Resend { run, from } => origin.resend(run, from),
-            Message::Question { serial } => inbox.questions.add(from, serial, core.consensus.log().last_index()),
+            Message::Question { serial } => inbox.questions.add(from, serial, core.last_index()),
             Message::Answer { serial, commit, at_ms } => {
                 origin.note_answer(serial, commit.index, at_ms);
                 *reported = commit.max(*reported);
@@ -164,7 +164,7 @@ impl Forwarding {
             Message::Claim { position, claim } => clients.blocked.claims.add((from, position), claim),
             Message::Release { position } => clients.blocked.claims.remove((from, position)),
             Message::Subscribers { is_whole, counts } => {
-                let mut channels = core.store.keyspace.channels();
+                let mut channels = core.keyspace().channels();
                 channels.elsewhere.retain(|member, _| !is_whole || *member != from.0);
                 counts.into_iter().for_each(|(count, topic)| channels.set_count(from.0, topic, count));
             }
@@ -197,14 +197,13 @@ impl Forwarding {
     }
 
     pub(super) fn update_links(&mut self, peers: &Peers, core: &Core, freshness: &Freshness) {
-        core.store.keyspace.channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
+        core.keyspace().channels().elsewhere.retain(|member, _| peers.knows(Id(*member)));
         self.inbox.drop_parcels(|origin| origin != core.id() && !peers.knows(origin));
         self.is_linked = match core.consensus.leader() {
             None => false,
             Some(leader) if leader == core.id() => peers.reaches_majority(),
             Some(leader) => {
-                peers.is_linked(leader)
-                    && (peers.reaches_majority() || freshness.is_fresh(&core.consensus, core.consensus.now()))
+                peers.is_linked(leader) && (peers.reaches_majority() || freshness.is_fresh(&core.consensus, core.now()))
             }
         };
     }
@@ -225,12 +224,12 @@ impl Forwarding {
     pub(super) fn advance(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
         // The leader must know of a subscription before it tries a later request of the same client that publishes.
         let peers = if core.version().has_forwarding() { core.consensus.members().peers() } else { &[] };
-        self.informed.inform(core.consensus.now(), peers, &mut core.store.keyspace.channels(), &mut self.outbox);
+        self.informed.inform(core.now(), peers, &mut core.keyspace().channels(), &mut self.outbox);
         self.update_inbox(core);
         self.send_requests(core, clients);
         self.answer_questions(core, clients, reads);
-        let keyspace = &core.store.keyspace;
-        self.origin.run_reads(core.store.applied, keyspace, clients);
+        let keyspace = core.keyspace();
+        self.origin.run_reads(core.applied(), keyspace, clients);
         while self.origin.has_costly_read() && reads.has_time() {
             reads.timed(true, keyspace, || self.origin.run_costly_read(keyspace, clients));
         }
@@ -244,7 +243,7 @@ impl Forwarding {
         if !self.is_in_use(clients) || !core.version().has_forwarding() {
             return self.origin.free_spare_buffers();
         }
-        let (now, term) = (core.consensus.now(), core.consensus.term());
+        let (now, term) = (core.now(), core.consensus.term());
         let mut is_probe_due = self.probe_at <= now;
         if is_probe_due {
             self.probe_at = now + PROBE_INTERVAL;
@@ -256,7 +255,7 @@ impl Forwarding {
             }
             return;
         };
-        let applied = core.consensus.log().id_at(core.store.applied).expect("only applied entries are removed");
+        let applied = core.consensus.log().id_at(core.applied()).expect("only applied entries are removed");
         self.origin.follow_term(term, if makes(Mistake::NoFence) { term } else { applied.term });
         is_probe_due |= std::mem::replace(&mut self.probed, term) != term;
         if is_probe_due {
@@ -300,7 +299,7 @@ impl Forwarding {
             self.send(member, Message::Parcel(Parcel::with_accesses(core.consensus.term(), accesses)), core, clients);
         }
         self.inbox.calls.drain(..).for_each(|(ticket, calls)| self.origin.note_calls(ticket, calls));
-        let (now, own, commit) = (core.consensus.now(), core.id(), core.last_committed());
+        let (now, own, commit) = (core.now(), core.id(), core.last_committed());
         let Forwarding { inbox, outbox, .. } = self;
         let listeners = inbox.announce(commit.index, now).filter(|member| *member != own);
         outbox.extend(listeners.map(|member| (member, Message::Committed(commit))));
@@ -319,7 +318,7 @@ impl Forwarding {
         freshness: &Freshness,
         format: &Format,
     ) {
-        let now = core.consensus.now();
+        let now = core.now();
         let (has_switched, may_switch) = (core.version().has_forwarding(), format.allowed().has_forwarding());
         let timeout_at = |arrived_at| core.progress.timeout_at(arrived_at, core.options.commit_timeout);
         let has_caught_up = freshness.has_caught_up();
@@ -358,7 +357,7 @@ impl Forwarding {
     pub(super) fn deadline(&self, core: &Core, clients: &Clients) -> Option<Time> {
         let Forwarding { origin, probe_at, .. } = self;
         if origin.has_costly_read() {
-            return Some(core.consensus.now());
+            return Some(core.now());
         }
         (self.is_in_use(clients) && core.version().has_forwarding()).then_some(*probe_at)
     }

@@ -92,6 +92,11 @@ impl Core {
         self.store.keyspace.clock().log_version()
     }
 
+    /// Whether the leader tries costly requests before it logs them.
+    pub(crate) fn has_trials(&self) -> bool {
+        self.log_time.version().has_trials()
+    }
+
     /// This member's estimate of the cluster-wide time that decides when keys expire, in milliseconds.
     pub(crate) fn log_ms(&self) -> u64 {
         self.log_time.ms_at(self.consensus.now())
@@ -118,6 +123,10 @@ impl Core {
         if !has_voted || self.consensus.log().last().term == self.consensus.term() {
             self.consensus.hurry_election();
         }
+    }
+
+    pub(crate) fn propose(&mut self, batch: Batch) -> LogId {
+        self.consensus.propose(batch).expect("this member leads")
     }
 
     /// The first entry that is not applied. It must be committed.

@@ -52,7 +52,7 @@ impl Agenda {
     /// Whether an idle leader has a reason to append an entry. One reason is to free the parts of an outcome that an
     /// earlier leader has left unfinished.
     fn needs_empty_entry(self, core: &Core) -> bool {
-        self.must_renew || self.must_inform_successor || must_log_time(core) || core.store.keyspace.has_parts()
+        self.must_renew || self.must_inform_successor || must_log_time(core) || core.keyspace().has_parts()
     }
 
     /// Whether the leader has something to propose without further input.
@@ -69,7 +69,7 @@ impl Agenda {
         let is_idle = !requests.has_proposed() && !has_queued(requests, inbox);
         let at_ms =
             next_timestamp_ms(core).filter(|_| core.is_leading() && self.upgrade != Upgrade::Awaited && is_idle)?;
-        Some(core.consensus.now() + Duration::from_millis(at_ms.saturating_sub(core.log_ms())))
+        Some(core.now() + Duration::from_millis(at_ms.saturating_sub(core.log_ms())))
     }
 }
 
@@ -123,7 +123,7 @@ impl Proposer {
         space: &Space,
     ) -> Step {
         let window = core.options.max_full_in_flight as u64;
-        if requests.unfinished().is_some_and(|last| last.index.0 < core.store.applied.0 + window) {
+        if requests.unfinished().is_some_and(|last| last.index.0 < core.applied().0 + window) {
             return Step::AppendPart;
         }
         if !agenda.may_propose(core, requests, inbox) {
@@ -141,7 +141,7 @@ impl Proposer {
         } else if requests.has_proposed() {
             // Reads and questions wait for the entries in flight, which may bring a lease.
             Step::Rest
-        } else if has_reads && !agenda.may_read || inbox.has_question_after(core.consensus.log().last_index()) {
+        } else if has_reads && !agenda.may_read || inbox.has_question_after(core.last_index()) {
             // Only a later entry can confirm them.
             Step::Append
         } else if has_reads {
@@ -165,7 +165,7 @@ impl Proposer {
         space: &Space,
         clock: &impl Fn() -> Time,
     ) -> bool {
-        let now = core.consensus.now();
+        let now = core.now();
         // An upgrade has an entry of its own, because the new format decides how requests are logged.
         let own_bytes = requests.gathered().front().map_or(0, Group::bytes);
         let (version, (has_own, parcels, forwarded)) = match agenda.upgrade {
@@ -183,15 +183,15 @@ impl Proposer {
             let checkpoint = self.checkpoint_wanted.take().map(Record::Checkpoint);
             let first = core.log_time.stamp(now, version, checkpoint, &[]);
             let entries = try_group(&mut group, parcels, &first, core, requests, inbox, space);
-            core.consensus.set_clock(clock());
-            core.progress.note(core.consensus.now());
+            core.set_clock(clock());
+            core.progress.note(core.now());
             entries
         } else {
             requests.put_back(group);
             return false;
         };
         let first = entries.pop_front().expect("a group has an entry");
-        let id = core.consensus.propose(first).expect("this member leads");
+        let id = core.propose(first);
         requests.note_proposed(id, entries, group);
         self.needs_entry = false;
         true
@@ -199,10 +199,10 @@ impl Proposer {
 
     /// Appends an entry with the current time if old ones are being sent. The log ended at `last` before this turn's steps.
     pub(crate) fn end_turn(&mut self, last: Index, core: &mut Core, requests: &mut Requests) {
-        let is_sending = std::mem::take(&mut self.may_send_old_entries) || core.consensus.log().last_index() > last;
+        let is_sending = std::mem::take(&mut self.may_send_old_entries) || core.last_index() > last;
         if is_sending && must_follow_old_entries(core, requests) {
-            let batch = core.log_time.stamp(core.consensus.now(), LogVersion::FIRST, None, &[]);
-            let id = core.consensus.propose(batch).expect("this member leads");
+            let batch = core.log_time.stamp(core.now(), LogVersion::FIRST, None, &[]);
+            let id = core.propose(batch);
             requests.note_proposed(id, VecDeque::new(), Group::default());
             self.needs_entry = false;
         }
@@ -223,8 +223,8 @@ fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
         && requests.unfinished().is_none()
         && requests.proposed().len() <= core.options.max_full_in_flight;
     may_append
-        && core.store.keyspace.next_expiry_ms().is_some()
-        && core.log_time.ms_since_stamp(core.consensus.now()) >= OLD_ENTRY_MS
+        && core.keyspace().next_expiry_ms().is_some()
+        && core.log_time.ms_since_stamp(core.now()) >= OLD_ENTRY_MS
         && core.consensus.match_indices().any(|(_, matched)| matched < log.last_index())
 }
 
@@ -235,7 +235,7 @@ fn must_follow_old_entries(core: &Core, requests: &Requests) -> bool {
 /// - Some keys have a TTL, and a peer may have restarted. That peer needs a new entry to learn the leader's time.
 /// - The wall clock has jumped, and some keys have a TTL.
 fn must_log_time(core: &Core) -> bool {
-    let has_jumped = || core.log_time.has_wall_clock_jumped(core.consensus.now());
+    let has_jumped = || core.log_time.has_wall_clock_jumped(core.now());
     let is_due = |at_ms| at_ms <= core.log_ms() || has_jumped();
     next_timestamp_ms(core).is_some_and(is_due)
 }
@@ -246,7 +246,7 @@ fn must_log_time(core: &Core) -> bool {
 /// Normally this is when the next key is due. It is sooner if a peer may have restarted since its last entry. That
 /// peer does not know how old its entries are. If elected, it would have to rely on wall clocks and on its peers.
 fn next_timestamp_ms(core: &Core) -> Option<u64> {
-    let keyspace = &core.store.keyspace;
+    let keyspace = core.keyspace();
     let next_end_ms = keyspace.next_expiry_ms()?;
     // The last entry has left expired keys, because one entry removes only so many.
     if next_end_ms <= keyspace.time_ms() {

@@ -33,14 +33,14 @@ impl Space {
 
     /// Whether requests may enter the log only after a trial: one is costly, or the writes may find no space.
     pub(crate) fn needs_trial(&self, load: Load, core: &Core, requests: &Requests) -> bool {
-        let keyspace = &core.store.keyspace;
+        let keyspace = core.keyspace();
         let may_lack_space = || {
             let growth = requests.proposed_growth() + load.growth;
             self.lacks_disk
                 || !self.disk_room(keyspace).is_ample_for(growth)
                 || keyspace.limits().max_memory.is_some_and(|max| keyspace.key_bytes() + growth > max)
         };
-        core.log_time.version().has_trials() && (load.is_costly || load.growth > 0 && may_lack_space())
+        core.has_trials() && (load.is_costly || load.growth > 0 && may_lack_space())
     }
 
     /// The error for a request that need not even be tried.
@@ -61,7 +61,7 @@ impl Space {
         if spec.kind != Kind::Write || !self.lacks_disk && max_memory.is_none() {
             return None;
         }
-        let keyspace = &core.store.keyspace;
+        let keyspace = core.keyspace();
         if self.lacks_disk {
             let logged = args.iter().map(|arg| arg.len() + 1).sum();
             let fits = self.disk_room(keyspace).fits(logged, [0, 0], false);

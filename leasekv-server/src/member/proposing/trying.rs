@@ -24,7 +24,7 @@ pub(super) fn try_group(
     inbox: &mut Inbox,
     space: &Space,
 ) -> VecDeque<Batch> {
-    let disk_room = space.disk_room(&core.store.keyspace);
+    let disk_room = space.disk_room(core.keyspace());
     let keyspace = &mut core.store.keyspace;
     let (mut clock, key_bytes) = (keyspace.clock(), keyspace.key_bytes());
     first.update_clock(&mut clock);
