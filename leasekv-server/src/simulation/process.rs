@@ -16,7 +16,7 @@ use super::system::{self, Directory, Events, Signals, Tick, Waker, enter, with_n
 use crate::redis::Keyspace;
 use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, SCRIPT_FIXES_VERSION};
 use crate::server::config::settings::Settings;
-use crate::server::event_loop::{Ending, Ports, SIGNALS, Server};
+use crate::server::event_loop::{Ending, Phase, Ports, SIGNALS, Server};
 use crate::server::process::clock::Clock;
 use crate::server::process::keep_alive::{LONG_TURN, lock};
 use crate::server::process::node::Node;
@@ -45,16 +45,9 @@ enum Stage {
     /// The node waits until the record of its start is durable.
     Starting(Box<(Node, Ticket, Settings, Ports)>),
     /// The server is about to do this part of a turn.
-    Serving(Box<Server>, Part),
+    Serving(Box<Server>, Phase),
     /// The server has ended, and its last replies are on their way. It may have learned of its removal.
     Ending { ending: Ending, is_removed: bool },
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
-    Input,
-    Step,
-    Output,
 }
 
 impl Process {
@@ -75,7 +68,7 @@ impl Process {
     }
 
     pub(crate) fn is_between_turns(&self) -> bool {
-        matches!(self.stage, Stage::Serving(_, Part::Input))
+        matches!(self.stage, Stage::Serving(_, Phase::Input { .. }))
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -139,8 +132,9 @@ impl Cluster {
 
     /// Makes a process that waits for events take a turn soon. The delay lets it handle several as a batch.
     pub(crate) fn wake(&mut self, index: usize) {
-        if let Some(Process { stage: Stage::Starting(_) | Stage::Serving(_, Part::Input), busy_until, .. }) =
-            self.machines[index].process
+        if let Some(Process {
+            stage: Stage::Starting(_) | Stage::Serving(_, Phase::Input { .. }), busy_until, ..
+        }) = self.machines[index].process
         {
             let soon = self.now.max(busy_until) + Duration::from_micros(self.rng.random_range(1..40));
             self.schedule_turn(index, soon);
@@ -160,7 +154,7 @@ impl Cluster {
     pub(crate) fn with_node<R>(&mut self, index: usize, act: impl FnOnce(&mut Node) -> R) -> Option<R> {
         let machine = &mut self.machines[index];
         let process = machine.process.as_mut().filter(|_| machine.frozen_until <= self.now)?;
-        let Stage::Serving(server, Part::Input) = &mut process.stage else {
+        let Stage::Serving(server, Phase::Input { .. }) = &mut process.stage else {
             return None;
         };
         let (result, _) = enter(machine.host, || act(&mut server.shared.node));
@@ -197,7 +191,7 @@ impl Cluster {
         if let Some(bytes) = self.link_bytes {
             lock(&server.links).max_waiting_bytes = bytes;
         }
-        process.stage = Stage::Serving(Box::new(server), Part::Input);
+        process.stage = Stage::Serving(Box::new(server), Phase::FIRST);
         process.keep_alive = system::with(|system| system.new_thread.take());
         process.busy_until = self.now + Duration::from_millis(1) / 20;
         machine.process = Some(process);
@@ -206,8 +200,8 @@ impl Cluster {
         self.wake(index);
     }
 
-    fn run_part(&mut self, index: usize, part: Part) {
-        if part == Part::Output {
+    fn run_part(&mut self, index: usize, part: Phase) {
+        if part == Phase::Output {
             // A busy machine's clock runs ahead of the simulation, so a step is judged when its time has passed.
             self.check_step(index, true);
         }
@@ -215,26 +209,14 @@ impl Cluster {
         let Some(Process { stage: Stage::Serving(server, next), busy_until, .. }) = &mut machine.process else {
             unreachable!()
         };
+        let (following, work) = enter(machine.host, || server.run(part, &mut Events::with_capacity(0)));
+        let following = following.expect("a failing disk ends the process by itself");
+        *next = following.unwrap_or(Phase::FIRST);
         // The pause until the next part; `None` if the server is to end.
-        let (pause, work) = enter(machine.host, || match part {
-            Part::Input => {
-                server.read_input(&mut Events::with_capacity(0), Duration::ZERO);
-                *next = Part::Step;
-                Some(Duration::ZERO)
-            }
-            Part::Step => {
-                server.step().expect("a failing disk ends the process by itself");
-                *next = Part::Output;
-                Some(Duration::ZERO)
-            }
-            Part::Output => {
-                *next = Part::Input;
-                server.send_output().is_continue().then(|| server.pause())
-            }
-        });
+        let pause = following.map(|it| if let Phase::Input { pause } = it { pause } else { Duration::ZERO });
         *busy_until = self.now + work;
         self.note_work(index, work);
-        if part == Part::Output {
+        if part == Phase::Output {
             self.store(index);
             self.note_turn(index);
         }
@@ -246,7 +228,7 @@ impl Cluster {
             }
             None => self.end_server(index),
         }
-        if part == Part::Output && with_network(|network| network.has_events(index)) {
+        if part == Phase::Output && with_network(|network| network.has_events(index)) {
             self.wake(index);
         }
         self.judge_hang_ups();

@@ -1,60 +1,132 @@
 //! Reads from connections, and passes the bytes to whatever serves them.
 
 use std::io::{ErrorKind, Read};
+use std::sync::{Arc, Mutex};
 
-use super::{READ_BYTES, Server};
+use super::closing::{close, cut_off, select, unblock_if_closed};
+use super::copies::Waiters;
+use super::members;
+use super::output::Output;
 use crate::buffer;
-use crate::member::{self};
+use crate::member::ConnectionId;
 use crate::server::process::keep_alive::lock;
+use crate::server::process::links::Links;
 use crate::server::process::node::Node;
-use crate::server::session::connections::{Connection, Connections, Remote, mark_dirty};
-use crate::server::session::{greeting, http, serving};
+use crate::server::process::system::Event;
+use crate::server::session::connections::{Connection, Connections, Remote};
+use crate::server::session::{Shared, greeting, http, serving};
+use leasekv::consensus::Time;
 
-/// Cancels a blocking command such as BLPOP if the client has disconnected, so that no element is popped and then lost.
-pub(super) fn unblock_if_closed(connection: &Connection, node: &mut Node) {
-    if connection.has_abandoned_request() {
-        node.member.unblock(member::ConnectionId(connection.id));
+/// The maximum number of bytes to read from one connection per iteration of the event loop.
+const READ_BYTES: usize = 256 << 10;
+/// The maximum number of reads from each member's connection after a long turn.
+const CATCH_UP_READS: usize = 256;
+
+/// The receiving side of all connections.
+#[derive(Debug)]
+pub(super) struct Input {
+    /// The read buffer, shared by all connections.
+    buffer: Vec<u8>,
+    /// The indices of connections that may have data to read.
+    ready: Vec<usize>,
+    /// The indices of connections from which reading is suspended.
+    paused: Vec<usize>,
+    links: Arc<Mutex<Links>>,
+}
+
+impl Input {
+    pub(super) fn new(links: Arc<Mutex<Links>>) -> Input {
+        Input { buffer: vec![0; READ_BYTES], ready: Vec::new(), paused: Vec::new(), links }
     }
-}
 
-/// Whether to read from a paused connection anyway. If a blocked client disconnects, the end of its connection arrives
-/// only behind all that it has sent. The bytes count towards `--max-buffers`.
-pub(super) fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
-    let is_blocked = || connection.is_blocking() && node.member.is_blocked(member::ConnectionId(connection.id));
-    let awaits_copies = || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0);
-    !connection.is_drained && (is_blocked() || awaits_copies())
-}
+    pub(super) fn is_any_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
 
-impl Server {
+    fn mark_ready(&mut self, connection: &mut Connection) {
+        connection.is_ready = true;
+        self.ready.push(Connections::index_of(connection.id));
+    }
+
+    /// Records that a connection may have data to read, or has been closed by the other side.
+    pub(super) fn note_event(&mut self, event: &Event, connection: &mut Connection, node: &mut Node) {
+        connection.is_half_closed |= event.is_read_closed();
+        connection.is_drained = false;
+        unblock_if_closed(connection, node);
+        if !connection.is_ready && !connection.is_paused {
+            self.mark_ready(connection);
+        }
+    }
+
+    /// Reads once from each connection that may have data.
+    pub(super) fn read_ready(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
+        for index in std::mem::take(&mut self.ready) {
+            self.read(index, shared, output, waiters);
+        }
+    }
+
+    /// Reads what the other members have sent during a long turn. This comes before any timeout is checked and any
+    /// client is served.
+    pub(super) fn read_members(&mut self, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
+        for index in select(shared, |it| matches!(it.remote, Remote::Member(_))) {
+            for _ in 0..CATCH_UP_READS {
+                self.ready.retain(|other| *other != index);
+                self.read(index, shared, output, waiters);
+                let connection = shared.connections.get(index);
+                if !connection.is_some_and(|it| it.is_ready) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Resumes reading from clients that were paused for backpressure and need not wait any longer.
+    pub(super) fn resume(&mut self, shared: &Shared, now: Time) {
+        // Rotate the paused clients for fairness: whichever is resumed first may use up all the free buffer space.
+        let mut paused = std::mem::take(&mut self.paused);
+        let first = 1.min(paused.len());
+        paused.rotate_left(first);
+        for index in paused {
+            let Some(connection) = shared.connections.get(index) else {
+                continue;
+            };
+            let must_wait = !connection.is_closing && serving::must_wait(connection, shared, now);
+            match must_wait && !must_read_ahead(connection, &shared.node) {
+                true => self.paused.push(index),
+                false => self.ready.push(index),
+            }
+        }
+    }
+
     /// Reads once from a connection, and processes the input.
-    pub(super) fn read(&mut self, index: usize) {
-        let Some(mut connection) = self.shared.connections.take(index) else {
+    fn read(&mut self, index: usize, shared: &mut Shared, output: &mut Output, waiters: &mut Waiters) {
+        let Some(mut connection) = shared.connections.take(index) else {
             return;
         };
         connection.is_ready = false;
-        let read = self.read_from(&mut connection);
+        let read = self.read_from(&mut connection, shared);
         if let Remote::Client(client) = &mut connection.remote {
             if client.wait.is_some() {
-                self.waiters.ids.insert(connection.id);
+                waiters.add(connection.id);
             }
             while let Some(id) = client.killed.pop_first() {
                 connection.is_closing |= id == connection.id;
-                if self.shared.connections.by_id(id).is_some() {
-                    self.cut_off(Connections::index_of(id));
+                if shared.connections.by_id(id).is_some() {
+                    cut_off(Connections::index_of(id), shared);
                 }
             }
         }
         if let Err(reason) = read {
-            return self.close(&connection, &reason);
+            return close(&connection, &reason, shared);
         }
-        unblock_if_closed(&connection, &mut self.shared.node);
+        unblock_if_closed(&connection, &mut shared.node);
         if connection.is_paused {
             self.paused.push(index);
         }
         if !connection.output.is_empty() || connection.is_closing {
-            mark_dirty(&mut connection, &mut self.dirty);
+            output.mark_dirty(&mut connection);
         }
-        self.shared.connections.put_back(connection);
+        shared.connections.put_back(connection);
     }
 
     /// Reads once from a connection, and processes the input. Input that was left over when reading was suspended is
@@ -63,14 +135,14 @@ impl Server {
     /// # Errors
     ///
     /// The reason to close the connection.
-    fn read_from(&mut self, connection: &mut Connection) -> Result<(), String> {
+    fn read_from(&mut self, connection: &mut Connection, shared: &mut Shared) -> Result<(), String> {
         if connection.is_closing {
             self.discard_input(connection);
             return Ok(());
         }
         if std::mem::take(&mut connection.is_paused) {
-            self.feed(connection, 0)?;
-            if connection.is_closing || connection.is_paused && !must_read_ahead(connection, &self.shared.node) {
+            self.feed(connection, &[], shared)?;
+            if connection.is_closing || connection.is_paused && !must_read_ahead(connection, &shared.node) {
                 return Ok(());
             }
         }
@@ -87,7 +159,7 @@ impl Server {
             }
             Ok(count) => {
                 if let Some(since) = &mut connection.stuck_since {
-                    *since = self.shared.node.now();
+                    *since = shared.node.now();
                 }
                 count
             }
@@ -102,53 +174,45 @@ impl Server {
             return Ok(());
         }
         if connection.is_half_closed || connection.stream.may_have_more(count, READ_BYTES) {
-            connection.is_ready = true;
-            self.ready.push(Connections::index_of(connection.id));
+            self.mark_ready(connection);
         }
-        self.feed(connection, count)
+        self.feed(connection, &self.buffer[..count], shared)
     }
 
     /// Reads once from a connection whose requests no longer run. Its client may take no replies until it has sent all.
     fn discard_input(&mut self, connection: &mut Connection) {
         (connection.is_paused, connection.input) = (false, Vec::new());
         if connection.stream.read(&mut self.buffer).is_ok_and(|count| count > 0) {
-            connection.is_ready = true;
-            self.ready.push(Connections::index_of(connection.id));
+            self.mark_ready(connection);
         }
     }
 
-    /// Processes the `count` bytes that were just read into `self.buffer`. Leftover input from earlier reads goes
-    /// first. Whatever cannot be processed yet is saved in `connection.input`.
-    fn feed(&mut self, connection: &mut Connection, count: usize) -> Result<(), String> {
-        let buffer = std::mem::take(&mut self.buffer);
-        let fresh = &buffer[..count];
+    /// Processes the `fresh` bytes that were just read. Leftover input from earlier reads goes first. Whatever cannot be
+    /// processed yet is saved in `connection.input`.
+    fn feed(&self, connection: &mut Connection, fresh: &[u8], shared: &mut Shared) -> Result<(), String> {
         let mut kept = std::mem::take(&mut connection.input);
-        let served = match kept.is_empty() {
-            true => self.process(connection, fresh).map(|used| {
-                connection.input = fresh[used..].to_vec();
-            }),
-            false => {
-                buffer::append(&mut kept, fresh);
-                self.process(connection, &kept).map(|used| {
-                    kept.drain(..used);
-                    // Free the memory that a long request has used.
-                    kept.shrink_to(2 * kept.len());
-                    connection.input = kept;
-                })
-            }
-        };
-        self.buffer = buffer;
-        served
+        if kept.is_empty() {
+            let used = self.process(connection, fresh, shared)?;
+            connection.input = fresh[used..].to_vec();
+        } else {
+            buffer::append(&mut kept, fresh);
+            let used = self.process(connection, &kept, shared)?;
+            kept.drain(..used);
+            // Free the memory that a long request has used.
+            kept.shrink_to(2 * kept.len());
+            connection.input = kept;
+        }
+        Ok(())
     }
 
     /// Processes bytes that a connection has sent. Returns the number of processed bytes.
-    fn process(&mut self, connection: &mut Connection, bytes: &[u8]) -> Result<usize, String> {
+    fn process(&self, connection: &mut Connection, bytes: &[u8], shared: &mut Shared) -> Result<usize, String> {
         // Read the clock now that the requests have arrived. With an older timestamp, a leader could serve a read after
         // its lease has expired.
-        let now = self.shared.node.now();
+        let now = shared.node.now();
         let mut at = 0;
         if let Remote::Unknown { .. } = connection.remote {
-            at = greeting::identify(connection, bytes, &mut self.shared, now)?;
+            at = greeting::identify(connection, bytes, shared, now)?;
             if let Remote::Member(from) = connection.remote {
                 lock(&self.links).reset_backoff(from, now);
             }
@@ -157,13 +221,15 @@ impl Server {
             Remote::Unknown { .. } => Ok(at),
             Remote::Client(_) => {
                 let rest = &bytes[at..];
-                Ok(at + serving::serve(connection, rest, &mut self.shared, now))
+                Ok(at + serving::serve(connection, rest, shared, now))
             }
-            Remote::Member(from) if !self.shared.node.peers.knows(from) => Err("the member was removed".to_owned()),
+            Remote::Member(from) if !shared.node.peers.knows(from) => Err("the member was removed".to_owned()),
             Remote::Member(_) if at == bytes.len() => Ok(at),
-            Remote::Member(from) => Ok(at + self.receive(connection, from, &bytes[at..], now)?),
+            Remote::Member(from) => {
+                Ok(at + members::receive(connection, from, &bytes[at..], now, shared, &self.links)?)
+            }
             Remote::Http => {
-                if http::answer(bytes, &self.shared, &lock(&self.links), connection.output.buffer_mut()) {
+                if http::answer(bytes, shared, &lock(&self.links), connection.output.buffer_mut()) {
                     connection.is_closing = true;
                     at = bytes.len();
                 }
@@ -171,4 +237,12 @@ impl Server {
             }
         }
     }
+}
+
+/// Whether to read from a paused connection anyway. If a blocked client disconnects, the end of its connection arrives
+/// only behind all that it has sent. The bytes count towards `--max-buffers`.
+fn must_read_ahead(connection: &Connection, node: &Node) -> bool {
+    let is_blocked = || connection.is_blocking() && node.member.is_blocked(ConnectionId(connection.id));
+    let awaits_copies = || connection.client().is_some_and(|client| client.wait.is_some() && client.waiting() == 0);
+    !connection.is_drained && (is_blocked() || awaits_copies())
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::server::process::stream::Stream;
 use crate::server::process::system;
+use crate::server::session::Shared;
 
 /// How long a connection lingers at most.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -16,27 +17,37 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const PER_INTERVAL: usize = 100;
 /// The most reads from a connection in one look.
 const READS: usize = 8;
+const READ_BYTES: usize = 256 << 10;
+/// The number of closed connections that may linger while all places for clients are taken.
+const SPARE: usize = 16;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Lingering {
     /// The connections with the times of their closing, the oldest first.
     streams: VecDeque<(Stream, Instant)>,
     due_at: Option<Instant>,
+    /// Takes the discarded input.
+    buffer: Vec<u8>,
 }
 
 impl Lingering {
-    /// Closes a connection whose output the system has taken, now or later. `buffer` takes the discarded input.
-    pub(super) fn add(&mut self, mut stream: Stream, buffer: &mut [u8]) {
+    pub(super) fn new() -> Lingering {
+        Lingering { streams: VecDeque::new(), due_at: None, buffer: vec![0; READ_BYTES] }
+    }
+
+    /// Closes a connection whose output the system has taken, now or later.
+    pub(super) fn add(&mut self, mut stream: Stream) {
         stream.end_output();
-        if must_stay(&mut stream, buffer) {
+        if must_stay(&mut stream, &mut self.buffer) {
             self.streams.push_back((stream, system::now()));
             self.due_at.get_or_insert_with(|| system::now() + INTERVAL);
         }
     }
 
-    /// Closes the oldest connections beyond `count`.
-    pub(super) fn limit(&mut self, count: usize) {
-        self.streams.drain(..self.streams.len().saturating_sub(count));
+    /// Closes the oldest connections, so that the rest use little more than the file descriptors that clients leave unused.
+    pub(super) fn limit(&mut self, shared: &Shared) {
+        let unused = shared.settings.max_clients.saturating_sub(shared.connections.count());
+        self.streams.drain(..self.streams.len().saturating_sub(unused + SPARE));
     }
 
     /// The time until [`advance`](Self::advance) has something to do. `None` if no connection lingers.
@@ -45,27 +56,13 @@ impl Lingering {
     }
 
     /// Discards input, and closes the connections that need not stay.
-    pub(super) fn advance(&mut self, buffer: &mut [u8]) {
+    pub(super) fn advance(&mut self) {
         if self.pause() == Some(Duration::ZERO) {
+            let buffer = &mut self.buffer;
             self.streams.retain_mut(|(stream, since)| must_stay(stream, buffer) && system::now() - *since < TIMEOUT);
             let intervals = u32::try_from(self.streams.len().div_ceil(PER_INTERVAL)).unwrap_or(u32::MAX);
             self.due_at = (intervals > 0).then(|| system::now() + INTERVAL * intervals);
         }
-    }
-}
-
-/// What is left of a server that has ended: the connections whose replies are still on their way.
-pub(crate) struct Ending {
-    pub(super) lingering: Lingering,
-    pub(super) deadline: Instant,
-    pub(super) buffer: Vec<u8>,
-}
-
-impl Ending {
-    /// Closes the connections that need not stay. Returns the pause until the next call; `None` if the process may exit.
-    pub(crate) fn advance(&mut self) -> Option<Duration> {
-        self.lingering.advance(&mut self.buffer);
-        self.lingering.pause().filter(|pause| system::now() + *pause < self.deadline)
     }
 }
 

@@ -1,33 +1,53 @@
-//! Sends replies, and closes connections.
+//! Passes replies to the connections, sends them, and closes the connections that are done.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use log::{debug, info};
-
-use super::Server;
-use super::input::unblock_if_closed;
+use super::closing::{close, cut_off, unblock_if_closed};
+use super::lingering::Lingering;
+use crate::member::tracking::Invalidation;
 use crate::member::{ConnectionId, Delivery, Outgoing};
 use crate::redis::reply::Shape;
 use crate::server::process::stream::Stream;
+use crate::server::process::system::Registry;
 use crate::server::session::Shared;
-use crate::server::session::commands::channels::Allowance;
-use crate::server::session::commands::{export, latency, monitor, tracking, transactions};
+use crate::server::session::commands::channels::{self, Allowance};
+use crate::server::session::commands::{export, latency, monitor, tracking};
 use crate::server::session::connections::{Connection, Remote, mark_dirty};
 use crate::server::session::delays::Event;
 
-/// The number of closed connections that may linger while all places for clients are taken.
-const SPARE_LINGERING: usize = 16;
+/// The sending side of all connections.
+#[derive(Debug)]
+pub(super) struct Output {
+    /// The indices of connections that may have to be written to or closed.
+    dirty: Vec<usize>,
+    pub(super) lingering: Lingering,
+    registry: Registry,
+}
 
-impl Server {
+impl Output {
+    pub(super) fn new(registry: Registry) -> Output {
+        Output { dirty: Vec::new(), lingering: Lingering::new(), registry }
+    }
+
+    pub(super) fn mark_dirty(&mut self, connection: &mut Connection) {
+        mark_dirty(connection, &mut self.dirty);
+    }
+
+    /// Runs no more requests of a connection, and closes it once its pending replies are sent.
+    pub(super) fn end_session(&mut self, connection: &mut Connection) {
+        connection.is_closing = true;
+        self.mark_dirty(connection);
+    }
+
     /// Copies finished replies and invalidations to the clients' output buffers.
     ///
     /// `is_replaced` means that this member has just learned who replaced it as the leader. A client that would get
     /// `MOVED` is then disconnected instead, unless it is `READONLY`. See
-    /// [`disconnect_leader_clients`](Self::disconnect_leader_clients) for the reason.
-    pub(super) fn answer(&mut self, is_replaced: bool) {
-        let Shared { node, metrics, connections, settings, .. } = &mut self.shared;
+    /// `clients::disconnect_leader_clients` for the reason.
+    pub(super) fn deliver_replies(&mut self, is_replaced: bool, shared: &mut Shared) {
+        let Shared { node, metrics, connections, settings, .. } = shared;
         let now = node.now();
         for duration in node.directory.sync_latencies.drain(..) {
             metrics.note_sync(duration);
@@ -85,31 +105,54 @@ impl Server {
         }
         metrics.peak_bytes.set(metrics.peak_bytes.get().max(node.member.keyspace().key_bytes()));
         latency::complete_slow_log(&statistics, connections, None);
-        for index in allowance.slow.into_iter().chain(monitor::end_turn(&mut self.shared, &mut self.dirty)) {
-            self.cut_off(index);
+        for index in allowance.slow.into_iter().chain(monitor::end_turn(shared, &mut self.dirty)) {
+            cut_off(index, shared);
         }
+    }
+
+    /// Copies published messages to the subscribers' output buffers.
+    pub(super) fn deliver_messages(&mut self, shared: &mut Shared) {
+        for index in channels::deliver(shared, &mut self.dirty) {
+            cut_off(index, shared);
+        }
+    }
+
+    /// Tells all clients that track keys to drop them.
+    pub(super) fn invalidate_caches(&mut self, shared: &mut Shared) {
+        let mut allowance = Allowance::new(&shared.connections, &shared.settings);
+        for (tracker, _) in tracking::trackers(shared) {
+            tracking::deliver(tracker, &Invalidation::All, &mut shared.connections, &mut allowance, &mut self.dirty);
+        }
+        allowance.slow.into_iter().for_each(|index| cut_off(index, shared));
     }
 
     /// Sends the output of the dirty connections. The replies `QUEUED` wait until their transaction is in the log,
     /// because ioredis does not repeat a transaction of which it has received some replies.
-    pub(super) fn send_all(&mut self) {
-        let untried: BTreeSet<ConnectionId> = self.shared.node.member.untried_transactions().collect();
+    pub(super) fn send_all(&mut self, shared: &mut Shared) {
+        let untried: BTreeSet<ConnectionId> = shared.node.member.untried_transactions().collect();
         for index in std::mem::take(&mut self.dirty) {
-            let must_wait = self.shared.connections.get(index).is_some_and(|connection| {
+            let must_wait = shared.connections.get(index).is_some_and(|connection| {
                 untried.contains(&ConnectionId(connection.id))
                     && connection.stuck_since.is_none()
                     && connection.client().is_some_and(|client| client.waiting() == 1)
             });
             match must_wait {
                 true => self.dirty.push(index),
-                false => self.send(index),
+                false => self.send(index, shared),
             }
         }
     }
 
+    /// Like [`send_all`](Self::send_all), but lets no reply wait.
+    pub(super) fn flush(&mut self, shared: &mut Shared) {
+        for index in std::mem::take(&mut self.dirty) {
+            self.send(index, shared);
+        }
+    }
+
     /// Sends the output of a connection. Closes the connection if it is ending and all replies are sent.
-    pub(super) fn send(&mut self, index: usize) {
-        let Some(mut connection) = self.shared.connections.take(index) else {
+    fn send(&mut self, index: usize, shared: &mut Shared) {
+        let Some(mut connection) = shared.connections.take(index) else {
             return;
         };
         connection.is_dirty = false;
@@ -118,7 +161,7 @@ impl Server {
             let unsent = connection.output.len();
             let sent = connection.output.send(&mut connection.stream);
             if connection.client().is_some() {
-                self.shared.metrics.output_bytes += (unsent - connection.output.len()) as u64;
+                shared.metrics.output_bytes += (unsent - connection.output.len()) as u64;
             }
             match sent {
                 Ok(true) if connection.write_refusals() => {}
@@ -126,7 +169,7 @@ impl Server {
             }
         };
         match sent {
-            Err(error) => return self.close(&connection, &error.to_string()),
+            Err(error) => return close(&connection, &error.to_string(), shared),
             Ok(true) => connection.stuck_since = None,
             Ok(false) => {
                 // Free memory if most of the buffer is unused.
@@ -134,65 +177,30 @@ impl Server {
                 if bytes.capacity() > 4 * bytes.len() {
                     bytes.shrink_to(2 * bytes.len());
                 }
-                let now = self.shared.node.now();
+                let now = shared.node.now();
                 let has_moved = connection.output.len() < before;
                 let since = connection.stuck_since.filter(|_| !has_moved);
                 connection.stuck_since = since.or(Some(now));
             }
         }
         if connection.is_closing && connection.is_done() {
-            self.close(&connection, "the session has ended");
+            close(&connection, "the session has ended", shared);
             return match connection.client().is_some_and(|client| client.export.is_some()) {
-                true => export::send(*connection, self.poll.registry()),
-                false => self.linger(connection.stream),
+                true => export::send(*connection, &self.registry),
+                false => self.linger(connection.stream, shared),
             };
         }
         // A blocked request would keep a closing connection open for ever. The shutdown closes it by itself.
-        if !self.shared.is_shutdown_requested {
-            unblock_if_closed(&connection, &mut self.shared.node);
+        if !shared.is_shutdown_requested {
+            unblock_if_closed(&connection, &mut shared.node);
         }
-        self.shared.connections.put_back(connection);
+        shared.connections.put_back(connection);
     }
 
-    fn linger(&mut self, mut stream: Stream) {
+    fn linger(&mut self, mut stream: Stream, shared: &Shared) {
         // If this fails, the connection's events only cause needless reads.
-        let _ = self.poll.registry().deregister(stream.socket());
-        self.lingering.add(stream, &mut self.buffer);
-        self.limit_lingering();
-    }
-
-    /// Lets lingering connections use little more than the file descriptors that clients leave unused.
-    pub(super) fn limit_lingering(&mut self) {
-        let unused = self.shared.settings.max_clients.saturating_sub(self.shared.connections.count());
-        self.lingering.limit(unused + SPARE_LINGERING);
-    }
-
-    /// Releases the state of a closed connection. If the connection came from a peer, reports the loss to Raft. The
-    /// caller must already have taken the connection out of the table.
-    pub(super) fn close(&mut self, connection: &Connection, reason: &str) {
-        let Shared { node, connections, .. } = &mut self.shared;
-        match &connection.remote {
-            Remote::Client(client) => {
-                debug!("client {}: {reason}", connection.from);
-                connections.clients -= usize::from(client.is_counted);
-                client.subscriptions.unsubscribe_all(connection.id, &node.member);
-                node.member.note_client_disconnected(ConnectionId(connection.id));
-                let now = node.now();
-                transactions::unwatch_for(client, &client.watches, &mut node.member, now);
-            }
-            Remote::Member(id) => {
-                info!("the connection from member {id} is closed: {reason}");
-                let now = node.now();
-                let is_other = |it: &Connection| matches!(it.remote, Remote::Member(other) if other == *id);
-                if !connections.iter().any(is_other) {
-                    node.peers.note_disconnected(*id);
-                }
-                if connection.liveness.is_in_use() {
-                    node.member.note_peer_disconnected(now, *id);
-                }
-            }
-            Remote::Unknown { .. } | Remote::Http => debug!("{}: {reason}", connection.from),
-        }
-        connections.remove(connection);
+        let _ = self.registry.deregister(stream.socket());
+        self.lingering.add(stream);
+        self.lingering.limit(shared);
     }
 }

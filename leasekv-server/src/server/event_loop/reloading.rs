@@ -2,16 +2,18 @@
 //!
 //! Threads do the reading, because a file system may hang. Each group of files has its own, so that it delays no other.
 
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use log::{info, warn};
 
-use super::Server;
 use crate::server::config::settings::{Password, Settings, check_readable_again, read_standalone_passwords};
 use crate::server::process::keep_alive::lock;
+use crate::server::process::links::Links;
 use crate::server::process::system;
 use crate::server::process::tls::{Tls, Usage};
+use crate::server::session::Shared;
 
 /// A reload counts as failed after this time. If it still ends, its files are used.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +42,7 @@ pub(super) enum Contents {
 type Outcome = Result<Option<Contents>, String>;
 
 impl Group {
-    pub(super) const ALL: [Group; 3] = [Group::Tls, Group::Passwords, Group::StandalonePasswords];
+    const ALL: [Group; 3] = [Group::Tls, Group::Passwords, Group::StandalonePasswords];
 
     fn read(self, settings: &Settings) -> Outcome {
         match (self, &settings.tls, &settings.password, &settings.standalone_password_file) {
@@ -80,11 +82,6 @@ impl Reloader {
 
     pub(super) fn request(&mut self) {
         self.is_requested = true;
-    }
-
-    /// The time until the next call of [`advance`](Self::advance), if that is urgent.
-    pub(super) fn pause(&self) -> Option<Duration> {
-        self.deadline.map(|_| POLL_INTERVAL)
     }
 
     /// Begins a requested reload, and passes the contents of a finished one to `apply`. Never blocks.
@@ -133,21 +130,39 @@ impl Reloader {
     }
 }
 
-impl Server {
-    pub(super) fn request_reload(&mut self) {
+/// The reloads of all files of a running server.
+#[derive(Debug)]
+pub(super) struct Reloads {
+    reloaders: [Reloader; Group::ALL.len()],
+    /// Shares its certificates with the ports and the links.
+    tls: Option<Tls>,
+    links: Arc<Mutex<Links>>,
+}
+
+impl Reloads {
+    pub(super) fn new(tls: Option<Tls>, links: Arc<Mutex<Links>>) -> Reloads {
+        Reloads { reloaders: Group::ALL.map(Reloader::new), tls, links }
+    }
+
+    /// The time until the next call of [`advance`](Self::advance), if that is urgent.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        self.reloaders.iter().any(|it| it.deadline.is_some()).then_some(POLL_INTERVAL)
+    }
+
+    pub(super) fn request(&mut self, shared: &mut Shared) {
         if self.tls.is_none() {
             info!("SIGHUP: there are no TLS files to reload");
         }
         self.reloaders.iter_mut().for_each(Reloader::request);
-        self.advance_reloads();
+        self.advance(shared);
     }
 
     /// Uses the files that have been read again for new connections.
-    pub(super) fn advance_reloads(&mut self) {
-        let node = &self.shared.node;
+    pub(super) fn advance(&mut self, shared: &mut Shared) {
+        let node = &shared.node;
         let warn_of = |password: &Password| password.warnings().for_each(|warning| warn!("{warning}"));
         for reloader in &mut self.reloaders {
-            reloader.advance(&mut self.shared.settings, |contents, settings| {
+            reloader.advance(&mut shared.settings, |contents, settings| {
                 match contents {
                     Contents::Tls(new) => {
                         self.tls.as_ref().map_or(Ok(()), |tls| tls.adopt(new, Some(&Usage::of(node))))?;
@@ -168,6 +183,6 @@ impl Server {
                 Ok(())
             });
         }
-        self.shared.metrics.has_reload_failed = self.reloaders.iter().any(|it| it.has_failed);
+        shared.metrics.has_reload_failed = self.reloaders.iter().any(|it| it.has_failed);
     }
 }

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 
 use log::{info, warn};
 
-use super::{STANDALONE, Server};
+use super::output::Output;
+use super::tokens::STANDALONE;
 use crate::member::forwarding::Availability;
 use crate::server::process::system::{Poll, TcpListener, TcpStream, bind, listen};
-use crate::server::session::commands::tracking;
-use crate::server::session::connections::{Remote, mark_dirty};
+use crate::server::session::Shared;
 
 #[derive(Debug)]
 pub(super) struct Port {
@@ -34,6 +34,19 @@ impl Port {
         self.socket.as_ref().filter(|_| self.is_open).ok_or(ErrorKind::WouldBlock)?.accept()
     }
 
+    /// Opens or closes the port as the member's state requires. If it closes, its sessions end.
+    pub(super) fn update(&mut self, poll: &Poll, shared: &mut Shared, output: &mut Output) {
+        let is_available = shared.node.member.availability() != Availability::Closed && !shared.is_shutdown_requested;
+        match (self.is_open, is_available) {
+            (false, true) => self.open(poll),
+            (true, false) => {
+                self.close();
+                shared.connections.iter_mut().filter(|it| it.is_standalone).for_each(|it| output.end_session(it));
+            }
+            _ => {}
+        }
+    }
+
     fn open(&mut self, poll: &Poll) {
         let socket = self.socket.take().map_or_else(|| bind(self.address), Ok);
         match socket.and_then(|socket| listen(socket, poll, STANDALONE)) {
@@ -53,51 +66,5 @@ impl Port {
         info!("applications can no longer connect to {}", self.address);
         (self.socket, self.is_open) = (None, false);
         self.socket = bind(self.address).ok();
-    }
-}
-
-impl Server {
-    /// Opens or closes the port as the member's state requires, and ends the sessions that cannot go on. Call this
-    /// before published messages are delivered.
-    pub(super) fn update_standalone(&mut self) {
-        if self.shared.node.member.take_skipped() {
-            self.end_subscriptions();
-        }
-        let member = &self.shared.node.member;
-        let Some(port) = &mut self.standalone else {
-            return;
-        };
-        let is_available = member.availability() != Availability::Closed && !self.shared.is_shutdown_requested;
-        match (port.is_open, is_available) {
-            (false, true) => port.open(&self.poll),
-            (true, false) => {
-                port.close();
-                self.end_standalone_sessions();
-            }
-            _ => {}
-        }
-    }
-
-    /// Reads no more from the port's connections, and closes each once its requests are answered.
-    fn end_standalone_sessions(&mut self) {
-        for connection in self.shared.connections.iter_mut().filter(|it| it.is_standalone) {
-            connection.is_closing = true;
-            mark_dirty(connection, &mut self.dirty);
-        }
-    }
-
-    /// Disconnects the subscribers at both ports, because they may have missed messages. They get no later ones.
-    /// The channel of invalidations does not count: it has just told its subscribers to drop all keys.
-    fn end_subscriptions(&mut self) {
-        for connection in self.shared.connections.iter_mut() {
-            if let Remote::Client(client) = &mut connection.remote
-                && client.subscriptions.count() > usize::from(client.subscriptions.channels.contains(tracking::CHANNEL))
-            {
-                warn!("closing {}: a snapshot has replaced messages that it may have subscribed to", connection.from);
-                client.subscriptions.unsubscribe_all(connection.id, &self.shared.node.member);
-                connection.is_closing = true;
-                mark_dirty(connection, &mut self.dirty);
-            }
-        }
     }
 }

@@ -16,7 +16,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use super::reloading::{Contents, Group, Reloader};
-use super::{FIRST_CONNECTION, HTTP, LISTENER};
+use super::tokens::{FIRST_CONNECTION, HTTP, LISTENER};
 use crate::redis::{Limits, Parser};
 use crate::server::config::settings::Settings;
 use crate::server::process::frames;

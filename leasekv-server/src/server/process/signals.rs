@@ -21,7 +21,7 @@ pub struct Signals {
 }
 
 /// The actions that were requested by signals.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Requested {
     /// Whether SIGINT or SIGTERM has requested a graceful shutdown.
     pub shutdown: bool,

@@ -5,32 +5,42 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use log::warn;
+use log::{info, warn};
 use mio::{Interest, Token};
 
+use super::closing::cut_off;
+use super::lingering::Lingering;
+use super::output::Output;
 use super::standalone::Port;
-use super::{FIRST_CONNECTION, HTTP, LISTENER, STANDALONE, Server, WAKER};
+use super::tokens::{FIRST_CONNECTION, HTTP, LISTENER, STANDALONE, WAKER};
 use crate::server::config::settings::Settings;
 use crate::server::process::stream::Stream;
 use crate::server::process::system::{self, Poll, TcpListener, TcpStream, Waker, bind, listen};
+use crate::server::process::tls::Tls;
 use crate::server::session::connections::{Connection, Connections, Remote};
 use crate::server::session::places::{self, Place};
 use crate::server::session::{Shared, greeting};
+use leasekv::consensus::Time;
 
 /// The pause before accepting again, while no connection has to leave its place yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The ports of a starting server. Only that for HTTP accepts connections yet.
+/// The server's ports, and the poll that watches them and all their connections.
+#[derive(Debug)]
 pub(crate) struct Ports {
     pub(crate) poll: Poll,
     pub(crate) waker: Arc<Waker>,
-    pub(super) listener: TcpListener,
+    listener: TcpListener,
     pub(super) http: Option<TcpListener>,
-    pub(super) standalone: Option<Port>,
+    standalone: Option<Port>,
+    tls: Option<Tls>,
+    /// When to accept the connections that have found no place.
+    retry_at: Option<Time>,
 }
 
 impl Ports {
-    /// Reserves the addresses. Replaces port 0 in `settings` by the one that the system has chosen.
+    /// Reserves the addresses. Replaces port 0 in `settings` by the one that the system has chosen. Only the port
+    /// for HTTP listens yet.
     pub(crate) fn bind(settings: &mut Settings) -> Result<Ports, String> {
         let text = |error: io::Error| error.to_string();
         let poll = Poll::new().map_err(text)?;
@@ -45,35 +55,52 @@ impl Ports {
             settings.listen = listener.local_addr().map_err(text)?;
         }
         let standalone = settings.listen_standalone.as_mut().map(Port::bind).transpose()?;
-        Ok(Ports { poll, waker, listener, http, standalone })
+        Ok(Ports { poll, waker, listener, http, standalone, tls: None, retry_at: None })
     }
-}
 
-impl Server {
+    /// Begins to listen at the address of `--listen`.
+    pub(super) fn listen(self, settings: &Settings, tls: Option<Tls>) -> Result<Ports, String> {
+        let listener = listen(self.listener, &self.poll, LISTENER);
+        let listener = listener.map_err(|error| format!("--listen {}: {error}", settings.listen))?;
+        info!("listening on {}", settings.listen);
+        Ok(Ports { listener, tls, ..self })
+    }
+
+    pub(super) fn update_standalone(&mut self, shared: &mut Shared, output: &mut Output) {
+        if let Some(port) = &mut self.standalone {
+            port.update(&self.poll, shared, output);
+        }
+    }
+
+    /// When [`accept_all`](Self::accept_all) should be called, because connections have found no place.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.retry_at
+    }
+
     /// Accepts the connections that wait at any listener.
-    pub(super) fn accept_all(&mut self) {
-        self.accept_at = None;
-        self.accept(LISTENER);
-        self.accept(STANDALONE);
+    pub(super) fn accept_all(&mut self, shared: &mut Shared, lingering: &mut Lingering) {
+        self.retry_at = None;
+        self.accept(LISTENER, shared, lingering);
+        self.accept(STANDALONE, shared, lingering);
         if self.http.is_some() {
-            self.accept(HTTP);
+            self.accept(HTTP, shared, lingering);
         }
     }
 
     /// Accepts the connections that wait at a listener, as far as there are places for them.
-    pub(super) fn accept(&mut self, listener: Token) {
+    pub(super) fn accept(&mut self, listener: Token, shared: &mut Shared, lingering: &mut Lingering) {
         loop {
             let place = match listener {
                 HTTP => Place::Http,
-                _ if Place::Client.is_free(&self.shared) => Place::Client,
+                _ if Place::Client.is_free(shared) => Place::Client,
                 STANDALONE => Place::Surplus,
                 _ => Place::Operator,
             };
             let mut yielding = None;
-            if place != Place::Surplus && !place.is_free(&self.shared) {
-                yielding = self.find_yielding(place);
+            if place != Place::Surplus && !place.is_free(shared) {
+                yielding = find_yielding(place, shared);
                 if yielding.is_none() {
-                    self.accept_at.get_or_insert(self.shared.node.now() + RETRY_INTERVAL);
+                    self.retry_at.get_or_insert(shared.node.now() + RETRY_INTERVAL);
                     return;
                 }
             }
@@ -85,46 +112,33 @@ impl Server {
             match accepted {
                 Ok((socket, from)) => {
                     if let Some(index) = yielding {
-                        self.cut_off(index);
+                        cut_off(index, shared);
                     }
-                    if let Err(problem) = self.add_connection(socket, from, listener, place) {
+                    lingering.limit(shared);
+                    if let Err(problem) = self.add_connection(socket, from, listener, place, shared) {
                         warn!("refusing a connection from {from}: {problem}");
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    // Give up for now. `do_housekeeping` tries again.
+                    // Give up for now. The next tick tries again.
                     return warn!("cannot accept connections: {error}");
                 }
             }
         }
     }
 
-    /// The index of the connection that has to leave its place of this kind to a new one, if any.
-    fn find_yielding(&mut self, place: Place) -> Option<usize> {
-        let (connections, now) = (&mut self.shared.connections, self.shared.node.now());
-        let indices = connections.places.of(place).iter().map(|id| Connections::index_of(*id));
-        let mut due: Vec<_> = indices.filter_map(|it| Some((places::yields_at(connections.get(it)?), it))).collect();
-        due.retain(|(at, _)| *at <= now);
-        due.sort_unstable();
-        // A new connection is not to blame for bytes that the server has not read yet.
-        let is_unread = |it: &mut Connection| {
-            it.client().is_none() && !it.is_closing && it.stream.socket().peek(&mut [0]).is_ok_and(|count| count > 0)
-        };
-        due.into_iter().map(|(_, index)| index).find(|index| !connections.get_mut(*index).is_some_and(is_unread))
-    }
-
     fn add_connection(
-        &mut self,
+        &self,
         mut socket: TcpStream,
         from: SocketAddr,
         listener: Token,
         place: Place,
+        shared: &mut Shared,
     ) -> Result<(), String> {
-        self.limit_lingering();
-        let is_free = place.is_free(&self.shared);
-        let Shared { node, connections, metrics, .. } = &mut self.shared;
+        let is_free = place.is_free(shared);
+        let Shared { node, connections, metrics, .. } = shared;
         if !is_free || connections.count() >= Connections::MAX {
             // Write errors are ignored: the client may have disconnected.
             let _ = socket.write(greeting::TOO_MANY);
@@ -153,4 +167,18 @@ impl Server {
         connections.places.assign(id, place);
         Ok(())
     }
+}
+
+/// The index of the connection that has to leave its place of this kind to a new one, if any.
+fn find_yielding(place: Place, shared: &mut Shared) -> Option<usize> {
+    let (connections, now) = (&mut shared.connections, shared.node.now());
+    let indices = connections.places.of(place).iter().map(|id| Connections::index_of(*id));
+    let mut due: Vec<_> = indices.filter_map(|it| Some((places::yields_at(connections.get(it)?), it))).collect();
+    due.retain(|(at, _)| *at <= now);
+    due.sort_unstable();
+    // A new connection is not to blame for bytes that the server has not read yet.
+    let is_unread = |it: &mut Connection| {
+        it.client().is_none() && !it.is_closing && it.stream.socket().peek(&mut [0]).is_ok_and(|count| count > 0)
+    };
+    due.into_iter().map(|(_, index)| index).find(|index| !connections.get_mut(*index).is_some_and(is_unread))
 }

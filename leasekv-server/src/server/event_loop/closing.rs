@@ -1,0 +1,56 @@
+//! Closes a connection at once, and tells the member.
+
+use log::{debug, info};
+
+use crate::member::ConnectionId;
+use crate::server::process::node::Node;
+use crate::server::session::Shared;
+use crate::server::session::commands::transactions;
+use crate::server::session::connections::{Connection, Connections, Remote};
+
+/// The indices of the connections that `is_meant` selects. The caller may close them as it goes.
+pub(super) fn select(shared: &Shared, is_meant: impl Fn(&Connection) -> bool) -> Vec<usize> {
+    shared.connections.iter().filter(|it| is_meant(it)).map(|it| Connections::index_of(it.id)).collect()
+}
+
+/// Releases the state of a closed connection. If the connection came from a peer, reports the loss to Raft. The
+/// caller must already have taken the connection out of the table.
+pub(super) fn close(connection: &Connection, reason: &str, shared: &mut Shared) {
+    let Shared { node, connections, .. } = shared;
+    match &connection.remote {
+        Remote::Client(client) => {
+            debug!("client {}: {reason}", connection.from);
+            connections.clients -= usize::from(client.is_counted);
+            client.subscriptions.unsubscribe_all(connection.id, &node.member);
+            node.member.note_client_disconnected(ConnectionId(connection.id));
+            let now = node.now();
+            transactions::unwatch_for(client, &client.watches, &mut node.member, now);
+        }
+        Remote::Member(id) => {
+            info!("the connection from member {id} is closed: {reason}");
+            let now = node.now();
+            let is_other = |it: &Connection| matches!(it.remote, Remote::Member(other) if other == *id);
+            if !connections.iter().any(is_other) {
+                node.peers.note_disconnected(*id);
+            }
+            if connection.liveness.is_in_use() {
+                node.member.note_peer_disconnected(now, *id);
+            }
+        }
+        Remote::Unknown { .. } | Remote::Http => debug!("{}: {reason}", connection.from),
+    }
+    connections.remove(connection);
+}
+
+pub(super) fn cut_off(index: usize, shared: &mut Shared) {
+    if let Some(connection) = shared.connections.take(index) {
+        close(&connection, "it was disconnected by the server", shared);
+    }
+}
+
+/// Cancels a blocking command such as BLPOP if the client has disconnected, so that no element is popped and then lost.
+pub(super) fn unblock_if_closed(connection: &Connection, node: &mut Node) {
+    if connection.has_abandoned_request() {
+        node.member.unblock(ConnectionId(connection.id));
+    }
+}

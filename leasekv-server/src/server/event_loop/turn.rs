@@ -1,0 +1,301 @@
+//! The running server: its parts, and the order in which a turn calls them.
+
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use log::warn;
+use mio::Token;
+
+use super::copies::Waiters;
+use super::housekeeping::{self, Housekeeping};
+use super::input::Input;
+use super::output::Output;
+use super::ports::Ports;
+use super::reloading::Reloads;
+use super::shutdown::{Ending, Shutdown};
+use super::tokens::{FIRST_CONNECTION, FIRST_LINK, HTTP, LISTENER, SIGNALS, STANDALONE, WAKER};
+use super::{clients, members};
+use crate::server::config::settings::Settings;
+use crate::server::process::keep_alive::{self, KeepAlive, LONG_TURN, lock};
+use crate::server::process::links::Links;
+use crate::server::process::node::Node;
+use crate::server::process::signals::Requested;
+use crate::server::process::system::{self, Event, Events, Signals};
+use crate::server::process::tls::Tls;
+use crate::server::session::Shared;
+use crate::server::session::commands::channels;
+use crate::server::session::connections::Connections;
+use crate::server::session::metrics::Metrics;
+use leasekv::consensus::Time;
+use leasekv::disk::Failure;
+use leasekv::id::Id;
+
+#[derive(Debug)]
+pub(crate) struct Server {
+    ports: Ports,
+    signals: Signals,
+    pub(crate) links: Arc<Mutex<Links>>,
+    keep_alive: KeepAlive,
+    pub(crate) shared: Shared,
+    input: Input,
+    output: Output,
+    waiters: Waiters,
+    housekeeping: Housekeeping,
+    reloads: Reloads,
+    shutdown: Shutdown,
+    turn: Turn,
+}
+
+/// What the phases of a turn tell each other.
+#[derive(Clone, Copy, Debug, Default)]
+struct Turn {
+    /// When the turn has looked for events.
+    polled_at: Time,
+    /// The last known leader before the step.
+    old_leader: Option<Id>,
+    /// Whether the last complete turn was long.
+    was_long: bool,
+}
+
+/// The phases of a turn, in their order. The first waits up to `pause` for events. The simulation lets other things
+/// happen between them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Input { pause: Duration },
+    Step,
+    Output,
+}
+
+impl Phase {
+    pub(crate) const FIRST: Phase = Phase::Input { pause: Duration::ZERO };
+}
+
+impl Server {
+    /// Opens the ports for a node that has started.
+    pub(crate) fn new(
+        settings: Settings,
+        ports: Ports,
+        signals: Signals,
+        tls: Option<Tls>,
+        node: Node,
+    ) -> Result<Server, String> {
+        let system = |error: io::Error| error.to_string();
+        let registry = || ports.poll.registry().try_clone().map_err(system);
+        let mut output = Output::new(registry()?);
+        let mut links =
+            Links::new(&settings, &node.identity, tls.clone(), registry()?, FIRST_LINK, Arc::clone(&ports.waker));
+        links.update_members(&node);
+        let links = Arc::new(Mutex::new(links));
+        let hang_timeout = keep_alive::hang_timeout(settings.max_request_time);
+        let keep_alive = KeepAlive::start(Arc::clone(&links), hang_timeout).map_err(system)?;
+        // Do not listen any earlier. The start can take seconds, and a client that is refused meanwhile can try
+        // another member instead of waiting.
+        let mut ports = ports.listen(&settings, tls.clone())?;
+        let housekeeping = Housekeeping::new(node.now());
+        let (metrics, connections) = (Metrics::default(), Connections::starting_at(system::random()));
+        let mut shared = Shared { settings, node, metrics, connections, is_shutdown_requested: false };
+        shared.metrics.max_clients = shared.settings.max_clients;
+        // What has happened while the log was replayed does not count.
+        shared.metrics.reset_all(&shared.node, &shared.connections);
+        shared.node.member.take_skipped();
+        ports.update_standalone(&mut shared, &mut output);
+        Ok(Server {
+            ports,
+            signals,
+            keep_alive,
+            shared,
+            input: Input::new(Arc::clone(&links)),
+            output,
+            waiters: Waiters::default(),
+            housekeeping,
+            reloads: Reloads::new(tls, Arc::clone(&links)),
+            links,
+            shutdown: Shutdown::default(),
+            turn: Turn::default(),
+        })
+    }
+
+    /// Runs one phase of a turn. Returns the next phase, or `None` if the server is to [end](Self::end).
+    pub(crate) fn run(&mut self, phase: Phase, events: &mut Events) -> Result<Option<Phase>, Failure> {
+        match phase {
+            Phase::Input { pause } => {
+                self.wait(events, pause);
+                self.begin_turn();
+                self.handle_events(events);
+                self.read_input();
+                Ok(Some(Phase::Step))
+            }
+            Phase::Step => {
+                self.step()?;
+                Ok(Some(Phase::Output))
+            }
+            Phase::Output => {
+                // Start replicating and saving new log entries before replying to clients, so that the entries commit
+                // sooner.
+                self.replicate();
+                self.reply();
+                self.allow_for_long_turn();
+                self.apply_backpressure();
+                self.run_timers();
+                if self.shutdown.advance(&mut self.shared, &mut self.housekeeping) {
+                    return Ok(None);
+                }
+                self.keep_alive.end_turn();
+                Ok(Some(Phase::Input { pause: self.pause() }))
+            }
+        }
+    }
+
+    fn wait(&mut self, events: &mut Events, pause: Duration) {
+        if let Err(error) = self.ports.poll.poll(events, Some(pause))
+            && error.kind() != ErrorKind::Interrupted
+        {
+            warn!("cannot wait for events: {error}");
+        }
+    }
+
+    fn begin_turn(&mut self) {
+        self.keep_alive.begin_turn();
+        self.turn.polled_at = self.shared.node.now();
+    }
+
+    /// Passes each event to the part that it concerns.
+    fn handle_events(&mut self, events: &Events) {
+        // Accept last: a new connection may get the token of one that it displaces, but must not get its events.
+        let is_listener = |event: &&Event| matches!(event.token(), LISTENER | HTTP | STANDALONE);
+        for event in events.iter().filter(|it| !is_listener(it)).chain(events.iter().filter(is_listener)) {
+            let Server { ports, links, shared, input, output, .. } = self;
+            match event.token() {
+                LISTENER | HTTP | STANDALONE => ports.accept(event.token(), shared, &mut output.lingering),
+                WAKER => {}
+                SIGNALS => self.obey_signals(Requested::default()),
+                Token(token) if token < FIRST_CONNECTION => {
+                    members::handle_event(links, event.token(), &mut shared.node)
+                }
+                Token(token) => {
+                    if let Some(connection) = shared.connections.get_mut(token - FIRST_CONNECTION) {
+                        input.note_event(event, connection, &mut shared.node);
+                        if connection.stuck_since.is_some() {
+                            output.mark_dirty(connection);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Requests a stop or a reload, for the signals that have arrived and for those that were caught `earlier`.
+    pub(super) fn obey_signals(&mut self, earlier: Requested) {
+        let requested = self.signals.take();
+        self.shared.is_shutdown_requested |= requested.shutdown || earlier.shutdown;
+        if requested.reload || earlier.reload {
+            self.reloads.request(&mut self.shared);
+        }
+    }
+
+    /// Reads from the connections, and passes their requests and messages to the member.
+    fn read_input(&mut self) {
+        let Server { shared, input, output, waiters, turn, .. } = self;
+        if turn.was_long {
+            input.read_members(shared, output, waiters);
+        }
+        shared.node.begin_turn(turn.polled_at);
+        input.read_ready(shared, output, waiters);
+    }
+
+    /// Lets the member process the input, and its timeouts.
+    fn step(&mut self) -> Result<(), Failure> {
+        self.turn.old_leader = self.shared.node.known_leader();
+        self.shared.node.step_with(|node| self.keep_alive.prepare(node))
+    }
+
+    /// Sends messages to the other members, and passes writes to the disk.
+    fn replicate(&mut self) {
+        let Server { links, keep_alive, shared, waiters, turn, .. } = self;
+        members::update(links, shared);
+        waiters.survey(&mut shared.node);
+        members::send(links, turn.polled_at, &mut shared.node);
+        keep_alive.while_storing(|| shared.node.store());
+    }
+
+    /// Tells the clients what the step means for them: a reply, the end of their session, or a published message. In
+    /// this order, a subscriber that has missed messages gets no later ones.
+    fn reply(&mut self) {
+        let Server { ports, shared, output, waiters, turn, .. } = self;
+        let is_replaced = shared.node.take_replaced();
+        output.deliver_replies(is_replaced, shared);
+        waiters.answer(shared, output);
+
+        if is_replaced {
+            clients::disconnect_leader_clients(shared, output);
+        }
+        if shared.node.member.take_skipped() {
+            clients::disconnect_subscribers(shared, output);
+        }
+        ports.update_standalone(shared, output);
+
+        if let Some(before) = turn.old_leader.filter(|it| *it != shared.node.leader()) {
+            channels::announce(before, shared);
+        }
+        output.deliver_messages(shared);
+        output.send_all(shared);
+    }
+
+    /// Makes allowance for a long turn, in which nobody was served.
+    fn allow_for_long_turn(&mut self) {
+        let length = self.shared.node.now().since(self.turn.polled_at);
+        self.turn.was_long = length >= LONG_TURN;
+        if self.turn.was_long {
+            self.shared.node.note_long_turn(length);
+            housekeeping::excuse_stalls(length, &mut self.shared);
+        }
+    }
+
+    /// Resumes the paused clients for which there is room now, and disconnects those that buffer too much.
+    fn apply_backpressure(&mut self) {
+        let now = self.shared.node.now();
+        self.input.resume(&self.shared, now);
+        clients::limit_buffers(&mut self.shared);
+        if now >= self.housekeeping.next_tick {
+            clients::disconnect_stuck_reader(now, &mut self.shared);
+        }
+    }
+
+    /// Does what is due at a time, and not after an event. [`pause`](Self::pause) must know each of these times.
+    fn run_timers(&mut self) {
+        let Server { ports, shared, output, housekeeping, reloads, turn, .. } = self;
+        output.lingering.advance();
+        housekeeping.advance(turn.polled_at, shared, output, ports);
+        reloads.advance(shared);
+        if ports.deadline().is_some_and(|at| at <= shared.node.now()) {
+            ports.accept_all(shared, &mut output.lingering);
+        }
+    }
+
+    /// How long the next turn may wait for an event.
+    pub(crate) fn pause(&self) -> Duration {
+        if self.input.is_any_ready() || self.turn.was_long {
+            return Duration::ZERO;
+        }
+        let now = self.shared.node.now();
+        let deadlines = [
+            Some(self.shared.node.member.deadline()),
+            self.shared.node.peers.deadline(now),
+            lock(&self.links).deadline(),
+            self.waiters.deadline(),
+            self.ports.deadline(),
+        ];
+        let next = deadlines.into_iter().flatten().fold(self.housekeeping.next_tick, Time::min);
+        let pauses = self.reloads.pause().into_iter().chain(self.output.lingering.pause());
+        pauses.fold(next.since(now), Duration::min)
+    }
+
+    /// Closes the ports and the connections, except those whose replies are still on their way.
+    pub(crate) fn end(mut self) -> (Node, Ending) {
+        let deadline = self.shutdown.exits_at(&self.shared.node);
+        drop(self.ports);
+        let ending = Ending::new(self.output.lingering, &mut self.shared, deadline);
+        (self.shared.node, ending)
+    }
+}
