@@ -149,11 +149,12 @@ pub fn write_message(message: &Message<Batch>, to: &mut Vec<u8>) {
     });
 }
 
-/// Writes a frame with a status update.
+#[deprecated = "it always reports a working disk"]
 pub fn write_status(update: &StatusUpdate, to: &mut Vec<u8>) {
     write_status_with(update, DiskState::Works, to);
 }
 
+/// Writes a frame with a status update.
 pub(crate) fn write_status_with(update: &StatusUpdate, disk: DiskState, to: &mut Vec<u8>) {
     let start = to.len();
     write(to, |to| {
@@ -209,17 +210,17 @@ pub fn offers_pings(frame: &[u8]) -> bool {
     frame.ends_with(PING_OFFER)
 }
 
-/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
-/// accepts a connection.
-///
-/// # Errors
-///
-/// If the peer refused the connection, or the frame is invalid.
+#[deprecated = "it drops the peer's time"]
 pub fn read_response(frame: &[u8]) -> Result<Option<HandshakeResponse>, String> {
     read_response_with_time(frame).map(|(answer, _)| answer)
 }
 
-/// Releases up to 0.3.0 send no time.
+/// Decodes the peer's answer to the handshake. Returns `None` for an empty frame, which is how the previous release
+/// accepts a connection. Releases up to 0.3.0 send no time.
+///
+/// # Errors
+///
+/// If the peer refused the connection, or the frame is invalid.
 pub(crate) fn read_response_with_time(frame: &[u8]) -> Result<(Option<HandshakeResponse>, Option<TimeReport>), String> {
     let frame = frame.strip_suffix(PING_OFFER).unwrap_or(frame);
     match frame.split_first() {
@@ -236,16 +237,17 @@ pub(crate) fn read_response_with_time(frame: &[u8]) -> Result<(Option<HandshakeR
     }
 }
 
+#[deprecated = "it drops the state of the peer's disk"]
+pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
+    Ok(next_with_supplement(bytes, at)?.map(|(frame, _)| frame))
+}
+
 /// Decodes the frame that begins at `at`, a Raft message or a status update, and moves `at` to its end. Returns `None`
 /// if the frame is not complete yet.
 ///
 /// # Errors
 ///
 /// If the frame is longer than [`MAX_BYTES`] or invalid.
-pub fn next_frame(bytes: &[u8], at: &mut usize) -> Result<Option<Frame>, String> {
-    Ok(next_with_supplement(bytes, at)?.map(|(frame, _)| frame))
-}
-
 pub(crate) fn next_with_supplement(bytes: &[u8], at: &mut usize) -> Result<Option<(Frame, Supplement)>, String> {
     let flags = bytes.get(*at + 3).map_or(0, |byte| u32::from(*byte) << 24);
     let Some(frame) = next(bytes, at, MAX_BYTES)? else {
@@ -340,6 +342,7 @@ fn take<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), String
     read.map_err(|error| format!("{} bytes that cannot be decoded: {error}", bytes.len()))
 }
 
+#[expect(deprecated, reason = "they are tested here")]
 #[cfg(test)]
 mod tests {
     use super::*;

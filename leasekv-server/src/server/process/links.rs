@@ -259,6 +259,7 @@ impl Links {
     }
 
     /// Sends a message to a member, unless its link has no room.
+    #[deprecated = "the server's event loop sends the messages"]
     pub fn send(&mut self, to: Id, message: &Message<Batch>) {
         if self.has_room(to) {
             let mut frame = Vec::new();
@@ -363,11 +364,12 @@ impl Links {
         }
     }
 
-    /// Sends a status update to the other members. Skips members whose release is too old to understand it.
+    #[deprecated = "it always reports a working disk"]
     pub fn broadcast_status(&mut self, update: &StatusUpdate) {
         self.broadcast_status_with(update, DiskState::Works);
     }
 
+    /// Sends a status update to the other members. Skips members whose release is too old to understand it.
     pub(crate) fn broadcast_status_with(&mut self, update: &StatusUpdate, disk: DiskState) {
         let links = self.links.iter_mut();
         for link in links.filter(|link| link.takes_status_updates && link.has_room(self.max_waiting_bytes)) {
@@ -375,12 +377,13 @@ impl Links {
         }
     }
 
-    /// Handles a mio readiness event for a link's socket: reads from the socket, and closes the link if that fails.
+    #[deprecated = "it does not report that a link has opened"]
     pub fn handle_event(&mut self, token: Token, now: Time, peers: &mut Peers) {
         self.receive(token, now, peers);
     }
 
-    /// Like [`handle_event`](Self::handle_event), and returns the peer if its link has just opened.
+    /// Handles a mio readiness event for a link's socket: reads from the socket, and closes the link if that fails.
+    /// Returns the peer if its link has just opened.
     pub(crate) fn receive(&mut self, token: Token, now: Time, peers: &mut Peers) -> Option<Id> {
         let link = self.links.iter_mut().find(|link| link.token == token)?;
         let was_open = link.is_open();
@@ -407,13 +410,13 @@ impl Links {
         }
     }
 
-    /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
+    #[deprecated = "it counts a long turn as the peers' silence"]
     pub fn advance(&mut self, now: Time, peers: &mut Peers) {
         self.advance_as_of(now, now, peers);
     }
 
-    /// Like [`advance`](Self::advance), but measures a peer's silence only up to `polled_at`, when the event loop last
-    /// looked for events.
+    /// Flushes the send buffers of all links, and reconnects broken links once their backoff has elapsed.
+    /// Measures a peer's silence only up to `polled_at`, when the event loop last looked for events.
     pub(crate) fn advance_as_of(&mut self, now: Time, polled_at: Time, peers: &mut Peers) {
         while let Ok((to, address, found)) = self.lookups.1.try_recv() {
             if let Some(link) = self.links.iter_mut().find(|link| link.to == to) {
@@ -438,7 +441,7 @@ impl Links {
         }
     }
 
-    /// The time by which [`ping`](Self::ping) and [`advance`](Self::advance) must be called again.
+    /// The time by which [`ping`](Self::ping) and `advance_as_of` must be called again.
     pub fn deadline(&self) -> Option<Time> {
         self.links.iter().map(Link::deadline).min()
     }

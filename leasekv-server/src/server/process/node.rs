@@ -94,6 +94,11 @@ pub struct Node {
 }
 
 impl Node {
+    #[deprecated = "use `event_loop::serve` for a whole server, or `Member::start`"]
+    pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
+        Node::start_with(settings, Safeguards::default(), wake)
+    }
+
     /// Opens the data directory, and starts the member from the recovered state.
     ///
     /// Each startup adds a record to the directory, and the peers remember that record. They can thus recognize an
@@ -105,11 +110,6 @@ impl Node {
     /// # Errors
     ///
     /// An error message: the reason why the directory cannot be used.
-    pub fn start(settings: &Settings, wake: impl Fn() + Send + 'static) -> Result<Node, String> {
-        Node::start_with(settings, Safeguards::default(), wake)
-    }
-
-    /// Like [`start`](Self::start), with other safeguards than the default ones.
     pub(crate) fn start_with(
         settings: &Settings,
         Safeguards { retention, refuses_flush }: Safeguards,
@@ -362,11 +362,12 @@ impl Node {
         }
     }
 
-    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
+    #[deprecated = "the server's event loop passes the frames on; with a `Member` alone, use `Member::receive`"]
     pub fn receive(&mut self, now: Time, from: Id, frame: Frame) {
         self.receive_with(now, from, frame, Supplement::None);
     }
 
+    /// Processes a frame from another member. `now` must not be earlier than the frame's arrival.
     pub(crate) fn receive_with(&mut self, now: Time, from: Id, frame: Frame, supplement: Supplement) {
         match supplement {
             Supplement::None => {}

@@ -164,6 +164,7 @@ impl Tls {
     /// # Errors
     ///
     /// As for [`read`](Self::read). The previous certificates and keys then stay in use.
+    #[deprecated = "it blocks while it reads; send the server SIGHUP"]
     pub fn reload(&self, files: &TlsFiles) -> Result<(), String> {
         self.adopt(Tls::read(files)?, None)
     }
@@ -173,6 +174,7 @@ impl Tls {
     /// # Errors
     ///
     /// Also if the server has peers, and these would certainly refuse the certificate.
+    #[deprecated = "it blocks while it reads; send the server SIGHUP"]
     pub fn reload_for(&self, files: &TlsFiles, usage: &Usage<'_>) -> Result<(), String> {
         self.adopt(Tls::read(files)?, Some(usage))
     }
