@@ -116,24 +116,95 @@ fn modules_use_what_the_tables_allow() {
     assert!(all.is_empty(), "\n{}\n", all.join("\n"));
 }
 
+/// The folders of the server whose files have an order. It holds in their subfolders with a table, too.
+const ORDERED: [&str; 3] = ["member", "server/session", "server/event_loop"];
+
+/// The names in the table of a folder's `mod.rs`, lowest first. Empty if it has none.
+fn order_of(folder: &Path) -> Vec<String> {
+    let text = fs::read_to_string(folder.join("mod.rs")).unwrap_or_default();
+    let rows = text.lines().filter_map(|line| line.strip_prefix("//! | ")?.trim_start_matches('[').strip_prefix('`'));
+    rows.map(|row| first_word(row).to_owned()).collect()
+}
+
+/// Reads the path at the start of `text`, and returns the rest. `a::{b, c::D}` gives the paths `a::b` and `a::c::D`.
+fn read_paths<'a>(text: &'a str, mut path: Vec<&'a str>, found: &mut Vec<Vec<&'a str>>) -> &'a str {
+    if let Some(mut rest) = text.strip_prefix('{') {
+        while !rest.trim_start().starts_with('}') {
+            rest = read_paths(rest.trim_start(), path.clone(), found);
+            rest = rest.trim_start_matches(|it| it != ',' && it != '}').trim_start_matches(',');
+        }
+        return &rest.trim_start()[1..];
+    }
+    let word = first_word(text);
+    match word {
+        "crate" => path.clear(),
+        "super" => _ = path.pop(),
+        "self" => {}
+        _ => path.push(word),
+    }
+    match text[word.len()..].strip_prefix("::") {
+        Some(rest) => read_paths(rest, path, found),
+        None => {
+            found.push(path);
+            &text[word.len()..]
+        }
+    }
+}
+
+/// Checks the code of `module` against the order of the folder `module[..depth]`. A file may use the rows above its own,
+/// and nothing that `mod.rs` defines or exports.
+fn breaches_of_order(code: &str, module: &[&str], depth: usize, order: &[String]) -> Vec<String> {
+    let Some(own) = order.iter().position(|row| row == module[depth]) else {
+        return vec![format!("{} is not in its table", module[depth])];
+    };
+    let code: Vec<&str> = code.lines().map(|line| line.split("//").next().unwrap_or_default()).collect();
+    let (code, mut paths) = (code.join("\n"), Vec::new());
+    for (start, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+        if !code[..start].ends_with("::") && !code[..start].ends_with("pub(in ") {
+            read_paths(&code[start..], module.to_vec(), &mut paths);
+        }
+    }
+    let used = paths.iter().filter_map(|path| path.strip_prefix(&module[..depth])?.first());
+    let later = used.filter(|name| !order[..=own].iter().any(|row| row == *name));
+    later.map(|name| format!("uses {name}, which is not above {} in the table", module[depth])).collect()
+}
+
 #[test]
-fn the_modules_of_the_server_form_no_circle() {
-    let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("leasekv-server/src/server");
-    let table = fs::read_to_string(server.join("mod.rs")).expect("a text");
-    let modules: Vec<&str> = table.lines().filter_map(|line| line.strip_prefix("//! | [`")).map(first_word).collect();
-    assert!(modules.len() > 5, "most of the table is missing");
-    for (position, module) in modules.iter().enumerate() {
-        let mut files = Vec::new();
-        collect_files(&server.join(module), &mut files);
-        for path in files {
-            let code = non_test_code(&path);
-            let is_root = path == server.join(module).join("mod.rs");
-            let leaves_by_super = code.contains("super::super::") || is_root && code.contains("super::");
-            assert!(!leaves_by_super, "{}: name other modules by crate::server", path.display());
-            for used in code.split("crate::server::").skip(1).map(first_word) {
-                assert!(modules[..=position].contains(&used), "{}: uses {used}", path.display());
+fn the_files_of_the_server_form_no_circle() {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("leasekv-server/src");
+    let (mut files, mut all) = (Vec::new(), Vec::new());
+    collect_files(&package, &mut files);
+    for file in files {
+        let inside = file.strip_prefix(&package).expect("below it").with_extension("");
+        let module: Vec<&str> = inside.iter().filter_map(|it| it.to_str()).filter(|it| *it != "mod").collect();
+        for depth in 1..module.len() {
+            let folder = module[..depth].join("/");
+            let order = order_of(&package.join(&folder));
+            let is_root = folder == "server" || ORDERED.contains(&&*folder);
+            if is_root || !order.is_empty() && ORDERED.iter().any(|root| folder.starts_with(root)) {
+                let breaches = breaches_of_order(&non_test_code(&file), &module, depth, &order);
+                all.extend(breaches.iter().map(|breach| format!("{}: {breach}", file.display())));
             }
         }
+    }
+    assert!(all.is_empty(), "\n{}\n", all.join("\n"));
+}
+
+#[test]
+fn a_use_of_a_later_file_is_found_however_it_is_written() {
+    let order = ["low", "middle", "high"].map(str::to_owned);
+    let count = |code| breaches_of_order(code, &["folder", "middle", "part"], 1, &order).len();
+    for code in ["use super::super::low::A;", "use super::B; // crate::folder::high", "use crate::other::high::C;"] {
+        assert_eq!(count(code), 0, "{code}");
+    }
+    for code in [
+        "use super::super::high::C;",
+        "use crate::folder::{\n    low::{A as X, B},\n    high::{self},\n};",
+        "let it = crate::folder::high::make();",
+        "use crate::folder::Exported;",
+        "use super::super::*;",
+    ] {
+        assert_eq!(count(code), 1, "{code}");
     }
 }
 
