@@ -89,7 +89,7 @@ impl Member {
 
     /// Whether a read is answered while it is submitted, unless an earlier request of its connection waits.
     pub(crate) fn reads_at_once(&self) -> bool {
-        self.consensus().lease_left().is_some() && self.core.applied() == self.commit_index()
+        self.reads.may_run(&self.core)
     }
 
     /// The keyspace as of the last applied entry.
