@@ -20,7 +20,7 @@ use super::world::Plan;
 use crate::member::{Batch, Member, Options};
 use crate::server::config::options::GivenOptions;
 use crate::server::config::settings::{Purpose, Settings};
-use leasekv::consensus::{Body, Configuration, Index, Members, RoleName, Term};
+use leasekv::consensus::{Body, Configuration, Index, Members, Term};
 use leasekv::id::Id;
 use leasekv::promises::raft::{CheckResult, RaftChecker, Step};
 
@@ -296,7 +296,7 @@ impl Cluster {
             self.log(|| format!("{index} is {role:?} below {leader:?}, with version {version}"));
         }
         self.machines[index].note_step();
-        self.check_timekeeping(index, present.0 == RoleName::Leader && before.0 != RoleName::Leader);
+        self.check_timekeeping(index);
     }
 
     /// Takes note of a turn's end. Between the parts of an outcome, sometimes causes a snapshot or an interruption.

@@ -49,6 +49,13 @@ pub(crate) enum Case {
     DeadlineWithoutLease,
     /// Deadlines were checked while a member was down or cut off.
     DeadlineWithoutMember,
+    /// A member has lacked a majority for so long that it must have sent its clients away.
+    GivenUp,
+    PopTimedOut,
+    /// A dialogue was played to its end.
+    Dialogue,
+    /// A lifetime was checked after a new leader had taken the time from times of day.
+    LifetimeAfterDowntime,
 }
 
 #[derive(Debug, Default)]

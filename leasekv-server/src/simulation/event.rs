@@ -37,6 +37,10 @@ pub(crate) enum Event {
     CacheTurn {
         number: usize,
     },
+    /// It is the turn of one of the [probes](super::clients::probes).
+    Probe {
+        number: usize,
+    },
     /// An operator requests a membership change.
     OperatorTurn {
         operator: usize,

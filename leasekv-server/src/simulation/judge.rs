@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::clients::connection::{ConnectionId, Request, request};
+use super::SECOND;
+use super::clients::connection::{ConnectionId, Owner, Request, request};
 use super::clients::once_keys::KeyRead;
 use super::clients::{PAIR, Pushed, WATCHED_LIST, WriteOutcome, locks, standalone};
 use super::cluster::id;
@@ -17,6 +18,15 @@ use leasekv::linearizability::{Outcome, check};
 /// Checks a finished run, and returns the first violation. The run must end with a fault-free period, so that the
 /// cluster has had time to recover.
 pub(super) fn judge(world: &mut World) -> Result<(), String> {
+    let recently = world.cluster.now - Duration::from_secs(2);
+    for (number, client) in world.clients.all.iter().enumerate() {
+        if client.served_at < recently {
+            let what = format!("all is well, but client {number} was last served at {:?}", client.served_at);
+            let last = world.cluster.connections.all().iter().rposition(|it| it.owner == Owner::Client(number));
+            return Err(last.map_or(what.clone(), |last| world.cluster.describe(ConnectionId(last), &what)));
+        }
+    }
+    check_nobody_lags(world)?;
     for client in &mut world.clients.all {
         client.lose_connection(WriteOutcome::Unknown);
     }
@@ -31,12 +41,6 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
             return Err(format!("the history of {key} is too hard to decide"));
         }
     }
-    let recently = world.cluster.now - Duration::from_secs(2);
-    for (number, client) in world.clients.all.iter().enumerate() {
-        if client.served_at < recently {
-            return Err(format!("all is well, but client {number} was last served at {:?}", client.served_at));
-        }
-    }
     check_members_agree(world)?;
     check_once_keys(world)?;
     if let Some(scripts) = &world.clients.scripts {
@@ -44,7 +48,21 @@ pub(super) fn judge(world: &mut World) -> Result<(), String> {
     }
     locks::check_locks_exclusive(world)?;
     standalone::check_queue(&world.clients.all, most_advanced(world)?.keyspace())?;
+    world.probes.check_keys(&world.cluster, most_advanced(world)?.keyspace())?;
     check_lists(world)
+}
+
+/// Checks that each member applies within a second what any has applied, while the clients go on. Then stops them, and
+/// lets all members reach the same entry.
+fn check_nobody_lags(world: &mut World) -> Result<(), String> {
+    let applied = most_advanced(world)?.stats().applied;
+    world.wait_for(&format!("all members applying entry {applied}"), SECOND, |it| {
+        // Peers that detect a loss of data stop replicating to that member.
+        let sound = it.cluster.machines.iter().filter(|machine| !machine.has_lost_data);
+        sound.filter_map(|machine| machine.member()).all(|member| member.stats().applied >= applied)
+    })?;
+    world.settle();
+    world.cluster.violation.take().map_or(Ok(()), Err)
 }
 
 /// The reply of a keyspace to a read.
@@ -75,11 +93,9 @@ fn check_once_keys(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that all members have applied nearly the same number of entries, and that members which have applied the
-/// same number have equal keyspaces.
+/// Checks that all members take part, and that those which have applied the same entries have equal keyspaces.
 fn check_members_agree(world: &World) -> Result<(), String> {
     let mut states = BTreeMap::new();
-    let mut applied = Vec::new();
     for (index, node) in world.cluster.machines.iter().enumerate() {
         if node.is_off && (node.has_lost_data || !world.cluster.members().is_peer(id(index))) {
             continue;
@@ -101,16 +117,8 @@ fn check_members_agree(world: &World) -> Result<(), String> {
         if *states.entry(through).or_insert_with(|| state.clone()) != state {
             return Err(format!("different keyspaces through {through}"));
         }
-        // A member that has lost data may lag, because peers that detect the loss stop replicating to it.
-        if !node.has_lost_data {
-            applied.push(through.0);
-        }
     }
-    let (least, most) = (applied.iter().min(), applied.iter().max());
-    match least.zip(most) {
-        Some((least, most)) if most - least < 200 => Ok(()),
-        _ => Err(format!("all is well, but members have applied {applied:?}")),
-    }
+    Ok(())
 }
 
 /// Checks the lists that the clients have pushed to:
@@ -150,13 +158,14 @@ fn check_lists(world: &World) -> Result<(), String> {
     let mut ended: BTreeMap<ConnectionId, &str> = BTreeMap::new();
     for it in pushed() {
         let Pushed { list, element, connection, outcome } = it;
+        let blame = |what: String| Err(world.cluster.describe(*connection, &what));
         let position = positions.get(&(list.clone(), element.clone())).copied();
         match (outcome, position) {
             (WriteOutcome::Done, None) => {
-                return Err(format!("{element} was acknowledged and is gone"));
+                return blame(format!("{element} was acknowledged and is gone"));
             }
             (WriteOutcome::NotDone | WriteOutcome::Fenced, Some(_)) => {
-                return Err(format!("{element} was refused and is there"));
+                return blame(format!("{element} was refused and is there"));
             }
             // A push to a list that a lock guards does nothing unless the client holds the lock. So a missing element
             // does not prove that the server skipped the request.
@@ -166,12 +175,12 @@ fn check_lists(world: &World) -> Result<(), String> {
             }
             (_, Some(position)) => {
                 if let Some(missing) = ended.get(connection) {
-                    return Err(format!("{element} was done, and {missing} before it not"));
+                    return blame(format!("{element} was done, and {missing} before it not"));
                 }
                 if let Some(before) = last.insert((*connection, list), position)
                     && before > position
                 {
-                    return Err(format!("{element} is in {list} before an earlier one"));
+                    return blame(format!("{element} is in {list} before an earlier one"));
                 }
             }
             (WriteOutcome::NotDone | WriteOutcome::Fenced, None) => {}

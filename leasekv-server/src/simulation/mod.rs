@@ -15,6 +15,7 @@
 //! | `clients`, `operators` | those who use the cluster; the clients check their replies |
 //! | `faults`, `link_faults` | what goes wrong |
 //! | `service`, `judge` | the checks of deadlines and closings, and those at the end of a run |
+//! | `due` | checks that a server which sleeps has nothing left to do |
 //! | `timekeeping` | wrong rates of clocks, and when keys must expire on time |
 //! | `coverage` | counts the rare cases that runs have met |
 //! | `short_runs`, `deadlines` | runs with dense faults, and with lasting ones |
@@ -24,6 +25,7 @@ mod clients;
 mod cluster;
 mod coverage;
 mod deadlines;
+mod due;
 mod event;
 mod faults;
 mod judge;
@@ -69,9 +71,6 @@ fn play_and_count(seed: u64, plan: &Plan) -> Result<(Coverage, u64), String> {
             _ if plan.has_deadlines => deadlines::play(&mut world)?,
             true => short_runs::play(&mut world)?,
             false => play_long(&mut world, plan)?,
-        }
-        if plan.has_scripts {
-            world.settle();
         }
         world.cluster.violation.take().map_or(Ok(()), Err)?;
         judge::judge(&mut world)?;

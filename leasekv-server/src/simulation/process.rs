@@ -21,6 +21,7 @@ use crate::server::process::clock::Clock;
 use crate::server::process::keep_alive::{LONG_TURN, lock};
 use crate::server::process::node::Node;
 use crate::server::process::system::Pause;
+use crate::server::session::Shared;
 use crate::server::storage::directory::Ticket;
 use crate::server::storage::identity::Identity;
 use leasekv::consensus::Time;
@@ -69,6 +70,15 @@ impl Process {
 
     pub(crate) fn is_between_turns(&self) -> bool {
         matches!(self.stage, Stage::Serving(_, Phase::Input { .. }))
+    }
+
+    /// The server's state, if it is between two turns, and the next one at `alarm` does not follow at once.
+    pub(crate) fn sleeper(&self, now: Duration, alarm: Duration) -> Option<&Shared> {
+        let is_asleep = self.is_between_turns() && self.busy_until <= now && alarm > now + Duration::from_micros(50);
+        match &self.stage {
+            Stage::Serving(server, _) if is_asleep => Some(&server.shared),
+            _ => None,
+        }
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

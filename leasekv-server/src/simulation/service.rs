@@ -3,9 +3,10 @@
 //! A member *owes* service once it and a majority have been up and connected for one second and twelve syncs since the last
 //! fault, not counting the time that the servers have worked. Then:
 //!
-//! - **Deadlines.** Its standalone port is open, each request that does not block ends within as long, and so does an orderly
+//! - **Deadlines.** Its standalone port is open, each request ends within as long after its timeout, if it has one, and so does an orderly
 //!   stop. This is checked in the runs of [`deadlines`](super::deadlines).
 //! - **Closing.** A server closes a client's connection only for a [`Cause`] that the manual lists. This is checked in all runs.
+//!   That each cause has its closing is checked in [`due`](super::due).
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use super::SECOND;
 use super::clients::connection::{Connection, ConnectionId, Owner, Port};
 use super::cluster::{Cluster, STANDALONE_PORT, id};
 use super::coverage::Case;
+use super::due::Vigil;
 use super::event::Event;
 use super::machine::Machine;
 use super::system::network::address;
@@ -48,6 +50,8 @@ const LONG_WORK: Duration = Duration::from_millis(50);
 pub(crate) enum Cause {
     /// The client has closed its sending side.
     ClientLeft,
+    /// The client has sent `QUIT`, or another one `CLIENT KILL`.
+    Asked,
     /// The server was sent SIGTERM. If nothing else happens, its clients get the replies to all writes that take effect.
     Stop,
     /// The server has crashed, or was removed.
@@ -94,6 +98,7 @@ pub(crate) struct Duty {
     applied: (Index, Duration),
     /// When it has last had an [outage](Cause::Outage).
     outage_at: Option<Duration>,
+    pub(crate) vigil: Vigil,
 }
 
 impl Duty {
@@ -123,6 +128,7 @@ impl Cluster {
         let duty = &mut self.machines[index].duty;
         (duty.connected_at, duty.owed_at) = (self.now + RECONNECT_TIME, self.now);
         (duty.led_at, duty.applied) = (self.now, (Index::ZERO, self.now));
+        duty.vigil = Vigil::default();
     }
 
     pub(crate) fn note_stop(&mut self, index: usize) {
@@ -188,6 +194,7 @@ impl Cluster {
     /// Finds out who owes service, and checks the deadlines.
     pub(crate) fn watch(&mut self) {
         self.schedule(WATCH_INTERVAL, Event::Watch);
+        (0..self.machines.len()).for_each(|index| self.check_due(index, WATCH_INTERVAL));
         // A slow way to one member costs the others no leader and no commit.
         let (is_slow, is_unpredictable) = with_network(|network| {
             let first = network.speeds.keys().next().map(|(_, to)| *to);
@@ -227,19 +234,13 @@ impl Cluster {
             let (at, work) = self.connections[id].waiting_since().filter(|_| self.connections[id].member == index)?;
             (self.now > at + limit + (self.disturbance.work - work)).then_some((id, at))
         });
-        let problem = match overdue {
-            Some((id, at)) => Some(format!("has not answered a request of {at:?} on {id:?}")),
-            None => {
-                let is_open = with_network(|network| network.is_listening(address(index, STANDALONE_PORT)));
-                let is_served = is_open && self.member(index).availability() == Availability::Open;
-                (!is_served).then(|| "does not serve its standalone port".to_owned())
-            }
-        };
-        if let Some(problem) = problem {
-            let until = self.disturbance.until;
-            self.record_violation(format!(
-                "{index} {problem}; the last fault ended at {until:?}, the limit is {limit:?}"
-            ));
+        let until = self.disturbance.until;
+        let excuses = || format!("the last fault ended at {until:?}, the limit is {limit:?}");
+        let is_open = with_network(|network| network.is_listening(address(index, STANDALONE_PORT)));
+        if let Some((id, at)) = overdue {
+            self.blame(id, format!("a reply has been due since {at:?}; {}", excuses()));
+        } else if !is_open || self.member(index).availability() != Availability::Open {
+            self.record_violation(format!("{index} does not serve its standalone port; {}", excuses()));
         }
         if self.machines.iter().all(|it| it.duty.sync > self.options.consensus.timing.lease) {
             self.coverage.count(Case::DeadlineWithoutLease);
@@ -251,6 +252,7 @@ impl Cluster {
 
     /// Records after a turn whether the member has an outage. The faults must explain it, and so must its own state.
     pub(crate) fn note_service(&mut self, index: usize) {
+        self.count_turn(index);
         let (now, Machine { process, duty, .. }) = (self.now, &mut self.machines[index]);
         let node = process.as_ref().and_then(|it| it.node()).expect("it has taken a turn");
         let (member, consensus) = (&node.member, node.member.consensus());
@@ -282,12 +284,7 @@ impl Cluster {
             match cause {
                 Some(Cause::Snapshot) => self.coverage.count(Case::ClosedBySnapshot),
                 Some(_) => {}
-                None => {
-                    let Connection { member, port, opened_at, .. } = self.connections[number];
-                    self.record_violation(format!(
-                        "{member} closes {number:?} of {opened_at:?} at {port:?} without a cause"
-                    ));
-                }
+                None => self.blame(number, "a connection is closed without a cause".to_owned()),
             }
         }
     }
@@ -312,8 +309,9 @@ impl Cluster {
             (Cause::Stop, process.is_stopping()),
             (Cause::OldVersion, is_standalone && connection.is_early),
             (Cause::LeaderChange, !is_standalone && may_lose_leader),
-            (Cause::CutOff, matches!(connection.owner, Owner::Cache(_) | Owner::Tracker) && !is_undisturbed),
+            (Cause::CutOff, (connection.has_tracked || connection.owner == Owner::Tracker) && !is_undisturbed),
             (Cause::ClientLeft, connection.has_left),
+            (Cause::Asked, connection.is_to_be_closed),
         ];
         causes.into_iter().find_map(|(cause, applies)| applies.then_some(cause))
     }

@@ -1,5 +1,7 @@
 //! Wrong rates of clocks, and what the manual promises about the expiry of keys.
 //!
+//! Without an election, a key expires within milliseconds of its time. Each election adds what it can explain.
+//!
 //! Times of day are wrong, and jump. They may decide only if a leader has got no entry since its start, and reaches no
 //! member that has known the time since before that start.
 //!
@@ -7,6 +9,7 @@
 //! member that becomes a candidate without that crashes instead.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::cluster::{Cluster, id};
@@ -14,23 +17,67 @@ use super::event::Event;
 use super::machine::Machine;
 use crate::member::Member;
 use crate::redis::keyspace::clock::LATEST_VERSION;
-use leasekv::consensus::{Index, LogId, RoleName};
+use leasekv::consensus::{Index, LogId, RoleName, Term};
+
+/// What the rounding of clocks to milliseconds may add to a lifetime or take off it, at its start and at each election.
+const ROUNDING: Duration = Duration::from_millis(3);
+/// How much older than its entry a timestamp may be, if that entry has waited for earlier parts of an outcome, or if it is
+/// only known that a snapshot has it.
+const UNKNOWN_AGE: Duration = Duration::from_secs(2);
+
+/// A lifetime that a client has given to a key, at some time between `sent_at` and `made_at`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lifetime {
+    pub(crate) sent_at: Duration,
+    pub(crate) made_at: Duration,
+    pub(crate) length: Duration,
+}
+
+/// How far an election may have moved the log's clock.
+struct Election {
+    at: Duration,
+    back: Duration,
+    /// `None` unless times of day have decided.
+    forward: Option<Duration>,
+}
 
 /// What the clients can expect of the time at which keys expire.
 #[derive(Default)]
 pub(crate) struct Expiry {
-    /// Only keys that were written since this time must expire on time. `None` while a time of day may decide.
-    pub(crate) trusted_since: Option<Duration>,
-    /// When a leader's log has first ended with each entry.
-    created_at: BTreeMap<LogId, Duration>,
-    /// The time of each election, and how long the winner's last timestamp had taken to reach it.
-    delays: Vec<(Duration, Duration)>,
+    /// Since when the log has had a clock of its own.
+    trusted_since: Option<Duration>,
+    /// For each entry with which a leader's log has ended: the machine, and its last step before that.
+    created: BTreeMap<LogId, (usize, Duration)>,
+    /// The least and the most that each machine's time of day has been ahead, in milliseconds.
+    offsets: BTreeMap<usize, (i64, i64)>,
+    /// When a process has last had an entry from which it could count the time.
+    counted_at: Duration,
+    elections: Vec<Election>,
 }
 
 impl Expiry {
-    /// How much later a key expires because of the elections since `time`.
-    pub(crate) fn lost_since(&self, time: Duration) -> Duration {
-        self.delays.iter().filter(|(at, _)| *at >= time).map(|(_, delay)| *delay).sum()
+    /// The earliest and the latest time at which a key may expire, as far as the faults up to `now` explain.
+    pub(crate) fn end(&self, Lifetime { sent_at, made_at, length }: Lifetime, now: Duration) -> Range<Duration> {
+        if self.trusted_since.is_none_or(|since| sent_at < since) {
+            return Duration::ZERO..Duration::MAX;
+        }
+        let error = ROUNDING + now.saturating_sub(sent_at) / 1_000;
+        let elections = || self.elections.iter().filter(|it| (sent_at..=now).contains(&it.at));
+        let early: Duration = elections().map(|it| it.forward.unwrap_or_default() + ROUNDING).sum();
+        let late: Duration = elections().map(|it| it.back + ROUNDING).sum();
+        (sent_at + length).saturating_sub(early + error)..made_at + length + late + error
+    }
+
+    /// Whether a leader has taken the time from times of day since `time`.
+    pub(crate) fn has_guessed_since(&self, time: Duration) -> bool {
+        self.elections.iter().any(|it| it.at >= time && it.forward.is_some())
+    }
+
+    /// The most that the time of day of one machine can have been ahead of another's. `None` stands for any machine.
+    fn lead(&self, ahead: Option<usize>, behind: Option<usize>) -> Duration {
+        let of = |machine: Option<usize>| self.offsets.iter().filter(move |it| machine.is_none_or(|one| one == *it.0));
+        let (most, least) = (of(ahead).map(|(_, it)| it.1).max(), of(behind).map(|(_, it)| it.0).min());
+        Duration::from_millis(most.zip(least).map_or(0, |(most, least)| (most - least).max(0) as u64))
     }
 }
 
@@ -46,11 +93,14 @@ pub(crate) struct Timekeeping {
     usual_rate_ppb: Option<u64>,
     /// Whether the rate has been wrong since the last applied timestamp arrived.
     has_slewed: bool,
+    stepped_at: Duration,
+    /// The last term in which the process has led.
+    led_in: Option<Term>,
 }
 
 impl Timekeeping {
     pub(crate) fn note_start(&mut self, now: Duration, restored: LogId) {
-        (self.started_at, self.misleading) = (now, restored);
+        (self.started_at, self.stepped_at, self.misleading) = (now, now, restored);
     }
 }
 
@@ -97,14 +147,16 @@ impl Cluster {
     pub(crate) fn forget_time(&mut self, index: usize) {
         self.correct_rate(index);
         self.machines[index].timekeeping = Timekeeping::default();
-        if self.machines.iter().all(|machine| machine.timekeeping.known_since.is_none()) {
-            self.expiry.trusted_since = None;
-        }
     }
 
-    /// Takes note of a member's step. `leads_anew` says whether it has just been elected.
-    pub(crate) fn check_timekeeping(&mut self, index: usize, leads_anew: bool) {
-        if leads_anew {
+    /// Takes note of a member's step.
+    pub(crate) fn check_timekeeping(&mut self, index: usize) {
+        let ahead_ms = self.machines[index].host.wall_clock.ahead_ms;
+        let offsets = self.expiry.offsets.entry(index).or_insert((ahead_ms, ahead_ms));
+        *offsets = (offsets.0.min(ahead_ms), offsets.1.max(ahead_ms));
+        if let Some(term) = self.leader_term(index)
+            && self.machines[index].timekeeping.led_in.replace(term) != Some(term)
+        {
             self.note_election(index);
         }
         let member = self.member(index);
@@ -115,12 +167,16 @@ impl Cluster {
             timekeeping.known_since.get_or_insert(self.now);
             timekeeping.has_slewed = false;
         }
+        if last > timekeeping.misleading || timekeeping.has_slewed {
+            self.expiry.counted_at = self.now;
+        }
+        let stepped_at = std::mem::replace(&mut timekeeping.stepped_at, self.now);
         if role == RoleName::Candidate && timekeeping.has_slewed {
             let life = *life;
             self.schedule(Duration::ZERO, Event::Disqualify { index, life });
         }
         if role == RoleName::Leader {
-            self.expiry.created_at.entry(last).or_insert(self.now);
+            self.expiry.created.entry(last).or_insert((index, stepped_at));
             if version == LATEST_VERSION {
                 self.expiry.trusted_since.get_or_insert(self.now);
             }
@@ -128,24 +184,33 @@ impl Cluster {
     }
 
     fn note_election(&mut self, index: usize) {
-        let machine = &self.machines[index];
-        let node = machine.node().expect("it leads");
+        let (machine, expiry) = (&self.machines[index], &self.expiry);
+        let (node, own) = (machine.node().expect("it leads"), &machine.timekeeping);
         let is_witness = |(other, it): (usize, &Machine)| {
-            let knows = it.timekeeping.known_since.is_some_and(|since| since <= machine.timekeeping.started_at);
-            knows && node.peers.is_reachable(id(other))
+            it.timekeeping.known_since.is_some_and(|since| since <= own.started_at)
+                && node.peers.is_reachable(id(other))
         };
-        if machine.timekeeping.known_since.is_none() && !self.machines.iter().enumerate().any(is_witness) {
-            self.expiry.trusted_since = None;
-        }
+        let guesses = own.known_since.is_none() && !self.machines.iter().enumerate().any(is_witness);
         let (member, consensus) = (&node.member, node.member.consensus());
         let log = consensus.log();
         let inherited = (0..=log.last_index().0)
             .rev()
             .map(Index)
             .find(|it| log.id_at(*it).is_none_or(|it| it.term < consensus.term()));
-        let entry = last_stamped(member, inherited.unwrap_or_default()).unwrap_or(log.base());
-        let created_at = self.expiry.created_at.range(entry..).next().map_or(self.now, |(_, at)| *at);
-        let arrived_at = log.held_since(entry.index).map_or(created_at, |at| machine.true_time(at));
-        self.expiry.delays.push((self.now, arrived_at.saturating_sub(created_at)));
+        let stamped = last_stamped(member, inherited.unwrap_or_default());
+        let created = expiry.created.range(stamped.unwrap_or(log.base())..).next();
+        let creator = created.filter(|(it, _)| stamped.is_some_and(|entry| entry.term == it.term)).map(|(_, it)| it.0);
+        let is_whole = stamped.and_then(|it| log.entry(it.index)?.command()).is_some_and(|it| it.part().is_none());
+        let arrival = stamped.filter(|_| own.known_since.is_some()).and_then(|it| log.held_since(it.index));
+        let arrived_at = arrival.map_or(self.now, |at| machine.true_time(at));
+        let mut back = arrived_at.saturating_sub(created.map_or(self.now, |(_, it)| it.1))
+            + (self.now.saturating_sub(arrived_at)) / 500
+            + if is_whole { Duration::ZERO } else { UNKNOWN_AGE };
+        if guesses && expiry.counted_at < own.started_at {
+            back = back.min(expiry.lead(creator, None));
+        }
+        let forward = guesses.then(|| expiry.lead(Some(index), creator));
+        self.log(|| format!("{index} may set the log's clock back by {back:?}, or forward by {forward:?}"));
+        self.expiry.elections.push(Election { at: self.now, back, forward });
     }
 }

@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::clients::caches::{CACHES, Cache};
 use super::clients::connection::{ConnectionId, Owner};
+use super::clients::probes::Probes;
 use super::clients::twins::Twins;
 use super::clients::{CLIENTS, Clients};
 use super::cluster::{Cluster, id};
@@ -83,6 +84,7 @@ pub(crate) struct World {
     pub(crate) cluster: Cluster,
     pub(crate) clients: Clients,
     pub(crate) operators: Operators,
+    pub(crate) probes: Probes,
     twins: Twins,
     caches: [Cache; CACHES],
 }
@@ -117,6 +119,7 @@ impl World {
             }
         }
         World {
+            probes: if plan.has_faults || plan.has_deadlines { Probes::start(&mut cluster) } else { Probes::default() },
             cluster,
             clients: Clients::new(plan, has_large),
             operators: Operators::default(),
@@ -129,7 +132,12 @@ impl World {
         let cluster = &mut self.cluster;
         while let Some(event) = cluster.next_event(end) {
             match event {
-                Event::Socket(id) => exchange(cluster, id, &mut self.clients, &mut self.twins, &mut self.caches),
+                Event::Socket(id) => {
+                    exchange(cluster, id, &mut self.clients, &mut self.twins, &mut self.caches, &mut self.probes)
+                }
+                Event::Probe { number } => {
+                    self.probes.on_event(cluster, number, self.clients.is_idle || self.clients.is_silent)
+                }
                 Event::CacheTurn { number } if self.clients.is_silent => {
                     cluster.schedule(SECOND, Event::CacheTurn { number })
                 }
@@ -210,12 +218,20 @@ impl World {
 }
 
 /// Lets a connection send and read, and passes the news to its owner.
-fn exchange(cluster: &mut Cluster, id: ConnectionId, clients: &mut Clients, twins: &mut Twins, caches: &mut [Cache]) {
+fn exchange(
+    cluster: &mut Cluster,
+    id: ConnectionId,
+    clients: &mut Clients,
+    twins: &mut Twins,
+    caches: &mut [Cache],
+    probes: &mut Probes,
+) {
     cluster.exchange(id);
     match cluster.connections[id].owner {
         Owner::Client(client) => clients.on_news(cluster, client, id),
         Owner::Twins => twins.on_news(cluster),
         Owner::Cache(number) => caches[number].on_news(cluster, id),
+        Owner::Probe(number) => probes.on_news(cluster, number, id),
         Owner::Crowd if !cluster.connections[id].replies.is_empty() => cluster.close(id),
         Owner::Crowd | Owner::Test | Owner::Tracker => {}
     }

@@ -143,7 +143,7 @@ impl Cache {
             has_ended |= is_refusal(&reply);
             match self.waiting.pop_front().flatten() {
                 _ if has_ended => {}
-                _ if reply.starts_with(b"-") => cluster.record_violation(format!("{id:?} gets {text:?}")),
+                _ if reply.starts_with(b"-") => cluster.blame(id, "a request fails".to_owned()),
                 Some(key) => _ = self.values.insert(key, (last_value(&reply), cluster.term_at(id))),
                 None => {}
             }
@@ -165,8 +165,7 @@ impl Cache {
             let value = get("GET");
             // A read shows no expired key, although no entry may have removed it yet.
             if *cached != value && (cached.is_some() || get("PTTL").as_deref() == Some(":-1")) {
-                return cluster
-                    .record_violation(format!("{id:?} keeps {cached:?} for {key}, but {member} has {value:?}"));
+                return cluster.blame(id, format!("a cache keeps {cached:?} for {key}, but {member} has {value:?}"));
             }
             cluster.coverage.count(if *read_in < term { Case::CachedAcrossFailover } else { Case::Cached });
         }

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{ErrorKind, Read, Write};
-use std::net::Shutdown;
+use std::net::{Shutdown, SocketAddr};
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use mio::{Interest, Token};
 use rand::RngExt;
 
+use super::transcript::Transcript;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::{Kind, find};
 use crate::simulation::cluster::{Cluster, LISTEN_PORT, STANDALONE_PORT};
@@ -59,6 +60,8 @@ pub(crate) enum Owner {
     Twins,
     /// The client with the cache of this number.
     Cache(usize),
+    /// The probe with this number.
+    Probe(usize),
     /// One of a crowd, which leaves with its first reply.
     Crowd,
     /// A test, which looks at them itself.
@@ -82,7 +85,22 @@ enum Awaited {
     Read,
     /// Anything else that does not block.
     Write,
-    Blocking,
+    /// It may block for this long, or for ever.
+    Blocking(Option<Duration>),
+}
+
+impl Awaited {
+    fn of(request: &Request) -> Awaited {
+        let timeout = || str::from_utf8(request.last()?).ok()?.parse().ok().filter(|it: &f64| *it > 0.0);
+        match &request[0][..] {
+            b"BLPOP" | b"BRPOP" | b"BLMOVE" | b"BZPOPMIN" => Awaited::Blocking(timeout().map(Duration::from_secs_f64)),
+            b"WAIT" => Awaited::Blocking(timeout().map(|ms| Duration::from_secs_f64(ms / 1e3))),
+            b"XREAD" | b"XREADGROUP" => Awaited::Blocking(None),
+            b"READONLY" => Awaited::Read,
+            name if find(name).is_some_and(|spec| spec.kind == Kind::Read) => Awaited::Read,
+            _ => Awaited::Write,
+        }
+    }
 }
 
 pub(crate) struct Connection {
@@ -91,6 +109,8 @@ pub(crate) struct Connection {
     pub(crate) owner: Owner,
     pub(crate) member: usize,
     pub(crate) port: Port,
+    /// The address of the client's end.
+    pub(crate) address: SocketAddr,
     /// The [life](crate::simulation::machine::Machine::life) of the server.
     pub(crate) life: u64,
     pub(crate) opened_at: Duration,
@@ -98,8 +118,14 @@ pub(crate) struct Connection {
     pub(crate) is_early: bool,
     pub(crate) is_readonly: bool,
     has_subscribed: bool,
+    /// Whether it has asked for invalidations.
+    pub(crate) has_tracked: bool,
+    /// Whether the member has served it at `--listen` as the leader.
+    pub(crate) has_used_leader: bool,
     /// Whether the client has closed its sending side, or does so once all is sent.
     pub(crate) has_left: bool,
+    /// Whether a client asks the server to close it.
+    pub(crate) is_to_be_closed: bool,
     /// The pieces to send, each not before its time.
     unsent: VecDeque<(Duration, VecDeque<u8>)>,
     reads_at: Duration,
@@ -116,12 +142,17 @@ pub(crate) struct Connection {
     pub(crate) has_ended: bool,
     /// Why the server has closed it. `None` if it has not, or has refused it.
     pub(crate) cause: Option<Cause>,
+    transcript: Transcript,
 }
 
 impl Connection {
-    /// Since when the next reply has been due; `None` if there is no request, or the next one may block.
+    /// Since when the next reply has been due; `None` if there is no request, or the next one may block for ever.
     pub(crate) fn waiting_since(&self) -> Option<(Duration, Duration)> {
-        (self.unanswered.front()?.0 != Awaited::Blocking).then_some(self.due_since)
+        let timeout = match self.unanswered.front()?.0 {
+            Awaited::Blocking(timeout) => timeout?,
+            Awaited::Read | Awaited::Write => Duration::ZERO,
+        };
+        Some((self.due_since.0 + timeout, self.due_since.1))
     }
 
     /// Whether it cannot go on if a snapshot replaces entries.
@@ -231,6 +262,7 @@ impl Cluster {
         Registry.register(&mut stream, Token(id.0), Interest::READABLE).expect("it cannot fail");
         self.connections.open.insert(id);
         self.connections.all.push(Connection {
+            address: stream.local_addr().expect("it cannot fail"),
             stream: Some(stream),
             owner,
             member,
@@ -240,7 +272,10 @@ impl Cluster {
             is_early: self.version(member) < OUTCOME_VERSION,
             is_readonly: false,
             has_subscribed: false,
+            has_tracked: false,
+            has_used_leader: false,
             has_left: false,
+            is_to_be_closed: false,
             unsent: VecDeque::new(),
             reads_at: Duration::ZERO,
             input: Vec::new(),
@@ -250,6 +285,7 @@ impl Cluster {
             messages: Vec::new(),
             has_ended: false,
             cause: None,
+            transcript: Transcript::default(),
         });
         id
     }
@@ -266,15 +302,11 @@ impl Cluster {
                 bytes.extend_from_slice(word);
                 bytes.extend_from_slice(b"\r\n");
             }
-            let awaited = match &request[0][..] {
-                b"BLPOP" | b"BLMOVE" | b"BZPOPMIN" | b"XREAD" | b"XREADGROUP" | b"WAIT" => Awaited::Blocking,
-                b"READONLY" => Awaited::Read,
-                name if find(name).is_some_and(|spec| spec.kind == Kind::Read) => Awaited::Read,
-                _ => Awaited::Write,
-            };
-            connection.unanswered.push_back((awaited, term));
+            connection.unanswered.push_back((Awaited::of(request), term));
+            connection.transcript.note_request(self.now, request);
             connection.is_readonly |= request[0] == b"READONLY";
             connection.has_subscribed |= request[0].ends_with(b"SUBSCRIBE");
+            connection.has_tracked |= request.get(1).is_some_and(|word| word == b"TRACKING");
         }
         let (member, port) = (connection.member, connection.port);
         self.log_traffic(|| {
@@ -304,6 +336,27 @@ impl Cluster {
         times.into_iter().for_each(|at| self.schedule(at - self.now, Event::Socket(id)));
     }
 
+    /// Adds a connection's member, port, and last requests and replies to the description of a failure.
+    pub(crate) fn describe(&self, id: ConnectionId, what: &str) -> String {
+        let Connection { owner, member, port, opened_at, cause, replies, transcript, .. } = &self.connections[id];
+        let end = cause.map_or(String::new(), |cause| format!(", closed for {cause:?}"));
+        let lines = transcript.describe(replies.len());
+        format!("{what}\n  {id:?} of {owner:?} to member {member}, port {port:?}, opened at {opened_at:?}{end}{lines}")
+    }
+
+    /// Records a violation that concerns a connection.
+    pub(crate) fn blame(&mut self, id: ConnectionId, what: String) {
+        self.record_violation(self.describe(id, &what));
+    }
+
+    /// The same for the connection that a server has accepted `from` a client or another member.
+    pub(crate) fn blame_address(&mut self, from: SocketAddr, what: String) {
+        match self.connections.all.iter().rposition(|it| it.address == from) {
+            Some(number) => self.blame(ConnectionId(number), what),
+            None => self.record_violation(format!("{what}, on the connection from {from}")),
+        }
+    }
+
     fn log_traffic(&self, what: impl FnOnce() -> String) {
         if log::log_enabled!(log::Level::Debug) {
             self.log(what);
@@ -325,6 +378,7 @@ impl Cluster {
         while let Some(end) = end_of_reply(&connection.input, at) {
             let reply = connection.input[at..end].to_vec();
             at = end;
+            connection.transcript.note_reply(self.now, &reply, is_message(&reply) || is_invalidation(&reply));
             if is_message(&reply) {
                 connection.messages.push(reply);
                 continue;
@@ -337,6 +391,10 @@ impl Cluster {
             match connection.unanswered.pop_front() {
                 Some((Awaited::Write, sent)) if sent < term && is_standalone => {
                     self.coverage.count(Case::WriteAcrossFailover)
+                }
+                // Other clients may reset their sessions.
+                Some((Awaited::Read, _)) if !is_standalone && matches!(connection.owner, Owner::Client(_)) => {
+                    connection.has_used_leader |= !connection.is_readonly && b"$*:".contains(&reply[0]);
                 }
                 Some(_) => {}
                 None => wrong = Some(reply.clone()),
@@ -356,7 +414,7 @@ impl Cluster {
             self.log_traffic(|| format!("{id:?} gets {}", reply[..reply.len().min(60)].escape_ascii()));
         }
         if let Some(reply) = wrong {
-            self.record_violation(format!("{id:?} gets {:?}", String::from_utf8_lossy(&reply)));
+            self.blame(id, format!("a client gets {:?}", String::from_utf8_lossy(&reply)));
         }
     }
 

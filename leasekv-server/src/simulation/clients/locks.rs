@@ -8,13 +8,12 @@ use rand::RngExt;
 use super::connection::Request;
 use super::{Client, PendingRequest, WriteOutcome};
 use crate::simulation::cluster::Cluster;
+use crate::simulation::timekeeping::{Expiry, Lifetime};
 use crate::simulation::world::{Plan, World};
 use crate::simulation::{find_failures, seeds_from_env};
 
 /// The number of different locks.
 const LOCKS: u32 = 2;
-/// The tolerance for clock drift: a lock may expire this much too early.
-const CLOCK_ERROR: Duration = Duration::from_millis(5);
 /// The key prefix of the lists that clients append to only while holding a lock.
 const GUARDED: &str = "guarded";
 
@@ -52,9 +51,6 @@ pub(crate) struct Lock {
     requested_at: Duration,
     /// The fencing number, and the time at which the client received it. `None` until the lock is granted.
     grant: Option<(u64, Duration)>,
-    /// The value of `Expiry::trusted_since` when this lock was granted: since when keys have expired on time, or
-    /// `None` if they may still expire early. Only locks requested since then are checked for overlap with this one.
-    trusted_since: Option<Duration>,
     /// The time at which the client first asked to release the lock.
     released_at: Option<Duration>,
 }
@@ -76,12 +72,7 @@ impl Locker {
     /// # Errors
     ///
     /// If the client has resent the request, and the two replies differ.
-    pub(crate) fn note_reply(
-        &mut self,
-        reply: &[u8],
-        now: Duration,
-        trusted_since: Option<Duration>,
-    ) -> Result<(), String> {
+    pub(crate) fn note_reply(&mut self, reply: &[u8], now: Duration) -> Result<(), String> {
         let Some(lock) = &mut self.lock else {
             return Ok(());
         };
@@ -91,7 +82,6 @@ impl Locker {
         match (lock.grant, number) {
             (None, Some(number)) => {
                 lock.grant = Some((number, now));
-                lock.trusted_since = trusted_since;
                 self.taken.push(lock.clone());
             }
             (None, None) if reply == "$-1\r\n" => self.lock = None,
@@ -126,7 +116,6 @@ pub(crate) fn add_request(client: &mut Client, cluster: &mut Cluster) -> bool {
         ttl: Duration::from_millis(rng.random_range(1..1_500)),
         requested_at: now,
         grant: None,
-        trusted_since: None,
         released_at: None,
     });
     let name = lock.id;
@@ -164,14 +153,12 @@ pub(crate) fn is_guarded(list: &str) -> bool {
 
 impl Lock {
     /// Whether two grants of the same lock certainly overlapped: `self` was still held when `next` was granted.
-    fn overlaps(&self, next: &Lock) -> bool {
+    fn overlaps(&self, next: &Lock, expiry: &Expiry) -> bool {
         let Some((_, taken_at)) = next.grant else {
             return false;
         };
-        let is_trusted = next.trusted_since.is_some_and(|it| self.requested_at >= it);
-        let ends = self.requested_at + self.ttl;
-        let ends = self.released_at.map_or(ends, |released| released.min(ends));
-        is_trusted && taken_at + CLOCK_ERROR < ends
+        let lifetime = Lifetime { sent_at: self.requested_at, made_at: self.requested_at, length: self.ttl };
+        taken_at < expiry.end(lifetime, taken_at).start && self.released_at.is_none_or(|released| taken_at < released)
     }
 }
 
@@ -186,7 +173,7 @@ pub(crate) fn check_locks_exclusive(world: &World) -> Result<(), String> {
         let mut higher = taken[position + 1..].iter();
         let wrong = higher.find(|(other, arrived_at, it)| {
             let is_older = other == number || *arrived_at < lock.requested_at;
-            it.id == lock.id && (is_older || lock.overlaps(it))
+            it.id == lock.id && (is_older || lock.overlaps(it, &world.cluster.expiry))
         });
         if let Some((_, _, other)) = wrong {
             return Err(format!("{lock:?} was taken, and {other:?}"));

@@ -7,16 +7,20 @@
 //! | `once_keys`, `locks`, `scripts`, `standalone` | their further requests, and the checks of those |
 //! | `twins` | compares pipelines with single requests |
 //! | `caches` | clients that cache values until they are invalidated |
+//! | `probes` | small clients that know exactly what must happen |
 //! | `direct` | the connections of scenarios |
 //! | `connection` | a client's socket, and RESP |
+//! | `transcript` | a connection's requests and replies, for the description of a failure |
 
 pub(super) mod caches;
 pub(super) mod connection;
 pub(super) mod direct;
 pub(super) mod locks;
 pub(super) mod once_keys;
+pub(super) mod probes;
 pub(super) mod scripts;
 pub(super) mod standalone;
+mod transcript;
 pub(super) mod twins;
 
 use std::collections::VecDeque;
@@ -206,8 +210,8 @@ impl Client {
             PendingRequest::Register(operation) if self.is_readonly && operation.kind == Kind::Get => {}
             PendingRequest::Register(operation) if outcome != WriteOutcome::NotDone => self.operations.push(operation),
             PendingRequest::AcquireLock | PendingRequest::ReleaseLock => self.locker.is_waiting = false,
-            PendingRequest::Standalone(standalone::Expected::Dequeue) if outcome == WriteOutcome::Unknown => {
-                self.doings.lost_pops += 1;
+            PendingRequest::Standalone(standalone::Expected::Dequeue(list)) if outcome == WriteOutcome::Unknown => {
+                self.doings.lost_pops.push(list);
             }
             PendingRequest::Push { list, element } => {
                 let connection = self.connection.expect("it was sent on one");
@@ -412,7 +416,7 @@ impl Clients {
                 scripts.note_refusal(client, expected);
             }
             let checked = scripts.check_reply(client, expected, reply, &mut cluster.coverage);
-            return checked.unwrap_or_else(|what| cluster.record_violation(what));
+            return checked.unwrap_or_else(|what| cluster.blame(id, what));
         }
         match pending {
             PendingRequest::Preparation if reply.starts_with(b"+") => return,
@@ -420,7 +424,7 @@ impl Clients {
             _ if reply.starts_with(b"-") => {}
             _ => return self.on_success(cluster, client, id, pending, reply),
         }
-        cluster.record_violation(format!("client {client} got {:?} for {pending:?}", String::from_utf8_lossy(reply)));
+        cluster.blame(id, format!("client {client} got {:?} for {pending:?}", String::from_utf8_lossy(reply)));
     }
 
     fn on_success(
@@ -461,8 +465,7 @@ impl Clients {
                 if let Err(what) = checked
                     && is_judged
                 {
-                    let member = cluster.connections[id].member;
-                    cluster.record_violation(format!("{member} answers {look:?}: {what}"));
+                    cluster.blame(id, format!("{look:?}: {what}"));
                 }
             }
             PendingRequest::ReadLength => {
@@ -470,13 +473,13 @@ impl Clients {
                 self.all[client].watched = Some(length);
             }
             PendingRequest::AcquireLock => {
-                if let Err(what) = it.locker.note_reply(reply, now, cluster.expiry.trusted_since) {
-                    cluster.record_violation(what);
+                if let Err(what) = it.locker.note_reply(reply, now) {
+                    cluster.blame(id, what);
                 }
             }
             PendingRequest::ReleaseLock => it.locker.note_release(),
             PendingRequest::Standalone(expected) => {
-                it.doings.check_reply(expected, reply).unwrap_or_else(|what| cluster.record_violation(what));
+                it.doings.check_reply(expected, reply).unwrap_or_else(|what| cluster.blame(id, what));
             }
             PendingRequest::Push { .. }
             | PendingRequest::Preparation

@@ -8,13 +8,12 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::WriteOutcome;
 use super::connection::Request;
-use crate::simulation::timekeeping::Expiry;
+use crate::simulation::timekeeping::{Expiry, Lifetime};
 
 /// The maximum size of a value, in bytes.
 const MAX_BYTES: usize = 16 << 20;
-/// How early or late a key may expire without failing the test. It may also be late by the
-/// [time that elections have lost](Expiry::lost_since).
-const TOLERANCE: Duration = Duration::from_millis(2_000);
+/// How far a follower's own estimate of the log's time may be off, because entries are late or its clock is being corrected.
+const FOLLOWER_ERROR: Duration = Duration::from_millis(2_000);
 /// The maximum staleness of a read from a follower.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(5);
 
@@ -131,7 +130,13 @@ impl OnceKey {
     /// Checks the reply to a read of this key. The reply arrived at `now`.
     pub(crate) fn check(&mut self, read: KeyRead, reply: &[u8], now: Duration, expiry: &Expiry) -> Result<(), String> {
         let is_there = self.exists_in_reply(reply)?;
-        let is_trusted = expiry.trusted_since.is_some_and(|since| self.sent_at >= since);
+        let made_at = self.exists_since.unwrap_or(now);
+        let end = self.ttl.map(|length| expiry.end(Lifetime { sent_at: self.sent_at, made_at, length }, now));
+        let end = end.map(|end| match read.is_readonly {
+            true if expiry.has_guessed_since(self.sent_at) => Duration::ZERO..Duration::MAX,
+            true => end.start.saturating_sub(FOLLOWER_ERROR)..end.end.saturating_add(MAX_AGE + FOLLOWER_ERROR),
+            false => end,
+        });
         let age = match read.is_readonly {
             true => MAX_AGE,
             false => Duration::ZERO,
@@ -142,9 +147,8 @@ impl OnceKey {
             if self.outcome == WriteOutcome::NotDone {
                 return Err(format!("{self:?} was refused, and was read at {sent_at:?}"));
             }
-            let made_at = *self.exists_since.get_or_insert(now);
-            let ended = self.ttl.map(|lives| made_at + lives + age + TOLERANCE + expiry.lost_since(self.sent_at));
-            return match ended.filter(|ended| is_trusted && *ended < sent_at) {
+            self.exists_since = Some(made_at);
+            return match end.filter(|end| end.end < sent_at) {
                 Some(_) => Err(format!("{self:?} has ended, and was read at {}", shown(sent_at))),
                 None => Ok(()),
             };
@@ -152,9 +156,8 @@ impl OnceKey {
         if made_before.is_none() {
             return Ok(());
         }
-        let may_end = self.ttl.map(|lives| self.sent_at + lives);
-        match may_end {
-            Some(ends) if !is_trusted || ends < now + TOLERANCE => Ok(()),
+        match end {
+            Some(end) if end.start <= now => Ok(()),
             Some(_) => Err(format!("{self:?} has ended too early, before {}", shown(now))),
             None => Err(format!("{self:?} is gone at {}", shown(now))),
         }

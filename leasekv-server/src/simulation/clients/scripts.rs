@@ -21,6 +21,8 @@ use crate::simulation::{assert_no_violations, members_from_env, seeds_from_env};
 
 /// Makes a mark from chance, appends copies of it to a list of its own, and returns it. It also moves a random element
 /// from `pool` to `taken`. If the log's `SPOP` takes another element than the trial's, one is in both sets.
+///
+/// A large string and a hash also count those elements. A trial undoes their changes one by one, and not as a whole.
 const MARK: &str = "
     local name, copies, uses_addresses = ARGV[1], ARGV[2], ARGV[3] == 'true'
     local seen = {math.random(), unpack(redis.call('TIME'))}
@@ -30,6 +32,12 @@ const MARK: &str = "
         end
     end
     local mark = redis.sha1hex(table.concat(seen))
+    local count = redis.call('SCARD', 'pool') + redis.call('SCARD', 'taken')
+    redis.call('SETRANGE', 'large', 4999, 'x')
+    for added = count + 1, count + 2 do
+        assert(redis.call('APPEND', 'large', 'x') == 5000 + added, 'the large string has a wrong length')
+        assert(redis.call('HINCRBY', 'counts', 'added', 1) == added, 'the hash has a wrong count')
+    end
     redis.call('SADD', 'pool', name .. 'a', name .. 'b')
     redis.pcall('INCR', 'pool')
     redis.call('SRANDMEMBER', 'pool')
@@ -45,6 +53,10 @@ const UNDONE: &str = "undone";
 const DAMAGE: &str = "
     redis.call('SETNX', 'undone', 'x')
     redis.call('SPOP', 'pool')
+    for _ = 1, 2 do
+        redis.call('APPEND', 'large', 'y')
+        redis.call('HINCRBY', 'counts', 'added', 1)
+    end
     redis.call('DEL', 'taken', 'pair0', 'key0')
     if ARGV[1] == 'true' then redis.call('FLUSHALL') end
     redis.call('SET', 'undone', 'x', 'PX', 100)";

@@ -21,7 +21,7 @@ use crate::simulation::{
 
 /// The clients from this number on use the standalone port.
 pub(crate) const FIRST_CLIENT: usize = 2;
-/// The list to which clients push, and from which they pop with `BLPOP`.
+/// The list to which clients push, and from which they pop with `BLMOVE`.
 const QUEUE: &str = "queue";
 
 /// A request that only standalone clients send.
@@ -30,7 +30,8 @@ pub(crate) enum Expected {
     /// A read or a write of a counter that only this connection uses. It must have this value afterwards.
     Count(u32),
     Enqueue(String),
-    Dequeue,
+    /// A move to this list, which no other request uses.
+    Dequeue(String),
 }
 
 /// What a standalone client has done.
@@ -40,8 +41,8 @@ pub(crate) struct Doings {
     pub(crate) count: u32,
     enqueued: Vec<String>,
     dequeued: Vec<String>,
-    /// The number of pops whose connection was lost.
-    pub(crate) lost_pops: usize,
+    /// The destinations of the pops whose connection was lost.
+    pub(crate) lost_pops: Vec<String>,
 }
 
 /// Adds further requests to the end of a standalone client's pipeline.
@@ -62,7 +63,10 @@ pub(crate) fn add_requests(client: &mut Client, cluster: &mut Cluster, id: Conne
         all.push((request(words), Expected::Count(client.doings.count)));
     }
     match cluster.rng.random_range(0..8) {
-        0 => all.push((request(&["BLPOP", QUEUE, "0.3"]), Expected::Dequeue)),
+        0 => {
+            let list = client.unique_string();
+            all.push((request(&["BLMOVE", QUEUE, &list, "LEFT", "LEFT", "0.3"]), Expected::Dequeue(list)));
+        }
         1 => {
             let element = client.unique_string();
             all.push((request(&["RPUSH", QUEUE, &element]), Expected::Enqueue(element)));
@@ -80,25 +84,28 @@ impl Doings {
             Expected::Count(count) if last == count.to_string() || *count == 0 && last == "$-1" => {}
             Expected::Count(count) => return Err(format!("a connection's counter is {text:?} instead of {count}")),
             Expected::Enqueue(element) => self.enqueued.push(element.clone()),
-            Expected::Dequeue if last == "*-1" => {}
-            Expected::Dequeue => self.dequeued.push(last.to_owned()),
+            Expected::Dequeue(_) if last == "*-1" => {}
+            Expected::Dequeue(_) => self.dequeued.push(last.to_owned()),
         }
         Ok(())
     }
 }
 
-/// Checks that each element of the queue was delivered at most once, and is missing only if a pop has lost its client.
+/// Checks that each element of the queue was delivered at most once, or is in the destination of a pop that has lost its client.
 pub(crate) fn check_queue(clients: &[Client], keyspace: &Keyspace) -> Result<(), String> {
-    let left = read(keyspace, 0, &request(&["LRANGE", QUEUE, "0", "-1"]));
-    let (left, all) = (String::from_utf8_lossy(&left), || clients.iter().map(|client| &client.doings));
+    let all = || clients.iter().map(|client| &client.doings);
+    let lists = all().flat_map(|it| &it.lost_pops).map(String::as_str).chain([QUEUE]);
+    let replies = lists.map(|list| String::from_utf8(read(keyspace, 0, &request(&["LRANGE", list, "0", "-1"]))));
+    let replies: Vec<String> = replies.map(|it| it.expect("a text")).collect();
+    let left = replies.iter().flat_map(|it| it.lines().skip(2).step_by(2));
     let mut seen = BTreeSet::new();
-    for element in all().flat_map(|it| &it.dequeued).map(String::as_str).chain(left.lines().skip(2).step_by(2)) {
+    for element in all().flat_map(|it| &it.dequeued).map(String::as_str).chain(left) {
         if !seen.insert(element) {
             return Err(format!("{element} has been in the queue twice"));
         }
     }
     let missing: Vec<&String> = all().flat_map(|it| &it.enqueued).filter(|it| !seen.contains(it.as_str())).collect();
-    match missing.len() <= all().map(|it| it.lost_pops).sum() {
+    match missing.is_empty() {
         true => Ok(()),
         false => Err(format!("{missing:?} were popped, but not delivered")),
     }

@@ -141,8 +141,7 @@ impl Twins {
             Some(_) => {
                 let pair = self.pair.take().expect("there is one");
                 if let Err(what) = self.compare(cluster, &pair) {
-                    let port = cluster.connections[pair.connections[0]].port;
-                    cluster.record_violation(format!("{what}; the twins have sent {:?} to {port:?}", pair.lines));
+                    cluster.blame(pair.connections[1], cluster.describe(pair.connections[0], &what));
                 }
                 pair.connections.into_iter().for_each(|id| cluster.close(id));
                 self.number += 1;

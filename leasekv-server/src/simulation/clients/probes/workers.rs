@@ -1,0 +1,233 @@
+//! Workers that block on a new queue, and a client that pushes one job at a time until none of them waits.
+//!
+//! - No worker stays blocked beside a job, or beyond its timeout. None times out early.
+//! - Each job is delivered once, or is still there. Only a pop that was under way when its worker was lost may lose one.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+
+use super::{Complaint, News, Probe, connect, integers, next_news, send};
+use crate::member;
+use crate::redis::Keyspace;
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::{ConnectionId, Owner, words};
+use crate::simulation::cluster::Cluster;
+use crate::simulation::coverage::Case;
+use crate::simulation::judge::read;
+
+/// How to push, to pop and to count. `@` stands for the queue, `%` for a job, and `~` for a timeout.
+const KINDS: [[&str; 3]; 4] = [
+    ["RPUSH @ %", "BLPOP @ ~", "LLEN @"],
+    ["LPUSH @ %", "BRPOP @:other @ ~", "LLEN @"],
+    ["RPUSH @ %", "BLMOVE @ @:done LEFT RIGHT ~", "LLEN @"],
+    ["ZADD @ 1 %", "BZPOPMIN @ ~", "ZCARD @"],
+];
+/// How long a member leaves a job to a worker at another member, which may claim it twice.
+const TIME_FOR_RIVAL: Duration = Duration::from_millis(2 * 220);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Waiting,
+    Answered,
+    /// It has left or was disconnected, and its pop may still take a job.
+    Lost,
+    /// Its member has forgotten it before there was a job.
+    Forgotten,
+}
+
+struct Worker {
+    id: ConnectionId,
+    state: State,
+    /// Zero if it waits for ever.
+    timeout: Duration,
+    /// When it was first seen to be blocked.
+    blocked_at: Option<Duration>,
+    /// For how long it has been seen blocked beside the present job.
+    overlooked_for: Duration,
+}
+
+struct Round {
+    queue: String,
+    kind: [&'static str; 3],
+    /// The member of the pusher, and of most workers.
+    home: usize,
+    workers: Vec<Worker>,
+    pusher: Option<ConnectionId>,
+    sent: usize,
+    acknowledged: usize,
+    delivered: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Workers {
+    rounds: Vec<Round>,
+    last_turn: Duration,
+}
+
+impl Round {
+    fn begin(cluster: &mut Cluster, owner: Owner, queue: String) -> Round {
+        let (kind, home) = (*KINDS.choose(&mut cluster.rng).expect("there are some"), cluster.ready_member());
+        let mut workers = Vec::new();
+        for _ in 0..cluster.rng.random_range(2..=3) {
+            let member = if cluster.rng.random_bool(0.8) { home } else { cluster.ready_member() };
+            let ms = if cluster.rng.random_bool(0.7) { 0 } else { cluster.rng.random_range(1..300) };
+            let timeout = Duration::from_millis(ms);
+            if let Some(id) = connect(cluster, owner, member) {
+                send(cluster, id, &[kind[1].replace('@', &queue).replace('~', &timeout.as_secs_f64().to_string())]);
+                let (state, overlooked_for) = (State::Waiting, Duration::ZERO);
+                workers.push(Worker { id, state, timeout, blocked_at: None, overlooked_for });
+            }
+        }
+        Round { queue, kind, home, workers, pusher: None, sent: 0, acknowledged: 0, delivered: Vec::new() }
+    }
+
+    fn jobs(&self, keyspace: &Keyspace) -> usize {
+        let reply = read(keyspace, 0, &words(&self.kind[2].replace('@', &self.queue)));
+        integers(&String::from_utf8_lossy(&reply))[0] as usize
+    }
+
+    fn waiting(&self) -> impl Iterator<Item = &Worker> {
+        self.workers.iter().filter(|it| it.state == State::Waiting)
+    }
+
+    /// Looks at a worker whose member sleeps, and has no request under way. The last look was `interval` ago.
+    fn watch(&mut self, cluster: &Cluster, position: usize, interval: Duration) -> Result<(), Complaint> {
+        let connection = &cluster.connections[self.workers[position].id];
+        let Some(shared) = cluster.sleeper(connection.member) else {
+            return Ok(());
+        };
+        let (member, stats) = (&shared.node.member, shared.node.member.stats());
+        let other_end = shared.connections.iter().find(|it| it.from == connection.address);
+        let is_blocked = other_end.is_some_and(|it| member.is_blocked(member::ConnectionId(it.id)));
+        let (is_idle, has_job) = (stats.waiting + stats.held == 0, self.jobs(member.keyspace()) > 0);
+        let rivals = self.workers.iter().filter(|it| cluster.connections[it.id].member != connection.member).count();
+        let worker = &mut self.workers[position];
+        if worker.state == State::Lost && worker.blocked_at.is_some() && is_idle && self.sent == 0 {
+            worker.state = State::Forgotten;
+        }
+        if worker.state != State::Waiting || !is_blocked {
+            return Ok(());
+        }
+        let blocked_for = cluster.now - *worker.blocked_at.get_or_insert(cluster.now);
+        if !worker.timeout.is_zero() && blocked_for > worker.timeout * 11 / 10 + Duration::from_millis(2) {
+            return Err((worker.id, "a worker stays blocked beyond its timeout".to_owned()));
+        }
+        worker.overlooked_for += interval * u32::from(is_idle && has_job);
+        match worker.overlooked_for > SECOND / 8 + TIME_FOR_RIVAL * rivals as u32 {
+            true => Err((worker.id, "a worker stays blocked beside a job".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    fn leave(&mut self, cluster: &mut Cluster) {
+        if let Some(worker) = self.workers.iter_mut().find(|it| it.state == State::Waiting) {
+            worker.state = State::Lost;
+            [Cluster::close, Cluster::reset][cluster.rng.random_range(0..2)](cluster, worker.id);
+        }
+    }
+
+    /// Pushes a job, unless an earlier one has not been taken. That would wake the workers again.
+    fn push(&mut self, cluster: &mut Cluster, owner: Owner) {
+        let sees_job = |it: &Worker| {
+            let member = cluster.machines[cluster.connections[it.id].member].member();
+            member.is_some_and(|member| self.jobs(member.keyspace()) > 0)
+        };
+        if self.pusher.is_some() || self.acknowledged > self.workers.len() || self.waiting().any(sees_job) {
+            return;
+        }
+        let member = if cluster.machines[self.home].takes_part(cluster.now) { self.home } else { cluster.leader() };
+        self.pusher = connect(cluster, owner, member);
+        if let Some(id) = self.pusher {
+            self.sent += 1;
+            self.workers.iter_mut().for_each(|it| it.overlooked_for = Duration::ZERO);
+            send(cluster, id, &[self.kind[0].replace('@', &self.queue).replace('%', &format!("job{}", self.sent))]);
+        }
+    }
+
+    /// A worker has just been woken. Sometimes it leaves now, or the leader crashes, or both. Random faults rarely hit
+    /// that moment.
+    fn interrupt(&mut self, cluster: &mut Cluster) {
+        if self.waiting().count() < 2 || !cluster.rng.random_bool(0.4) {
+            return;
+        }
+        let leader = cluster.leader();
+        if cluster.plan.has_faults && !cluster.is_calm && leader != self.home && cluster.rng.random_bool(0.7) {
+            cluster.log(|| format!("{leader} crashes during a pop"));
+            let down = Duration::from_millis(cluster.rng.random_range(1..500));
+            cluster.crash_for(leader, down);
+        }
+        if cluster.rng.random_bool(0.7) {
+            self.leave(cluster);
+        }
+    }
+}
+
+impl Probe for Workers {
+    fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
+        let interval = (cluster.now - std::mem::replace(&mut self.last_turn, cluster.now)).min(super::MAX_PAUSE);
+        let Some(round) = self.rounds.last_mut().filter(|it| it.waiting().count() > 0 || it.pusher.is_some()) else {
+            if cluster.rng.random_bool(0.3) {
+                self.rounds.push(Round::begin(cluster, owner, format!("queue{}", self.rounds.len())));
+            }
+            return Ok(());
+        };
+        (0..round.workers.len()).try_for_each(|position| round.watch(cluster, position, interval))?;
+        match cluster.rng.random_range(0..12) {
+            0 if round.sent == 0 => round.leave(cluster),
+            1..5 => round.push(cluster, owner),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_news(&mut self, cluster: &mut Cluster, id: ConnectionId) -> Result<(), Complaint> {
+        let (Some(round), Some(news)) = (self.rounds.last_mut(), next_news(cluster, id)) else {
+            return Ok(());
+        };
+        cluster.close(id);
+        if round.pusher.take_if(|pusher| *pusher == id).is_some() {
+            match news {
+                News::Reply(reply) if integers(&reply).is_empty() => return Err((id, "a push fails".to_owned())),
+                News::Reply(_) => {
+                    round.acknowledged += 1;
+                    round.interrupt(cluster);
+                }
+                News::End => {}
+            }
+            return Ok(());
+        }
+        let Some(worker) = round.workers.iter_mut().find(|it| it.id == id && it.state == State::Waiting) else {
+            return Ok(());
+        };
+        let News::Reply(reply) = news else {
+            worker.state = State::Lost;
+            return Ok(());
+        };
+        worker.state = State::Answered;
+        let may_time_out =
+            !worker.timeout.is_zero() && cluster.now > cluster.connections[id].opened_at + worker.timeout * 9 / 10;
+        match reply.lines().find(|line| line.starts_with("job")).map(str::to_owned) {
+            Some(job) if round.delivered.contains(&job) => return Err((id, format!("{job} is delivered twice"))),
+            Some(job) => round.delivered.push(job),
+            None if may_time_out && reply.ends_with("-1\r\n") => cluster.coverage.count(Case::PopTimedOut),
+            None => return Err((id, "a worker gets no job, although its time is not up".to_owned())),
+        }
+        Ok(())
+    }
+
+    fn check_keys(&self, keyspace: &Keyspace) -> Result<(), Complaint> {
+        for round in &self.rounds {
+            let (known, Round { sent, acknowledged, .. }) = (round.delivered.len() + round.jobs(keyspace), round);
+            let unsure = round.workers.iter().filter(|it| matches!(it.state, State::Waiting | State::Lost)).count();
+            if known > *sent || known + unsure < *acknowledged {
+                let suspect = round.workers.iter().max_by_key(|it| it.state == State::Forgotten).expect("it had some");
+                let what =
+                    format!("of {sent} jobs, {acknowledged} were acknowledged, but {known} are delivered or left");
+                return Err((suspect.id, what));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,218 @@
+//! Checks that what is due happens: a server may sleep only when it has nothing left to do.
+//!
+//! A server that sleeps is neither frozen nor busy, so these checks need no tolerance for faults.
+//!
+//! - **Work.** It has read all input that it may, sent all replies, and applied all committed entries. A leader has logged
+//!   the expiry of keys. And a server does fall asleep now and then.
+//! - **Closings.** Each [cause](super::service::Cause) has closed its connections.
+//! - **Bookkeeping.** Its counts agree with its connections, so clients that have left have left nothing behind.
+//!
+//! The [probes](super::clients::probes) check the same for blocked clients and subscribers.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use super::SECOND;
+use super::cluster::{Cluster, STANDALONE_PORT};
+use super::coverage::Case;
+use super::system::network::address;
+use super::system::{enter, with_network};
+use crate::member::peers::handshake::TimeReport;
+use crate::member::{self, Member};
+use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::server::process::stream::Stream;
+use crate::server::session::connections::Connection;
+use crate::server::session::{Shared, serving};
+use leasekv::consensus::{Index, Time};
+
+/// A server has ended this long after SIGTERM: five seconds, and one for its next look at the clock, which may be slow.
+const STOP_TIME: Duration = Duration::from_secs(7);
+/// A member without a majority has given up after this time: three seconds for its links to time out, and five of
+/// patience. If it reaches others, its leader may be among them, whose heartbeats count for five more.
+const GIVE_UP_TIME: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(16)];
+/// The manual's time between two entries that only remove expired keys, and what rounding may add.
+const EXPIRY_INTERVAL_MS: u64 = 100;
+const ROUNDING_MS: u64 = 5;
+/// More turns than any work takes that applies no entry.
+const MAX_TURNS_AWAKE: u32 = 50_000;
+
+/// For how long a process has been seen asleep in some state.
+#[derive(Default)]
+pub(crate) struct Vigil {
+    stopping_for: Duration,
+    /// Since when it has lacked a majority, and how much of that time it has slept.
+    stranded: Option<(Duration, Duration)>,
+    /// Its applied index, and its turns since it has got there or has slept.
+    turns: (Index, u32),
+}
+
+/// Names the first rule that is broken.
+fn first_broken<const N: usize>(rules: [(bool, &'static str); N]) -> Option<&'static str> {
+    rules.into_iter().find_map(|(is_broken, what)| is_broken.then_some(what))
+}
+
+/// What a server has left undone for one connection.
+fn neglect(connection: &Connection, shared: &Shared, now: Time) -> Option<&'static str> {
+    let (member, Connection { is_paused, is_closing, .. }) = (&shared.node.member, connection);
+    let has_input = || match &connection.stream {
+        Stream::Plain(socket) => !socket.peek(&mut [0]).is_err_and(|it| it.kind() == ErrorKind::WouldBlock),
+        _ => false,
+    };
+    // What other clients wait for can come late in a turn, so that they go on in the next one.
+    let may_go_on = || {
+        connection.client().is_some_and(|it| it.waiting() == 0 && it.wanted_bytes == 0 && !it.is_readonly)
+            && connection.measured_usage.replies == 0
+            && !serving::must_wait(connection, shared, now)
+    };
+    let has_output = !connection.output.is_empty() && connection.stuck_since.is_none();
+    let is_blocked = || member.is_blocked(member::ConnectionId(connection.id));
+    first_broken([
+        (!is_closing && !is_paused && has_input(), "it has input to read"),
+        (!is_closing && *is_paused && may_go_on(), "a paused client may go on"),
+        (has_output && member.untried_transactions().next().is_none(), "it has replies to send"),
+        (*is_closing && connection.is_done(), "it has a connection to close"),
+        (connection.is_half_closed && is_blocked(), "a client that has left is still blocked"),
+    ])
+}
+
+/// Which of a server's counts disagrees with its connections.
+fn miscount(Shared { connections, node, .. }: &Shared) -> Option<&'static str> {
+    let clients = || connections.iter().filter_map(Connection::client);
+    let buffered: usize = connections.iter().map(|it| it.measured_usage.bytes()).sum();
+    let (tracking, channels) = (node.member.tracking_stats(), node.member.keyspace().channels());
+    let subscribers = [&channels.by_name, &channels.by_pattern, &channels.by_shard_name];
+    let subscriptions: usize = subscribers.iter().flat_map(|it| it.values()).map(|it| it.len().max(1)).sum();
+    let is_unanswered = clients().any(|it| it.waiting() > 0);
+    let stats = node.member.stats();
+    first_broken([
+        (connections.clients != clients().filter(|it| it.is_counted).count(), "clients"),
+        (connections.count() != connections.iter().count(), "connections"),
+        (connections.buffer_usage.bytes() != buffered, "buffered bytes"),
+        (stats.blocked > connections.iter().filter(|it| it.is_blocking()).count(), "blocked clients"),
+        (is_unanswered && stats.waiting + stats.held + stats.blocked == 0, "unanswered requests"),
+        (tracking.clients != clients().filter(|it| it.tracking.is_some()).count(), "tracking clients"),
+        (tracking.clients == 0 && tracking.prefixes > 0, "tracked prefixes"),
+        (subscriptions > clients().map(|it| it.subscriptions.count()).sum(), "subscriptions"),
+    ])
+}
+
+/// Whether a leader has nothing else to do, and ought to have logged the expiry of a key.
+fn owes_expiry(member: &Member, now: Time) -> bool {
+    let (consensus, keyspace) = (member.consensus(), member.keyspace());
+    let is_idle = consensus.is_leader()
+        && !consensus.doubts_quorum()
+        && !member.is_handing_over()
+        && member.version() == LATEST_VERSION
+        && member.stats().applied == consensus.log().last_index();
+    let Some(end_ms) = keyspace.next_expiry_ms().filter(|_| is_idle) else {
+        return false;
+    };
+    let due_ms = end_ms.max(keyspace.time_ms() + EXPIRY_INTERVAL_MS) + ROUNDING_MS;
+    matches!(member.time_report(now), TimeReport::Counted { ms, .. } if ms > due_ms)
+}
+
+impl Cluster {
+    /// The state of a server that waits for events, and has none.
+    pub(crate) fn sleeper(&self, index: usize) -> Option<&Shared> {
+        let machine = &self.machines[index];
+        let shared = machine.process.as_ref()?.sleeper(self.now, machine.alarm.0)?;
+        (!with_network(|network| network.has_events(index))).then_some(shared)
+    }
+
+    pub(crate) fn count_turn(&mut self, index: usize) {
+        let applied = self.applied(index);
+        let turns = &mut self.machines[index].duty.vigil.turns;
+        *turns = (applied, if turns.0 == applied { turns.1 + 1 } else { 0 });
+        if turns.1 > MAX_TURNS_AWAKE {
+            self.record_violation(format!("{index} takes turn after turn, and never sleeps"));
+        }
+    }
+
+    /// Checks a server if it sleeps. The last check was `interval` ago.
+    pub(crate) fn check_due(&mut self, index: usize, interval: Duration) {
+        let Some(member) = self.machines[index].member() else {
+            return;
+        };
+        let sides = with_network(|network| network.sides);
+        let is_near = |other: usize| {
+            sides[other] == sides[index] && self.machines.get(other).is_some_and(|it| it.node().is_some())
+        };
+        let has_majority = member.consensus().members().is_quorum(|id| is_near(usize::from(id.0)));
+        let has_company = (0..self.machines.len()).any(|other| other != index && is_near(other));
+        let is_stopping = self.machines[index].process.as_ref().is_some_and(|it| it.is_stopping());
+        let is_asleep = self.sleeper(index).is_some();
+        let vigil = &mut self.machines[index].duty.vigil;
+        vigil.stranded = (!has_majority).then(|| vigil.stranded.unwrap_or((self.now, Duration::ZERO)));
+        if !is_asleep {
+            return;
+        }
+        vigil.turns.1 = 0;
+        vigil.stopping_for += interval * u32::from(is_stopping);
+        vigil.stranded.iter_mut().for_each(|(_, slept)| *slept += interval);
+        if vigil.stranded.is_some_and(|(_, slept)| slept > GIVE_UP_TIME[usize::from(has_company)]) {
+            self.check_stranded(index);
+        }
+        self.check_work(index, is_stopping);
+        self.check_former_leader(index);
+    }
+
+    fn check_work(&mut self, index: usize, is_stopping: bool) {
+        let (shared, machine) = (self.sleeper(index).expect("it sleeps"), &self.machines[index]);
+        let (member, consensus) = (&shared.node.member, shared.node.member.consensus());
+        let mut connections = shared.connections.iter();
+        let neglected = connections.find_map(|it| Some((it.from, neglect(it, shared, consensus.now())?)));
+        drop(connections);
+        let undone = first_broken([
+            (member.stats().applied < consensus.log().commit_index(), "it has entries to apply"),
+            (!is_stopping && owes_expiry(member, machine.member_time(self.now)), "a key has expired"),
+            (is_stopping && is_standalone_open(index), "its standalone port is open after SIGTERM"),
+            (machine.duty.vigil.stopping_for > STOP_TIME, "SIGTERM has come long ago"),
+        ]);
+        if let Some((from, what)) = neglected {
+            self.blame_address(from, format!("{index} sleeps, although {what}"));
+        } else if let Some(what) = undone {
+            self.record_violation(format!("{index} sleeps, although {what}"));
+        } else if let Some(what) = miscount(shared) {
+            self.record_violation(format!("{index} miscounts its {what}"));
+        }
+    }
+
+    /// A member that follows has closed the connections that it has served as the leader.
+    fn check_former_leader(&mut self, index: usize) {
+        if !self.member(index).is_following() {
+            return;
+        }
+        let misled = self.connections.open_ids().find(|id| {
+            let it = &self.connections[*id];
+            it.member == index && it.has_used_leader && it.cause.is_none() && !it.is_waiting() && self.has_got_all(*id)
+        });
+        if let Some(id) = misled {
+            self.blame(id, format!("{index} no longer leads, but keeps its client"));
+        }
+    }
+
+    /// A member that has lacked a majority for long says so, and has sent away the clients that would wait in vain.
+    fn check_stranded(&mut self, index: usize) {
+        self.coverage.count(Case::GivenUp);
+        let (shared, machine) = (self.sleeper(index).expect("it sleeps"), &self.machines[index]);
+        let (since, _) = machine.duty.vigil.stranded.expect("it is stranded");
+        let kept = shared.connections.iter().find(|it| {
+            let is_stranded = it.client().is_some_and(|client| {
+                let has_news = client.tracking.is_some() || client.subscriptions.count() > 0;
+                it.is_standalone || has_news || client.needs_leader && !client.is_readonly && shared.node.has_led()
+            });
+            is_stranded && !it.is_closing && machine.true_time(it.since) < since + SECOND
+        });
+        let (is_confident, _) = enter(machine.host, || shared.node.problem().is_none() || shared.node.leads());
+        let what = format!("{index} has had no majority since {since:?}");
+        if let Some(from) = kept.map(|it| it.from) {
+            self.blame_address(from, format!("{what}, but keeps its client"));
+        } else if is_standalone_open(index) || is_confident {
+            self.record_violation(format!("{what}, but is ready, claims to lead, or takes clients"));
+        }
+    }
+}
+
+fn is_standalone_open(index: usize) -> bool {
+    with_network(|network| network.is_listening(address(index, STANDALONE_PORT)))
+}
