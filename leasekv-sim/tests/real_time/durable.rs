@@ -45,14 +45,14 @@ fn what_is_acknowledged_survives_two_hundred_kills() {
     survives(200);
 }
 
-/// A run proves something only if the cluster has acknowledged puts between the kills. On an overloaded machine it may
-/// acknowledge few, and then another run follows. Every run is checked.
+/// A run proves something only if the cluster has acknowledged puts between the kills. If it has acknowledged few,
+/// the bench must have measured that the machine was overloaded, and then another run follows. Every run is checked.
 fn survives(kills: usize) {
-    assert!((0..3).any(|_| acknowledged_in_a_run(kills) > 10 * kills), "too few puts were acknowledged");
+    assert!((0..3).any(|_| is_conclusive_run(kills)), "the machine is too busy to acknowledge enough puts");
 }
 
-/// Checks a run, and returns the number of its acknowledged puts.
-fn acknowledged_in_a_run(kills: usize) -> usize {
+/// Checks a run, and returns whether it has acknowledged enough puts.
+fn is_conclusive_run(kills: usize) -> bool {
     let seed: u32 = rand::random();
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed.into());
     let (events, lifetime) = events(kills, &mut rng);
@@ -70,6 +70,8 @@ fn acknowledged_in_a_run(kills: usize) -> usize {
     let mut operations = history.operations;
     let is_put = |it: &&Operation| it.kind == Kind::Put && it.returned_ns.is_some();
     let acknowledged = operations.iter().filter(is_put).count();
+    let is_conclusive = acknowledged > 10 * kills;
+    assert!(is_conclusive || !results["late"].is_null(), "only {acknowledged} puts on an idle machine; {context}");
     let all = directory.path().join("replicas").join(format!("kills.seed-{seed}"));
     let keys = read_once_more(&all, &mut operations);
     match check(&operations) {
@@ -88,7 +90,7 @@ fn acknowledged_in_a_run(kills: usize) -> usize {
         outages.get(outages.len() / 2).unwrap_or(&0.0),
         outages.last().unwrap_or(&0.0),
     );
-    acknowledged
+    is_conclusive
 }
 
 /// Returns a schedule that kills replicas at random times, and the schedule's length in seconds.
