@@ -118,7 +118,7 @@ fn a_leader_and_readers_wait_for_a_busy_follower() {
         let log = &cluster.log(position)[start..];
         let lost_link = format!("no link to member {}", busy + 1);
         for sign in ["pre-votes", "not ready", &lost_link] {
-            assert!(!log.contains(sign), "{sign}");
+            assert!(!log.contains(sign), "{sign} at {position}, where {leader} leads:\n{log}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of single cases, without random faults.
 
+mod busy_follower;
 mod changes;
 mod cut_off;
 mod expiry;
