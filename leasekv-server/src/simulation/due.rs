@@ -7,14 +7,17 @@
 //! - **Closings.** Each [cause](super::service::Cause) has closed its connections.
 //! - **Bookkeeping.** Its counts agree with its connections, so clients that have left have left nothing behind.
 //!
-//! The [probes](super::clients::probes) check the same for blocked clients and subscribers.
+//! The [probes](super::clients::probes) check the same for blocked clients, subscribers, and the clients of a
+//! former leader.
 
 use std::io::ErrorKind;
 use std::time::Duration;
 
 use super::SECOND;
+use super::clients::connection::ConnectionId;
 use super::cluster::{Cluster, STANDALONE_PORT};
 use super::coverage::Case;
+use super::process::Process;
 use super::system::network::address;
 use super::system::{enter, with_network};
 use crate::member::peers::handshake::TimeReport;
@@ -115,8 +118,17 @@ impl Cluster {
     /// The state of a server that waits for events, and has none.
     pub(crate) fn sleeper(&self, index: usize) -> Option<&Shared> {
         let machine = &self.machines[index];
-        let shared = machine.process.as_ref()?.sleeper(self.now, machine.alarm.0)?;
-        (!with_network(|network| network.has_events(index))).then_some(shared)
+        let process = machine.process.as_ref().filter(|it| it.sleeps(self.now, machine.alarm.0))?;
+        process.shared().filter(|_| !with_network(|network| network.has_events(index)))
+    }
+
+    /// Whether a client's request waits for data at its member.
+    pub(crate) fn is_blocked(&self, id: ConnectionId) -> bool {
+        let client = &self.connections[id];
+        self.machines[client.member].process.as_ref().and_then(Process::shared).is_some_and(|shared| {
+            let other_end = shared.connections.iter().find(|it| it.from == client.address);
+            other_end.is_some_and(|it| shared.node.member.is_blocked(member::ConnectionId(it.id)))
+        })
     }
 
     pub(crate) fn count_turn(&mut self, index: usize) {
@@ -153,15 +165,12 @@ impl Cluster {
             self.check_stranded(index);
         }
         self.check_work(index, is_stopping);
-        self.check_former_leader(index);
     }
 
     fn check_work(&mut self, index: usize, is_stopping: bool) {
         let (shared, machine) = (self.sleeper(index).expect("it sleeps"), &self.machines[index]);
         let (member, consensus) = (&shared.node.member, shared.node.member.consensus());
-        let mut connections = shared.connections.iter();
-        let neglected = connections.find_map(|it| Some((it.from, neglect(it, shared, consensus.now())?)));
-        drop(connections);
+        let neglected = shared.connections.iter().find_map(|it| Some((it.from, neglect(it, shared, consensus.now())?)));
         let undone = first_broken([
             (member.stats().applied < consensus.log().commit_index(), "it has entries to apply"),
             (!is_stopping && owes_expiry(member, machine.member_time(self.now)), "a key has expired"),
@@ -174,20 +183,6 @@ impl Cluster {
             self.record_violation(format!("{index} sleeps, although {what}"));
         } else if let Some(what) = miscount(shared) {
             self.record_violation(format!("{index} miscounts its {what}"));
-        }
-    }
-
-    /// A member that follows has closed the connections that it has served as the leader.
-    fn check_former_leader(&mut self, index: usize) {
-        if !self.member(index).is_following() {
-            return;
-        }
-        let misled = self.connections.open_ids().find(|id| {
-            let it = &self.connections[*id];
-            it.member == index && it.has_used_leader && it.cause.is_none() && !it.is_waiting() && self.has_got_all(*id)
-        });
-        if let Some(id) = misled {
-            self.blame(id, format!("{index} no longer leads, but keeps its client"));
         }
     }
 

@@ -72,13 +72,16 @@ impl Process {
         matches!(self.stage, Stage::Serving(_, Phase::Input { .. }))
     }
 
-    /// The server's state, if it is between two turns, and the next one at `alarm` does not follow at once.
-    pub(crate) fn sleeper(&self, now: Duration, alarm: Duration) -> Option<&Shared> {
-        let is_asleep = self.is_between_turns() && self.busy_until <= now && alarm > now + Duration::from_micros(50);
+    pub(crate) fn shared(&self) -> Option<&Shared> {
         match &self.stage {
-            Stage::Serving(server, _) if is_asleep => Some(&server.shared),
+            Stage::Serving(server, _) => Some(&server.shared),
             _ => None,
         }
+    }
+
+    /// Whether the server is between two turns, and the next one at `alarm` does not follow at once.
+    pub(crate) fn sleeps(&self, now: Duration, alarm: Duration) -> bool {
+        self.is_between_turns() && self.busy_until <= now && alarm > now + Duration::from_micros(50)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -120,8 +120,6 @@ pub(crate) struct Connection {
     has_subscribed: bool,
     /// Whether it has asked for invalidations.
     pub(crate) has_tracked: bool,
-    /// Whether the member has served it at `--listen` as the leader.
-    pub(crate) has_used_leader: bool,
     /// Whether the client has closed its sending side, or does so once all is sent.
     pub(crate) has_left: bool,
     /// Whether a client asks the server to close it.
@@ -273,7 +271,6 @@ impl Cluster {
             is_readonly: false,
             has_subscribed: false,
             has_tracked: false,
-            has_used_leader: false,
             has_left: false,
             is_to_be_closed: false,
             unsent: VecDeque::new(),
@@ -391,10 +388,6 @@ impl Cluster {
             match connection.unanswered.pop_front() {
                 Some((Awaited::Write, sent)) if sent < term && is_standalone => {
                     self.coverage.count(Case::WriteAcrossFailover)
-                }
-                // Other clients may reset their sessions.
-                Some((Awaited::Read, _)) if !is_standalone && matches!(connection.owner, Owner::Client(_)) => {
-                    connection.has_used_leader |= !connection.is_readonly && b"$*:".contains(&reply[0]);
                 }
                 Some(_) => {}
                 None => wrong = Some(reply.clone()),

@@ -20,14 +20,16 @@ const DATABASE: usize = 3;
 const ENDLESS: i64 = -1;
 const MISSING: i64 = -2;
 
-/// How to let a key grow by one, to measure it, and to empty it. `@` stands for the key, and `%` for a new word.
-const KINDS: [[&str; 3]; 6] = [
-    ["APPEND @ x", "STRLEN @", "SET @ "],
-    ["RPUSH @ %", "LLEN @", "LTRIM @ 1 0"],
-    ["HSET @ % x", "HLEN @", "DEL @"],
-    ["SADD @ %", "SCARD @", "SINTERSTORE @ nothing"],
-    ["ZADD @ 1 %", "ZCARD @", "ZREMRANGEBYRANK @ 0 -1"],
-    ["XADD @ * field %", "XLEN @", "UNLINK @"],
+/// How to let a key grow by one, and to measure it. `@` stands for the key, and `%` for a new word.
+type Kind = [&'static str; 2];
+const STRING: Kind = ["APPEND @ x", "STRLEN @"];
+const KINDS: [Kind; 6] = [
+    STRING,
+    ["RPUSH @ %", "LLEN @"],
+    ["HSET @ % x", "HLEN @"],
+    ["SADD @ %", "SCARD @"],
+    ["ZADD @ 1 %", "ZCARD @"],
+    ["XADD @ * field %", "XLEN @"],
 ];
 
 /// What a transaction does besides letting the key grow by two.
@@ -37,13 +39,16 @@ enum Change {
     Rename,
     Expire(Duration),
     Persist,
-    Replace,
+    /// Deletes the key, and gives it this type.
+    Replace(Kind),
+    /// Makes it a string, whatever it was.
+    Overwrite,
 }
 
 #[derive(Clone, Copy)]
 struct Key {
     number: u64,
-    kind: [&'static str; 3],
+    kind: Kind,
     /// Zero until the first write.
     size: i64,
     lifetime: Option<Lifetime>,
@@ -58,8 +63,13 @@ pub(super) struct Lifetimes {
 }
 
 impl Key {
-    fn lines(&self, change: Option<Change>, cluster: &mut Cluster) -> Vec<String> {
-        let ([grow, measure, empty], expire) = (self.kind, |it: Duration| format!("PEXPIRE @ {}", it.as_millis()));
+    fn lines(&mut self, change: Option<Change>, cluster: &mut Cluster) -> Vec<String> {
+        self.kind = match change {
+            Some(Change::Replace(kind)) => kind,
+            Some(Change::Overwrite) => STRING,
+            _ => self.kind,
+        };
+        let ([grow, measure], expire) = (self.kind, |it: Duration| format!("PEXPIRE @ {}", it.as_millis()));
         let lines = match change {
             None => vec!["PTTL @".to_owned()],
             Some(change) => {
@@ -68,7 +78,8 @@ impl Key {
                     Change::Rename => &[grow, "RENAME @ @:away", "RENAME @:away @", grow],
                     Change::Expire(length) => &[grow, &expire(length), grow],
                     Change::Persist => &[grow, "PERSIST @", grow],
-                    Change::Replace => &[empty, grow, grow],
+                    Change::Replace(_) => &["DEL @", grow, grow],
+                    Change::Overwrite => &["SET @ ", grow, grow],
                 };
                 [&["MULTI", "PTTL @"], middle, &["PTTL @", measure, "EXEC"]]
                     .concat()
@@ -101,7 +112,8 @@ impl Key {
 
     /// Takes the integers in the reply to a transaction.
     fn change(&mut self, change: Change, told: &[i64], sent_at: Duration, now: Duration) -> Result<(), String> {
-        let (before, is_new) = (told[0], told[0] == MISSING || matches!(change, Change::Replace));
+        let (before, is_new) =
+            (told[0], told[0] == MISSING || matches!(change, Change::Replace(_) | Change::Overwrite));
         self.size = if is_new { 2 } else { self.size + 2 };
         let left;
         (self.lifetime, left) = match change {
@@ -137,9 +149,13 @@ impl Probe for Lifetimes {
         let key = self.key.get_or_insert(Key { number, kind, size: 0, lifetime: None });
         let longest_ms = [200, 2_000, 60_000][cluster.rng.random_range(0..3)];
         let expire = Change::Expire(Duration::from_millis(cluster.rng.random_range(1..longest_ms)));
-        let changes = [expire, expire, expire, Change::Nothing, Change::Rename, Change::Persist, Change::Replace];
-        let writes = cluster.rng.random_bool(if key.lifetime.is_some() { 0.2 } else { 0.7 });
-        let change = changes.choose(&mut cluster.rng).copied().filter(|_| writes);
+        let others = [Change::Nothing, Change::Rename, Change::Persist, Change::Replace(kind), Change::Overwrite];
+        let change = match cluster.rng.random_range(0..10) {
+            0..3 => others.choose(&mut cluster.rng).copied(),
+            3 => Some(expire),
+            4..9 if key.lifetime.is_none() => Some(expire),
+            _ => None,
+        };
         let lines = key.lines(change, cluster);
         send(cluster, id, &lines);
         self.pending = Some((cluster.now, change));

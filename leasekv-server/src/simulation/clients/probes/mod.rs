@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | `workers` | that blocked clients are woken, time out, and get each element once |
 //! | `lifetimes` | the lifetimes of keys of all types, which are rewritten |
-//! | `subscriber` | that a subscriber gets each message once, or is disconnected |
+//! | `subscribers` | that a subscriber gets each message once, or is disconnected |
 //! | `dialogues` | what a session remembers: watches, databases, subscriptions and tracking |
+//! | `bystander` | that a former leader disconnects its clients |
 
+mod bystander;
 mod dialogues;
 mod lifetimes;
-mod subscriber;
+mod subscribers;
 mod workers;
 
 use std::time::Duration;
@@ -50,10 +52,11 @@ impl Probes {
         let mut all: Vec<Box<dyn Probe>> = vec![
             Box::new(workers::Workers::default()),
             Box::new(lifetimes::Lifetimes::default()),
-            Box::new(subscriber::Subscriber::default()),
+            Box::new(subscribers::Subscribers::default()),
             Box::new(dialogues::Dialogues::default()),
         ];
         all.retain(|_| cluster.rng.random());
+        all.push(Box::new(bystander::Bystander::default()));
         (0..all.len()).for_each(|number| cluster.schedule(Duration::from_millis(300), Event::Probe { number }));
         Probes(all)
     }

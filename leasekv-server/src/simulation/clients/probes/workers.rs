@@ -9,7 +9,6 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::{Complaint, News, Probe, connect, integers, next_news, send};
-use crate::member;
 use crate::redis::Keyspace;
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{ConnectionId, Owner, words};
@@ -92,15 +91,14 @@ impl Round {
         self.workers.iter().filter(|it| it.state == State::Waiting)
     }
 
-    /// Looks at a worker whose member sleeps, and has no request under way. The last look was `interval` ago.
+    /// Looks at a worker, if its member sleeps. The last look was `interval` ago.
     fn watch(&mut self, cluster: &Cluster, position: usize, interval: Duration) -> Result<(), Complaint> {
         let connection = &cluster.connections[self.workers[position].id];
         let Some(shared) = cluster.sleeper(connection.member) else {
             return Ok(());
         };
         let (member, stats) = (&shared.node.member, shared.node.member.stats());
-        let other_end = shared.connections.iter().find(|it| it.from == connection.address);
-        let is_blocked = other_end.is_some_and(|it| member.is_blocked(member::ConnectionId(it.id)));
+        let is_blocked = cluster.is_blocked(self.workers[position].id);
         let (is_idle, has_job) = (stats.waiting + stats.held == 0, self.jobs(member.keyspace()) > 0);
         let rivals = self.workers.iter().filter(|it| cluster.connections[it.id].member != connection.member).count();
         let worker = &mut self.workers[position];
@@ -110,9 +108,10 @@ impl Round {
         if worker.state != State::Waiting || !is_blocked {
             return Ok(());
         }
-        let blocked_for = cluster.now - *worker.blocked_at.get_or_insert(cluster.now);
+        let wakes_at = cluster.machines[connection.member].alarm.0;
+        let blocked_for = wakes_at - *worker.blocked_at.get_or_insert(cluster.now);
         if !worker.timeout.is_zero() && blocked_for > worker.timeout * 11 / 10 + Duration::from_millis(2) {
-            return Err((worker.id, "a worker stays blocked beyond its timeout".to_owned()));
+            return Err((worker.id, "a member sleeps beyond a worker's timeout".to_owned()));
         }
         worker.overlooked_for += interval * u32::from(is_idle && has_job);
         match worker.overlooked_for > SECOND / 8 + TIME_FOR_RIVAL * rivals as u32 {
@@ -121,8 +120,10 @@ impl Round {
         }
     }
 
+    /// Lets a worker leave, if possible one whose pop is under way.
     fn leave(&mut self, cluster: &mut Cluster) {
-        if let Some(worker) = self.workers.iter_mut().find(|it| it.state == State::Waiting) {
+        let waiting = self.workers.iter_mut().filter(|it| it.state == State::Waiting);
+        if let Some(worker) = waiting.min_by_key(|it| cluster.is_blocked(it.id)) {
             worker.state = State::Lost;
             [Cluster::close, Cluster::reset][cluster.rng.random_range(0..2)](cluster, worker.id);
         }
@@ -149,17 +150,17 @@ impl Round {
     /// A worker has just been woken. Sometimes it leaves now, or the leader crashes, or both. Random faults rarely hit
     /// that moment.
     fn interrupt(&mut self, cluster: &mut Cluster) {
-        if self.waiting().count() < 2 || !cluster.rng.random_bool(0.4) {
+        if self.waiting().count() < 2 || !cluster.rng.random_bool(0.5) {
             return;
+        }
+        if cluster.rng.random_bool(0.8) {
+            self.leave(cluster);
         }
         let leader = cluster.leader();
         if cluster.plan.has_faults && !cluster.is_calm && leader != self.home && cluster.rng.random_bool(0.7) {
             cluster.log(|| format!("{leader} crashes during a pop"));
             let down = Duration::from_millis(cluster.rng.random_range(1..500));
             cluster.crash_for(leader, down);
-        }
-        if cluster.rng.random_bool(0.7) {
-            self.leave(cluster);
         }
     }
 }

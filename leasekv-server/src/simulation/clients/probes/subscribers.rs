@@ -1,0 +1,118 @@
+//! A subscriber at each member that stays for long, and a client that publishes the values of a counter.
+//!
+//! A subscriber gets each value once and in order, as soon as its member has applied it. If a snapshot makes that
+//! impossible, it must be disconnected. On a calm cluster, all members count it, and stop doing so when it has left.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::RngExt;
+
+use super::{Complaint, News, Probe, connect, next_news, send};
+use crate::redis::channels::ChannelKind;
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::{ConnectionId, Owner, Port, words};
+use crate::simulation::cluster::Cluster;
+use crate::simulation::judge::read;
+
+const PUBLISH: &str = "EVAL redis.call('PUBLISH','news',redis.call('INCR','news')) 0";
+
+#[derive(Default)]
+pub(super) struct Subscribers {
+    /// For each, the last value that it has got, or that was published before it could.
+    all: BTreeMap<ConnectionId, Option<u64>>,
+    publisher: Option<ConnectionId>,
+    /// When a subscriber has last come or gone.
+    changed_at: Duration,
+}
+
+fn last_number(reply: &[u8]) -> u64 {
+    String::from_utf8_lossy(reply).lines().last().and_then(|line| line.parse().ok()).unwrap_or(0)
+}
+
+fn check_delivery(cluster: &Cluster, id: ConnectionId, last: &mut Option<u64>) -> Result<(), Complaint> {
+    let (index, is_confirmed) = (cluster.connections[id].member, !cluster.connections[id].is_waiting());
+    // A member drops messages while it catches up after its start.
+    if !is_confirmed || !cluster.has_got_all(id) || last.is_none() && !cluster.is_fresh(index) {
+        return Ok(());
+    }
+    let applied = last_number(&read(cluster.member(index).keyspace(), 0, &words("GET news")));
+    match *last.get_or_insert(applied) {
+        last if last == applied => Ok(()),
+        last => Err((id, format!("a subscriber has got message {last}, but its member has applied {applied}"))),
+    }
+}
+
+impl Subscribers {
+    /// Checks the number that `PUBLISH` returns at the standalone port.
+    fn check_count(&self, cluster: &Cluster) -> Result<(), Complaint> {
+        let is_calm = |index| cluster.is_undisturbed(index, self.changed_at) && cluster.sleeper(index).is_some();
+        let is_settled = cluster.now > self.changed_at + SECOND / 10
+            && cluster.link_bytes.is_none()
+            && (0..cluster.machines.len()).all(is_calm)
+            && self
+                .all
+                .keys()
+                .map(|id| &cluster.connections[*id])
+                .all(|it| !it.is_waiting() && it.port != Port::Listen);
+        for id in self.all.keys().filter(|_| is_settled) {
+            let channels = cluster.member(cluster.connections[*id].member).keyspace().channels();
+            let count = channels.receivers_anywhere(ChannelKind::Ordinary, b"news");
+            if count != self.all.len() {
+                return Err((*id, format!("a member counts {count} subscribers instead of {}", self.all.len())));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Probe for Subscribers {
+    fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
+        self.all.iter_mut().try_for_each(|(id, last)| check_delivery(cluster, *id, last))?;
+        self.check_count(cluster)?;
+        let member = cluster.ready_member();
+        let present = self.all.keys().copied().find(|id| cluster.connections[*id].member == member);
+        match (cluster.rng.random_range(0..60), present, self.publisher) {
+            (0, Some(id), _) => {
+                cluster.close(id);
+                self.all.remove(&id);
+                self.changed_at = cluster.now;
+            }
+            (0..30, None, _) => {
+                if let Some(id) = connect(cluster, owner, member) {
+                    let line = if cluster.rng.random() { "SUBSCRIBE news" } else { "PSUBSCRIBE new?" };
+                    send(cluster, id, &[line]);
+                    self.all.insert(id, None);
+                }
+            }
+            (45.., _, None) => self.publisher = connect(cluster, owner, member),
+            (45.., _, Some(id)) if !cluster.connections[id].is_waiting() => send(cluster, id, &[PUBLISH]),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_news(&mut self, cluster: &mut Cluster, id: ConnectionId) -> Result<(), Complaint> {
+        for number in cluster.connections[id].messages.drain(..).map(|it| last_number(&it)) {
+            let last = self.all.get_mut(&id).and_then(|last| last.replace(number));
+            if let Some(last) = last.filter(|last| last + 1 != number) {
+                return Err((id, format!("a subscriber gets message {number} after {last}")));
+            }
+        }
+        while let Some(news) = next_news(cluster, id) {
+            if self.all.contains_key(&id) {
+                self.changed_at = cluster.now;
+            }
+            match news {
+                News::Reply(reply) if reply.starts_with('-') => return Err((id, "a request fails".to_owned())),
+                News::Reply(_) => {}
+                News::End => {
+                    self.all.remove(&id);
+                    self.publisher.take_if(|it| *it == id);
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
