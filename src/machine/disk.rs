@@ -191,9 +191,16 @@ impl<C: Storable> Disk<C> {
         }
     }
 
-    /// Queues caller-defined metadata for the next sync. Each value overwrites the one stored under the same key.
-    pub fn store_metadata(&mut self, now: Duration, values: BTreeMap<u8, Vec<u8>>, rng: &mut impl Rng) {
+    /// Queues caller-defined metadata for the sync of the next [`submit`](Self::submit). Each value overwrites the one
+    /// stored under the same key.
+    pub fn queue_metadata(&mut self, values: BTreeMap<u8, Vec<u8>>) {
         self.waiting.push(DiskOp::Metadata(values));
+    }
+
+    /// Like [`queue_metadata`](Self::queue_metadata), and starts a sync.
+    #[deprecated = "a write that follows waits for another sync; use `queue_metadata`"]
+    pub fn store_metadata(&mut self, now: Duration, values: BTreeMap<u8, Vec<u8>>, rng: &mut impl Rng) {
+        self.queue_metadata(values);
         self.start_sync(now, rng);
     }
 

@@ -114,10 +114,10 @@ impl Machine {
         let Some(Node { member, directory, .. }) = self.process.as_mut().and_then(Process::node_mut) else {
             return;
         };
-        let (mut write, mut metadata) = (None, Vec::new());
+        let mut write = None;
         for op in directory.queued.drain(..) {
             match op {
-                DiskOp::Metadata(values) => metadata.push(values),
+                DiskOp::Metadata(values) => self.disk.queue_metadata(values),
                 DiskOp::RaiseFormat(format) => self.disk.raise_format(format),
                 DiskOp::Write(new, commit) => {
                     if new.snapshot.is_some() {
@@ -138,8 +138,6 @@ impl Machine {
             false => member.snapshot_to_store(),
         };
         self.disk.submit(now, write, snapshot, rng);
-        // The real disk's thread takes both into one sync. This disk would let the write wait for another.
-        metadata.into_iter().for_each(|values| self.disk.store_metadata(now, values, rng));
     }
 
     /// Whether this member would notice that `peer` was restored from an old backup, and reject it. `copy` is the

@@ -1,6 +1,6 @@
 //! Stores a member's state in its data directory, and recovers the state at the start.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,15 @@ use super::guarded::{Guard, GuardedFiles};
 use super::identity::Identity;
 use super::replay::Replay;
 use super::replay::marker::Marker;
+use super::submissions::{RaftWrite, Submissions};
 use crate::member::{Member, Recovered};
 use crate::server::config::safeguards::Retention;
 use leasekv::consensus::Time;
 use leasekv::disk::{self, Failure, Job, Writer};
 use leasekv::stored::opening::{self, Contents};
 use leasekv::stored::{codec, jobs};
+
+pub use super::submissions::Ticket;
 
 /// A snapshot is due when the stored snapshot and log together exceed the keyspace's size by this many bytes, or by 75%
 /// if that is more. A lower value causes more snapshots. A higher one leaves more log to replay at startup.
@@ -34,17 +37,12 @@ const FRAME_BYTES: usize = 32;
 /// The files in which Redis and Valkey keep their data by default.
 const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonly.aof", "appendonlydir"];
 
-/// Identifies one submission to the disk thread. Later submissions have higher tickets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(pub(crate) u64);
-
 /// A member's open data directory.
 #[derive(Debug)]
 pub struct Directory {
     writer: Writer,
     guard: Arc<Guard>,
-    /// The ticket of the latest submission to the disk thread.
-    submitted: Ticket,
+    submissions: Submissions,
     /// The format version in the latest `Job::RaiseFormat`, which upgrades the directory; 0 until this process has
     /// submitted such a job.
     format: u32,
@@ -53,8 +51,6 @@ pub struct Directory {
     pub metadata: BTreeMap<u8, Vec<u8>>,
     /// Records which of the recovered entries is being applied. It is to be passed on to the member.
     pub marker: Option<Marker>,
-    /// The Raft writes that the disk thread has not yet made durable, oldest first.
-    in_flight: VecDeque<Submitted>,
     /// The latencies of recent disk writes. The event loop drains this list into the metrics.
     pub sync_latencies: Vec<Duration>,
     /// The approximate size on disk of the snapshot plus the log.
@@ -66,17 +62,6 @@ pub struct Directory {
     pub space: DiskSpace,
     /// Whether the disk is short of space: the next snapshot would leave less free space than the reserve.
     pub is_low_on_space: bool,
-}
-
-/// A Raft write that was passed to the disk thread.
-#[derive(Debug)]
-struct Submitted {
-    ticket: Ticket,
-    /// The sequence number that Raft gave it.
-    number: u64,
-    at: Time,
-    /// Its length in the log.
-    bytes: usize,
 }
 
 impl Directory {
@@ -118,11 +103,10 @@ impl Directory {
         marker.stop_after(last.unwrap_or_default());
         let directory = Directory {
             writer: Writer::start(opened, wake),
-            submitted: Ticket(0),
+            submissions: Submissions::default(),
             format: 0,
             metadata,
             marker: Some(marker),
-            in_flight: VecDeque::new(),
             sync_latencies: Vec::new(),
             logged_bytes: bytes,
             snapshot_at: None,
@@ -147,18 +131,16 @@ impl Directory {
             self.guard.check();
         }
         if self.has_lost_files() {
-            self.in_flight.clear();
+            self.submissions.abandon();
             return Ok(None);
         }
-        let durable = durable?.map(Ticket);
-        let mut last = None;
-        let is_durable = |write: &mut Submitted| Some(write.ticket) <= durable;
-        while let Some(write) = self.in_flight.pop_front_if(is_durable) {
+        let Some(reported) = durable? else {
+            return Ok(None);
+        };
+        Ok(self.submissions.take_durable(reported, |write| {
             self.sync_latencies.push(now.since(write.at));
             self.space.note_written(write.bytes);
-            last = Some(write.number);
-        }
-        Ok(last)
+        }))
     }
 
     /// Whether files were removed that cannot be put back.
@@ -168,9 +150,9 @@ impl Directory {
 
     /// Passes jobs to the disk thread.
     pub fn submit(&mut self, jobs: Vec<Job>) -> Ticket {
-        self.submitted.0 += 1;
-        self.writer.submit(self.submitted.0, jobs);
-        self.submitted
+        let ticket = self.submissions.next_ticket();
+        self.writer.submit(ticket.0, jobs);
+        ticket
     }
 
     /// Passes new values of [`metadata`](Self::metadata) to the disk thread.
@@ -181,7 +163,7 @@ impl Directory {
 
     /// Whether all submitted jobs up to and including `ticket` are durable. `submit` returns the tickets.
     pub fn is_durable(&self, ticket: Ticket) -> bool {
-        self.writer.progress().durable >= ticket.0
+        ticket.is_covered_by(self.writer.progress().durable)
     }
 
     /// Passes the member's new entries, votes and snapshots to the disk thread.
@@ -205,7 +187,7 @@ impl Directory {
             self.logged_bytes += bytes;
             self.space.note_queued(bytes);
             let ticket = self.submit(jobs);
-            self.in_flight.push_back(Submitted { ticket, number: write.number, at: now, bytes });
+            self.submissions.add(RaftWrite { ticket, number: write.number, at: now, bytes });
         }
         let excess = allowed_excess(keys, self.is_low_on_space, self.snapshot_at.map(|at| now.since(at)));
         let budget = self.space.log_budget(keys);
@@ -237,7 +219,7 @@ impl Directory {
 
     /// The number of writes that are not durable yet.
     pub fn unsynced(&self) -> usize {
-        self.in_flight.len()
+        self.submissions.unsynced()
     }
 }
 

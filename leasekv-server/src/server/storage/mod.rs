@@ -5,6 +5,7 @@
 //! | [`identity`] | the IDs of the member and its cluster |
 //! | `history` | keeps the files that snapshots have replaced |
 //! | `guarded` | links the files into the history, and puts back those that are removed |
+//! | `submissions` | tells which writes a finished sync covers |
 //! | [`directory`] | stores and recovers the member's state |
 //! | [`disk_space`] | watches the free space on the disk |
 //! | [`replay`] | replays the stored log; names and skips entries that cannot be applied |
@@ -17,3 +18,4 @@ pub(crate) mod history;
 pub mod identity;
 pub(super) mod read_only;
 pub mod replay;
+pub(crate) mod submissions;

@@ -1,16 +1,18 @@
-//! Stands in for a member's data directory. It only collects what is to be stored. The simulation passes that to the
-//! machine's [`Disk`](leasekv::machine::disk::Disk), whose typed writes the checks of Raft need.
+//! Stands in for a member's files and their thread. It collects what is to be stored. The simulation passes that to the
+//! machine's [`Disk`](leasekv::machine::disk::Disk), whose typed writes the checks of Raft need. As in a real directory,
+//! [`Submissions`] decides what a sync has made durable.
 
+use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 
 use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Recovered};
 use crate::server::config::safeguards::Retention;
-use crate::server::storage::directory::Ticket;
 use crate::server::storage::disk_space::DiskSpace;
 use crate::server::storage::identity::Identity;
 use crate::server::storage::replay::marker::Marker;
+use crate::server::storage::submissions::{RaftWrite, Submissions, Ticket};
 use leasekv::consensus::Time;
 use leasekv::disk::Failure;
 use leasekv::machine::disk::DiskOp;
@@ -25,12 +27,13 @@ pub struct Directory {
     pub(crate) is_low_on_space: bool,
     /// What the simulation has yet to pass to the disk.
     pub(in crate::simulation) queued: Vec<DiskOp<Batch>>,
-    /// How often metadata was submitted, and how often it has become durable.
-    submitted: Ticket,
-    durable: Ticket,
-    /// The number of the newest durable write of Raft, until the member has heard of it.
-    durable_write: Option<u64>,
-    unsynced: usize,
+    submissions: Submissions,
+    /// The tickets of the writes and the metadata that the disk has yet to sync, in order.
+    tickets: VecDeque<Ticket>,
+    /// What the disk's thread would report: the last ticket that is durable.
+    reported: u64,
+    /// Whether that has changed since the member has last asked.
+    has_news: bool,
 }
 
 impl Directory {
@@ -42,10 +45,10 @@ impl Directory {
             space: DiskSpace::endless(),
             is_low_on_space: false,
             queued: Vec::new(),
-            submitted: Ticket(0),
-            durable: Ticket(0),
-            durable_write: None,
-            unsynced: 0,
+            submissions: Submissions::default(),
+            tickets: VecDeque::new(),
+            reported: 0,
+            has_news: false,
         }
     }
 
@@ -59,34 +62,39 @@ impl Directory {
         Err("a simulated server has no files".to_owned())
     }
 
-    pub(crate) fn store(&mut self, member: &mut Member, _: Time) {
+    fn submit(&mut self, op: DiskOp<Batch>) -> Ticket {
+        let ticket = self.submissions.next_ticket();
+        self.queued.push(op);
+        self.tickets.push_back(ticket);
+        ticket
+    }
+
+    pub(crate) fn store(&mut self, member: &mut Member, now: Time) {
         if let Some(write) = member.take_write() {
-            let commit = codec::write_index(member.consensus().log().commit_index());
-            self.queued.extend([DiskOp::RaiseFormat(member.disk_format()), DiskOp::Write(write, commit)]);
-            self.unsynced += 1;
+            let (number, commit) = (write.number, codec::write_index(member.consensus().log().commit_index()));
+            self.queued.push(DiskOp::RaiseFormat(member.disk_format()));
+            let ticket = self.submit(DiskOp::Write(write, commit));
+            self.submissions.add(RaftWrite { ticket, number, at: now, bytes: 0 });
         }
     }
 
     pub(crate) fn store_metadata(&mut self, values: Metadata) -> Ticket {
-        self.queued.push(DiskOp::Metadata(values));
-        self.submitted.0 += 1;
-        self.submitted
+        self.submit(DiskOp::Metadata(values))
     }
 
     pub(in crate::simulation) fn note_synced(&mut self, op: &DiskOp<Batch>) {
-        match op {
-            DiskOp::Write(write, _) => (self.durable_write, self.unsynced) = (Some(write.number), self.unsynced - 1),
-            DiskOp::Metadata(_) => self.durable.0 += 1,
-            DiskOp::Snapshot(_) | DiskOp::RaiseFormat(_) => {}
+        if matches!(op, DiskOp::Write(..) | DiskOp::Metadata(_)) {
+            (self.reported, self.has_news) = (self.tickets.pop_front().expect("it was submitted").0, true);
         }
     }
 
-    pub(crate) fn durable(&mut self, _: Time) -> Result<Option<u64>, Failure> {
-        Ok(self.durable_write.take())
+    pub(crate) fn durable(&mut self, now: Time) -> Result<Option<u64>, Failure> {
+        let note = |write: &RaftWrite| self.sync_latencies.push(now.since(write.at));
+        Ok(std::mem::take(&mut self.has_news).then(|| self.submissions.take_durable(self.reported, note)).flatten())
     }
 
     pub(crate) fn is_durable(&self, ticket: Ticket) -> bool {
-        ticket <= self.durable
+        ticket.is_covered_by(self.reported)
     }
 
     pub(crate) fn stored_bytes(&self) -> usize {
@@ -102,6 +110,6 @@ impl Directory {
     }
 
     pub(crate) fn unsynced(&self) -> usize {
-        self.unsynced
+        self.submissions.unsynced()
     }
 }
