@@ -11,6 +11,7 @@ use super::clients::connection::{ConnectionId, Connections};
 use super::clients::scripts;
 use super::coverage::{Case, Coverage, LogReader};
 use super::event::Event;
+use super::limits::{Limits, pick_limits};
 use super::machine::Machine;
 use super::service::Disturbance;
 use super::system::network::{CLIENT_HOST, LARGE_BUFFER_BYTES, address};
@@ -59,8 +60,7 @@ pub(crate) struct Cluster {
     pub(crate) options: Options,
     /// The work between two readings of a server's stopwatch.
     pub(crate) tick: Duration,
-    /// A lower limit for the buffers of links. With it, single messages are lost.
-    pub(crate) link_bytes: Option<usize>,
+    pub(crate) limits: Limits,
     /// The total bytes of snapshot data that members have sent.
     pub(crate) snapshot_bytes: usize,
     /// The entries that were sent to each member.
@@ -81,18 +81,8 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(plan: &Plan, has_large: bool, mut rng: Xoshiro256PlusPlus) -> Cluster {
-        let log_bytes = match has_large {
-            _ if plan.keeps_log => usize::MAX,
-            true => rng.random_range(1 << 20..4 << 20),
-            false => rng.random_range(500..20_000),
-        };
-        let mut options = Options { log_bytes, ..Options::default() };
-        options.consensus.limits.max_append_bytes = rng.random_range(200..5_000);
+        let (mut options, limits) = pick_limits(plan, has_large, &mut rng);
         options.consensus.mistake = plan.mistake;
-        if plan.has_scripts && rng.random_bool(0.8) {
-            options.entry_bytes = rng.random_range(64..300);
-            options.max_full_in_flight = rng.random_range(2..=8);
-        }
         if let Some(lease) = plan.lease {
             options.consensus.timing.lease = lease;
             options.shortest_lease = lease;
@@ -103,7 +93,6 @@ impl Cluster {
             system.network.buffer_bytes = [4 << 10, 32 << 10, LARGE_BUFFER_BYTES][rng.random_range(0..3)];
             system.network.split_probability = [0.0, 0.01, 0.1][rng.random_range(0..3)];
         }
-        let loses_messages = plan.has_faults && !plan.has_connection_faults && !has_large && rng.random_bool(0.3);
         system::with(|present| *present = system);
         Cluster {
             now: Duration::ZERO,
@@ -124,7 +113,7 @@ impl Cluster {
             },
             options,
             tick,
-            link_bytes: loses_messages.then_some(50_000),
+            limits,
             snapshot_bytes: 0,
             traffic: BTreeMap::new(),
             partition_id: 0,
@@ -153,6 +142,7 @@ impl Cluster {
         if self.plan.has_scripts {
             (settings.max_memory, settings.max_outcome_bytes) = (Some(scripts::MAX_MEMORY), scripts::OUTCOME_BYTES);
         }
+        settings.max_buffer_bytes = self.limits.buffer_bytes.unwrap_or(settings.max_buffer_bytes);
         settings
     }
 
@@ -249,6 +239,7 @@ impl Cluster {
             Event::Disqualify { index, life } if self.machines[index].life == life => {
                 self.crash_for(index, SECOND / 20)
             }
+            Event::Drift => self.drift(),
             Event::SpeedUp => self.speed_up(),
             Event::Watch => self.watch(),
             _ => {}

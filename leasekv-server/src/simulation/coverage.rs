@@ -26,15 +26,14 @@ pub(crate) enum Case {
     RestoredBetweenParts,
     CrashBetweenParts,
     ResignationBetweenParts,
-    // The cases from here on need faults of connections.
     Stall,
     Reset,
     /// A handshake has arrived after that of a later connection.
     OvertakenHandshake,
     SlowWrites,
-    // These need standalone clients.
     WriteAcrossFailover,
     ClosedBySnapshot,
+    ClosedByBuffers,
     /// The keys of twins were compared.
     TwinsCompared,
     /// The same, after they had left during a blocking request.
@@ -58,6 +57,11 @@ pub(crate) enum Case {
     LifetimeAfterDowntime,
 }
 
+impl Case {
+    /// New cases go before this one.
+    const LAST: Case = Case::LifetimeAfterDowntime;
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Coverage(BTreeMap<Case, u64>);
 
@@ -72,22 +76,9 @@ impl Coverage {
         }
     }
 
-    pub(crate) fn has(&self, case: Case) -> bool {
-        self.0.contains_key(&case)
-    }
-
-    /// Whether the runs have met all cases of scripts, and those of connections if they had such faults.
-    pub(crate) fn is_complete(&self, has_connection_faults: bool) -> bool {
-        let last = match has_connection_faults {
-            true => Case::SlowWrites,
-            false => Case::ResignationBetweenParts,
-        };
-        self.0.range(..=last).count() == last as usize + 1
-    }
-
-    pub(crate) fn assert_complete(&self, has_connection_faults: bool) {
-        println!("{self:?}");
-        assert!(self.is_complete(has_connection_faults), "a case is missing from {self:?}");
+    /// Whether the runs have met every case.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.0.len() == Case::LAST as usize + 1
     }
 }
 

@@ -1,20 +1,18 @@
 //! Runs with lasting faults, in which requests must [end in time](super::service), also during the faults.
 
-use std::env;
 use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
+use super::SECOND;
 use super::clients::connection::{Manner, Owner, Port, request};
-use super::coverage::{Case, Coverage};
 use super::event::Event;
 use super::link_faults;
 use super::service::RECONNECT_TIME;
 use super::system::network::Speed;
 use super::system::with_network;
-use super::world::{Plan, World};
-use super::{SECOND, assert_no_violations, members_from_env, seeds_from_env};
+use super::world::World;
 
 const FAULTS: usize = 6;
 /// The durations of a sync. No lease outlasts the last two.
@@ -121,56 +119,4 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
     world.wait_for("a reply to each client", 8 * SECOND, |it| {
         it.clients.all.iter().all(|client| client.served_at > it.cluster.now - SECOND * 3 / 2)
     })
-}
-
-pub(super) fn plan(members: usize) -> Plan {
-    let plan = Plan {
-        members,
-        has_deadlines: true,
-        has_standalone: true,
-        has_faults: false,
-        has_changes: true,
-        ..Plan::default()
-    };
-    Plan { has_caches: true, ticks_us: &[10, 1_000, 5_000], ..plan }
-}
-
-/// Plays the seeds up to `count`, with one, three and five members, and further ones until each case has occurred.
-fn play_mix(count: u64) {
-    let mut coverage = Coverage::default();
-    for (tenths, members) in [(0..2, 1), (2..8, 3), (8..10, 5)] {
-        coverage.add(&assert_no_violations(count * tenths.start / 10..count * tenths.end / 10, &plan(members)));
-    }
-    let cases = [
-        Case::DeadlineWithoutLease,
-        Case::DeadlineWithoutMember,
-        Case::CleanStop,
-        Case::ClosedBySnapshot,
-        Case::TwinsCompared,
-        Case::TwinsLeftBlocked,
-    ];
-    // A clean stop is so rare that a few dozen runs may have none.
-    for seed in count..count + 200 {
-        if cases.into_iter().all(|case| coverage.has(case)) {
-            break;
-        }
-        coverage.add(&assert_no_violations(seed..seed + 1, &plan(3)));
-    }
-    println!("{coverage:?}");
-    assert!(cases.into_iter().all(|case| coverage.has(case)));
-}
-
-#[test]
-fn requests_end_in_time_during_faults() {
-    play_mix(30);
-}
-
-/// Plays 10,000 runs, or `COUNT=N`. To choose others, set `SEEDS=A..B` and `MEMBERS=N`.
-#[test]
-#[ignore = "slow: .ci/long simulation"]
-fn thousands_of_seeds_with_the_oracle_of_deadlines() {
-    match seeds_from_env() {
-        Some(seeds) => _ = assert_no_violations(seeds, &plan(members_from_env())),
-        None => play_mix(env::var("COUNT").map_or(10_000, |it| it.parse().expect("COUNT=N"))),
-    }
 }

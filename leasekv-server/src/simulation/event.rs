@@ -57,6 +57,8 @@ pub(crate) enum Event {
     Heal {
         partition_id: u64,
     },
+    /// A machine's monotonic clock gets another rate within the bound.
+    Drift,
     /// A machine's monotonic clock gets its usual rate again.
     CorrectRate {
         index: usize,

@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use rand::RngExt;
+use rand::rngs::Xoshiro256PlusPlus;
 
 use super::cluster::{Cluster, MAX_MACHINES, id};
 use super::coverage::Case;
 use super::event::Event;
-use super::link_faults;
+use super::link_faults::{self, LinkFault};
 use super::operators::Operators;
 use super::service::RECONNECT_TIME;
 use super::system::network::Speed;
 use super::system::with_network;
+use super::world::Plan;
+use super::{pick, pick_some};
 use leasekv::consensus::Change;
 use leasekv::machine::disk::DiskFaults;
 
@@ -114,24 +117,83 @@ impl Cluster {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Crash,
+    PowerCut,
+    Partition,
+    Freeze,
+    SlowDisk,
+    WrongRate,
+    WrongTimeOfDay,
+    FailingDisk,
+    Backup,
+    LostData,
+    Stop,
+    Handover,
+    Link(LinkFault),
+}
+
+/// The random faults of a run.
+#[derive(Debug)]
+pub(super) struct Faults {
+    /// Those that take part, each as often as its weight.
+    kinds: Vec<Fault>,
+    /// The longest that one lasts, and the longest pause between two.
+    longest_ms: u64,
+    longest_pause_ms: u64,
+}
+
+impl Faults {
+    pub(super) fn new(plan: &Plan, rng: &mut Xoshiro256PlusPlus) -> Faults {
+        let mut groups: Vec<&[Fault]> = vec![
+            &[Fault::Crash; 4],
+            &[Fault::PowerCut; 2],
+            &[Fault::Partition; 3],
+            &[Fault::Freeze; 2],
+            &[Fault::SlowDisk; 2],
+            &[Fault::WrongRate, Fault::WrongTimeOfDay],
+            &[Fault::FailingDisk; 2],
+            &[Fault::Backup, Fault::Backup, Fault::LostData, Fault::LostData],
+            &[Fault::Stop; 2],
+            &[Fault::Handover; 2],
+        ];
+        if plan.has_connection_faults {
+            groups.extend::<[&[Fault]; 4]>([
+                &[Fault::Link(LinkFault::Slow); 4],
+                &[Fault::Link(LinkFault::Stall); 3],
+                &[Fault::Link(LinkFault::LateHandshake); 2],
+                &[Fault::Link(LinkFault::Reset); 6],
+            ]);
+        }
+        let longest_pause_ms = if plan.is_short { 600 } else { 1_500 };
+        match plan.is_varied {
+            true => Faults {
+                kinds: pick_some(&groups, rng).concat(),
+                longest_ms: pick(&[longest_pause_ms, 1_500], rng),
+                longest_pause_ms,
+            },
+            false => Faults { kinds: groups.concat(), longest_ms: longest_pause_ms, longest_pause_ms },
+        }
+    }
+}
+
 /// Causes a random fault, and schedules the next one.
-pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
+pub(super) fn inject_fault(cluster: &mut Cluster, faults: &Faults, operators: &mut Operators) {
     let index = match cluster.rng.random_bool(0.5) {
         true => cluster.leader(),
         false => cluster.any_machine(),
     };
-    let longest_ms = if cluster.plan.is_short { 600 } else { 1_500 };
-    let for_a_while = Duration::from_millis(cluster.rng.random_range(1..longest_ms));
-    let kinds = if cluster.plan.has_connection_faults { 20 } else { 11 };
-    match cluster.rng.random_range(0..kinds) {
-        0 | 1 => cluster.crash_for(index, for_a_while),
-        2 => {
+    let for_a_while = Duration::from_millis(cluster.rng.random_range(1..faults.longest_ms));
+    match pick(&faults.kinds, &mut cluster.rng) {
+        Fault::Crash => cluster.crash_for(index, for_a_while),
+        Fault::PowerCut => {
             cluster.log(|| "all lose power".to_owned());
             for index in 0..cluster.machines.len() {
                 cluster.crash_for(index, for_a_while);
             }
         }
-        3 => {
+        Fault::Partition => {
             cluster.partition_id = cluster.next_number();
             let partition_id = cluster.partition_id;
             cluster.heal();
@@ -148,10 +210,8 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
                 cluster.break_connections(index);
             }
         }
-        4 => {
-            cluster.freeze(index, for_a_while);
-        }
-        5 => {
+        Fault::Freeze => cluster.freeze(index, for_a_while),
+        Fault::SlowDisk => {
             let sync = Duration::from_micros(SYNC_TIMES_US[cluster.rng.random_range(0..SYNC_TIMES_US.len())]);
             let disks = match cluster.rng.random_bool(0.3) {
                 true => 0..cluster.machines.len(),
@@ -162,22 +222,22 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
                 cluster.set_sync(index, sync);
             }
         }
-        6 if cluster.rng.random() => {
+        Fault::WrongRate => {
             let (follower, permille) = (cluster.any_machine(), [917, 1_083, 1_083][cluster.rng.random_range(0..3)]);
             cluster.slew_clock(follower, permille, for_a_while);
         }
-        6 => {
+        Fault::WrongTimeOfDay => {
             let Cluster { machines, rng, .. } = cluster;
             machines[index].skew_wall_clock(rng);
             let ahead_ms = cluster.machines[index].host.wall_clock.ahead_ms;
             cluster.log(|| format!("{index}'s time of day is {ahead_ms} ms ahead"));
         }
-        7 => {
+        Fault::FailingDisk => {
             let share = cluster.rng.random_range(0.0..0.1);
             cluster.log(|| format!("{index}'s disk fails in {share:.3} of its syncs"));
             cluster.machines[index].disk.set_faults(DiskFaults { fail: share, full: share, ..DiskFaults::default() });
         }
-        8 => {
+        Fault::Backup => {
             // Crash the member and back up its directory. A later fault may restore this backup, which is stale by
             // then.
             cluster.crash_for(index, for_a_while);
@@ -186,11 +246,16 @@ pub(super) fn inject_fault(cluster: &mut Cluster, operators: &mut Operators) {
             node.backup = Some((node.disk.copy(rng), node.metadata.clone()));
             cluster.log(|| format!("somebody copies {index}'s directory"));
         }
-        9 => replace_directory(cluster, operators, index, for_a_while),
-        10 => cluster.stop(index, Some(for_a_while)),
-        _ => link_faults::inject_fault(cluster, index),
+        Fault::LostData => replace_directory(cluster, operators, index, for_a_while),
+        Fault::Stop => cluster.stop(index, Some(for_a_while)),
+        Fault::Handover => {
+            cluster.log(|| format!("{index} is asked to hand over"));
+            cluster.disturb(Duration::ZERO);
+            cluster.with_node(index, |node| node.member.begin_transfer(None));
+        }
+        Fault::Link(fault) => link_faults::inject_fault(cluster, index, fault),
     }
-    let next = Duration::from_millis(cluster.rng.random_range(50..longest_ms));
+    let next = Duration::from_millis(cluster.rng.random_range(50..faults.longest_pause_ms));
     cluster.schedule(next, Event::Fault);
 }
 

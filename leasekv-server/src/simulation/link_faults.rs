@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
+use super::SECOND;
 use super::clients::connection::request;
 use super::clients::direct::quiet_world;
 use super::cluster::{Cluster, id};
@@ -13,24 +14,30 @@ use super::scenarios::calm_world_of;
 use super::system::network::Speed;
 use super::system::with_network;
 use super::world::{Plan, World};
-use super::{SECOND, assert_no_violations};
 use leasekv::consensus::Term;
 use leasekv::id::Id;
 
 /// The manual's time within which a connection that passes no bytes is replaced.
 const STALL_TIME: Duration = Duration::from_secs(3);
 
-/// Causes a random fault on some of the connections from and to the machine `index`.
-pub(super) fn inject_fault(cluster: &mut Cluster, index: usize) {
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LinkFault {
+    Slow,
+    Stall,
+    LateHandshake,
+    Reset,
+}
+
+/// Causes a fault on some of the connections from and to the machine `index`.
+pub(super) fn inject_fault(cluster: &mut Cluster, index: usize, fault: LinkFault) {
     let others = (0..cluster.machines.len()).filter(|it| *it != index && !cluster.machines[*it].is_off);
     let mut ways: Vec<_> = others.flat_map(|it| [(index, it), (it, index)]).collect();
     if cluster.rng.random_bool(0.6) {
         ways = Vec::from_iter(ways.choose(&mut cluster.rng).copied());
     }
-    let kind = cluster.rng.random_range(0..7);
     for (from, to) in ways {
-        match kind {
-            0 | 1 => {
+        match fault {
+            LinkFault::Slow => {
                 let speed = Speed {
                     bytes_a_second: 5_000 << cluster.rng.random_range(0..8),
                     latency: Duration::from_millis(1 << cluster.rng.random_range(0..8)),
@@ -39,12 +46,12 @@ pub(super) fn inject_fault(cluster: &mut Cluster, index: usize) {
                 cluster.disturb(Duration::ZERO);
                 with_network(|network| network.speeds.insert((from, to), speed));
             }
-            2 => stall(cluster, from, to),
-            3 => {
+            LinkFault::Stall => stall(cluster, from, to),
+            LinkFault::LateHandshake => {
                 let delay = Duration::from_millis(cluster.rng.random_range(100..5_000));
                 delay_handshake(cluster, from, to, delay);
             }
-            _ => reset(cluster, from, to),
+            LinkFault::Reset => reset(cluster, from, to),
         }
     }
 }
@@ -178,12 +185,6 @@ fn assert_writes_within(world: &mut World, limit: Duration) {
     let since = world.cluster.now;
     let waited = world.wait_for("a write", limit, |it| it.clients.written_at > since + SECOND / 100);
     assert_eq!(waited, Ok(()));
-}
-
-#[test]
-fn clients_get_what_was_promised_whatever_happens_to_connections() {
-    assert_no_violations(0..8, &plan(3));
-    assert_no_violations(0..2, &plan(5));
 }
 
 #[test]

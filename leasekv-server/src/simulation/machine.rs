@@ -19,7 +19,7 @@ use leasekv::machine::clock::{Clock, TRUE_RATE_PPB, TimeOfDay};
 use leasekv::machine::disk::{Disk, DiskFaults, DiskOp, OldCopy};
 
 /// The maximum error of a clock's rate, in parts per billion.
-const DRIFT_PPB: u64 = 900_000;
+pub(super) const DRIFT_PPB: u64 = 900_000;
 
 pub(crate) struct Machine {
     pub(crate) host: Host,

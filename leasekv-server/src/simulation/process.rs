@@ -201,7 +201,7 @@ impl Cluster {
         let (node, _, settings, ports) = *starting;
         let (server, _) = enter(machine.host, || Server::new(settings, ports, process.signals.clone(), None, node));
         let server = server.expect("the ports are free");
-        if let Some(bytes) = self.link_bytes {
+        if let Some(bytes) = self.limits.link_bytes {
             lock(&server.links).max_waiting_bytes = bytes;
         }
         process.stage = Stage::Serving(Box::new(server), Phase::FIRST);

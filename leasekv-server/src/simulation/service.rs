@@ -34,9 +34,8 @@ pub(crate) const MAX_OUTAGE_SYNCS: u32 = 12;
 pub(crate) const USUAL_SYNC: Duration = Duration::from_millis(1);
 /// How long a member's links may take to open after its start, or after a cut.
 pub(crate) const RECONNECT_TIME: Duration = Duration::from_secs(2);
-/// The manual's times after which a member closes its standalone connections: without a leader, and without a commit.
+/// The manual's time after which a member without a leader closes its standalone connections.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a server that was asked to stop goes on at most.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a member's clock and its steps may take off a timeout.
@@ -60,6 +59,8 @@ pub(crate) enum Cause {
     LeaderChange,
     /// The client has a cache, and a fault may have cut the member off.
     CutOff,
+    /// The clients' requests exceed `--max-buffers`, and this client has sent many of them.
+    Buffers,
     /// At the standalone port, as are the following: the connection began before the switch to log version 5.
     OldVersion,
     Snapshot,
@@ -268,8 +269,9 @@ impl Cluster {
             duty.applied = (member.stats().applied, now);
         }
         let has_lasted = |since: Duration, timeout| now + SLACK >= since + timeout;
-        if has_lasted(duty.owed_at, LEADERLESS_TIMEOUT)
-            && (has_lasted(duty.led_at, LEADERLESS_TIMEOUT) || has_lasted(duty.applied.1, COMMIT_TIMEOUT))
+        let commit_timeout = self.options.commit_timeout;
+        if has_lasted(duty.owed_at, LEADERLESS_TIMEOUT.min(commit_timeout))
+            && (has_lasted(duty.led_at, LEADERLESS_TIMEOUT) || has_lasted(duty.applied.1, commit_timeout))
         {
             duty.outage_at = Some(now);
         }
@@ -283,6 +285,7 @@ impl Cluster {
             self.connections[number].cause = cause;
             match cause {
                 Some(Cause::Snapshot) => self.coverage.count(Case::ClosedBySnapshot),
+                Some(Cause::Buffers) => self.coverage.count(Case::ClosedByBuffers),
                 Some(_) => {}
                 None => self.blame(number, "a connection is closed without a cause".to_owned()),
             }
@@ -306,6 +309,7 @@ impl Cluster {
             (Cause::End, self.is_removed(id(connection.member))),
             (Cause::Snapshot, is_standalone && has_seen(machine.duty.snapshot_at) && connection.needs_each_entry()),
             (Cause::Outage, is_standalone && has_seen(machine.duty.outage_at)),
+            (Cause::Buffers, self.limits.buffer_bytes.is_some_and(|limit| connection.may_exceed(limit))),
             (Cause::Stop, process.is_stopping()),
             (Cause::OldVersion, is_standalone && connection.is_early),
             (Cause::LeaderChange, !is_standalone && may_lose_leader),

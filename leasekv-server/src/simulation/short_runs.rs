@@ -1,20 +1,21 @@
-//! Short runs with dense faults of all kinds, those of connections included, and with scripts. Few requests are sent
+//! Short runs with dense faults, those of connections included. Few requests are sent
 //! while nothing happens, so a run takes a fraction of the processor time of the others.
 //!
 //! After the faults, each run checks that the cluster recovers in time, and that it tolerates slow links and a reset.
 
-use std::env;
 use std::time::Duration;
 
 use rand::RngExt;
 
+use super::SECOND;
 use super::cluster::id;
-use super::coverage::{Case, Coverage};
+use super::coverage::Case;
 use super::link_faults::{check_reset, check_slow_links, is_whole};
+use super::machine::Machine;
 use super::operators::stop_forgotten_members;
 use super::system::with_network;
-use super::world::{Plan, World};
-use super::{SECOND, assert_no_violations, members_from_env, seeds_from_env};
+use super::world::World;
+use crate::member::Member;
 
 const FAULTS_END: Duration = Duration::from_secs(4);
 /// The longest pause of a client while there are faults, and after the recovery.
@@ -43,7 +44,8 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
     world.wait_for("the end of the changes", REPAIR_TIME, |it| it.operators.is_done(&it.cluster))?;
     world.finish_changes()?;
     world.wait_for("working links between all members", REPAIR_TIME, |it| {
-        is_whole(&it.cluster) && !with_network(|network| network.has_handshakes())
+        let is_handing_over = it.cluster.machines.iter().filter_map(Machine::member).any(Member::is_handing_over);
+        is_whole(&it.cluster) && !is_handing_over && !with_network(|network| network.has_handshakes())
     })?;
     if with_network(|network| network.has_overtaken_handshake) {
         world.cluster.coverage.count(Case::OvertakenHandshake);
@@ -54,6 +56,8 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
     let follower = sound[world.cluster.rng.random_range(0..sound.len())];
     if follower != leader && world.cluster.members().is_voter(id(leader)) {
         match world.cluster.rng.random_range(0..3) {
+            // The burst needs the usual buffers.
+            0 if world.cluster.limits.link_bytes.or(world.cluster.limits.buffer_bytes).is_some() => {}
             0 => check_slow_links(world, if any { 50_000 } else { 150_000 })?,
             1 => check_reset(world, follower, leader)?,
             _ => check_reset(world, leader, follower)?,
@@ -67,43 +71,4 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
         let since = FAULTS_END.max(it.cluster.now - SECOND * 3 / 2);
         it.clients.all.iter().all(|client| client.served_at > since)
     })
-}
-
-pub(super) fn plan(members: usize, has_changes: bool) -> Plan {
-    Plan {
-        members,
-        has_changes,
-        has_scripts: true,
-        has_connection_faults: true,
-        is_short: true,
-        ticks_us: &[10, 100, 1_000],
-        ..Plan::default()
-    }
-}
-
-/// Plays the seeds up to `count`: half with three members, the others with five, with changes of members, or both.
-fn play_mix(count: u64) -> Coverage {
-    let mut coverage = Coverage::default();
-    for (tenths, members, has_changes) in [(0..5, 3, false), (5..7, 5, false), (7..9, 3, true), (9..10, 5, true)] {
-        let seeds = count * tenths.start / 10..count * tenths.end / 10;
-        coverage.add(&assert_no_violations(seeds, &plan(members, has_changes)));
-    }
-    coverage
-}
-
-#[test]
-fn scripts_and_links_keep_their_guarantees_under_dense_faults() {
-    play_mix(100).assert_complete(true);
-}
-
-/// Plays 10,000 short runs, or `COUNT=N`. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
-#[test]
-#[ignore = "slow: .ci/long simulation"]
-fn thousands_of_seeds_with_dense_faults() {
-    if let Some(seeds) = seeds_from_env() {
-        let plan = plan(members_from_env(), env::var("CHANGES").is_ok());
-        return println!("{:?}", assert_no_violations(seeds, &plan));
-    }
-    let count = env::var("COUNT").map_or(10_000, |it| it.parse().expect("COUNT=N"));
-    play_mix(count).assert_complete(true);
 }

@@ -12,12 +12,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use rand::RngExt;
+
 use super::cluster::{Cluster, id};
 use super::event::Event;
-use super::machine::Machine;
+use super::machine::{DRIFT_PPB, Machine};
+use super::process::Process;
 use crate::member::Member;
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use leasekv::consensus::{Index, LogId, RoleName, Term};
+use leasekv::machine::clock::TRUE_RATE_PPB;
 
 /// What the rounding of clocks to milliseconds may add to a lifetime or take off it, at its start and at each election.
 const ROUNDING: Duration = Duration::from_millis(3);
@@ -133,6 +137,21 @@ impl Cluster {
             self.log(|| format!("{index}'s clock runs at {permille} ‰ for {duration:?}"));
             self.schedule(duration, Event::CorrectRate { index });
         }
+    }
+
+    /// Gives a machine's clock another rate within the bound, often an extreme one. This is no fault.
+    pub(crate) fn drift(&mut self) {
+        let index = self.any_machine();
+        let rate_ppb = TRUE_RATE_PPB - DRIFT_PPB + DRIFT_PPB * self.rng.random_range(0..=2);
+        let machine = &mut self.machines[index];
+        // A busy process has read its clock ahead of the simulation.
+        if machine.timekeeping.usual_rate_ppb.is_none()
+            && machine.process.as_ref().is_none_or(Process::is_between_turns)
+        {
+            machine.set_rate(self.now, rate_ppb);
+        }
+        let pause = Duration::from_millis(self.rng.random_range(1..1_000));
+        self.schedule(pause, Event::Drift);
     }
 
     pub(crate) fn correct_rate(&mut self, index: usize) {

@@ -5,22 +5,23 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+use super::SECOND;
+use super::clients::Clients;
 use super::clients::caches::{CACHES, Cache};
 use super::clients::connection::{ConnectionId, Owner};
 use super::clients::probes::Probes;
 use super::clients::twins::Twins;
-use super::clients::{CLIENTS, Clients};
 use super::cluster::{Cluster, id};
 use super::event::Event;
+use super::faults::{self, Faults};
 use super::machine::Machine;
 use super::operators::{OPERATORS, Operators, outlives_removal};
-use super::{SECOND, faults};
 use crate::member::forwarding;
 use crate::server::process::links::REFUSED_BACKOFF;
 use leasekv::consensus::mistakes::Mistake;
 
 /// The settings of a run.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     pub(crate) members: usize,
     pub(crate) mistake: Option<Mistake>,
@@ -44,6 +45,10 @@ pub(crate) struct Plan {
     pub(crate) has_standalone: bool,
     /// Whether there are clients with [`caches`](super::clients::caches). Without `has_standalone`, there are no others.
     pub(crate) has_caches: bool,
+    /// Whether the seed also picks small [`limits`](super::limits), the clients' habits, and which faults take part.
+    pub(crate) is_varied: bool,
+    /// Whether there is only one client, which sends one request at a time.
+    pub(crate) is_quiet: bool,
     /// Whether this is one of the [`short_runs`](super::short_runs).
     pub(crate) is_short: bool,
     /// Whether this is a run with [`deadlines`](super::deadlines).
@@ -71,6 +76,8 @@ impl Default for Plan {
             has_connection_faults: false,
             has_standalone: false,
             has_caches: false,
+            is_varied: false,
+            is_quiet: false,
             is_short: false,
             has_deadlines: false,
             ticks_us: &[10, 30],
@@ -85,6 +92,7 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) operators: Operators,
     pub(crate) probes: Probes,
+    faults: Faults,
     twins: Twins,
     caches: [Cache; CACHES],
 }
@@ -93,12 +101,15 @@ impl World {
     pub(crate) fn new(seed: u64, plan: &Plan) -> World {
         forwarding::MISTAKE.set(plan.forwarding_mistake);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let has_large = rng.random_bool(0.04) && !plan.has_scripts && !plan.has_deadlines;
+        let has_large = rng.random_bool(0.04) && !plan.has_scripts && !plan.has_deadlines && !plan.is_short;
         let mut cluster = Cluster::new(plan, has_large, rng);
+        let (clients, faults) = (Clients::new(plan, has_large, &mut cluster.rng), Faults::new(plan, &mut cluster.rng));
+        cluster
+            .log(|| format!("{plan:?}\n{:?}\n{:?}\n{:?}\n{faults:?}", cluster.options, cluster.limits, clients.habits));
         for index in 0..plan.members {
             cluster.schedule(Duration::ZERO, Event::Start { index, life: 0 });
         }
-        for client in 0..CLIENTS {
+        for client in 0..clients.all.len() {
             let begins = Duration::from_millis(cluster.rng.random_range(0..50));
             cluster.schedule(begins, Event::ClientTurn { client });
         }
@@ -106,7 +117,10 @@ impl World {
         for number in (0..CACHES).filter(|_| plan.has_caches) {
             cluster.schedule(Duration::from_millis(300), Event::CacheTurn { number });
         }
-        if plan.has_standalone {
+        if plan.is_varied {
+            cluster.schedule(Duration::ZERO, Event::Drift);
+        }
+        if plan.has_standalone && !plan.is_quiet {
             cluster.schedule(Duration::from_millis(500), Event::Twins { number: 0 });
         }
         if plan.has_faults {
@@ -119,9 +133,10 @@ impl World {
             }
         }
         World {
-            probes: if plan.has_faults || plan.has_deadlines { Probes::start(&mut cluster) } else { Probes::default() },
+            probes: if plan.is_varied && !plan.is_quiet { Probes::start(&mut cluster) } else { Probes::default() },
             cluster,
-            clients: Clients::new(plan, has_large),
+            clients,
+            faults,
             operators: Operators::default(),
             twins: Twins::default(),
             caches: Default::default(),
@@ -151,7 +166,7 @@ impl World {
                 Event::OperatorTurn { operator } => self.operators.operate(cluster, operator),
                 Event::Fault | Event::Interruption { .. } if cluster.is_calm => {}
                 Event::Interruption { index } => faults::interrupt_outcome(cluster, index),
-                Event::Fault => faults::inject_fault(cluster, &mut self.operators),
+                Event::Fault => faults::inject_fault(cluster, &self.faults, &mut self.operators),
                 _ => cluster.handle_event(event),
             }
         }

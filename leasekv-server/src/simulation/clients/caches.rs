@@ -3,7 +3,6 @@
 //! Whenever all that its member has sent has reached such a client, its cache must agree with that member's keys.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::env;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -11,12 +10,12 @@ use rand::seq::IndexedRandom;
 
 use super::connection::{ConnectionId, Manner, Owner, Port, Request, is_invalidation, is_refusal, request, words};
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::simulation::SECOND;
 use crate::simulation::cluster::Cluster;
-use crate::simulation::coverage::{Case, Coverage};
+use crate::simulation::coverage::Case;
 use crate::simulation::event::Event;
 use crate::simulation::judge::read;
-use crate::simulation::world::{Plan, World};
-use crate::simulation::{SECOND, assert_no_violations, members_from_env, seeds_from_env};
+use crate::simulation::world::World;
 use leasekv::consensus::Term;
 
 pub(crate) const CACHES: usize = 3;
@@ -179,33 +178,4 @@ pub(crate) fn play(world: &mut World) -> Result<(), String> {
     world.cluster.end_faults();
     world.run_until(4 * SECOND);
     world.cluster.violation.take().map_or(Ok(()), Err)
-}
-
-pub(crate) fn plan(members: usize, has_changes: bool) -> Plan {
-    Plan { members, has_changes, has_caches: true, has_connection_faults: true, is_short: true, ..Plan::default() }
-}
-
-/// Plays the seeds up to `count`: most with three members, the others with five, or with changes of members.
-fn play_mix(count: u64) {
-    let mut coverage = Coverage::default();
-    for (tenths, plan) in [(0..8, plan(3, false)), (8..9, plan(5, false)), (9..10, plan(3, true))] {
-        coverage.add(&assert_no_violations(count * tenths.start / 10..count * tenths.end / 10, &plan));
-    }
-    println!("{coverage:?}");
-    assert!(coverage.has(Case::Cached) && coverage.has(Case::CachedAcrossFailover));
-}
-
-#[test]
-fn no_cache_keeps_an_overwritten_value() {
-    play_mix(20);
-}
-
-/// Plays 10,000 runs, or `COUNT=N`. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
-#[test]
-#[ignore = "slow: .ci/long simulation"]
-fn thousands_of_seeds_with_caches() {
-    match seeds_from_env() {
-        Some(seeds) => _ = assert_no_violations(seeds, &plan(members_from_env(), env::var("CHANGES").is_ok())),
-        None => play_mix(env::var("COUNT").map_or(10_000, |it| it.parse().expect("COUNT=N"))),
-    }
 }

@@ -124,6 +124,8 @@ pub(crate) struct Connection {
     pub(crate) has_left: bool,
     /// Whether a client asks the server to close it.
     pub(crate) is_to_be_closed: bool,
+    /// The bytes of the requests since it has last had all replies.
+    pipeline_bytes: usize,
     /// The pieces to send, each not before its time.
     unsent: VecDeque<(Duration, VecDeque<u8>)>,
     reads_at: Duration,
@@ -160,6 +162,15 @@ impl Connection {
 
     pub(crate) fn is_waiting(&self) -> bool {
         !self.unanswered.is_empty()
+    }
+
+    pub(crate) fn may_block(&self) -> bool {
+        self.unanswered.iter().any(|(awaited, _)| matches!(awaited, Awaited::Blocking(_)))
+    }
+
+    /// Whether it may be the largest user of buffers that exceed `limit`. Fewer than 16 connections share them.
+    pub(crate) fn may_exceed(&self, limit: usize) -> bool {
+        self.is_waiting() && self.pipeline_bytes > limit / 16
     }
 
     fn flush(&mut self, now: Duration) {
@@ -273,6 +284,7 @@ impl Cluster {
             has_tracked: false,
             has_left: false,
             is_to_be_closed: false,
+            pipeline_bytes: 0,
             unsent: VecDeque::new(),
             reads_at: Duration::ZERO,
             input: Vec::new(),
@@ -305,6 +317,7 @@ impl Cluster {
             connection.has_subscribed |= request[0].ends_with(b"SUBSCRIBE");
             connection.has_tracked |= request.get(1).is_some_and(|word| word == b"TRACKING");
         }
+        connection.pipeline_bytes = bytes.len() + if was_idle { 0 } else { connection.pipeline_bytes };
         let (member, port) = (connection.member, connection.port);
         self.log_traffic(|| {
             let names: Vec<_> = requests.iter().map(|it| String::from_utf8_lossy(&it[0])).collect();

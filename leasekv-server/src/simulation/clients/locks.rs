@@ -10,7 +10,6 @@ use super::{Client, PendingRequest, WriteOutcome};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::timekeeping::{Expiry, Lifetime};
 use crate::simulation::world::{Plan, World};
-use crate::simulation::{find_failures, seeds_from_env};
 
 /// The number of different locks.
 const LOCKS: u32 = 2;
@@ -197,33 +196,11 @@ pub(crate) fn check_fencing_order<'e>(list: &str, elements: impl Iterator<Item =
     Ok(())
 }
 
-fn plan() -> Plan {
-    Plan { has_locks: true, ..Plan::default() }
-}
-
-#[test]
-fn no_two_holders_of_a_lock_have_the_same_number() {
-    assert_eq!(find_failures(0..8, 3, &plan()), []);
-}
-
-#[test]
-#[ignore = "slow"]
-fn no_two_holders_of_a_lock_have_the_same_number_with_more_seeds() {
-    assert_eq!(find_failures(8..40, 3, &plan()), []);
-}
-
-/// Runs the lock simulation with 10,000 seeds. Set the environment variable `SEEDS=A..B` to choose other seeds.
-#[test]
-#[ignore = "slow: .ci/long simulation"]
-fn thousands_of_seeds() {
-    assert_eq!(find_failures(seeds_from_env().unwrap_or(0..10_000), 3, &plan()), []);
-}
-
 /// Checks that the simulation exercises fencing: clients must often try to write after they have lost their lock.
 #[test]
 fn writes_of_earlier_holders_are_refused() {
     let refused = |seed| {
-        let mut world = World::new(seed, &plan());
+        let mut world = World::new(seed, &Plan { has_locks: true, ..Plan::default() });
         world.run_until(Duration::from_secs(6));
         let pushed = world.clients.all.iter().flat_map(|client| &client.pushed);
         let refused = pushed.filter(|it| is_guarded(&it.list) && it.outcome == WriteOutcome::Fenced);

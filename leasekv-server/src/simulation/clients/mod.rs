@@ -4,6 +4,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | this one | the random clients, with their registers, lists and transactions |
+//! | `habits` | which of them take part in a run, and what they send |
 //! | `once_keys`, `locks`, `scripts`, `standalone` | their further requests, and the checks of those |
 //! | `twins` | compares pipelines with single requests |
 //! | `caches` | clients that cache values until they are invalidated |
@@ -15,6 +16,7 @@
 pub(super) mod caches;
 pub(super) mod connection;
 pub(super) mod direct;
+mod habits;
 pub(super) mod locks;
 pub(super) mod once_keys;
 pub(super) mod probes;
@@ -28,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
+use rand::rngs::Xoshiro256PlusPlus;
 
 use super::cluster::Cluster;
 use super::coverage::Case;
@@ -35,8 +38,10 @@ use super::event::Event;
 use super::short_runs::BUSY_PAUSE;
 use super::system::network::host_of;
 use super::world::Plan;
+use super::{SECOND, pick};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use connection::{Connection, ConnectionId, Manner, Owner, Port, Request, is_refusal, request};
+use habits::{Habits, Role, Work};
 use leasekv::consensus::Term;
 use leasekv::id::Id;
 use leasekv::linearizability::{Kind, Operation};
@@ -45,7 +50,10 @@ use once_keys::{KeyRead, OnceKey};
 use scripts::{Expected, Scripts};
 use standalone::Doings;
 
+/// The most clients of a run.
 pub(crate) const CLIENTS: usize = 6;
+/// A client that waits for this many replies sends no further pipeline.
+const MAX_HURRIED: usize = 20;
 
 /// The number of string keys that clients set and read, and also the number of lists that they append to.
 const KEYS: u32 = 3;
@@ -107,6 +115,7 @@ pub(crate) struct Client {
     /// Whether the client uses Redis's `READONLY` mode, in which followers serve reads. Such a client sends only reads,
     /// except at the very start of a run.
     pub(crate) is_readonly: bool,
+    port: Port,
     waiting: VecDeque<PendingRequest>,
     /// The requests of the pipeline that is being put together.
     pipeline: Vec<Request>,
@@ -126,11 +135,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(number: usize, is_readonly: bool) -> Client {
+    fn new(number: usize, role: Role) -> Client {
         Client {
             id: Id(0x100 + number as u16),
             connection: None,
-            is_readonly,
+            is_readonly: role == Role::Readonly,
+            port: if role == Role::Standalone { Port::Standalone } else { Port::Listen },
             waiting: VecDeque::new(),
             pipeline: Vec::new(),
             next_member: None,
@@ -186,9 +196,7 @@ impl Client {
     fn connect(&mut self, cluster: &mut Cluster, number: usize) -> ConnectionId {
         self.connection.into_iter().for_each(|old| cluster.close(old));
         let member = self.next_member.take().unwrap_or_else(|| cluster.ready_member());
-        let is_standalone = cluster.plan.has_standalone && number >= standalone::FIRST_CLIENT;
-        let id =
-            cluster.connect(Owner::Client(number), member, if is_standalone { Port::Standalone } else { Port::Listen });
+        let id = cluster.connect(Owner::Client(number), member, self.port);
         (self.connection, self.watched, self.doings.count) = (Some(id), None, 0);
         if self.is_readonly {
             self.add(request(&["READONLY"]), PendingRequest::Preparation);
@@ -225,6 +233,7 @@ impl Client {
 /// All clients of a run, and the keys that they have written.
 pub(crate) struct Clients {
     pub(crate) all: Vec<Client>,
+    pub(crate) habits: Habits,
     pub(crate) once_keys: Vec<OnceKey>,
     /// `None` unless the run has scripts.
     pub(crate) scripts: Option<Scripts>,
@@ -243,16 +252,17 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn new(plan: &Plan, has_large: bool) -> Clients {
-        let client = |number| Client::new(number, number == 0 && !plan.has_locks);
+    pub(crate) fn new(plan: &Plan, has_large: bool, rng: &mut Xoshiro256PlusPlus) -> Clients {
+        let habits = Habits::new(plan, rng);
         Clients {
-            all: (0..CLIENTS).map(client).collect(),
+            all: habits.roles.iter().enumerate().map(|(number, role)| Client::new(number, *role)).collect(),
+            habits,
             once_keys: Vec::new(),
             scripts: plan.has_scripts.then(Scripts::default),
             is_idle: false,
             is_silent: false,
             longest_pause: match plan {
-                Plan { is_short: true, .. } => BUSY_PAUSE,
+                Plan { is_short: true, .. } => pick(&[BUSY_PAUSE / 4, BUSY_PAUSE, BUSY_PAUSE], rng),
                 // Some locks are to expire while they are held.
                 Plan { has_locks: true, .. } => Duration::from_millis(200),
                 _ => Duration::from_millis(40),
@@ -271,32 +281,65 @@ impl Clients {
         written.count()
     }
 
-    /// Sends a pipeline of random requests, unless the client is still waiting for replies.
+    /// The connection on which a client sends in this turn; `None` if it sends nothing.
+    fn connection_for_turn(&mut self, cluster: &mut Cluster, number: usize) -> Option<ConnectionId> {
+        let client = &mut self.all[number];
+        if self.is_silent {
+            return None;
+        }
+        if client.waiting.is_empty() {
+            // Clients open a new connection now and then.
+            let stays = client.next_member.is_none() && !cluster.rng.random_bool(0.05);
+            return Some(client.connection.filter(|_| stays).unwrap_or_else(|| client.connect(cluster, number)));
+        }
+        let connection = client.connection.expect("it waits on one");
+        // A client that leaves hides a request that hangs, so none does after the faults.
+        if cluster.plan.has_faults
+            && !cluster.is_calm
+            && !cluster.connections[connection].may_block()
+            && cluster.rng.random_bool(self.habits.leaving)
+        {
+            pick(&[Cluster::close, Cluster::reset], &mut cluster.rng)(cluster, connection);
+            client.lose_connection(WriteOutcome::Unknown);
+            return None;
+        }
+        // A transaction would end the watch.
+        let is_watching = client.waiting.iter().any(|it| matches!(it, PendingRequest::ReadLength));
+        let may_hurry = client.next_member.is_none() && !is_watching && client.waiting.len() < MAX_HURRIED;
+        (may_hurry && !cluster.is_calm && cluster.rng.random_bool(self.habits.hurrying)).then_some(connection)
+    }
+
+    /// Takes a client's turn, in which it may send a pipeline of random requests.
     pub(crate) fn send_requests(&mut self, cluster: &mut Cluster, number: usize) {
         let longest = self.longest_pause.as_micros() as u64;
         let next = Duration::from_micros(cluster.rng.random_range(1_000..longest));
         cluster.schedule(next, Event::ClientTurn { client: number });
-        let client = &mut self.all[number];
-        if !client.waiting.is_empty() || self.is_silent {
+        let Some(connection) = self.connection_for_turn(cluster, number) else {
             return;
-        }
-        // Clients open a new connection now and then.
-        let stays = client.next_member.is_none() && !cluster.rng.random_bool(0.05);
-        let connection = client.connection.filter(|_| stays).unwrap_or_else(|| client.connect(cluster, number));
+        };
+        let client = &mut self.all[number];
+        let is_behind_others = cluster.connections[connection].is_waiting();
         let member = cluster.connections[connection].member;
         let version = cluster.version(member);
-        client.leader_term = cluster.leader_term(member);
+        let term = cluster.leader_term(member);
+        client.leader_term = term.filter(|_| !is_behind_others || term == client.leader_term);
         // The transaction comes first, because any other would end the watch.
         if let Some(length) = client.watched.take() {
             client.add_transaction(vec![request(&["RPUSH", WATCHED_LIST, &length])], PendingRequest::PushLength);
         }
-        let must_watch =
-            cluster.plan.has_faults && !client.is_readonly && version > FIRST_VERSION && client.pipeline.is_empty();
+        let may_watch = !client.is_readonly && version > FIRST_VERSION && client.pipeline.is_empty();
+        let must_watch = may_watch && cluster.rng.random_bool(self.habits.watching);
         let length = match cluster.rng.random_range(0..200) {
+            _ if cluster.plan.is_quiet => 1,
             0 => cluster.rng.random_range(5..300),
             _ => cluster.rng.random_range(1..5),
         };
-        (0..length).for_each(|_| self.add_request(cluster, number, version));
+        for position in 0..length {
+            // The checks after the faults wait for a write.
+            let must_write = position == 0 && cluster.is_calm && cluster.now > self.written_at + SECOND;
+            let work = if must_write { Work::Set } else { pick(&self.habits.work, &mut cluster.rng) };
+            self.add_request(cluster, number, version, work);
+        }
         let client = &mut self.all[number];
         if let Some(scripts) = &mut self.scripts
             && version > FIRST_VERSION
@@ -309,9 +352,12 @@ impl Clients {
             client.add(request(&["WATCH", WATCHED_LIST]), PendingRequest::Preparation);
             client.add(request(&["LLEN", WATCHED_LIST]), PendingRequest::ReadLength);
         }
-        standalone::add_requests(client, cluster, connection);
+        if !cluster.plan.is_quiet {
+            standalone::add_requests(client, cluster, connection);
+        }
         let manner = match cluster.rng.random_range(0..20) {
             0..3 => Manner::Split,
+            _ if is_behind_others => Manner::Whole,
             3..9 if cluster.plan.has_deadlines => Manner::Lazy,
             3 if cluster.plan.is_short => Manner::Lazy,
             _ => Manner::Whole,
@@ -319,19 +365,15 @@ impl Clients {
         cluster.send(connection, &std::mem::take(&mut client.pipeline), manner);
     }
 
-    /// Adds a random request for a member with this log `version`. Transactions and scripts need the second one.
-    fn add_request(&mut self, cluster: &mut Cluster, client: usize, version: u32) {
+    /// Adds a request for a member with this log `version`. Transactions and scripts need the second one.
+    fn add_request(&mut self, cluster: &mut Cluster, client: usize, version: u32, work: Work) {
         let has_transactions = version > FIRST_VERSION;
         if self.has_locks && has_transactions && locks::add_request(&mut self.all[client], cluster) {
             return;
         }
-        // Kinds 0 and 1 are `SET` and `GET` of a small value; the others use lists and write-once keys. Runs that test
-        // locks leave out the others, to stay fast.
-        let kinds = if self.has_locks { 2 } else { 5 };
         let key = cluster.rng.random_range(0..KEYS);
-        let kind = cluster.rng.random_range(0..kinds);
         let (now, is_readonly) = (cluster.now, self.all[client].is_readonly);
-        if (kind > 2 || is_readonly) && !self.once_keys.is_empty() {
+        if (work == Work::ReadOnce || is_readonly) && !self.once_keys.is_empty() {
             // Most reads are for keys that were written recently.
             let ago = cluster.rng.random_range(0..self.once_keys.len().min(40));
             let position = match cluster.rng.random_bool(0.9) {
@@ -341,19 +383,19 @@ impl Clients {
             let pending = PendingRequest::ReadOnce(KeyRead { position, sent_at: now, is_readonly });
             return self.all[client].add(self.once_keys[position].read_request(), pending);
         }
-        if kind > 1 && cluster.rng.random() {
+        if matches!(work, Work::Add | Work::ReadOnce) && cluster.rng.random() {
             let number = self.once_keys.len();
             let once_key = OnceKey::random(format!("thing{number}"), now, self.has_large, &mut cluster.rng);
             self.all[client].add(once_key.write_request(), PendingRequest::WriteOnce(number));
             return self.once_keys.push(once_key);
         }
         let client = &mut self.all[client];
-        match kind {
-            0 => {
+        match work {
+            Work::Set => {
                 let put = client.operation(Kind::Put, key, now);
                 client.add(request(&["SET", &put.key, &put.value]), PendingRequest::Register(put));
             }
-            1 => {
+            Work::Get => {
                 let get = client.operation(Kind::Get, key, now);
                 client.add(request(&["GET", &get.key]), PendingRequest::Register(get));
             }

@@ -16,8 +16,6 @@ use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::script::sha1;
 use crate::simulation::coverage::{Case, Coverage};
 use crate::simulation::judge::read;
-use crate::simulation::world::Plan;
-use crate::simulation::{assert_no_violations, members_from_env, seeds_from_env};
 
 /// Makes a mark from chance, appends copies of it to a list of its own, and returns it. It also moves a random element
 /// from `pool` to `taken`. If the log's `SPOP` takes another element than the trial's, one is in both sets.
@@ -334,38 +332,4 @@ fn excessive_transaction(rng: &mut Xoshiro256PlusPlus) -> (Vec<Request>, Case) {
     };
     let damage = vec![request(&["SET", UNDONE, "x"]), request(&["DEL", "pair1"])];
     ([damage, end].concat(), limit)
-}
-
-fn plan(members: usize, has_changes: bool) -> Plan {
-    Plan { members, has_changes, has_scripts: true, ..Plan::default() }
-}
-
-#[test]
-fn scripts_run_entirely_and_once_or_not_at_all_whatever_breaks() {
-    let mut coverage = assert_no_violations(0..10, &plan(3, false));
-    coverage.add(&assert_no_violations(10..12, &plan(1, false)));
-    coverage.add(&assert_no_violations(12..16, &plan(3, true)));
-    // Some cases are so rare that these runs may have none.
-    for seed in 16..100 {
-        if coverage.is_complete(false) {
-            break;
-        }
-        coverage.add(&assert_no_violations(seed..seed + 1, &plan(3, false)));
-    }
-    coverage.assert_complete(false);
-}
-
-/// Runs 10,000 simulations with scripts. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
-#[test]
-#[ignore = "slow: .ci/long simulation"]
-fn thousands_of_seeds_with_scripts() {
-    if let Some(seeds) = seeds_from_env() {
-        let plan = plan(members_from_env(), std::env::var("CHANGES").is_ok());
-        return println!("{:?}", assert_no_violations(seeds, &plan));
-    }
-    let mut coverage = assert_no_violations(0..5_000, &plan(3, false));
-    coverage.add(&assert_no_violations(5_000..6_000, &plan(1, false)));
-    coverage.add(&assert_no_violations(6_000..7_000, &plan(5, false)));
-    coverage.add(&assert_no_violations(7_000..10_000, &plan(3, true)));
-    coverage.assert_complete(false);
 }

@@ -1,26 +1,20 @@
 //! Runs in which most clients use the standalone port of any member, with the requests that only they send.
 
 use std::collections::BTreeSet;
-use std::env;
 
 use rand::RngExt;
 
 use super::connection::{ConnectionId, Port, request};
 use super::{Client, PendingRequest};
-use crate::member::forwarding::{Availability, Mistake};
+use crate::member::forwarding::Availability;
 use crate::redis::Keyspace;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::simulation::SECOND;
 use crate::simulation::cluster::Cluster;
-use crate::simulation::coverage::{Case, Coverage};
 use crate::simulation::judge::read;
 use crate::simulation::scenarios::calm_world_of;
 use crate::simulation::world::{Plan, World};
-use crate::simulation::{
-    SECOND, assert_no_violations, find_failures, members_from_env, play, seeds_from_env, short_runs,
-};
 
-/// The clients from this number on use the standalone port.
-pub(crate) const FIRST_CLIENT: usize = 2;
 /// The list to which clients push, and from which they pop with `BLMOVE`.
 const QUEUE: &str = "queue";
 
@@ -108,47 +102,6 @@ pub(crate) fn check_queue(clients: &[Client], keyspace: &Keyspace) -> Result<(),
     match missing.is_empty() {
         true => Ok(()),
         false => Err(format!("{missing:?} were popped, but not delivered")),
-    }
-}
-
-pub(crate) fn plan(members: usize, has_changes: bool) -> Plan {
-    Plan { has_standalone: true, has_caches: true, ..short_runs::plan(members, has_changes) }
-}
-
-/// Plays the seeds up to `count`, with several sizes of clusters. A tenth are long runs.
-fn play_mix(count: u64) {
-    let long = Plan { has_standalone: true, ..Plan::default() };
-    let plans = [(0..9, plan(3, false)), (9..10, plan(1, true)), (10..13, plan(5, false)), (13..18, plan(3, true))];
-    let mut coverage = Coverage::default();
-    for (twentieths, plan) in plans.into_iter().chain([(18..20, long)]) {
-        coverage.add(&assert_no_violations(count * twentieths.start / 20..count * twentieths.end / 20, &plan));
-    }
-    println!("{coverage:?}");
-    assert!(coverage.has(Case::WriteAcrossFailover));
-}
-
-#[test]
-fn clients_of_any_member_see_only_pauses_under_dense_faults() {
-    play_mix(40);
-}
-
-/// Plays 10,000 runs, or `COUNT=N`. To choose others, set `SEEDS=A..B`, `MEMBERS=N` and perhaps `CHANGES=1`.
-#[test]
-#[ignore = "slow: .ci/long simulation"]
-fn thousands_of_seeds_with_standalone_clients() {
-    match seeds_from_env() {
-        Some(seeds) => _ = assert_no_violations(seeds, &plan(members_from_env(), env::var("CHANGES").is_ok())),
-        None => play_mix(env::var("COUNT").map_or(10_000, |it| it.parse().expect("COUNT=N"))),
-    }
-}
-
-#[test]
-fn mistakes_in_forwarding_are_found() {
-    for mistake in [Mistake::NoFence, Mistake::NoTermCheck, Mistake::ResendAfterSnapshot, Mistake::AcceptGaps] {
-        let found = find_failures(0..2_000, 1, &Plan { forwarding_mistake: Some(mistake), ..plan(3, false) });
-        let (seed, what) = found.first().unwrap_or_else(|| panic!("{mistake:?} was not found"));
-        println!("{mistake:?}, seed {seed}: {what}");
-        assert_eq!(play(*seed, &plan(3, false)), Ok(()), "without {mistake:?}, seed {seed}");
     }
 }
 

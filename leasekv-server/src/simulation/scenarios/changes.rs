@@ -1,55 +1,15 @@
-//! Tests of membership changes: single scenarios, and runs with random changes and faults.
+//! Scenarios of membership changes.
 
 use super::calm_world_of;
 use crate::member::goal::{Goal, GoalError};
 use crate::simulation::cluster::id;
 use crate::simulation::operators::{RETRY_PAUSE, add_machine};
 use crate::simulation::world::{Plan, World};
-use crate::simulation::{
-    SECOND, assert_mistake_found_in, assert_no_violations, judge, members_from_env, seeds_from_env,
-};
-use leasekv::consensus::mistakes::Mistake;
+use crate::simulation::{SECOND, judge};
 use leasekv::id::Id;
 
 fn plan_with_changes(members: usize) -> Plan {
     Plan { members, has_changes: true, ..Plan::default() }
-}
-
-#[test]
-fn members_come_and_go_whatever_breaks() {
-    assert_no_violations(0..2, &plan_with_changes(1));
-    assert_no_violations(0..6, &plan_with_changes(3));
-    assert_no_violations(0..2, &plan_with_changes(5));
-}
-
-#[test]
-#[ignore = "slow"]
-fn members_come_and_go_whatever_breaks_with_more_seeds() {
-    assert_no_violations(2..8, &plan_with_changes(1));
-    assert_no_violations(6..20, &plan_with_changes(3));
-    assert_no_violations(2..4, &plan_with_changes(5));
-}
-
-/// Runs many simulations with random membership changes. The environment variable `SEEDS=A..B` selects the seeds. Add
-/// `MEMBERS=N` to set the initial cluster size.
-#[test]
-#[ignore = "slow: .ci/long simulation"]
-fn thousands_of_seeds_with_changes() {
-    if let Some(seeds) = seeds_from_env() {
-        assert_no_violations(seeds, &plan_with_changes(members_from_env()));
-        return;
-    }
-    assert_no_violations(0..2_000, &plan_with_changes(1));
-    assert_no_violations(0..6_000, &plan_with_changes(3));
-    assert_no_violations(0..2_000, &plan_with_changes(5));
-}
-
-/// Injects deliberate bugs into membership changes. The simulation must detect each of them.
-#[test]
-fn mistakes_in_changes_are_found() {
-    for mistake in [Mistake::LearnersCount, Mistake::ChangeBeforeOwnCommit, Mistake::OverlappingChanges] {
-        assert_mistake_found_in(plan_with_changes(3), mistake, 300);
-    }
 }
 
 /// Requests a membership change repeatedly until it is complete.

@@ -1,7 +1,6 @@
 //! Checks that four times the clients or elements cost about four times the work. Each scenario is played at two sizes,
 //! and the allocations of the whole cluster stand for its work.
 
-use std::env;
 use std::ops::Range;
 
 use rand::RngExt;
@@ -149,12 +148,11 @@ fn four_times_the_size_costs_about_four_times_the_work() {
     assert_proportional(0..24);
 }
 
-/// Plays 10,000 seeds, or `COUNT=N`, or `SEEDS=A..B`.
+/// Plays 10,000 seeds, or `SEEDS=A..B`.
 #[test]
 #[ignore = "slow: .ci/long simulation"]
 fn thousands_of_seeds_with_the_oracle_of_work() {
-    let count = env::var("COUNT").map_or(10_000, |it| it.parse().expect("COUNT=N"));
-    assert_proportional(seeds_from_env().unwrap_or(0..count));
+    assert_proportional(seeds_from_env().unwrap_or(0..10_000));
 }
 
 #[test]

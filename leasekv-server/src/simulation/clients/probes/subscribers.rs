@@ -48,7 +48,7 @@ impl Subscribers {
     fn check_count(&self, cluster: &Cluster) -> Result<(), Complaint> {
         let is_calm = |index| cluster.is_undisturbed(index, self.changed_at) && cluster.sleeper(index).is_some();
         let is_settled = cluster.now > self.changed_at + SECOND / 10
-            && cluster.link_bytes.is_none()
+            && cluster.limits.link_bytes.is_none()
             && (0..cluster.machines.len()).all(is_calm)
             && self
                 .all
