@@ -71,6 +71,7 @@ impl Directory {
     /// # Errors
     ///
     /// An error message: the reason why the directory cannot be used.
+    #[deprecated = "it ignores --disk-reserve and the limits of the history"]
     pub fn open(
         path: &Path,
         identity: &Identity,
