@@ -6,6 +6,7 @@
 //!
 //! | module | contents | I/O |
 //! | --- | --- | --- |
+//! | `budget` | limits that the simulation lowers | no |
 //! | [`buffer`] | appends to large byte buffers | no |
 //! | [`trie`] | an ordered map that is cheap to copy | no |
 //! | [`rope`] | a sequence that is cheap to copy | no |
@@ -16,6 +17,7 @@
 //!
 //! The unit tests add `simulation`, which runs whole clusters of servers in virtual time.
 
+mod budget;
 pub mod buffer;
 pub mod launcher;
 pub mod member;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::budget::Budget;
 use crate::redis::keyspace::outcome::PART_BYTES;
 use leasekv::consensus::options::{Limits as LogLimits, Timing};
 use leasekv::consensus::{self, Storage};
@@ -12,7 +13,7 @@ pub(super) const WORK_PER_TURN: Duration = Duration::from_millis(50);
 
 /// Roughly how many bytes of committed requests are applied per iteration of the event loop. The limit keeps a large
 /// backlog from stalling the loop.
-pub(super) const APPLIED_AT_ONCE: usize = 1 << 20;
+pub(super) const APPLIED_AT_ONCE: Budget = Budget { usual: 1 << 20, least: 1 };
 
 /// A cluster member's timeouts and limits.
 #[derive(Clone, Debug, PartialEq)]

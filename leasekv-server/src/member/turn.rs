@@ -103,7 +103,7 @@ impl Member {
         let Member { core, clients, requests, forwarding, freshness, format, observer, .. } = self;
         let (started, has_caught_up) = (core.now(), freshness.has_caught_up());
         let (mut bytes, mut work) = (0, Duration::ZERO);
-        while core.is_behind() && bytes < APPLIED_AT_ONCE && work < WORK_PER_TURN {
+        while core.is_behind() && bytes < APPLIED_AT_ONCE.get() && work < WORK_PER_TURN {
             let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
             let (group, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             bytes += core.apply(&mut Answering { clients, origin, group, now_ms, has_caught_up }, observer);

@@ -7,6 +7,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::pick;
 use super::world::Plan;
+use crate::budget;
 use crate::member::Options;
 
 /// The limits that are no [`Options`] of a member. `None` keeps the usual one.
@@ -31,6 +32,7 @@ pub(super) fn pick_limits(plan: &Plan, has_large: bool, rng: &mut Xoshiro256Plus
         options.entry_bytes = rng.random_range(64..300);
         options.max_full_in_flight = rng.random_range(2..=8);
     }
+    budget::SEED.set((plan.is_varied && !has_large).then(|| rng.random()));
     // The other limits make requests take more commits than a deadline allows.
     if !plan.is_varied || has_large || plan.has_deadlines {
         return (options, limits);

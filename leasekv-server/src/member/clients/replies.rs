@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::request::ConnectionId;
+use crate::budget::Budget;
 use crate::buffer;
 use crate::redis::{Error, Protocol, Reply};
 
 /// A reply of up to this many bytes is passed on even if the memory for replies is used up.
 pub const SHORT_REPLY_BYTES: usize = 16 << 10;
 /// A reply of this many bytes gets a buffer of its own, so that it can be passed on without a copy.
-const LONG_REPLY_BYTES: usize = 1 << 20;
+const LONG_REPLY_BYTES: Budget = Budget { usual: 1 << 20, least: 8 };
 /// The capacity that stays after a burst of replies or invalidations.
 const KEPT_SLOTS: usize = 1 << 16;
 
@@ -70,7 +71,7 @@ impl Replies {
         let start = self.shared.len();
         write(&mut Reply::new(protocol, &mut self.shared));
         let length = self.shared.len() - start;
-        if length < LONG_REPLY_BYTES {
+        if length < LONG_REPLY_BYTES.get() {
             return self.slots.push((to, Slot::Reply(length)));
         }
         // Copy the shorter part.
@@ -198,7 +199,7 @@ impl Replies {
             give(connection, Delivery::Outcome(outgoing));
         }
         self.shared.clear();
-        self.shared.shrink_to(LONG_REPLY_BYTES);
+        self.shared.shrink_to(LONG_REPLY_BYTES.usual);
         self.slots.shrink_to(KEPT_SLOTS);
         self.long_bytes = 0;
         self.flooded.clear();

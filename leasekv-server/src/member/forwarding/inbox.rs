@@ -12,6 +12,7 @@ use ::log::warn;
 use super::message::{Appendix, Item, Parcel};
 use super::mistakes::{Mistake, makes};
 use super::questions::Questions;
+use crate::budget::Budget;
 use crate::member::clients::Load;
 use crate::member::clients::tracking::Accesses;
 use crate::member::log::batch::unpack_all;
@@ -29,9 +30,9 @@ use leasekv::id::Id;
 /// For this long after a member's last message, the leader tells it of each commit at once.
 const INTEREST: Duration = Duration::from_secs(1);
 /// While the waiting parcels have more bytes than this, further ones are dropped. Their origins send them again.
-const MAX_BYTES: usize = 128 << 20;
+const MAX_BYTES: Budget = Budget { usual: 128 << 20, least: 4 << 10 };
 /// The most bytes of [`Accesses`] that the origins are told after one trial.
-const MAX_ACCESS_BYTES: usize = 4 << 20;
+const MAX_ACCESS_BYTES: Budget = Budget { usual: 4 << 20, least: 64 };
 
 /// An accepted parcel, or the part of it that is not in the log yet.
 #[derive(Debug)]
@@ -119,7 +120,7 @@ impl Inbox {
         let Parcel { term, run, first, items, writes, appendix } = parcel;
         let is_of_term = Some(term) == self.term || makes(Mistake::NoTermCheck);
         let is_next = first == self.expected(run) || first > self.expected(run) && makes(Mistake::AcceptGaps);
-        if !is_of_term || !is_next || items.is_empty() || self.bytes > MAX_BYTES {
+        if !is_of_term || !is_next || items.is_empty() || self.bytes > MAX_BYTES.get() {
             return;
         }
         let Some(load) = measure(&items, &writes) else {
@@ -321,7 +322,7 @@ impl Inbox {
     /// Tells an origin which keys a request has used. If there are too many, the origin assumes that it has read all.
     fn report_accesses(&mut self, to: Id, ticket: Ticket, accesses: Accesses) {
         let bytes = self.access_bytes + accesses.bytes();
-        if bytes <= MAX_ACCESS_BYTES {
+        if bytes <= MAX_ACCESS_BYTES.get() {
             self.access_bytes = bytes;
             self.accesses.entry(to).or_default().push((ticket.run, ticket.number, accesses));
         }

@@ -8,6 +8,7 @@ use ::log::error;
 use siphasher::sip::SipHasher13;
 
 use super::message::{Appendix, Item, Message, Parcel};
+use crate::budget::Budget;
 use crate::member::clients::tracking::{Accesses, Scripts};
 use crate::member::clients::{Clients, ConnectionId, Interest, NOBODY, Submitted, may_wait};
 use crate::redis::channels::ChannelKind;
@@ -25,7 +26,7 @@ use leasekv::id::Id;
 const MAX_SPARE_BUFFERS: usize = 4_096;
 const MAX_SPARE_BYTES: usize = 512;
 /// While the requests take more bytes than this, the [`Accesses`] that the leader reports are dropped.
-const MAX_BYTES_WITH_ACCESSES: usize = 64 << 20;
+const MAX_BYTES_WITH_ACCESSES: Budget = Budget { usual: 64 << 20, least: 64 };
 
 /// What happens at a request's place in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -294,7 +295,7 @@ impl Origin {
     pub(super) fn note_accesses(&mut self, all: Vec<(u64, u64, Accesses)>) {
         for (run, number, accesses) in all {
             let bytes = self.bytes + accesses.bytes();
-            if bytes <= MAX_BYTES_WITH_ACCESSES
+            if bytes <= MAX_BYTES_WITH_ACCESSES.get()
                 && let Some(pending) = self.queued(Ticket { run, number }).filter(|it| it.scripts.is_none())
             {
                 pending.scripts = Some(Box::new(Scripts::Reported(accesses)));

@@ -8,6 +8,7 @@ use ::log::{Level, info, log};
 use smallvec::SmallVec;
 
 use super::batch::{Batch, Record};
+use crate::budget::Budget;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::PREFETCHED_REQUESTS;
 use crate::redis::keyspace::observing::Flush;
@@ -23,7 +24,7 @@ use leasekv::stored::opening::Recoverable;
 /// a snapshot is, the further a follower may thus fall behind before it needs one.
 const SHARE_OF_KEYS: usize = 16;
 /// While the keyspace has never been larger than this, its snapshots are not worth freeing early.
-const SMALL_KEYSPACE_BYTES: usize = 128 << 10;
+const SMALL_KEYSPACE_BYTES: Budget = Budget { usual: 128 << 10, least: 1 << 10 };
 
 /// A member's keys after a log entry that asks all members to keep them, so that they can be compared.
 #[derive(Debug)]
@@ -111,7 +112,7 @@ impl Store {
         let through = Index(self.applied.0.saturating_sub(parts));
         self.compactor.compact_through(consensus, through, limit);
         // An outdated snapshot holds the old value of each key that has changed since.
-        self.has_been_large |= self.keyspace.bytes() > SMALL_KEYSPACE_BYTES;
+        self.has_been_large |= self.keyspace.bytes() > SMALL_KEYSPACE_BYTES.get();
         if self.has_been_large && self.applied > consensus.snapshot_last().index {
             self.compactor.release_snapshot(consensus);
         }

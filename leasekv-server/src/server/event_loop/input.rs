@@ -7,6 +7,7 @@ use super::closing::{close, cut_off, select, unblock_if_closed};
 use super::copies::Waiters;
 use super::members;
 use super::output::Output;
+use crate::budget::Budget;
 use crate::buffer;
 use crate::member::ConnectionId;
 use crate::server::process::keep_alive::lock;
@@ -18,7 +19,7 @@ use crate::server::session::{Shared, greeting, http, serving};
 use leasekv::consensus::Time;
 
 /// The maximum number of bytes to read from one connection per iteration of the event loop.
-const READ_BYTES: usize = 256 << 10;
+const READ_BYTES: Budget = Budget { usual: 256 << 10, least: 256 };
 /// The maximum number of reads from each member's connection after a long turn.
 const CATCH_UP_READS: usize = 256;
 
@@ -36,7 +37,7 @@ pub(super) struct Input {
 
 impl Input {
     pub(super) fn new(links: Arc<Mutex<Links>>) -> Input {
-        Input { buffer: vec![0; READ_BYTES], ready: Vec::new(), paused: Vec::new(), links }
+        Input { buffer: vec![0; READ_BYTES.get()], ready: Vec::new(), paused: Vec::new(), links }
     }
 
     pub(super) fn is_any_ready(&self) -> bool {
@@ -173,7 +174,7 @@ impl Input {
             buffer::append(&mut connection.input, &self.buffer[..count]);
             return Ok(());
         }
-        if connection.is_half_closed || connection.stream.may_have_more(count, READ_BYTES) {
+        if connection.is_half_closed || connection.stream.may_have_more(count, READ_BYTES.get()) {
             self.mark_ready(connection);
         }
         self.feed(connection, &self.buffer[..count], shared)

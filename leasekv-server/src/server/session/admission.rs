@@ -10,6 +10,7 @@ use super::commands::{channels, databases, monitor, standalone, submitting, tran
 use super::connections::Connection;
 use super::places;
 use super::shared::Shared;
+use crate::budget::Budget;
 use crate::member::SHORT_REPLY_BYTES;
 use crate::member::forwarding::Availability;
 use crate::redis::database::with_prefix;
@@ -19,9 +20,9 @@ use leasekv::consensus::Time;
 
 /// The server pauses reading from a client that has this many requests in flight. Requests from all clients are batched
 /// into shared log entries, and this limit keeps one client from filling a whole batch.
-const MAX_WAITING: usize = 8_192;
+const MAX_WAITING: Budget = Budget { usual: 8_192, least: 2 };
 /// The server pauses reading from a client when the estimated size of its outstanding replies reaches this many bytes.
-const MAX_EXPECTED_BYTES: usize = 16 << 20;
+const MAX_EXPECTED_BYTES: Budget = Budget { usual: 16 << 20, least: 256 };
 /// If a client's reply buffer is full and the client stalls for this long, the server refuses its further requests.
 ///
 /// This breaks a deadlock: the server waits for the client to read replies, while the client wants to finish sending
@@ -229,8 +230,8 @@ fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Aw
         Some(Awaited::Databases)
     } else if load.is_full(shared) && load.own_bytes + client.wanted_bytes >= share() {
         Some(Awaited::Memory)
-    } else if client.waiting() >= MAX_WAITING
-        || client.expected_bytes() >= MAX_EXPECTED_BYTES
+    } else if client.waiting() >= MAX_WAITING.get()
+        || client.expected_bytes() >= MAX_EXPECTED_BYTES.get()
         || !shared.member().has_room()
     {
         Some(Awaited::Room)

@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 
 use super::channels::{changes_subscriptions, subscribes};
+use crate::budget::Budget;
 use crate::redis::keyspace::events::SETTING_NAME;
 use crate::redis::{Command, Error, Kind, Reply, Spec, find};
 use crate::server::session::client::Client;
 use crate::server::session::shared::Shared;
 
 /// How many requests of a pipeline a follower admits before it has caught up.
-const UNCHECKED_READS: usize = 16;
+const UNCHECKED_READS: Budget = Budget { usual: 16, least: 1 };
 
 const NO_CLUSTER: Error = Error::constant("ERR This instance has cluster support disabled");
 const FOR_OPERATORS: Error =
@@ -51,7 +52,7 @@ pub(crate) fn must_catch_up(client: &Client, args: &[&[u8]], shared: &Shared) ->
     find(args[0]).is_some_and(|spec| match spec.command {
         command if subscribes(command) => true,
         command if changes_subscriptions(command) || command == Command::Ping => client.subscriptions.count() > 0,
-        _ if spec.kind == Kind::Read => client.waiting() >= UNCHECKED_READS && !shared.member().is_leader(),
+        _ if spec.kind == Kind::Read => client.waiting() >= UNCHECKED_READS.get() && !shared.member().is_leader(),
         Command::Config => args.len() == 3 && args[2].eq_ignore_ascii_case(SETTING_NAME.as_bytes()),
         // The wait also lets the other members' news of their subscribers arrive.
         _ => spec.name == "pubsub",
