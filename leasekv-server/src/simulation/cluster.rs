@@ -293,6 +293,10 @@ impl Cluster {
     /// Takes note of a turn's end. Between the parts of an outcome, sometimes causes a snapshot or an interruption.
     pub(crate) fn note_turn(&mut self, index: usize) {
         self.note_service(index);
+        let term = self.leader_term(index);
+        if std::mem::replace(&mut self.machines[index].leader_term, term) < term {
+            self.schedule(Duration::ZERO, Event::Elected { index });
+        }
         let density = if self.plan.is_short { 4.0 } else { 1.0 };
         if !self.plan.has_scripts || !self.member(index).keyspace().has_parts() {
             return;
@@ -351,6 +355,15 @@ impl Cluster {
     /// The last entry that a member has applied.
     pub(crate) fn applied(&self, index: usize) -> Index {
         self.member(index).stats().applied
+    }
+
+    /// Whether one of a member's uncommitted entries has a request with this word.
+    pub(crate) fn has_logged(&self, index: usize, word: &str) -> bool {
+        self.machines[index].member().map(|it| it.consensus().log()).is_some_and(|log| {
+            let entries = (log.commit_index().0 + 1..=log.last_index().0).filter_map(|it| log.entry(Index(it)));
+            let mut requests = entries.filter_map(|entry| entry.command()).flat_map(Batch::requests);
+            requests.any(|args| args.contains(&word.as_bytes()))
+        })
     }
 
     /// The log version of a member; 0 if it does not run.

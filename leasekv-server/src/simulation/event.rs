@@ -41,6 +41,12 @@ pub(crate) enum Event {
     Probe {
         number: usize,
     },
+    /// A moment has come that a probe has waited for.
+    Alarm,
+    /// A member has ended its first turn as the leader of a term.
+    Elected {
+        index: usize,
+    },
     /// An operator requests a membership change.
     OperatorTurn {
         operator: usize,

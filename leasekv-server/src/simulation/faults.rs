@@ -98,14 +98,14 @@ impl Cluster {
         }
     }
 
-    /// Ends all faults but stalls of connections, and starts all members that do not run. In 30 % of the runs, all
+    /// Ends all faults but stalls of connections, and starts all members that do not run. In 30 % of the runs that are not quiet, all
     /// members crash once more first.
     pub(crate) fn end_faults(&mut self) {
         self.is_calm = true;
         self.heal();
         self.speed_up();
         with_network(|network| network.handshake_delays.clear());
-        let lose_power = self.rng.random_bool(0.3);
+        let lose_power = self.rng.random_bool(0.3) && !self.plan.is_quiet;
         self.log(|| format!("nothing breaks any more; all lose power first: {lose_power}"));
         for index in 0..self.machines.len() {
             self.repair_disk(index);
@@ -123,6 +123,8 @@ enum Fault {
     PowerCut,
     Partition,
     Freeze,
+    /// All other members stand still, so that a leader loses its quorum and may get it back.
+    FreezeOthers,
     SlowDisk,
     WrongRate,
     WrongTimeOfDay,
@@ -151,6 +153,7 @@ impl Faults {
             &[Fault::PowerCut; 2],
             &[Fault::Partition; 3],
             &[Fault::Freeze; 2],
+            &[Fault::FreezeOthers; 2],
             &[Fault::SlowDisk; 2],
             &[Fault::WrongRate, Fault::WrongTimeOfDay],
             &[Fault::FailingDisk; 2],
@@ -180,9 +183,11 @@ impl Faults {
 
 /// Causes a random fault, and schedules the next one.
 pub(super) fn inject_fault(cluster: &mut Cluster, faults: &Faults, operators: &mut Operators) {
-    let index = match cluster.rng.random_bool(0.5) {
-        true => cluster.leader(),
-        false => cluster.any_machine(),
+    let used = cluster.connections.open().next().map(|it| it.member).filter(|it| !cluster.machines[*it].is_off);
+    let index = match (cluster.rng.random_bool(0.5), used) {
+        (true, Some(used)) if cluster.plan.is_quiet => used,
+        (true, _) => cluster.leader(),
+        (false, _) => cluster.any_machine(),
     };
     let for_a_while = Duration::from_millis(cluster.rng.random_range(1..faults.longest_ms));
     match pick(&faults.kinds, &mut cluster.rng) {
@@ -211,6 +216,13 @@ pub(super) fn inject_fault(cluster: &mut Cluster, faults: &Faults, operators: &m
             }
         }
         Fault::Freeze => cluster.freeze(index, for_a_while),
+        Fault::FreezeOthers => {
+            for other in 0..cluster.machines.len() {
+                if other != index && cluster.machines[other].process.is_some() {
+                    cluster.freeze(other, for_a_while);
+                }
+            }
+        }
         Fault::SlowDisk => {
             let sync = Duration::from_micros(SYNC_TIMES_US[cluster.rng.random_range(0..SYNC_TIMES_US.len())]);
             let disks = match cluster.rng.random_bool(0.3) {

@@ -17,6 +17,8 @@ pub(crate) struct Limits {
     pub(crate) link_bytes: Option<usize>,
     /// The value of `--max-buffers`.
     pub(crate) buffer_bytes: Option<usize>,
+    /// The value of `tracking-table-max-keys`.
+    pub(crate) tracked_keys: Option<usize>,
 }
 
 /// Picks the limits of a run. `has_large` says that its values have up to several megabytes.
@@ -47,13 +49,15 @@ pub(super) fn pick_limits(plan: &Plan, has_large: bool, rng: &mut Xoshiro256Plus
     lower(&mut options.max_gathered_bytes, &[200, 2_000, 20_000]);
     lower(&mut options.max_held_requests, &[4, 8, 32]);
     lower(&mut options.max_held_bytes, &[100, 2_000]);
-    if rng.random_bool(0.3) {
+    if rng.random() {
         options.leader_wait_timeout = Duration::from_millis(pick(&[10, 100, 500], rng));
     }
-    if rng.random_bool(0.3) {
+    // This timeout would end the wait of a quiet client for a request that hangs.
+    if rng.random_bool(0.3) && !plan.is_quiet {
         options.commit_timeout = Duration::from_secs(2);
     }
     limits.link_bytes = rng.random_bool(0.25).then(|| pick(&[2_000, 50_000], rng));
     limits.buffer_bytes = rng.random_bool(0.25).then(|| pick(&[16_000, 50_000], rng));
+    limits.tracked_keys = rng.random_bool(0.2).then(|| pick(&[1, 3], rng));
     (options, limits)
 }

@@ -204,6 +204,9 @@ impl Cluster {
         if let Some(bytes) = self.limits.link_bytes {
             lock(&server.links).max_waiting_bytes = bytes;
         }
+        if let Some(keys) = self.limits.tracked_keys {
+            server.shared.member().max_tracked_keys().set(keys);
+        }
         process.stage = Stage::Serving(Box::new(server), Phase::FIRST);
         process.keep_alive = system::with(|system| system.new_thread.take());
         process.busy_until = self.now + Duration::from_millis(1) / 20;

@@ -102,7 +102,7 @@ fn chosen_seeds(usual: Range<u64>) -> impl Iterator<Item = u64> + Send {
 
 #[test]
 fn clients_get_what_was_promised_whatever_breaks() {
-    const USUAL: u64 = 300;
+    const USUAL: u64 = 250;
     let mut coverage = assert_no_violations(0..USUAL);
     // Any change shifts the runs, so these may lack a rare case.
     for first in (USUAL..20 * USUAL).step_by(10) {

@@ -165,6 +165,14 @@ impl World {
                 Event::ClientTurn { client } => self.clients.send_requests(cluster, client),
                 Event::OperatorTurn { operator } => self.operators.operate(cluster, operator),
                 Event::Fault | Event::Interruption { .. } if cluster.is_calm => {}
+                // Another fault could repair what a quiet client waits for in vain.
+                Event::Fault if cluster.plan.is_quiet && is_anybody_kept_waiting(cluster) => {
+                    cluster.schedule(SECOND / 10, Event::Fault)
+                }
+                Event::Elected { index } if cluster.leader_term(index).is_some() => {
+                    self.probes.on_election(cluster, index)
+                }
+                Event::Alarm => self.probes.on_alarm(cluster),
                 Event::Interruption { index } => faults::interrupt_outcome(cluster, index),
                 Event::Fault => faults::inject_fault(cluster, &self.faults, &mut self.operators),
                 _ => cluster.handle_event(event),
@@ -230,6 +238,10 @@ impl World {
         self.run_until(end);
         assert_eq!(self.cluster.violation, None);
     }
+}
+
+fn is_anybody_kept_waiting(cluster: &Cluster) -> bool {
+    cluster.connections.open().filter_map(|it| it.waiting_since()).any(|(since, _)| since + SECOND / 50 < cluster.now)
 }
 
 /// Lets a connection send and read, and passes the news to its owner.

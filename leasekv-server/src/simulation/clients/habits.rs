@@ -63,8 +63,8 @@ impl Habits {
         Habits {
             roles,
             work: if rng.random() { all.work } else { pick_some(&all.work, rng) },
-            watching: pick(&[0.0, 0.3, 1.0], rng),
-            hurrying: pick(&[0.0, 0.3, 1.0], rng),
+            watching: pick(&[0.0, 0.2, 0.2, 1.0], rng),
+            hurrying: pick(&[0.0, 0.3, 1.0, 1.0], rng),
             leaving: pick(&[0.0, 0.0, 0.1], rng),
         }
     }

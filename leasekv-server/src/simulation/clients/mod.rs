@@ -92,6 +92,17 @@ pub(crate) enum PendingRequest {
     Standalone(standalone::Expected),
 }
 
+impl PendingRequest {
+    /// What only this request writes.
+    fn unique_value(&self) -> Option<&str> {
+        match self {
+            PendingRequest::Register(operation) if operation.kind == Kind::Put => Some(&operation.value),
+            PendingRequest::Push { element, .. } => Some(element),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteOutcome {
     Done,
@@ -439,6 +450,9 @@ impl Clients {
             return;
         };
         if is_refusal(reply) || reply.starts_with(b"-EXECABORT") && it.next_member.is_some() {
+            if pending.unique_value().is_some_and(|value| cluster.has_logged(cluster.connections[id].member, value)) {
+                cluster.blame(id, format!("{pending:?} is refused, but is in the log"));
+            }
             match (&pending, &mut self.scripts) {
                 (PendingRequest::Script(expected), Some(scripts)) => scripts.note_refusal(client, expected),
                 (PendingRequest::WriteOnce(position), _) => self.once_keys[*position].outcome = WriteOutcome::NotDone,

@@ -154,8 +154,12 @@ impl Probe for Dialogues {
             return self.advance(cluster);
         }
         let member = cluster.ready_member();
+        let steps = DIALOGUES.choose(&mut cluster.rng).expect("there are some");
+        // A full table of tracked keys causes further invalidations.
+        if steps[0].1.contains("TRACKING") && cluster.limits.tracked_keys.or(cluster.limits.buffer_bytes).is_some() {
+            return Ok(());
+        }
         if let Some(first) = connect(cluster, owner, member) {
-            let steps = DIALOGUES.choose(&mut cluster.rng).expect("there are some");
             cluster.connections[first].is_to_be_closed = steps.iter().any(|step| step.2.ends_with("closed"));
             self.clients = vec![first, cluster.connect(owner, member, cluster.connections[first].port)];
             self.name = format!("name{}", first.0);

@@ -6,11 +6,13 @@
 //! | `lifetimes` | the lifetimes of keys of all types, which are rewritten |
 //! | `subscribers` | that a subscriber gets each message once, or is disconnected |
 //! | `dialogues` | what a session remembers: watches, databases, subscriptions and tracking |
+//! | `readers` | that a new leader serves no outdated keys |
 //! | `bystander` | that a former leader disconnects its clients |
 
 mod bystander;
 mod dialogues;
 mod lifetimes;
+mod readers;
 mod subscribers;
 mod workers;
 
@@ -38,6 +40,12 @@ trait Probe {
     /// Handles the new replies on a connection, and its end.
     fn on_news(&mut self, cluster: &mut Cluster, id: ConnectionId) -> Result<(), Complaint>;
 
+    /// Is called after the first turn of a new leader.
+    fn on_election(&mut self, _: &mut Cluster, _leader: usize) {}
+
+    /// Is called at each [`Event::Alarm`], whichever probe has scheduled it.
+    fn on_alarm(&mut self, _: &mut Cluster) {}
+
     /// Checks the keys at the end of a run.
     fn check_keys(&self, _: &Keyspace) -> Result<(), Complaint> {
         Ok(())
@@ -54,6 +62,7 @@ impl Probes {
             Box::new(lifetimes::Lifetimes::default()),
             Box::new(subscribers::Subscribers::default()),
             Box::new(dialogues::Dialogues::default()),
+            Box::new(readers::Readers::default()),
         ];
         all.retain(|_| cluster.rng.random());
         all.push(Box::new(bystander::Bystander::default()));
@@ -71,6 +80,14 @@ impl Probes {
 
     pub(crate) fn on_news(&mut self, cluster: &mut Cluster, number: usize, id: ConnectionId) {
         self.0[number].on_news(cluster, id).unwrap_or_else(|(id, what)| cluster.blame(id, what));
+    }
+
+    pub(crate) fn on_election(&mut self, cluster: &mut Cluster, leader: usize) {
+        self.0.iter_mut().for_each(|probe| probe.on_election(cluster, leader));
+    }
+
+    pub(crate) fn on_alarm(&mut self, cluster: &mut Cluster) {
+        self.0.iter_mut().for_each(|probe| probe.on_alarm(cluster));
     }
 
     pub(crate) fn check_keys(&self, cluster: &Cluster, keyspace: &Keyspace) -> Result<(), String> {
