@@ -5,7 +5,9 @@
 //! - **Work.** It has read all input that it may, sent all replies, and applied all committed entries. A leader has logged
 //!   the expiry of keys. And a server does fall asleep now and then.
 //! - **Closings.** Each [cause](super::service::Cause) has closed its connections.
-//! - **Bookkeeping.** Its counts agree with its connections, so clients that have left have left nothing behind.
+//! - **Bookkeeping.** Its counts agree with its connections, so clients that have left have left nothing behind. And it
+//!   keeps its limits.
+//! - **Waiting.** At a member that [owes](super::service) service, no request waits for a timer, such as the next heartbeat.
 //!
 //! The [probes](super::clients::probes) check the same for blocked clients, subscribers, and the clients of a
 //! former leader.
@@ -17,6 +19,7 @@ use super::SECOND;
 use super::clients::connection::ConnectionId;
 use super::cluster::{Cluster, STANDALONE_PORT};
 use super::coverage::Case;
+use super::machine::Machine;
 use super::process::Process;
 use super::system::network::address;
 use super::system::{enter, with_network};
@@ -165,6 +168,7 @@ impl Cluster {
             self.check_stranded(index);
         }
         self.check_work(index, is_stopping);
+        self.check_limits(index);
     }
 
     fn check_work(&mut self, index: usize, is_stopping: bool) {
@@ -183,6 +187,42 @@ impl Cluster {
             self.record_violation(format!("{index} sleeps, although {what}"));
         } else if let Some(what) = miscount(shared) {
             self.record_violation(format!("{index} miscounts its {what}"));
+        }
+    }
+
+    fn check_limits(&mut self, index: usize) {
+        let (shared, now) = (self.sleeper(index).expect("it sleeps"), self.machines[index].member_time(self.now));
+        let stats = shared.node.member.stats();
+        let timeout = self.options.leader_wait_timeout + Duration::from_millis(ROUNDING_MS);
+        let is_held_too_long = |it: &&Connection| {
+            let since = it.client().and_then(|client| client.waiting_since());
+            stats.waiting == 0 && !it.is_blocking() && since.is_some_and(|since| now.since(since) > timeout)
+        };
+        let excess = first_broken([
+            (stats.held > self.options.max_held_requests, "requests that wait for a leader"),
+            (shared.connections.buffer_usage.requests > shared.settings.max_buffer_bytes, "buffered requests"),
+        ]);
+        let overdue = shared.connections.iter().find(is_held_too_long).map(|it| it.from);
+        if let Some(from) = overdue {
+            self.blame_address(from, format!("{index} lets a request wait for a leader beyond its timeout"));
+        } else if let Some(what) = excess {
+            self.record_violation(format!("{index} exceeds its limit for {what}"));
+        }
+    }
+
+    /// Checks that no reply of a member is due while all servers sleep, and their disks and the network are idle.
+    pub(crate) fn check_nobody_waits_idly(&mut self, index: usize) {
+        let is_idle = |(index, machine): (usize, &Machine)| {
+            machine.process.is_none() || self.sleeper(index).is_some() && machine.disk.next_event_at() == Duration::MAX
+        };
+        let is_due =
+            |id: &ConnectionId| self.connections[*id].member == index && self.connections[*id].is_due(self.now);
+        let due = self.connections.open_ids().find(is_due);
+        if with_network(|network| network.next_arrival()) > self.now + Duration::from_millis(1)
+            && self.machines.iter().enumerate().all(is_idle)
+            && let Some(id) = due
+        {
+            self.blame(id, "a request waits, although all members are idle".to_owned());
         }
     }
 

@@ -218,6 +218,7 @@ impl Cluster {
                 duty.owed_since.get_or_insert(now);
                 if has_deadlines {
                     self.check_deadlines(index, limit);
+                    self.check_nobody_waits_idly(index);
                 }
             }
         }

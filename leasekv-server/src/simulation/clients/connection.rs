@@ -155,6 +155,12 @@ impl Connection {
         Some((self.due_since.0 + timeout, self.due_since.1))
     }
 
+    /// Whether it has sent a whole request that does not block, and is ready to read the reply.
+    pub(crate) fn is_due(&self, now: Duration) -> bool {
+        let is_next = self.unanswered.front().is_some_and(|(awaited, _)| !matches!(awaited, Awaited::Blocking(_)));
+        is_next && self.unsent.is_empty() && self.reads_at < now
+    }
+
     /// Whether it cannot go on if a snapshot replaces entries.
     pub(crate) fn needs_each_entry(&self) -> bool {
         self.has_subscribed || self.unanswered.iter().any(|(awaited, _)| *awaited != Awaited::Read)
