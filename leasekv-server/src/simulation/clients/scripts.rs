@@ -231,6 +231,8 @@ impl Scripts {
                 };
                 has_form && marking.reply.get_or_insert_with(|| reply.to_vec()) == reply
             }
+            // A refused `WATCH` makes its transaction fail, like a changed key.
+            Expected::Limit(_) if before == 0 && text == "*-1\r\n" => true,
             Expected::Limit(limit) => {
                 coverage.count(*limit);
                 text.starts_with('-')
