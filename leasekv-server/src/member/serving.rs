@@ -37,6 +37,10 @@ impl Member {
     /// Dispatches a request: answers it, queues it for the next log entry, forwards or redirects it to the leader, or
     /// holds it until there is a working leader.
     pub(super) fn serve(&mut self, request: Submitted, args: &[&[u8]]) {
+        // The closing has dropped earlier requests of this connection, so no later one may run.
+        if self.clients.replies.is_closed(request.connection) {
+            return;
+        }
         let (route, is_next_read) = self.clients.route(&request, self.core.version());
         // A leader passes `SCRIPT` on to the other members by a log entry.
         let is_logged = request.spec.command == Command::Script && self.has_trials();

@@ -63,6 +63,7 @@ pub(crate) struct Replies {
     long_bytes: usize,
     /// The connections that are to be closed because their replies found no room.
     flooded: BTreeSet<ConnectionId>,
+    closed: BTreeSet<ConnectionId>,
 }
 
 impl Replies {
@@ -170,6 +171,13 @@ impl Replies {
     /// Queues an instruction to close `connection` without a reply.
     pub(crate) fn close(&mut self, connection: ConnectionId) {
         self.slots.push((connection, Slot::Close));
+        self.closed.insert(connection);
+    }
+
+    /// Whether a connection is to be closed, and the driver does not know that yet.
+    #[inline]
+    pub(crate) fn is_closed(&self, connection: ConnectionId) -> bool {
+        !self.closed.is_empty() && self.closed.contains(&connection)
     }
 
     /// Drains the buffer: calls `give` for each reply and each instruction to close a connection, oldest first.
@@ -203,6 +211,7 @@ impl Replies {
         self.slots.shrink_to(KEPT_SLOTS);
         self.long_bytes = 0;
         self.flooded.clear();
+        self.closed.clear();
     }
 }
 

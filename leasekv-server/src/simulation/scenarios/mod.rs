@@ -5,6 +5,7 @@ mod changes;
 mod cut_off;
 mod expiry;
 mod failover;
+mod held;
 mod restarts;
 mod slow_disks;
 mod snapshots;
