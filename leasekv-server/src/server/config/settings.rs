@@ -8,7 +8,6 @@ use std::time::Duration;
 use leasekv::consensus::Index;
 use leasekv::id::Id;
 
-pub(crate) use super::password::check_readable_again;
 pub use super::password::{PASSWORD_VARIABLE, Password, STANDALONE_PASSWORD_VARIABLE, read_standalone_passwords};
 pub use super::values::{ADDRESSES, is_local, read_address, read_addresses, read_id, read_indices};
 

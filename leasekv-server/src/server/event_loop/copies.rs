@@ -19,7 +19,7 @@ pub(super) struct Waiters {
     /// The IDs of their connections.
     ids: BTreeSet<u64>,
     /// When one of them times out, or the leader must be asked.
-    deadline: Option<Time>,
+    pub(super) deadline: Option<Time>,
     surveyed_at: Option<Time>,
     /// The time at which to ask the leader next.
     survey_at: Option<Time>,
@@ -28,10 +28,6 @@ pub(super) struct Waiters {
 impl Waiters {
     pub(super) fn add(&mut self, id: u64) {
         self.ids.insert(id);
-    }
-
-    pub(super) fn deadline(&self) -> Option<Time> {
-        self.deadline
     }
 
     /// Asks the leader for news if a client needs them. Call this before messages are sent.

@@ -17,9 +17,8 @@ use crate::server::config::settings::Settings;
 use crate::server::process::stream::Stream;
 use crate::server::process::system::{self, Poll, TcpListener, TcpStream, Waker, bind, listen};
 use crate::server::process::tls::Tls;
-use crate::server::session::connections::{Connection, Connections, Remote};
-use crate::server::session::places::{self, Place};
-use crate::server::session::{Shared, greeting};
+use crate::server::session::connections::{Connection, Connections, Place, Remote};
+use crate::server::session::{Shared, greeting, places};
 use leasekv::consensus::Time;
 
 /// The pause before accepting again, while no connection has to leave its place yet.
@@ -34,8 +33,8 @@ pub(crate) struct Ports {
     pub(super) http: Option<TcpListener>,
     standalone: Option<Port>,
     tls: Option<Tls>,
-    /// When to accept the connections that have found no place.
-    retry_at: Option<Time>,
+    /// When [`accept_all`](Self::accept_all) should be called, because connections have found no place.
+    pub(super) retry_at: Option<Time>,
 }
 
 impl Ports {
@@ -70,11 +69,6 @@ impl Ports {
         if let Some(port) = &mut self.standalone {
             port.update(&self.poll, shared, output);
         }
-    }
-
-    /// When [`accept_all`](Self::accept_all) should be called, because connections have found no place.
-    pub(super) fn deadline(&self) -> Option<Time> {
-        self.retry_at
     }
 
     /// Accepts the connections that wait at any listener.

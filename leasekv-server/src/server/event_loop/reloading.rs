@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use log::{info, warn};
 
-use crate::server::config::settings::{Password, Settings, check_readable_again, read_standalone_passwords};
+use crate::server::config::password::{Password, check_readable_again, read_standalone_passwords};
+use crate::server::config::settings::Settings;
 use crate::server::process::keep_alive::lock;
 use crate::server::process::links::Links;
 use crate::server::process::system;

@@ -268,7 +268,7 @@ impl Server {
         output.lingering.advance();
         housekeeping.advance(turn.polled_at, shared, output, ports);
         reloads.advance(shared);
-        if ports.deadline().is_some_and(|at| at <= shared.node.now()) {
+        if ports.retry_at.is_some_and(|at| at <= shared.node.now()) {
             ports.accept_all(shared, &mut output.lingering);
         }
     }
@@ -283,8 +283,8 @@ impl Server {
             Some(self.shared.node.member.deadline()),
             self.shared.node.peers.deadline(now),
             lock(&self.links).deadline(),
-            self.waiters.deadline(),
-            self.ports.deadline(),
+            self.waiters.deadline,
+            self.ports.retry_at,
         ];
         let next = deadlines.into_iter().flatten().fold(self.housekeeping.next_tick, Time::min);
         let pauses = self.reloads.pause().into_iter().chain(self.output.lingering.pause());

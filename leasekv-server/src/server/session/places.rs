@@ -7,12 +7,10 @@
 use std::time::Duration;
 
 use super::client::Client;
-use super::connections::{Connection, Remote};
+use super::connections::{Connection, Place, Remote};
 use super::shared::Shared;
 use crate::redis::{self, Command};
 use leasekv::consensus::Time;
-
-pub(crate) use super::connections::Place;
 
 /// How long a connection keeps a place that another one needs: if it has sent nothing, if it has sent something, and
 /// after a request of this project's tools.
