@@ -16,29 +16,23 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(10);
 const PER_INTERVAL: usize = 100;
 /// The most reads from a connection in one look.
-const READS: usize = 8;
-const READ_BYTES: usize = 256 << 10;
+const READS: usize = 32;
+const READ_BYTES: usize = 64 << 10;
 /// The number of closed connections that may linger while all places for clients are taken.
 const SPARE: usize = 16;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Lingering {
     /// The connections with the times of their closing, the oldest first.
     streams: VecDeque<(Stream, Instant)>,
     due_at: Option<Instant>,
-    /// Takes the discarded input.
-    buffer: Vec<u8>,
 }
 
 impl Lingering {
-    pub(super) fn new() -> Lingering {
-        Lingering { streams: VecDeque::new(), due_at: None, buffer: vec![0; READ_BYTES] }
-    }
-
     /// Closes a connection whose output the system has taken, now or later.
     pub(super) fn add(&mut self, mut stream: Stream) {
         stream.end_output();
-        if must_stay(&mut stream, &mut self.buffer) {
+        if must_stay(&mut stream) {
             self.streams.push_back((stream, system::now()));
             self.due_at.get_or_insert_with(|| system::now() + INTERVAL);
         }
@@ -58,8 +52,7 @@ impl Lingering {
     /// Discards input, and closes the connections that need not stay.
     pub(super) fn advance(&mut self) {
         if self.pause() == Some(Duration::ZERO) {
-            let buffer = &mut self.buffer;
-            self.streams.retain_mut(|(stream, since)| must_stay(stream, buffer) && system::now() - *since < TIMEOUT);
+            self.streams.retain_mut(|(stream, since)| must_stay(stream) && system::now() - *since < TIMEOUT);
             let intervals = u32::try_from(self.streams.len().div_ceil(PER_INTERVAL)).unwrap_or(u32::MAX);
             self.due_at = (intervals > 0).then(|| system::now() + INTERVAL * intervals);
         }
@@ -67,10 +60,10 @@ impl Lingering {
 }
 
 /// Discards input. Returns whether the other side may send more, and has not received all output.
-fn must_stay(stream: &mut Stream, buffer: &mut [u8]) -> bool {
-    let socket = stream.socket();
+fn must_stay(stream: &mut Stream) -> bool {
+    let (socket, mut discarded) = (stream.socket(), [0; READ_BYTES]);
     for _ in 0..READS {
-        match socket.read(buffer) {
+        match socket.read(&mut discarded) {
             Ok(1..) => {}
             // The end of the output counts as one byte.
             Err(error) if error.kind() == ErrorKind::WouldBlock => return system::undelivered_bytes(&*socket) > 1,

@@ -28,7 +28,7 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn new(registry: Registry) -> Output {
-        Output { dirty: Vec::new(), lingering: Lingering::new(), registry }
+        Output { dirty: Vec::new(), lingering: Lingering::default(), registry }
     }
 
     pub(super) fn mark_dirty(&mut self, connection: &mut Connection) {
