@@ -7,6 +7,7 @@ use rand::seq::IndexedRandom;
 
 use super::SECOND;
 use super::clients::connection::{Manner, Owner, Port, request};
+use super::due::GIVE_UP_TIME;
 use super::event::Event;
 use super::link_faults;
 use super::service::RECONNECT_TIME;
@@ -42,7 +43,14 @@ fn inject(world: &mut World) {
         }
         _ if !is_well => {}
         3 => cluster.crash(index),
-        4 => cluster.cut_off(index),
+        4 => {
+            cluster.cut_off(index);
+            // Half of the cuts last until the member must have sent its clients away.
+            let end = cluster.now + GIVE_UP_TIME[0] + SECOND;
+            if cluster.rng.random() {
+                world.run_until(end);
+            }
+        }
         5 => {
             let duration = Duration::from_millis(cluster.rng.random_range(1..6_000));
             cluster.freeze(index, duration);

@@ -35,7 +35,7 @@ use leasekv::consensus::{Index, Time};
 const STOP_TIME: Duration = Duration::from_secs(7);
 /// A member without a majority has given up after this time: three seconds for its links to time out, and five of
 /// patience. If it reaches others, its leader may be among them, whose heartbeats count for five more.
-const GIVE_UP_TIME: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(16)];
+pub(super) const GIVE_UP_TIME: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(16)];
 /// The manual's time between two entries that only remove expired keys, and what rounding may add.
 const EXPIRY_INTERVAL_MS: u64 = 100;
 const ROUNDING_MS: u64 = 5;
