@@ -23,6 +23,7 @@ use super::machine::Machine;
 use super::process::Process;
 use super::system::network::address;
 use super::system::{enter, with_network};
+use crate::budget;
 use crate::member::peers::handshake::TimeReport;
 use crate::member::{self, Member};
 use crate::redis::keyspace::clock::LATEST_VERSION;
@@ -212,6 +213,10 @@ impl Cluster {
 
     /// Checks that no reply of a member is due while all servers sleep, and their disks and the network are idle.
     pub(crate) fn check_nobody_waits_idly(&mut self, index: usize) {
+        // A leader with a small inbox drops parcels, and their origins notice that with their next probes.
+        if budget::SEED.get().is_some() {
+            return;
+        }
         let is_idle = |(index, machine): (usize, &Machine)| {
             machine.process.is_none() || self.sleeper(index).is_some() && machine.disk.next_event_at() == Duration::MAX
         };

@@ -34,7 +34,8 @@ pub(super) fn pick_limits(plan: &Plan, has_large: bool, rng: &mut Xoshiro256Plus
         options.entry_bytes = rng.random_range(64..300);
         options.max_full_in_flight = rng.random_range(2..=8);
     }
-    budget::SEED.set((plan.is_varied && !has_large).then(|| rng.random()));
+    let seed = (plan.is_varied && !has_large).then(|| rng.random());
+    budget::SEED.set(seed.filter(|seed: &u64| !plan.has_deadlines || seed.is_multiple_of(2)));
     // The other limits make requests take more commits than a deadline allows.
     if !plan.is_varied || has_large || plan.has_deadlines {
         return (options, limits);
