@@ -66,6 +66,15 @@ impl Cluster {
         machine.duty.note_freeze(before..machine.frozen_until);
     }
 
+    /// Lets all other members stand still, so that a leader loses its quorum and may get it back.
+    pub(crate) fn freeze_others(&mut self, index: usize, duration: Duration) {
+        for other in 0..self.machines.len() {
+            if other != index && self.machines[other].process.is_some() {
+                self.freeze(other, duration);
+            }
+        }
+    }
+
     pub(crate) fn set_sync(&mut self, index: usize, sync: Duration) {
         self.machines[index].disk.set_sync_duration(sync);
         self.note_sync(index, sync);
@@ -123,7 +132,6 @@ enum Fault {
     PowerCut,
     Partition,
     Freeze,
-    /// All other members stand still, so that a leader loses its quorum and may get it back.
     FreezeOthers,
     SlowDisk,
     WrongRate,
@@ -216,13 +224,7 @@ pub(super) fn inject_fault(cluster: &mut Cluster, faults: &Faults, operators: &m
             }
         }
         Fault::Freeze => cluster.freeze(index, for_a_while),
-        Fault::FreezeOthers => {
-            for other in 0..cluster.machines.len() {
-                if other != index && cluster.machines[other].process.is_some() {
-                    cluster.freeze(other, for_a_while);
-                }
-            }
-        }
+        Fault::FreezeOthers => cluster.freeze_others(index, for_a_while),
         Fault::SlowDisk => {
             let sync = Duration::from_micros(SYNC_TIMES_US[cluster.rng.random_range(0..SYNC_TIMES_US.len())]);
             let disks = match cluster.rng.random_bool(0.3) {

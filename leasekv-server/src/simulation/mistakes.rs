@@ -49,19 +49,22 @@ fn mistakes_in_changes_are_found() {
     assert_eq!(missed(&mistakes, |plan| is_quick(plan) && plan.has_changes), []);
 }
 
+fn assert_found_in_forwarding(mistake: forwarding::Mistake) {
+    let plant = |plan| Plan { forwarding_mistake: Some(mistake), ..plan };
+    let fits = |plan: &Plan| plan.is_short && plan.has_standalone && !plan.is_quiet;
+    assert!(is_found(&format!("{mistake:?}"), fits, plant), "{mistake:?} is not found");
+}
+
 #[test]
 fn mistakes_in_forwarding_are_found() {
-    use forwarding::Mistake::{AcceptGaps, NoFence, NoTermCheck, ResendAfterSnapshot};
-    for mistake in [NoFence, NoTermCheck, ResendAfterSnapshot, AcceptGaps] {
-        let plant = |plan| Plan { forwarding_mistake: Some(mistake), ..plan };
-        let fits = |plan: &Plan| plan.is_short && plan.has_standalone && !plan.is_quiet;
-        assert!(is_found(&format!("{mistake:?}"), fits, plant), "{mistake:?} is not found");
-    }
+    use forwarding::Mistake::{AcceptGaps, NoFence, ResendAfterSnapshot};
+    [NoFence, ResendAfterSnapshot, AcceptGaps].into_iter().for_each(assert_found_in_forwarding);
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn rare_mistakes_are_found() {
+    assert_found_in_forwarding(forwarding::Mistake::NoTermCheck);
     assert_eq!(missed(&[Mistake::VoteTwice, Mistake::NoUpToDateCheck], is_quick), []);
     assert_eq!(
         missed(&[Mistake::CommitOlderTerms, Mistake::NoDriftMargin, Mistake::NoPreVoteRefusal], has_long_lease),

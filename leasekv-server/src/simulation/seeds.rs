@@ -33,7 +33,7 @@ impl Kind {
     pub(super) fn of(seed: u64) -> Kind {
         match seed % 10 {
             _ if seed % 50 == 49 => Kind::Long,
-            0 | 5 => Kind::Quiet,
+            0 | 3 | 5 => Kind::Quiet,
             1 => Kind::Caches,
             6 => Kind::Deadlines,
             _ => Kind::Dense,

@@ -374,6 +374,12 @@ impl Clients {
             _ => Manner::Whole,
         };
         cluster.send(connection, &std::mem::take(&mut client.pipeline), manner);
+        // A leader logs only the first few requests after it has lost its quorum. Sometimes these are among them.
+        let may_hurry = self.habits.hurrying > 0.0 && client.port == Port::Listen && client.leader_term.is_some();
+        if may_hurry && cluster.plan.has_faults && !cluster.is_calm && cluster.rng.random_bool(0.015) {
+            let duration = Duration::from_millis(cluster.rng.random_range(600..1_200));
+            cluster.freeze_others(member, duration);
+        }
     }
 
     /// Adds a request for a member with this log `version`. Transactions and scripts need the second one.

@@ -71,7 +71,9 @@ impl Probes {
     }
 
     pub(crate) fn on_event(&mut self, cluster: &mut Cluster, number: usize, is_idle: bool) {
-        let pause = cluster.rng.random_range(MIN_PAUSE..MAX_PAUSE);
+        // The other runs last for many times as long.
+        let longest = if cluster.plan.is_short { MAX_PAUSE } else { 5 * MAX_PAUSE };
+        let pause = cluster.rng.random_range(MIN_PAUSE..longest);
         cluster.schedule(pause, Event::Probe { number });
         if !is_idle && let Err((id, what)) = self.0[number].take_turn(cluster, Owner::Probe(number)) {
             cluster.blame(id, what);

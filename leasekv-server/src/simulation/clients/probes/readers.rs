@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::{Complaint, News, Probe, connect, next_news, send};
-use crate::simulation::clients::connection::{ConnectionId, Owner};
+use super::{Complaint, News, Probe, next_news, send};
+use crate::simulation::clients::connection::{ConnectionId, Owner, Port};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::event::Event;
 
@@ -35,13 +35,16 @@ impl Readers {
 
 impl Probe for Readers {
     fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
-        let (leader, member) = (cluster.leader(), cluster.ready_member());
-        if !self.readers.contains_key(&member) {
-            self.readers.extend(connect(cluster, owner, member).map(|id| (member, (id, 0))));
+        // The leader tells a member of each commit at once if that has standalone clients.
+        for member in 0..cluster.machines.len() {
+            if cluster.machines[member].member().is_some() {
+                self.readers.entry(member).or_insert_with(|| (cluster.connect(owner, member, Port::Listen), 0));
+            }
         }
+        let leader = cluster.leader();
         match (cluster.rng.random_range(0..10), self.writer) {
-            (0, _) => self.read(cluster, member),
-            (1..5, None) => self.writer = connect(cluster, owner, leader),
+            (0, _) => self.read(cluster, leader),
+            (1..5, None) => self.writer = Some(cluster.connect(owner, leader, Port::Listen)),
             (1..3, Some(id)) if !cluster.connections[id].is_waiting() => send(cluster, id, &["INCR progress"]),
             _ => {}
         }
@@ -82,10 +85,11 @@ impl Probe for Readers {
             }
             self.known = self.known.max(value);
             // The followers have not heard of this commit yet.
-            if self.writer == Some(id) && cluster.plan.has_faults && !cluster.is_calm && cluster.rng.random_bool(0.08) {
-                let (member, down) = (cluster.connections[id].member, cluster.rng.random_range(1..500));
-                cluster.log(|| format!("{member} crashes after an acknowledgement"));
-                cluster.crash_for(member, Duration::from_millis(down));
+            if self.writer == Some(id) && cluster.plan.has_faults && !cluster.is_calm && cluster.rng.random_bool(0.05) {
+                let member = cluster.connections[id].member;
+                let crashing = if cluster.rng.random() { member..member + 1 } else { 0..cluster.machines.len() };
+                cluster.log(|| format!("{crashing:?} crash after an acknowledgement"));
+                crashing.for_each(|index| cluster.crash_for(index, Duration::from_millis(5)));
             }
         }
         Ok(())
