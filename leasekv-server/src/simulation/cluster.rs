@@ -293,9 +293,9 @@ impl Cluster {
     /// Takes note of a turn's end. Between the parts of an outcome, sometimes causes a snapshot or an interruption.
     pub(crate) fn note_turn(&mut self, index: usize) {
         self.note_service(index);
-        let term = self.leader_term(index);
-        if std::mem::replace(&mut self.machines[index].leader_term, term) < term {
-            self.schedule(Duration::ZERO, Event::Elected { index });
+        let log = self.member(index).consensus().log();
+        if self.plan.is_varied && log.id_at(log.commit_index()).map(|it| it.term) < self.leader_term(index) {
+            self.schedule(Duration::ZERO, Event::NewLeader { index });
         }
         let density = if self.plan.is_short { 4.0 } else { 1.0 };
         if !self.plan.has_scripts || !self.member(index).keyspace().has_parts() {

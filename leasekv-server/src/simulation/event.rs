@@ -43,8 +43,8 @@ pub(crate) enum Event {
     },
     /// A moment has come that a probe has waited for.
     Alarm,
-    /// A member has ended its first turn as the leader of a term.
-    Elected {
+    /// A leader has ended a turn, and has yet to commit an entry of its term.
+    NewLeader {
         index: usize,
     },
     /// An operator requests a membership change.

@@ -13,7 +13,7 @@ use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Peers};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use crate::server::process::node::Node;
-use leasekv::consensus::{Members, RoleName, Term, Time};
+use leasekv::consensus::{Members, RoleName, Time};
 use leasekv::id::Id;
 use leasekv::machine::clock::{Clock, TRUE_RATE_PPB, TimeOfDay};
 use leasekv::machine::disk::{Disk, DiskFaults, DiskOp, OldCopy};
@@ -48,8 +48,6 @@ pub(crate) struct Machine {
     /// Whether the member has ever been the only voter.
     pub(crate) was_sole_voter: bool,
     pub(crate) timekeeping: Timekeeping,
-    /// The term in which it has led at the end of its last turn.
-    pub(crate) leader_term: Option<Term>,
     /// The member's role, log format version and leader, as last printed.
     pub(crate) last_logged: (RoleName, u32, Option<Id>),
 }
@@ -78,7 +76,6 @@ impl Machine {
             voter_count: 0,
             was_sole_voter: false,
             timekeeping: Timekeeping::default(),
-            leader_term: None,
             last_logged: (RoleName::Follower, 0, None),
         }
     }

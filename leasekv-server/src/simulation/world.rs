@@ -169,8 +169,8 @@ impl World {
                 Event::Fault if cluster.plan.is_quiet && is_anybody_kept_waiting(cluster) => {
                     cluster.schedule(SECOND / 10, Event::Fault)
                 }
-                Event::Elected { index } if cluster.leader_term(index).is_some() => {
-                    self.probes.on_election(cluster, index)
+                Event::NewLeader { index } if cluster.leader_term(index).is_some() => {
+                    self.probes.on_new_leader(cluster, index)
                 }
                 Event::Alarm => self.probes.on_alarm(cluster),
                 Event::Interruption { index } => faults::interrupt_outcome(cluster, index),
@@ -202,7 +202,8 @@ impl World {
     /// Stops the clients, and runs until all members have applied the same entries, so that they can be compared.
     pub(crate) fn settle(&mut self) {
         self.clients.is_idle = true;
-        for _ in 0..100 {
+        // While keys expire one after the other, the followers hear of each commit only with the next entry.
+        for _ in 0..700 {
             self.run_until(self.cluster.now + Duration::from_millis(10));
             let machines = self.cluster.machines.iter().filter(|it| !it.has_lost_data);
             let members = machines.filter_map(Machine::member);

@@ -32,11 +32,12 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, STANDALONE_PORT};
 use super::coverage::Case;
 use super::event::Event;
 use super::short_runs::BUSY_PAUSE;
-use super::system::network::host_of;
+use super::system::network::{address, host_of};
+use super::system::with_network;
 use super::world::Plan;
 use super::{SECOND, pick};
 use crate::redis::keyspace::clock::FIRST_VERSION;
@@ -207,6 +208,10 @@ impl Client {
     fn connect(&mut self, cluster: &mut Cluster, number: usize) -> ConnectionId {
         self.connection.into_iter().for_each(|old| cluster.close(old));
         let member = self.next_member.take().unwrap_or_else(|| cluster.ready_member());
+        // The checks after the faults wait for each client, so none may try closed ports again and again.
+        let is_open = |it: &usize| with_network(|network| network.is_listening(address(*it, STANDALONE_PORT)));
+        let must_search = self.port == Port::Standalone && cluster.is_calm && !is_open(&member);
+        let member = (0..cluster.machines.len()).find(|it| must_search && is_open(it)).unwrap_or(member);
         let id = cluster.connect(Owner::Client(number), member, self.port);
         (self.connection, self.watched, self.doings.count) = (Some(id), None, 0);
         if self.is_readonly {

@@ -60,6 +60,7 @@ fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
     (0..3).for_each(|index| world.cluster.crash(index));
     world.cluster.machines[old].disk.restore(copy);
     world.cluster.machines[old].has_lost_data = true;
+    world.clients.is_idle = true;
     (0..3).for_each(|index| world.cluster.start(index));
     world.run_for(2 * SECOND);
     assert!(!world.cluster.machines[old].takes_part(world.cluster.now), "seed {seed}, after {ran:?}");
@@ -81,6 +82,7 @@ fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_
         world.cluster.crash(follower);
         world.cluster.repair_disk(follower);
         world.cluster.start(follower);
+        world.clients.longest_pause = SECOND / 4;
         world.run_for(2 * SECOND);
         let since = world.cluster.now;
         world.run_for(SECOND);

@@ -62,7 +62,12 @@ fn assert_serves(syncs: &[u64]) {
         let mut world = cluster(seed, syncs);
         assert_short_outage(&mut world, syncs, "start");
         let before = term(&mut world);
-        world.run_until(world.cluster.now + Duration::from_secs(20));
+        // The load differs by seed.
+        let usual_pause = world.clients.longest_pause;
+        world.clients.longest_pause *= [1, 8, 16][seed as usize];
+        world.run_until(world.cluster.now + Duration::from_secs(19));
+        world.clients.longest_pause = usual_pause;
+        world.run_until(world.cluster.now + Duration::from_secs(1));
         assert_eq!(term(&mut world), before, "{syncs:?}: elected without need");
 
         let leader = world.cluster.leader();

@@ -40,8 +40,8 @@ trait Probe {
     /// Handles the new replies on a connection, and its end.
     fn on_news(&mut self, cluster: &mut Cluster, id: ConnectionId) -> Result<(), Complaint>;
 
-    /// Is called after the first turn of a new leader.
-    fn on_election(&mut self, _: &mut Cluster, _leader: usize) {}
+    /// Is called after each turn of a leader that has yet to commit an entry of its term.
+    fn on_new_leader(&mut self, _: &mut Cluster, _leader: usize) {}
 
     /// Is called at each [`Event::Alarm`], whichever probe has scheduled it.
     fn on_alarm(&mut self, _: &mut Cluster) {}
@@ -84,8 +84,8 @@ impl Probes {
         self.0[number].on_news(cluster, id).unwrap_or_else(|(id, what)| cluster.blame(id, what));
     }
 
-    pub(crate) fn on_election(&mut self, cluster: &mut Cluster, leader: usize) {
-        self.0.iter_mut().for_each(|probe| probe.on_election(cluster, leader));
+    pub(crate) fn on_new_leader(&mut self, cluster: &mut Cluster, leader: usize) {
+        self.0.iter_mut().for_each(|probe| probe.on_new_leader(cluster, leader));
     }
 
     pub(crate) fn on_alarm(&mut self, cluster: &mut Cluster) {
