@@ -27,7 +27,7 @@ struct Row {
 
 /// Reads the table of modules in the text of a `lib.rs`.
 fn table(text: &str) -> Vec<Row> {
-    let rows = text.lines().filter_map(|line| line.strip_prefix("//! | [`"));
+    let rows = text.lines().filter_map(|line| line.strip_prefix("//! | [`").or(line.strip_prefix("//! | `")));
     rows.map(|row| Row {
         module: row.split('`').next().unwrap_or_default().to_owned(),
         has_io: match row.trim_end().rsplit("| ").next() {
