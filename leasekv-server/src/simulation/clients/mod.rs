@@ -209,7 +209,10 @@ impl Client {
         self.connection.into_iter().for_each(|old| cluster.close(old));
         let member = self.next_member.take().unwrap_or_else(|| cluster.ready_member());
         // The checks after the faults wait for each client, so none may try closed ports again and again.
-        let is_open = |it: &usize| with_network(|network| network.is_listening(address(*it, STANDALONE_PORT)));
+        let is_open = |it: &usize| {
+            !cluster.machines[*it].has_lost_data
+                && with_network(|network| network.is_listening(address(*it, STANDALONE_PORT)))
+        };
         let must_search = self.port == Port::Standalone && cluster.is_calm && !is_open(&member);
         let member = (0..cluster.machines.len()).find(|it| must_search && is_open(it)).unwrap_or(member);
         let id = cluster.connect(Owner::Client(number), member, self.port);
@@ -310,11 +313,10 @@ impl Clients {
         }
         let connection = client.connection.expect("it waits on one");
         // A client that leaves hides a request that hangs, so none does after the faults.
-        if cluster.plan.has_faults
-            && !cluster.is_calm
-            && !cluster.connections[connection].may_block()
-            && cluster.rng.random_bool(self.habits.leaving)
-        {
+        let may_leave = cluster.plan.has_faults && !cluster.is_calm && !cluster.connections[connection].may_block();
+        // But a member that has lost its data owes nothing, and may keep its clients waiting for seconds.
+        let must_leave = cluster.is_calm && cluster.machines[cluster.connections[connection].member].has_lost_data;
+        if must_leave || may_leave && cluster.rng.random_bool(self.habits.leaving) {
             pick(&[Cluster::close, Cluster::reset], &mut cluster.rng)(cluster, connection);
             client.lose_connection(WriteOutcome::Unknown);
             return None;
