@@ -66,6 +66,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         Kind::Quiet => Plan { is_quiet: true, has_standalone: rng.random_bool(0.85), ..short },
         Kind::Caches => Plan { has_caches: true, ..short },
         Kind::Deadlines => Plan {
+            // The only voter has rules of its own for reads and for its end.
+            members: pick(&[1, 1, 3, 3, 3, 5], rng),
             has_deadlines: true,
             has_faults: false,
             has_changes: true,
