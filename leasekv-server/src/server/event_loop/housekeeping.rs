@@ -29,13 +29,12 @@ impl Housekeeping {
     /// Runs the checks if a tick is due, and retries `accept` in case it has failed. `polled_at` is when the event loop
     /// last looked for input.
     pub(super) fn advance(&mut self, polled_at: Time, shared: &mut Shared, output: &mut Output, ports: &mut Ports) {
-        if shared.node.now() >= self.next_tick {
-            members::disconnect_silent(polled_at, shared);
-        }
         let now = shared.node.now();
         if now < self.next_tick {
             return;
         }
+        clients::disconnect_stuck_reader(now, shared);
+        members::disconnect_silent(polled_at, shared);
         self.protect_caches(now, shared, output);
         self.next_tick = now + TICK;
         shared.metrics.note_tick(&shared.connections, now);

@@ -8,7 +8,6 @@ use super::closing::select;
 use super::housekeeping::Housekeeping;
 use super::lingering::Lingering;
 use crate::member::peers::REJOIN;
-use crate::server::process::node::Node;
 use crate::server::process::system;
 use crate::server::session::Shared;
 use leasekv::consensus::Time;
@@ -51,10 +50,15 @@ impl Shutdown {
         ends
     }
 
-    /// When the process exits at the latest, after its last turn.
-    pub(super) fn exits_at(&self, node: &Node) -> Instant {
-        let left = self.deadline.map_or(TIMEOUT, |at| at.since(node.now()));
-        system::now() + left
+    /// Takes the clients out of `shared` after the last turn, and lets them linger for the rest of the time.
+    pub(super) fn end(self, mut lingering: Lingering, shared: &mut Shared) -> Ending {
+        let left = self.deadline.map_or(TIMEOUT, |at| at.since(shared.node.now()));
+        let deadline = system::now() + left;
+        let clients = select(shared, |it| it.client().is_some());
+        for connection in clients.into_iter().filter_map(|index| shared.connections.take(index)) {
+            lingering.add(connection.stream);
+        }
+        Ending { lingering, deadline }
     }
 }
 
@@ -65,15 +69,6 @@ pub(crate) struct Ending {
 }
 
 impl Ending {
-    /// Takes the clients out of `shared`, and lets them linger until `deadline` at most.
-    pub(super) fn new(mut lingering: Lingering, shared: &mut Shared, deadline: Instant) -> Ending {
-        let clients = select(shared, |it| it.client().is_some());
-        for connection in clients.into_iter().filter_map(|index| shared.connections.take(index)) {
-            lingering.add(connection.stream);
-        }
-        Ending { lingering, deadline }
-    }
-
     /// Closes the connections that need not stay. Returns the pause until the next call; `None` if the process may exit.
     pub(crate) fn advance(&mut self) -> Option<Duration> {
         self.lingering.advance();

@@ -254,12 +254,8 @@ impl Server {
 
     /// Resumes the paused clients for which there is room now, and disconnects those that buffer too much.
     fn apply_backpressure(&mut self) {
-        let now = self.shared.node.now();
-        self.input.resume(&self.shared, now);
+        self.input.resume(&self.shared, self.shared.node.now());
         clients::limit_buffers(&mut self.shared);
-        if now >= self.housekeeping.next_tick {
-            clients::disconnect_stuck_reader(now, &mut self.shared);
-        }
     }
 
     /// Does what is due at a time, and not after an event. [`pause`](Self::pause) must know each of these times.
@@ -293,9 +289,8 @@ impl Server {
 
     /// Closes the ports and the connections, except those whose replies are still on their way.
     pub(crate) fn end(mut self) -> (Node, Ending) {
-        let deadline = self.shutdown.exits_at(&self.shared.node);
         drop(self.ports);
-        let ending = Ending::new(self.output.lingering, &mut self.shared, deadline);
+        let ending = self.shutdown.end(self.output.lingering, &mut self.shared);
         (self.shared.node, ending)
     }
 }
