@@ -28,7 +28,7 @@ use crate::member::peers::handshake::TimeReport;
 use crate::member::{self, Member};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::stream::Stream;
-use crate::server::session::connections::Connection;
+use crate::server::session::connections::{Connection, Remote};
 use crate::server::session::{Shared, serving};
 use leasekv::consensus::{Index, Time};
 
@@ -51,6 +51,8 @@ pub(crate) struct Vigil {
     stranded: Option<(Duration, Duration)>,
     /// Its applied index, and its turns since it has got there or has slept.
     turns: (Index, u32),
+    /// Its own time at which it has last had nothing to sync.
+    synced_at: Option<Time>,
 }
 
 /// Names the first rule that is broken.
@@ -91,7 +93,10 @@ fn miscount(Shared { connections, node, .. }: &Shared) -> Option<&'static str> {
     let subscriptions: usize = subscribers.iter().flat_map(|it| it.values()).map(|it| it.len().max(1)).sum();
     let is_unanswered = clients().any(|it| it.waiting() > 0);
     let stats = node.member.stats();
+    let is_connected =
+        |id: &u16| connections.iter().any(|it| matches!(it.remote, Remote::Member(from) if from.0 == *id));
     first_broken([
+        (!channels.elsewhere.keys().all(is_connected), "subscribers at other members"),
         (connections.clients != clients().filter(|it| it.is_counted).count(), "clients"),
         (connections.count() != connections.iter().count(), "connections"),
         (connections.buffer_usage.bytes() != buffered, "buffered bytes"),
@@ -170,6 +175,18 @@ impl Cluster {
         }
         self.check_work(index, is_stopping);
         self.check_limits(index);
+        self.check_sync_wait(index);
+    }
+
+    /// Checks that a server does not count the time in which its disk was idle as a wait for it.
+    fn check_sync_wait(&mut self, index: usize) {
+        let node = &self.sleeper(index).expect("it sleeps").node;
+        let (now, is_synced) = (node.member.consensus().now(), node.directory.unsynced() == 0);
+        let synced_at = self.machines[index].duty.vigil.synced_at;
+        if synced_at.is_some_and(|at| node.sync_wait(now) > now.since(at)) {
+            self.record_violation(format!("{index} takes an idle disk for a slow one"));
+        }
+        self.machines[index].duty.vigil.synced_at = is_synced.then_some(now).or(synced_at);
     }
 
     fn check_work(&mut self, index: usize, is_stopping: bool) {

@@ -176,3 +176,22 @@ fn a_transaction_at_a_follower_counts_the_subscription_before_it() {
         assert_eq!(world.replies(client)[4], "*1\r\n:1\r\n", "seed {seed}");
     }
 }
+
+#[test]
+fn writes_in_flight_count_against_the_limit_for_memory() {
+    const VALUE_BYTES: usize = 10_000;
+    let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
+    let limit = world.cluster.member(0).keyspace().key_bytes() + 5 * VALUE_BYTES;
+    world.cluster.with_node(0, |node| node.member.max_memory = Some(limit)).expect("it is idle");
+    world.cluster.set_sync(0, SECOND / 10);
+    let client = world.connect(0);
+    // Each pipeline fits by itself, and the second arrives before the first is applied.
+    for pipeline in 0..2 {
+        let set = |number| words(&format!("SET {pipeline}:{number} {}", "v".repeat(VALUE_BYTES)));
+        world.send_all(client, &Vec::from_iter((0..4).map(set)));
+        world.run_for(SECOND / 50);
+    }
+    world.await_replies(8);
+    assert!(world.replies(client)[7].starts_with("-OOM"), "{:?}", world.replies(client));
+    assert!(world.cluster.member(0).keyspace().key_bytes() < limit + 2 * VALUE_BYTES);
+}

@@ -42,6 +42,11 @@ const DIALOGUES: &[&[Step]] = &[
         (1, "MULTI; DEL @; EXEC", "+OK +QUEUED null"),
     ],
     &[
+        (0, "WATCH @; WATCH @; SELECT 2; WATCH @", "+OK +OK +OK +OK"),
+        (1, "SELECT 2; SET @ 1", "+OK +OK"),
+        (0, "MULTI; DEL @; EXEC", "+OK +QUEUED null"),
+    ],
+    &[
         (0, "HELLO 3; GET @; LPOP @; ZINCRBY @ 2 a; MULTI; ZINCRBY @ 1 a; EXEC", "%* _ _ ,2 +OK +QUEUED ,3"),
         (0, "CLIENT SETNAME @; CLIENT GETNAME; RESET; ZINCRBY @ 1 a; CLIENT GETNAME", "+OK @ +RESET 4 null"),
     ],

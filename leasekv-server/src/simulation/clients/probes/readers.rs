@@ -2,6 +2,9 @@
 //!
 //! A new leader has yet to apply the last acknowledged writes. That takes microseconds, which random reads hardly ever hit.
 //! So the leader sometimes pauses before its first commit, and finds a read behind the followers' answers.
+//!
+//! A follower has yet to hear of an acknowledged write. So in some runs, one gets a read with each write, and another with its
+//! reply, while the leader's answer for the first may still be on its way.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +12,11 @@ use std::time::Duration;
 use rand::RngExt;
 
 use super::{Complaint, News, Probe, next_news, send};
-use crate::simulation::clients::connection::{ConnectionId, Owner, Port};
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
+use crate::simulation::clients::connection::{Connection, ConnectionId, Owner, Port};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::event::Event;
+use crate::simulation::pick;
 
 /// The most reads without a reply.
 const MAX_READS: usize = 8;
@@ -21,7 +26,11 @@ pub(super) struct Readers {
     writer: Option<ConnectionId>,
     /// The highest value that any client has got.
     known: u64,
-    /// An unused connection to each member. It is no standalone one, or the member would hear of each commit at once.
+    /// The port of the reads. Members with standalone connections hear of each commit at once, so some runs have none.
+    port: Option<Port>,
+    /// The member that has got a read with the unanswered write.
+    racing: Option<usize>,
+    /// An unused connection to each member.
     spares: BTreeMap<usize, ConnectionId>,
     /// The connections with a read, and what was known before it.
     reads: BTreeMap<ConnectionId, u64>,
@@ -32,7 +41,8 @@ pub(super) struct Readers {
 impl Readers {
     fn read(&mut self, cluster: &mut Cluster, member: usize) {
         if let Some(spare) = self.spares.get_mut(&member).filter(|_| self.reads.len() < MAX_READS) {
-            let id = std::mem::replace(spare, cluster.connect(cluster.connections[*spare].owner, member, Port::Listen));
+            let Connection { owner, port, .. } = cluster.connections[*spare];
+            let id = std::mem::replace(spare, cluster.connect(owner, member, port));
             self.reads.insert(id, self.known);
             send(cluster, id, &["GET progress"]);
         }
@@ -41,15 +51,23 @@ impl Readers {
 
 impl Probe for Readers {
     fn take_turn(&mut self, cluster: &mut Cluster, owner: Owner) -> Result<(), Complaint> {
+        let port = *self.port.get_or_insert_with(|| pick(&[Port::Listen, Port::Standalone], &mut cluster.rng));
         for member in 0..cluster.machines.len() {
-            if cluster.machines[member].member().is_some() {
-                self.spares.entry(member).or_insert_with(|| cluster.connect(owner, member, Port::Listen));
+            if cluster.machines[member]
+                .member()
+                .is_some_and(|it| port == Port::Listen || it.version() >= OUTCOME_VERSION)
+            {
+                self.spares.entry(member).or_insert_with(|| cluster.connect(owner, member, port));
             }
         }
         let leader = cluster.leader();
         match (cluster.rng.random_range(0..10), self.writer) {
             (0..5, None) => self.writer = Some(cluster.connect(owner, leader, Port::Listen)),
-            (0..3, Some(id)) if !cluster.connections[id].is_waiting() => send(cluster, id, &["INCR progress"]),
+            (0..3, Some(id)) if !cluster.connections[id].is_waiting() => {
+                self.racing = (port == Port::Standalone).then(|| cluster.any_machine());
+                self.racing.inspect(|member| self.read(cluster, *member));
+                send(cluster, id, &["INCR progress"]);
+            }
             _ => {}
         }
         Ok(())
@@ -91,6 +109,9 @@ impl Probe for Readers {
                 }
             }
             self.known = self.known.max(value);
+            if let Some(member) = self.racing.take_if(|_| self.writer == Some(id)) {
+                self.read(cluster, member);
+            }
             // The followers have not heard of this commit yet.
             if self.writer == Some(id) && cluster.plan.has_faults && !cluster.is_calm && cluster.rng.random_bool(0.08) {
                 let member = cluster.connections[id].member;
