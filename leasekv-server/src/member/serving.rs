@@ -138,6 +138,7 @@ impl Member {
             let (args, _) = unpack(&args).expect("this process packed the request");
             self.serve(request, &args);
         }
+        self.requests.sort_held();
     }
 
     /// Makes this member serve `connection` itself, whoever leads, until its client

@@ -204,6 +204,11 @@ impl Requests {
         }
     }
 
+    /// Restores the order in which held requests time out, after some were dispatched again.
+    pub(crate) fn sort_held(&mut self) {
+        self.held.make_contiguous().sort_by_key(|(request, _)| request.arrived_at);
+    }
+
     /// After a leader change, removes and returns all requests that are safe to retry, in order.
     ///
     /// Set `is_deposed` if this member was the old leader. A write that it has proposed may still commit, so a retry
