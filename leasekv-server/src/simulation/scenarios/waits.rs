@@ -195,3 +195,22 @@ fn writes_in_flight_count_against_the_limit_for_memory() {
     assert!(world.replies(client)[7].starts_with("-OOM"), "{:?}", world.replies(client));
     assert!(world.cluster.member(0).keyspace().key_bytes() < limit + 2 * VALUE_BYTES);
 }
+
+#[test]
+fn the_watches_of_clients_that_have_left_displace_no_others() {
+    let mut world = quiet_world(1, Plan { members: 1, ..Plan::default() });
+    let watch = |name: usize| format!("WATCH{}", String::from_iter((0..5_000).map(|key| format!(" {name}:{key}"))));
+    let client = world.connect(0);
+    world.send(client, &watch(0));
+    // Together they watch more keys than a database has room for.
+    for name in 1..30 {
+        let other = if name % 2 == 0 { world.connect(0) } else { world.connect_standalone(0) };
+        world.send(other, &watch(name));
+        world.run_for(SECOND / 20);
+        assert_eq!(world.replies(other), ["+OK\r\n"]);
+        world.cluster.close(other);
+    }
+    world.send_all(client, &["MULTI", "INCR n", "EXEC"].map(words));
+    world.run_for(SECOND / 20);
+    assert_eq!(world.replies(client).last().map(String::as_str), Some("*1\r\n:1\r\n"));
+}
