@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::SECOND;
-use super::clients::connection::{ConnectionId, Owner, Request, request};
+use super::clients::connection::{Connection, ConnectionId, Owner, Port, Request, request};
 use super::clients::once_keys::KeyRead;
 use super::clients::{PAIR, Pushed, WATCHED_LIST, WriteOutcome, locks, standalone};
 use super::cluster::id;
+use super::service::Cause;
 use super::timekeeping::Expiry;
 use super::world::World;
 use crate::member::Member;
@@ -121,6 +122,12 @@ fn check_members_agree(world: &World) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether a request without a reply may have been refused for lack of a leader, after which later ones may run. A client
+/// sees each refusal only if the server has closed the connection in good order.
+fn may_have_missed_refusal(connection: &Connection) -> bool {
+    connection.port == Port::Listen && matches!(connection.cause, None | Some(Cause::ClientLeft | Cause::End))
+}
+
 /// Checks the lists that the clients have pushed to:
 /// - An acknowledged push appears exactly once, and a refused push does not appear.
 /// - Each connection's pushes were executed in the order sent, and none was skipped.
@@ -170,6 +177,7 @@ fn check_lists(world: &World) -> Result<(), String> {
             // A push to a list that a lock guards does nothing unless the client holds the lock. So a missing element
             // does not prove that the server skipped the request.
             (WriteOutcome::Unknown, None) if locks::is_guarded(list) => {}
+            (WriteOutcome::Unknown, None) if may_have_missed_refusal(&world.cluster.connections[*connection]) => {}
             (WriteOutcome::Unknown, None) => {
                 ended.entry(*connection).or_insert(element);
             }
