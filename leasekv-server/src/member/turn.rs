@@ -105,6 +105,8 @@ impl Member {
         let (mut bytes, mut work) = (0, Duration::ZERO);
         while core.is_behind() && bytes < APPLIED_AT_ONCE.get() && work < WORK_PER_TURN {
             let (entry, version, now_ms) = (core.next_to_apply(), core.version(), core.log_ms());
+            // A leader's own entries are new, also before the turn of its first commit has ended.
+            let has_caught_up = has_caught_up || core.leadership.term() == Some(entry.term);
             let (group, origin) = (requests.take_proposed(entry, clients), &mut forwarding.origin);
             bytes += core.apply(&mut Answering { clients, origin, group, now_ms, has_caught_up }, observer);
             if core.version() != version {
