@@ -2,6 +2,7 @@
 
 use crate::simulation::SECOND;
 use crate::simulation::clients::connection::words;
+use crate::simulation::clients::direct::quiet_world;
 use crate::simulation::world::{Plan, World};
 
 #[test]
@@ -26,4 +27,21 @@ fn nothing_runs_behind_the_requests_that_a_closing_has_dropped() {
         world.await_replies(1);
         assert_eq!(world.replies(reader), ["$6\r\nlogged\r\n"]);
     }
+}
+
+#[test]
+fn a_request_that_is_held_behind_a_blocked_one_times_out_on_time() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let [worker, first, second, held] = [(); 4].map(|()| world.connect(leader));
+    world.send(worker, "BLPOP jobs 0");
+    world.run_for(SECOND / 10);
+    (0..3).filter(|index| *index != leader).for_each(|index| world.cluster.crash(index));
+    // The first two writes are in flight when the leader begins to doubt.
+    for client in [first, second, held] {
+        world.send(client, "INCR n");
+        world.run_for(SECOND / 100);
+    }
+    world.run_for(world.cluster.options.leader_wait_timeout);
+    assert!(world.replies(held).first().is_some_and(|it| it.starts_with("-CLUSTERDOWN")), "{:?}", world.replies(held));
 }

@@ -161,3 +161,24 @@ fn a_member_that_has_just_started_drops_no_entries_when_another_link_breaks() {
     world.send(client, "SET key value");
     assert!(world.await_replies(1) < SECOND / 20);
 }
+
+#[test]
+fn a_restarted_leader_delivers_what_its_first_writes_publish() {
+    // The wait for the old lease makes it commit all its first entries together.
+    let mut world = quiet_world(1, Plan { lease: Some(3 * SECOND), ..Plan::default() });
+    (0..3).for_each(|index| world.cluster.crash(index));
+    (0..3).for_each(|index| world.cluster.start(index));
+    assert_eq!(world.wait_for("a leader", 2 * SECOND, |it| it.cluster.leader_count() == 1), Ok(()));
+    let leader = world.cluster.leader();
+    let [subscriber, publisher] = [(); 2].map(|()| world.connect(leader));
+    for (client, line) in [(subscriber, "SUBSCRIBE news"), (publisher, "PUBLISH news one")] {
+        world.send(client, line);
+        world.run_for(SECOND / 20);
+    }
+    // This adds an entry without requests.
+    assert_eq!(world.cluster.with_node(leader, |node| node.member.request_checkpoint(1)), Some(true));
+    assert!(world.replies(publisher).is_empty());
+    world.run_for(4 * SECOND);
+    assert_eq!(world.replies(publisher), [":1\r\n"]);
+    assert_eq!(world.cluster.connections[subscriber].messages.len(), 1);
+}
