@@ -11,6 +11,9 @@
 //!
 //! A deposed leader cannot know whether its proposed writes will commit, so it can report neither success nor failure.
 //! It disconnects the clients that sent those writes, and drops their gathered and held requests.
+//!
+//! No request runs behind one that was dropped without a refusal. A client that has disconnected can get no refusal, so
+//! its requests are not retried, and all behind one that times out are dropped with it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
@@ -230,6 +233,7 @@ impl Requests {
         all.extend(requests.map(|(request, args)| packed(*request, &args)));
         all.extend(take(&mut self.held));
         self.held_bytes = 0;
+        all.retain(|(request, _)| !is_orphan(request, clients));
         clients.finish_direct(all.iter().map(|(request, _)| request));
         all
     }
@@ -256,6 +260,11 @@ impl Requests {
         }
         while self.gathered.front().is_some_and(is_late) {
             let late = self.next_group();
+            let orphans = late.requests.iter().filter(|request| is_orphan(request, clients));
+            let departed: BTreeSet<ConnectionId> = orphans.map(|request| request.connection).collect();
+            if !departed.is_empty() {
+                self.close(&departed, clients);
+            }
             late.requests.iter().for_each(|request| self.refuse(request, clients));
         }
         let is_late = |(first, _): &Packed| first.arrived_at + options.leader_wait_timeout <= now;
@@ -310,6 +319,11 @@ impl Requests {
         self.held.retain(|(request, _)| !connections.contains(&request.connection));
         self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
     }
+}
+
+/// Whether the client of a waiting request has disconnected.
+fn is_orphan(request: &Submitted, clients: &Clients) -> bool {
+    request.has_client() && !clients.has_direct(request.connection)
 }
 
 #[cfg(test)]
@@ -414,6 +428,21 @@ mod tests {
         requests.handle_timeouts(at + options.commit_timeout, &options, &progress, clients);
         let refusal = "-CLUSTERDOWN The cluster is down\r\n".to_owned();
         assert_eq!(replies(clients), [(1, "closed".to_owned()), (2, refusal)]);
+    }
+
+    #[test]
+    fn a_departed_client_loses_all_requests_behind_one_that_times_out() {
+        let options = Options::default();
+        let (mut requests, clients) = (Requests::default(), &mut Clients::new(usize::MAX));
+        let (line, end) = ("set a 1", Time::ZERO + options.commit_timeout);
+        for (connection, arrived_at) in [(1, Time::ZERO), (2, Time::ZERO), (1, end), (2, end)] {
+            requests.gather(Submitted { arrived_at, ..request(connection, line) }, &args(line), 1, clients);
+        }
+        clients.remove(ConnectionId(1));
+        requests.handle_timeouts(end, &options, &Progress::default(), clients);
+        assert_eq!(replies(clients), [(2, "-CLUSTERDOWN The cluster is down\r\n".to_owned())]);
+        let left = requests.gathered().iter().flat_map(|group| &group.requests);
+        assert_eq!(left.map(|it| it.connection).collect::<Vec<_>>(), [ConnectionId(2)]);
     }
 
     #[test]
