@@ -248,7 +248,41 @@ fn warn_of_redis_files(directory: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc::channel;
+
     use super::*;
+    use crate::member::Options;
+    use leasekv::id::Id;
+
+    #[test]
+    fn a_write_counts_as_used_space_only_until_a_measurement_includes_it() {
+        const FREE: u64 = 1 << 30;
+        let (data, (wake, woken)) = (tempfile::tempdir().expect("a directory"), channel());
+        let (id, initial_members) = (Id(1), BTreeMap::from([(Id(1), "a:1".to_owned())]));
+        let member = Member::start(id, initial_members.clone(), 1, Options::default(), None, 1, Time::ZERO);
+        let (mut member, identity) =
+            (member.expect("it is new"), Identity { id, cluster: 1, seed: 1, initial_members });
+        let wake = move || _ = wake.send(());
+        let opened = Directory::open_with_limits(data.path(), None, Retention::default(), &identity, wake);
+        let (mut directory, _) = opened.expect("it is empty");
+        // Other programs change the real disk's free space.
+        directory.space = DiskSpace::endless();
+
+        // The member stores its election.
+        let now = Time::ZERO + Duration::from_secs(1);
+        member.advance_timed(|| now, 0);
+        directory.store(&mut member, now);
+        let written = directory.stored_bytes() as u64;
+        directory.space.measure_as(FREE);
+        assert!(directory.space.free_bytes() < FREE, "the queued write takes no space");
+        let expected = directory.space.free_bytes();
+        while directory.durable(now).expect("a disk").is_none() {
+            woken.recv().expect("the disk's thread runs");
+        }
+        assert_eq!(directory.space.free_bytes(), expected, "the last measurement does not include the write");
+        directory.space.measure_as(FREE - written);
+        assert_eq!(directory.space.free_bytes(), FREE - written, "the write counts twice");
+    }
 
     #[test]
     fn a_recent_snapshot_delays_the_next_one_only_for_few_keys_and_with_room_on_the_disk() {

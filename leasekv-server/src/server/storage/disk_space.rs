@@ -151,6 +151,12 @@ impl DiskSpace {
         DiskSpace::new(Reserve(RESERVE_BYTES), PathBuf::new(), Arc::new(measured), std::thread::current())
     }
 
+    /// Measures the disk as if it had `free` bytes left.
+    #[cfg(test)]
+    pub(super) fn measure_as(&self, free: u64) {
+        self.measured.measure(&self.directory, 0, |_| Some((free, u64::MAX)));
+    }
+
     /// Checks that nobody has deleted the data files. Writes to a deleted file still succeed, but the data is lost when
     /// the process exits.
     ///
@@ -273,7 +279,7 @@ fn to_usize(bytes: u64) -> usize {
 impl Measurement {
     fn update(&self, directory: &Path) {
         let Some(guard) = &self.guard else {
-            return self.measure(directory, 0);
+            return self.measure(directory, 0, free_and_total_bytes);
         };
         guard.check();
         let needed = self.needed_bytes.load(Ordering::Relaxed);
@@ -281,13 +287,18 @@ impl Measurement {
             |(free, disk): (u64, u64)| needed.saturating_mul(2).max(disk / SPARE_PER_DISK).saturating_sub(free);
         guard.prune(free_and_total_bytes(directory).map_or(0, missing));
         guard.with_extent(|history| {
-            self.measure(directory, history.reclaimable_bytes);
+            self.measure(directory, history.reclaimable_bytes, free_and_total_bytes);
             *lock(&self.history) = history;
         });
     }
 
     /// Measures the free space. If that is unknown, it counts as endless.
-    fn measure(&self, directory: &Path, reclaimable_bytes: u64) {
+    fn measure(
+        &self,
+        directory: &Path,
+        reclaimable_bytes: u64,
+        free_and_total_bytes: impl Fn(&Path) -> Option<(u64, u64)>,
+    ) {
         let written = self.written_bytes.load(Ordering::Relaxed);
         let (free, _) = free_and_total_bytes(directory).unwrap_or((u64::MAX, u64::MAX));
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
