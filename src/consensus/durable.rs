@@ -353,6 +353,15 @@ impl WriteTracker {
         }
     }
 
+    /// Drops the last postponed acknowledgement if `next` says the same after the same write. Otherwise each round during
+    /// a long sync would leave one.
+    pub(super) fn drop_repeated_receipt(&mut self, write: u64, next: &PendingReceipt) {
+        let is_repeated = |(number, last): &mut (u64, PendingReceipt)| {
+            (*number, last.term, last.matched) == (write, next.term, next.matched)
+        };
+        self.pending_receipts.pop_back_if(is_repeated);
+    }
+
     /// Removes and returns the next postponed acknowledgement whose data is now durable.
     pub(super) fn take_sendable(&mut self) -> Option<PendingReceipt> {
         let durable = self.durable;

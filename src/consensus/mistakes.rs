@@ -54,3 +54,13 @@ pub enum Mistake {
     /// appended.
     ShorterLeaseTooLate,
 }
+
+/// A deliberate bug in the rounds that confirm reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RoundMistake {
+    /// Injected bug: the leader counts any answer that arrives after the read, even one to an older append.
+    OlderAnswerCounts,
+    /// Injected bug: the leader counts a keep-alive, whose time is later than any read.
+    KeepAliveCounts,
+}

@@ -23,6 +23,7 @@
 //! | `links` | sending each entry only once, over links such as TCP |
 //! | `timers` | the times at which a replica acts without any input |
 //! | `lease` | the leader's lease, which committing an entry renews |
+//! | `rounds` | confirming reads without a lease, by empty appends |
 //! | [`members`] | the members of the cluster, and the size of a quorum |
 //! | [`configuration`] | log entries that set the membership and the lease duration |
 //! | [`options`] | all constants, with their units, reasons and constraints |
@@ -51,6 +52,7 @@ pub mod options;
 mod queue;
 mod replication;
 mod role;
+mod rounds;
 pub mod snapshot;
 pub mod term_starts;
 pub mod time;

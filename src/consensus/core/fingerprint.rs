@@ -29,7 +29,8 @@ impl<C: Command> Core<C> {
             voted_for,
             log,
             leader,
-            // A setting, like the options.
+            // Settings, like the options.
+            round_mistake: _,
             has_reliable_links: _,
             leader_commit,
             // The model checker's replicas have no reliable links.

@@ -24,6 +24,10 @@ pub(crate) struct Contact {
     pub was_told_doubt: bool,
     /// The time of the follower's last keep-alive.
     pub busy_at: Time,
+    /// The time at which the follower was last sent the empty append of a round.
+    pub round_sent_at: Time,
+    /// The latest time that the follower has echoed with a receipt.
+    pub echoed: Time,
 }
 
 impl Contact {
@@ -37,6 +41,8 @@ impl Contact {
             heard_at,
             was_told_doubt: false,
             busy_at: Time::ZERO,
+            round_sent_at: Time::ZERO,
+            echoed: Time::ZERO,
         }
     }
 

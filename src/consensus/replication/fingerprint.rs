@@ -24,6 +24,9 @@ impl Contact {
             // The model checker's replicas have no reliable links, and are never busy.
             was_told_doubt: _,
             busy_at: _,
+            // The searches that use these hashes request no rounds.
+            round_sent_at: _,
+            echoed: _,
         } = self;
         (seeks_leader, missing, unanswered).hash(hasher);
         let interval = timing.heartbeat_interval;
@@ -72,6 +75,8 @@ impl Replicator {
             // which is hashed below.
             round_trips: _,
             awaiting_snapshot,
+            // The searches that use these hashes request no rounds.
+            latest_read: _,
         } = self;
         awaiting_snapshot.hash(hasher);
         for (_, progress) in followers {

@@ -28,7 +28,12 @@ pub(super) fn respond<C: Command>(core: &mut Core<C>, leader: Id, outcome: Appen
 /// Sends an acknowledgement now if the log is durable, and otherwise after the sync.
 pub(super) fn acknowledge<C: Command>(core: &mut Core<C>, pending: PendingReceipt) {
     match awaited_write(core) {
-        Some(number) => core.write_tracker.hold_receipt(number, pending),
+        Some(number) => {
+            if core.has_reliable_links && pending.response_wanted {
+                core.write_tracker.drop_repeated_receipt(number, &pending);
+            }
+            core.write_tracker.hold_receipt(number, pending);
+        }
         None => send_pending(core, pending),
     }
 }

@@ -14,7 +14,7 @@ use crate::consensus::core::Core;
 use crate::consensus::entry::{Command, Entry};
 use crate::consensus::members::nth_largest;
 use crate::consensus::message::{Append, AppendOutcome, AppendResponse, Body, SnapshotResponse};
-use crate::consensus::mistakes::Mistake;
+use crate::consensus::mistakes::{Mistake, RoundMistake};
 use crate::consensus::options::Timing;
 use crate::consensus::time::Time;
 use crate::consensus::timers::Timer;
@@ -23,6 +23,8 @@ use crate::id::Id;
 
 /// The maximum number of entries that an append on a route repeats although they are not overdue.
 const MAX_REPEATED_ENTRIES: u64 = 8;
+/// A follower that has left this many appends unanswered is sent no further round. Heartbeats ask it instead.
+const MAX_UNANSWERED_ROUNDS: u32 = 16;
 
 /// The leader's replication state.
 #[derive(Clone, Debug)]
@@ -35,6 +37,8 @@ pub(crate) struct Replicator {
     pub(super) round_trips: RttEstimator,
     /// The followers that need a snapshot which has not been taken yet.
     pub(super) awaiting_snapshot: BTreeSet<Id>,
+    /// The arrival of the latest read that waits for a round (`rounds.rs`); `None` once a quorum has echoed a later time.
+    pub(super) latest_read: Option<Time>,
 }
 
 impl Replicator {
@@ -58,6 +62,7 @@ impl Replicator {
             earliest_commit_time,
             round_trips: RttEstimator::default(),
             awaiting_snapshot: BTreeSet::new(),
+            latest_read: None,
         }
     }
 
@@ -125,6 +130,17 @@ impl Replicator {
     fn quorum_index<C: Command>(&self, core: &Core<C>, own: Index) -> Index {
         let matched = self.voters(core).map(|progress| progress.matched);
         nth_largest(core.members.quorum(), matched.chain([own]))
+    }
+
+    /// The latest time that a quorum has echoed, if the leader is counted as having echoed any time.
+    pub(in crate::consensus) fn echoed_by_quorum<C: Command>(&self, core: &Core<C>) -> Time {
+        let echoed = self.voters(core).map(|progress| progress.contact.echoed);
+        nth_largest(core.members.quorum(), echoed.chain([Time::NEVER]))
+    }
+
+    pub(in crate::consensus) fn request_round<C: Command>(&mut self, core: &mut Core<C>, arrived_at: Time) {
+        self.latest_read = self.latest_read.max(Some(arrived_at));
+        core.timers.hasten(Timer::Heartbeat, arrived_at + Duration::from_nanos(1));
     }
 
     /// How far the log can be compacted without removing entries that a follower still needs. Followers that have been
@@ -211,7 +227,31 @@ impl Replicator {
                 self.send_along(core, &[id], true, in_doubt);
             }
         }
+        self.latest_read = self.latest_read.filter(|at| *at >= self.echoed_by_quorum(core));
         self.send_heartbeats(core, true, in_doubt);
+        self.send_round(core, in_doubt);
+    }
+
+    /// Sends an append to each voter that has got no round since the latest read. On a reliable link it is empty, because
+    /// the follower has just been sent all that it takes. An append with entries would be answered only after a sync.
+    fn send_round<C: Command>(&mut self, core: &mut Core<C>, in_doubt: bool) {
+        let Some(arrived_at) = self.latest_read else {
+            return;
+        };
+        if core.now <= arrived_at {
+            self.request_round(core, arrived_at);
+        }
+        for position in 0..self.followers.len() {
+            let (id, progress) = &mut self.followers[position];
+            let (id, is_receiving_snapshot) = (*id, progress.transfer().is_some());
+            let Contact { round_sent_at, unanswered, .. } = &mut progress.contact;
+            // A round at the time of the latest read is too early for that one, but may confirm those before it.
+            let is_due = *round_sent_at <= arrived_at && *round_sent_at < core.now;
+            if is_due && *unanswered < MAX_UNANSWERED_ROUNDS && core.members.is_voter(id) && !is_receiving_snapshot {
+                *round_sent_at = core.now;
+                self.send_along(core, &[id], true, in_doubt);
+            }
+        }
     }
 
     /// Whether a follower on a reliable link is to be sent entries now.
@@ -238,7 +278,8 @@ impl Replicator {
             // enough: the follower may respond before it has synced them, and its later acknowledgement may be lost.
             let wanted = |progress: &Progress| {
                 let lacks_receipt = resends && progress.sent_through > progress.matched;
-                lacks_receipt || progress.needs_response() || is_far_behind(core, progress)
+                let lacks_echo = Some(progress.contact.echoed) <= self.latest_read;
+                lacks_receipt || lacks_echo || progress.needs_response() || is_far_behind(core, progress)
             };
             let due: Vec<(Id, bool)> = due.map(|(id, it)| (id, wanted(it))).collect();
             for (id, response_wanted) in due {
@@ -402,6 +443,7 @@ impl Replicator {
             if !core.check_incarnation(follower, receipt.incarnation) {
                 continue;
             }
+            progress.contact.echoed = progress.contact.echoed.max(echo(core, response));
             match receipt.outcome {
                 _ if response.is_keep_alive() => progress.contact.note_busy(now),
                 AppendOutcome::Matched(index) if index <= last => {
@@ -520,6 +562,16 @@ impl Replicator {
             assert!(progress.next > progress.matched);
             assert!(progress.sent_through <= core.log.last_index());
         }
+    }
+}
+
+/// The time that a response with receipts echoes; zero if it answers no append of this leader.
+fn echo<C: Command>(core: &Core<C>, response: &AppendResponse) -> Time {
+    match (core.round_mistake, response.is_keep_alive()) {
+        (Some(RoundMistake::OlderAnswerCounts), false) => core.now,
+        (Some(RoundMistake::KeepAliveCounts), true) => response.sent_at,
+        _ if response.sent_at <= core.now => response.sent_at,
+        _ => Time::ZERO,
     }
 }
 

@@ -1,0 +1,201 @@
+//! Confirms a read without a lease, by one *round* of empty appends (Ongaro's thesis §6.4). No disk takes part: a follower
+//! answers an empty append at once, even while it is syncing.
+//!
+//! Each append has the time at which the leader sent it, and the response echoes that time. A read that arrived at time a
+//! is *confirmed* when both of these hold:
+//! - The leader has committed an entry of its term.
+//! - The leader forms a quorum with the voters whose receipts of this term echo a time strictly later than a.
+//!
+//! Why the leader's commit index then covers all that was committed before a:
+//! 1. An append with a later time than a was created after the read had arrived. So each member of the quorum was still in
+//!    the leader's term after a, and had not voted in a later term before a.
+//! 2. Suppose that leaders of later terms were elected before a, and take the one with the lowest term. It has all that this
+//!    leader has committed, and no entry of a later term. So it was elected with this leader's latest configuration, or with
+//!    the one before, which is committed. The two differ by at most one voter, so their quorums overlap. That contradicts 1.
+//! 3. So all that was committed before a was committed in this term, or lies before this term's first entry.
+//!
+//! These never count:
+//! - An echo of a itself. The clock may not have moved between an earlier append and the read.
+//! - A keep-alive. It answers no append, and may have been on its way since before a.
+//! - A response without receipts. It refuses an append of an earlier term, whose time may be that of another process.
+//! - A learner's receipt.
+//!
+//! A round gives no lease and extends none. A new leader waits only for leases that rest on entries (`lease.rs`).
+
+use super::entry::Command;
+use super::mistakes::RoundMistake;
+use super::node::Consensus;
+use super::role::Role;
+use super::time::Time;
+
+impl<C: Command> Consensus<C> {
+    /// Makes the leader confirm the reads that have arrived by `arrived_at`, which must not be earlier than their true
+    /// arrival. The round leaves with the next [`flush`](Self::flush) at a later time, and is repeated if it is lost. Does
+    /// nothing if this replica does not lead.
+    pub fn request_round(&mut self, arrived_at: Time) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.replicator.request_round(&mut self.core, arrived_at);
+        }
+    }
+
+    /// Whether a round has confirmed a read that arrived at `arrived_at`. The read may then run on the state at the
+    /// present commit index. Always `false` unless this replica leads.
+    pub fn has_confirmed(&self, arrived_at: Time) -> bool {
+        let core = &self.core;
+        self.replicator().is_some_and(|replicator| {
+            core.is_of_this_term(core.log.commit_index()) && arrived_at < replicator.echoed_by_quorum(core)
+        })
+    }
+
+    /// Switches a deliberate bug on. It takes effect only with the `mistakes` feature.
+    #[doc(hidden)]
+    pub fn make_round_mistake(&mut self, mistake: Option<RoundMistake>) {
+        self.core.round_mistake = mistake.filter(|_| cfg!(feature = "mistakes"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::consensus::message::{AppendResponse, Body};
+    use crate::consensus::{Envelope, Index, Members, Message, Options, Storage};
+    use crate::id::Id;
+
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    struct Put;
+
+    impl Command for Put {
+        fn size_bound(&self) -> usize {
+            1
+        }
+
+        fn check(&self, _: Index, _: &Members) -> Result<(), String> {
+            Ok(())
+        }
+    }
+
+    const LEADER: Id = Id(1);
+    const FOLLOWER: Id = Id(2);
+
+    /// A leader and its only follower, with disks.
+    struct Pair {
+        leader: Consensus<Put>,
+        follower: Consensus<Put>,
+        now: Time,
+    }
+
+    impl Pair {
+        /// The leader has committed an entry, and its lease has ended.
+        fn new() -> Pair {
+            let options = Options { storage: Storage::Stable, ..Options::default() };
+            let new = |id, peer| Consensus::new(id, &[peer], options.clone(), 1, Time::ZERO);
+            let now = Time::ZERO + Duration::from_secs(2);
+            let mut pair = Pair { leader: new(LEADER, FOLLOWER), follower: new(FOLLOWER, LEADER), now };
+            pair.leader.rely_on_links();
+            pair.follower.rely_on_links();
+            for _ in 0..10 {
+                pair.sync();
+                pair.exchange();
+            }
+            assert_eq!(pair.leader.log().commit_index(), Index(1));
+            pair.now = now + Duration::from_millis(500);
+            pair.exchange();
+            pair
+        }
+
+        fn sync(&mut self) {
+            for replica in [&mut self.leader, &mut self.follower] {
+                while let Some(write) = replica.take_write() {
+                    replica.on_durable(self.now, write.number);
+                }
+            }
+        }
+
+        /// Lets a microsecond pass. Returns the follower's responses to what the leader sends then.
+        fn ask(&mut self) -> Vec<Envelope<Put>> {
+            self.now = self.now + Duration::from_micros(1);
+            self.leader.advance(self.now);
+            self.leader.flush(self.now);
+            for sent in self.leader.drain_outbox() {
+                self.follower.receive(self.now, LEADER, sent.message);
+            }
+            self.follower.drain_outbox().collect()
+        }
+
+        fn answer(&mut self, responses: Vec<Envelope<Put>>) {
+            responses.into_iter().for_each(|it| _ = self.leader.receive(self.now, FOLLOWER, it.message));
+        }
+
+        fn exchange(&mut self) {
+            let responses = self.ask();
+            self.answer(responses);
+        }
+
+        fn read(&mut self) -> Time {
+            self.leader.request_round(self.now);
+            self.now
+        }
+    }
+
+    #[test]
+    fn one_exchange_confirms_a_read_while_a_write_is_syncing_and_gives_no_lease() {
+        let mut pair = Pair::new();
+        let read = pair.read();
+        pair.leader.propose(Put).expect("it leads");
+        assert!(!pair.leader.has_confirmed(read));
+        pair.exchange();
+        assert!(pair.leader.has_confirmed(read));
+        assert_eq!((pair.leader.log().commit_index(), pair.leader.lease_left()), (Index(1), None));
+        assert_eq!(pair.ask(), [], "the round is over");
+    }
+
+    #[test]
+    fn an_answer_to_an_append_of_the_same_instant_does_not_count() {
+        let mut pair = Pair::new();
+        let first = pair.read();
+        let responses = pair.ask();
+        let second = pair.read();
+        pair.answer(responses);
+        assert_eq!([first, second].map(|read| pair.leader.has_confirmed(read)), [true, false]);
+        pair.leader.flush(pair.now);
+        assert_eq!(pair.leader.deadline(), pair.now + Duration::from_nanos(1));
+        pair.exchange();
+        assert!(pair.leader.has_confirmed(second));
+    }
+
+    #[test]
+    fn keep_alives_and_responses_without_receipts_do_not_count() {
+        let mut pair = Pair::new();
+        let read = pair.read();
+        let lost = pair.ask().remove(0).message;
+        let mut responses = Vec::new();
+        pair.follower.keep_alives(|it| responses.push(it));
+        let body = Body::AppendResponse(AppendResponse { receipts: Vec::new(), commit: Index(1), sent_at: pair.now });
+        responses.push(Envelope { to: LEADER, message: Message { body, ..lost } });
+        pair.answer(responses);
+        assert!(!pair.leader.has_confirmed(read));
+        pair.now = pair.now + pair.leader.options().timing.heartbeat_interval;
+        pair.exchange();
+        assert!(pair.leader.has_confirmed(read), "a heartbeat repeats the round");
+    }
+
+    #[test]
+    fn rounds_do_not_pile_up_at_a_silent_follower_or_behind_a_sync() {
+        let mut pair = Pair::new();
+        pair.leader.propose(Put).expect("it leads");
+        for _ in 0..1_000 {
+            pair.read();
+            pair.exchange();
+        }
+        pair.sync();
+        assert_eq!(pair.follower.drain_outbox().count(), 1);
+        let mut unanswered = 0;
+        for _ in 0..1_000 {
+            pair.read();
+            unanswered += pair.ask().len();
+        }
+        assert_eq!(unanswered, 16);
+    }
+}
