@@ -3,12 +3,14 @@
 //! Replacing a member takes too many messages to explore every interleaving. So each step is a whole exchange: a
 //! campaign among some replicas, or the leader's appends to one follower. Writes are durable immediately.
 
+mod reads;
+
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasekv::consensus::image::StorageImage;
-use leasekv::consensus::mistakes::Mistake;
+use leasekv::consensus::mistakes::{Mistake, RoundMistake};
 use leasekv::consensus::{
     self, Body, Change, Configuration, Consensus, Envelope, Index, LogId, Members, Options, Term, Time,
 };
@@ -17,6 +19,7 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 
 use super::assert_on_page;
 use super::options::{TICK, batched, with_disks};
+use reads::{READ_IS_CONFIRMED, READ_IS_FRESH, Reads};
 
 const INITIAL_MEMBERS: [Id; 3] = [Id(0), Id(1), Id(2)];
 const NEW_MEMBER: Id = Id(3);
@@ -48,6 +51,8 @@ impl consensus::Command for Put {
 /// The configuration changes that a model check explores.
 #[derive(Clone, Copy, Debug)]
 enum Scene {
+    /// Three voters and a learner, which do not change.
+    Fixed,
     /// 3 → 4 → 3 voters: the learner is promoted, and then replica 0 or 1 is removed.
     AddFirst,
     /// 3 → 2 → 3 voters: replica 0 or 1 is removed, and then the learner is promoted.
@@ -80,6 +85,8 @@ struct Budget {
     puts: u8,
     lost_receipts: u8,
     waits: u8,
+    reads: u8,
+    delays: u8,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -96,6 +103,7 @@ enum Step {
     /// A replica crashes, and restarts from its disk.
     Crash(Id),
     Wait,
+    Reading(reads::Step),
 }
 
 #[derive(Clone, Debug)]
@@ -113,6 +121,7 @@ struct Cluster {
     leaders: Vec<(Term, Id)>,
     /// The entries that any replica has committed, each with the term in which it was first committed.
     committed: Vec<(LogId, Term)>,
+    reads: Reads,
     /// A hash of the terms, votes, logs, acknowledgements and leases. States with equal hashes are explored only once.
     fingerprint: u64,
 }
@@ -161,18 +170,29 @@ impl Cluster {
     }
 
     /// Advances the time by `TICK`, fires the replica's due timers, and delivers messages until none are left.
-    /// Messages for which `arrives` returns `false` are lost.
-    fn exchange(&mut self, id: Id, arrives: impl Fn(&Envelope<Put>) -> bool) {
+    /// Messages for which `arrives` returns `false` are lost, and are returned with their senders.
+    fn exchange(&mut self, id: Id, arrives: impl Fn(&Envelope<Put>) -> bool) -> Vec<(Id, Envelope<Put>)> {
         self.now = self.now + TICK;
         let now = self.now;
         self.replica(id).consensus.advance(now);
-        let mut senders = vec![id];
+        let (mut senders, mut lost) = (vec![id], Vec::new());
         while let Some(from) = senders.pop() {
-            for envelope in self.output(from).into_iter().filter(&arrives) {
-                self.replica(envelope.to).consensus.receive(now, from, envelope.message);
-                senders.push(envelope.to);
+            for envelope in self.output(from) {
+                if arrives(&envelope) {
+                    senders.push(envelope.to);
+                    self.deliver(from, envelope);
+                } else {
+                    lost.push((from, envelope));
+                }
             }
         }
+        lost
+    }
+
+    fn deliver(&mut self, from: Id, envelope: Envelope<Put>) {
+        let now = self.now;
+        self.reads.note_delivered(from, &envelope);
+        self.replica(envelope.to).consensus.receive(now, from, envelope.message);
     }
 
     fn replicate(&mut self, leader: Id, to: Id) {
@@ -226,6 +246,7 @@ impl Cluster {
                 spend(&mut self.budget.waits)?;
                 self.now = self.now + WAIT;
             }
+            Step::Reading(step) => self.apply_read_step(step),
         }
         self.observe();
         Some(())
@@ -255,6 +276,7 @@ impl Cluster {
             }
         }
         (self.budget, &self.leaders, &self.committed).hash(&mut hasher);
+        self.reads.fingerprint(&mut hasher);
         self.fingerprint = hasher.finish();
     }
 }
@@ -268,6 +290,7 @@ struct Search {
     scene: Scene,
     budget: Budget,
     mistake: Option<Mistake>,
+    round_mistake: Option<RoundMistake>,
 }
 
 impl Model for Search {
@@ -284,10 +307,9 @@ impl Model for Search {
             _ => first(options.timing.lease).with_change(&join).expect("an unused ID"),
         };
         let start = |id| {
-            Arc::new(Replica {
-                consensus: Consensus::with_members(initial_members(id), options.clone(), id.0.into(), Time::ZERO),
-                disk: StorageImage::default(),
-            })
+            let mut consensus = Consensus::with_members(initial_members(id), options.clone(), id.0.into(), Time::ZERO);
+            consensus.make_round_mistake(self.round_mistake);
+            Arc::new(Replica { consensus, disk: StorageImage::default() })
         };
         let mut cluster = Cluster {
             replicas: first.ids().map(start).collect(),
@@ -295,13 +317,14 @@ impl Model for Search {
             budget: self.budget,
             leaders: Vec::new(),
             committed: Vec::new(),
+            reads: Reads::default(),
             fingerprint: 0,
         };
         first.ids().for_each(|id| drop(cluster.output(id)));
         cluster.campaign(Id(0), &INITIAL_MEMBERS);
         cluster.exchange(Id(0), |_| true);
         cluster.replica(Id(0)).consensus.propose_configuration(first);
-        (0..2).for_each(|_| cluster.exchange(Id(0), |_| true));
+        (0..2).for_each(|_| drop(cluster.exchange(Id(0), |_| true)));
         assert!(cluster.all().all(|it| it.log().commit_index() == Index(2)));
         cluster.observe();
         vec![cluster]
@@ -309,6 +332,7 @@ impl Model for Search {
 
     fn actions(&self, cluster: &Cluster, steps: &mut Vec<Step>) {
         steps.push(Step::Wait);
+        steps.extend(cluster.read_steps().into_iter().map(Step::Reading));
         for replica in cluster.all() {
             let (id, others) = (replica.members().own_id(), replica.members().other_voters());
             steps.push(Step::Crash(id));
@@ -360,6 +384,10 @@ impl Model for Search {
             Property::always("the members are those in the log", |_, cluster: &Cluster| {
                 cluster.all().all(|it| *it.members() == configuration(it).members(it.members().own_id()))
             }),
+            Property::always(READ_IS_FRESH, |_, cluster: &Cluster| cluster.is_read_fresh()),
+            Property::sometimes(READ_IS_CONFIRMED, |search: &Search, cluster: &Cluster| {
+                search.budget.reads == 0 || cluster.has_confirmed_read()
+            }),
             Property::sometimes(CHANGE_COMPLETES, |search: &Search, cluster: &Cluster| {
                 cluster.all().any(|it| {
                     it.term() > Term(1) && it.may_configure() && search.scene.changes(configuration(it)).is_empty()
@@ -384,13 +412,13 @@ impl Search {
 
 /// Fails if a guarantee is violated. Returns the number of different states.
 fn check(scene: Scene, budget: Budget) -> usize {
-    let search = Search { scene, budget, mistake: None };
+    let search = Search { scene, budget, mistake: None, round_mistake: None };
     let checker = search.run();
     checker.assert_properties();
     checker.unique_state_count()
 }
 
-const FAULTS: Budget = Budget { campaigns: 1, crashes: 1, puts: 0, lost_receipts: 1, waits: 0 };
+const FAULTS: Budget = Budget { campaigns: 1, crashes: 1, puts: 0, lost_receipts: 1, waits: 0, reads: 0, delays: 0 };
 const CONTEST: Budget = Budget { campaigns: 2, crashes: 0, lost_receipts: 0, ..FAULTS };
 const WAITS: Budget = Budget { waits: 2, ..FAULTS };
 
@@ -426,7 +454,7 @@ fn mistakes_about_configurations_are_found() {
         (Mistake::LongerLeaseTooEarly, Scene::Lease(SHORT_LEASE, LONG_LEASE), WAITS, LEASE_SAFE),
         (Mistake::ShorterLeaseTooLate, Scene::Lease(LONG_LEASE, SHORT_LEASE), WAITS, LEASE_SAFE),
     ] {
-        let search = Search { scene, budget, mistake: Some(mistake) };
+        let search = Search { scene, budget, mistake: Some(mistake), round_mistake: None };
         println!("  {:?}", search.run().assert_any_discovery(promise).into_actions());
     }
 }
