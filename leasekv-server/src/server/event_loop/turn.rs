@@ -148,7 +148,12 @@ impl Server {
     }
 
     fn wait(&mut self, events: &mut Events, pause: Duration) {
-        if let Err(error) = self.ports.poll.poll(events, Some(pause))
+        let mut result = self.ports.poll.poll(events, Some(pause));
+        // A process that was stopped and continued must not take its unread messages for silence.
+        if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Interrupted) {
+            result = self.ports.poll.poll(events, Some(Duration::ZERO));
+        }
+        if let Err(error) = result
             && error.kind() != ErrorKind::Interrupted
         {
             warn!("cannot wait for events: {error}");
