@@ -20,6 +20,8 @@ use super::version::LogVersion;
 pub(super) const MAX_UNTRIED_PADDING: usize = 4096;
 /// A PFADD with more words than this is costly.
 pub(super) const MAX_UNTRIED_WORDS: usize = 1024;
+/// A transaction of more reads than this is costly, even if none of them is.
+const MAX_CHEAP_READS: usize = 64;
 
 /// The commands and subcommands that need special handling. All others are `Plain`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -448,6 +450,9 @@ impl Spec {
             Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => true,
             // SCRIPT takes little, but only a trial can log what it changes.
             Command::Script | Command::Keys => true,
+            Command::Exec if spec.kind == Kind::Read => commands(args)
+                .enumerate()
+                .any(|(count, (spec, args))| count == MAX_CHEAP_READS || spec.is_costly(&args)),
             Command::Exec => args.get(1).is_some_and(|commands| !commands.is_empty()),
             // Only a trial can store the number of receivers with the token.
             Command::Publish | Command::Spublish => self.command == Command::Once,
