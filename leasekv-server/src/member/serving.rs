@@ -4,7 +4,7 @@ use ::log::debug;
 
 use super::clients::tracking::Mode;
 use super::clients::{ConnectionId, Delivery, Interest, Outgoing, Packed, Port, Request, Route, Submitted, may_wait};
-use super::log::Leadership;
+use super::log::{Leadership, is_confirmed};
 use super::state::Member;
 use crate::redis::keyspace::observing::Calls;
 use crate::redis::{Command, Error, unpack};
@@ -31,12 +31,17 @@ impl Member {
         if may_wait(request.spec, args) {
             self.clients.blocked.assign_position(&request, self.core.applied());
         }
-        self.serve(request, args);
+        self.dispatch(request, args, true);
     }
 
-    /// Dispatches a request: answers it, queues it for the next log entry, forwards or redirects it to the leader, or
-    /// holds it until there is a working leader.
+    /// Dispatches a request that has waited.
     pub(super) fn serve(&mut self, request: Submitted, args: &[&[u8]]) {
+        self.dispatch(request, args, false);
+    }
+
+    /// Answers a request, queues it for a round or the next log entry, forwards or redirects it to the leader, or holds it
+    /// until there is a working leader.
+    fn dispatch(&mut self, request: Submitted, args: &[&[u8]], is_new: bool) {
         // The closing has dropped earlier requests of this connection, so no later one may run.
         if self.clients.replies.is_closed(request.connection) {
             return;
@@ -44,16 +49,22 @@ impl Member {
         let (route, is_next_read) = self.clients.route(&request, self.core.version());
         // A leader passes `SCRIPT` on to the other members by a log entry.
         let is_logged = request.spec.command == Command::Script && self.has_trials();
-        let is_confirmed =
-            is_next_read && !is_logged && self.reads.may_run(&self.core) && !self.awaits_pop(route, &request, args);
+        let is_local = is_next_read && !is_logged;
+        // A new read also waits until this turn has applied what is committed. If that is not all, it joins an entry.
+        let must_wait = is_local && (!is_confirmed(request.arrived_at, &self.core) || is_new && self.core.is_behind());
+        let may_run =
+            is_local && !must_wait && self.reads.may_run(&self.core) && !self.awaits_pop(route, &request, args);
         let Member { core, clients, requests, .. } = self;
-        if is_confirmed && !core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
+        if may_run && !core.keyspace().read_needs_entry(request.spec, args, core.log_ms()) {
             return self.read(&request, args);
         }
         match core.leadership {
             _ if route == Route::Forwarded => self.forwarding.origin.add(request, args, core.keyspace(), clients),
-            _ if is_confirmed || core.is_leading() => {
-                self.proposer.needs_entry |= is_confirmed;
+            _ if must_wait && core.is_leading() || requests.is_behind_unconfirmed(&request) => {
+                requests.await_round(request, args, clients);
+            }
+            _ if may_run || core.is_leading() => {
+                self.proposer.needs_entry |= may_run;
                 requests.gather(request, args, core.options.entry_bytes, clients);
             }
             Leadership::Following(_) | Leadership::Leaderless if is_next_read && request.is_readonly => {
@@ -94,6 +105,18 @@ impl Member {
             self.clients
                 .run(request, args, keyspace, |keyspace, reply| keyspace.read(request.spec, args, now_ms, reply));
         });
+    }
+
+    /// Dispatches the unconfirmed requests again once the first of them may go on.
+    pub(super) fn resume_confirmed(&mut self) {
+        if self.requests.has_confirmed(&self.core) {
+            let (all, departed) = self.requests.take_unconfirmed(&mut self.clients);
+            for (request, args) in all {
+                let (args, _) = unpack(&args).expect("this process packed the request");
+                self.serve(request, &args);
+            }
+            departed.into_iter().for_each(|connection| _ = self.clients.remove(connection));
+        }
     }
 
     /// Retries blocking requests, such as `BLPOP`, as if they had just arrived.

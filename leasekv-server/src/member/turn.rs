@@ -26,7 +26,7 @@ impl Member {
         self.resume_requests();
         self.lead(has_applied, &clock);
         // Messages come last, so that one to each member covers the whole turn.
-        self.flush();
+        self.flush(&clock);
         self.assert_invariants();
     }
 
@@ -66,11 +66,12 @@ impl Member {
         has_applied
     }
 
-    /// Goes on with the requests that have waited: for data, for the leader, or for an entry. Only those that must
+    /// Goes on with the requests that have waited: for data, a round, the leader or an entry. Only those that must
     /// still wait can time out.
     fn resume_requests(&mut self) {
         let ready = self.clients.take_ready(&self.core);
         self.wake(ready);
+        self.resume_confirmed();
         self.forwarding.advance(&mut self.core, &mut self.clients, &mut self.reads);
         self.handle_timeouts();
     }
@@ -80,13 +81,22 @@ impl Member {
     fn lead(&mut self, has_applied: bool, clock: &impl Fn() -> Time) {
         self.succession.continue_failover(self.configurator.handover_timeout(&self.core), &self.core);
         self.configurator.maintain(&mut self.core);
+        self.reads.count_turn(self.core.now());
         self.propose(has_applied, clock);
         self.succession.advance(&mut self.core, &self.requests);
         self.configurator.measure_commits(&self.core);
     }
 
     /// Prepares what the driver sends: Raft's messages, those about forwarded requests, and the last invalidations.
-    fn flush(&mut self) {
+    fn flush(&mut self, clock: &impl Fn() -> Time) {
+        let unconfirmed = self.requests.latest_unconfirmed();
+        if let Some(arrived_at) = unconfirmed {
+            self.core.consensus.request_round(arrived_at);
+        }
+        // A read or this member's own question may have the time of the turn, and a round must have a later one.
+        if unconfirmed.is_some() || self.forwarding.inbox.has_questions() {
+            self.core.set_clock(clock());
+        }
         let Core { consensus, .. } = &mut self.core;
         consensus.flush(consensus.now());
         // Check again who leads: during the flush, a leader may have begun to suspect that it has lost its quorum.
@@ -147,9 +157,7 @@ impl Member {
             agenda.may_try &= !(has_applied && inbox.is_slow_turn(!requests.gathered().is_empty()));
             match proposer.next_step(agenda, core, requests, inbox, space) {
                 Step::AppendPart => requests.propose_part(|it| core.propose(it)),
-                Step::Append if proposer.append(agenda, core, requests, inbox, space, clock) => {
-                    reads.has_readers = false;
-                }
+                Step::Append if proposer.append(agenda, core, requests, inbox, space, clock) => reads.note_entry(),
                 Step::Read => {
                     for group in requests.take_gathered(&mut self.clients) {
                         group.each_read().for_each(|(request, args)| self.serve(*request, &args));
@@ -192,6 +200,7 @@ impl Member {
         if core.is_behind()
             || core.store.has_garbage()
             || blocked.has_changes()
+            || requests.has_confirmed(core)
             || agenda.is_urgent(core, requests, inbox)
         {
             return core.now();

@@ -7,7 +7,7 @@ use super::clients::tracking::TrackingStats;
 use super::clients::{ConnectionId, Port};
 use super::cluster::goal::Health;
 use super::forwarding::Availability;
-use super::log::{Batch, Core, Leadership};
+use super::log::{Batch, Core, Leadership, is_confirmed};
 use super::peers::Peers;
 use super::peers::handshake::TimeReport;
 use super::proposing::has_queued;
@@ -21,7 +21,7 @@ use leasekv::id::Id;
 pub struct MemberStats {
     /// The index of the last applied entry.
     pub applied: Index,
-    /// The number of requests that wait for a log entry to be applied.
+    /// The number of requests that wait for a log entry to be applied, or for a round.
     pub waiting: usize,
     /// The number of requests that are held until a leader with a quorum is known.
     pub held: usize,
@@ -89,7 +89,7 @@ impl Member {
 
     /// Whether a read is answered while it is submitted, unless an earlier request of its connection waits.
     pub(crate) fn reads_at_once(&self) -> bool {
-        self.reads.may_run(&self.core)
+        is_confirmed(self.core.now(), &self.core) && self.reads.may_run(&self.core)
     }
 
     /// The keyspace as of the last applied entry.
@@ -106,7 +106,7 @@ impl Member {
         }
     }
 
-    /// The number of requests on both routes that wait for an entry to be applied.
+    /// The number of requests on both routes that wait for an entry to be applied, or for a round.
     pub(super) fn waiting_for_log(&self) -> usize {
         self.requests.waiting_for_log() + self.forwarding.origin.len()
     }

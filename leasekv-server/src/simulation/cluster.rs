@@ -288,6 +288,26 @@ impl Cluster {
         }
         self.machines[index].note_step();
         self.check_timekeeping(index);
+        self.check_rounds(index);
+    }
+
+    /// Checks that no round confirms a read which arrives after the election of a later leader.
+    fn check_rounds(&mut self, index: usize) {
+        let Some(term) = self.leader_term(index) else {
+            return;
+        };
+        for other in 0..self.machines.len() {
+            if let Some(earlier) = self.leader_term(other).filter(|it| *it < term) {
+                let machine = &mut self.machines[other];
+                let deposed = machine.deposed.filter(|(led, _)| *led == earlier);
+                machine.deposed = deposed.or(Some((earlier, machine.member_time(self.now))));
+            }
+        }
+        if let Some((_, at)) = self.machines[index].deposed.filter(|(led, _)| *led == term)
+            && self.member(index).consensus().has_confirmed(at)
+        {
+            self.record_violation(format!("{index} has confirmed a read of term {term} after a later election"));
+        }
     }
 
     /// Takes note of a turn's end. Between the parts of an outcome, sometimes causes a snapshot or an interruption.

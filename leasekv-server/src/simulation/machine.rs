@@ -13,7 +13,7 @@ use crate::member::peers::Metadata;
 use crate::member::{Batch, Member, Peers};
 use crate::redis::keyspace::clock::FIRST_VERSION;
 use crate::server::process::node::Node;
-use leasekv::consensus::{Members, RoleName, Time};
+use leasekv::consensus::{Members, RoleName, Term, Time};
 use leasekv::id::Id;
 use leasekv::machine::clock::{Clock, TRUE_RATE_PPB, TimeOfDay};
 use leasekv::machine::disk::{Disk, DiskFaults, DiskOp, OldCopy};
@@ -48,6 +48,8 @@ pub(crate) struct Machine {
     /// Whether the member has ever been the only voter.
     pub(crate) was_sole_voter: bool,
     pub(crate) timekeeping: Timekeeping,
+    /// The last term that this member has led beyond a later leader's election, and that moment on its own clock.
+    pub(crate) deposed: Option<(Term, Time)>,
     /// The member's role, log format version and leader, as last printed.
     pub(crate) last_logged: (RoleName, u32, Option<Id>),
 }
@@ -75,6 +77,7 @@ impl Machine {
             backup: None,
             voter_count: 0,
             was_sole_voter: false,
+            deposed: None,
             timekeeping: Timekeeping::default(),
             last_logged: (RoleName::Follower, 0, None),
         }

@@ -1,6 +1,6 @@
 //! Tests the simulation itself: it must find deliberate bugs from random seeds.
 
-use leasekv::consensus::mistakes::Mistake;
+use leasekv::consensus::mistakes::{Mistake, RoundMistake};
 
 use super::seeds::{Kind, plan};
 use super::world::Plan;
@@ -47,6 +47,15 @@ fn mistakes_in_consensus_are_found() {
 fn mistakes_in_changes_are_found() {
     let mistakes = [Mistake::LearnersCount, Mistake::ChangeBeforeOwnCommit, Mistake::OverlappingChanges];
     assert_eq!(missed(&mistakes, |plan| is_quick(plan) && plan.has_changes), []);
+}
+
+#[test]
+fn mistakes_in_rounds_are_found() {
+    for mistake in [RoundMistake::OlderAnswerCounts, RoundMistake::KeepAliveCounts] {
+        let plant = |plan| Plan { round_mistake: Some(mistake), ..plan };
+        let fits = |plan: &Plan| plan.is_short && plan.ticks_us.contains(&1_000);
+        assert!(is_found(&format!("{mistake:?}"), fits, plant), "{mistake:?} is not found");
+    }
 }
 
 fn assert_found_in_forwarding(mistake: forwarding::Mistake) {

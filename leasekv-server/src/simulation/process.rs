@@ -115,7 +115,8 @@ impl Cluster {
             let (clock, directory) = (Clock::start(), Directory::new(metadata.clone()));
             let ports = Ports::bind(&mut settings).expect("the ports are free");
             let node = Node::new(&settings, clock, identity, directory, recovered, options, version);
-            let (node, record) = node.expect("it has left that directory itself");
+            let (mut node, record) = node.expect("it has left that directory itself");
+            node.member.make_round_mistake(self.plan.round_mistake);
             Process {
                 started: machine.host.clock.read(now),
                 busy_until: now + Duration::from_millis(1) / 20,

@@ -1,7 +1,8 @@
 //! The unanswered requests on the direct route, on which only the leader serves clients.
 //!
-//! The leader batches many requests into one log entry. An unanswered request is in one of four states:
+//! The leader batches many requests into one log entry. An unanswered request is in one of five states:
 //!
+//! - *unconfirmed*: it is a read that waits for a round because the leader has no lease, or follows one on its connection.
 //! - *gathered*: its group has not been proposed yet.
 //! - *proposed*: its group is in the log, but has not been applied yet.
 //! - *held*: it waits until a leader is available.
@@ -23,7 +24,8 @@ use ::log::info;
 use super::connections::Clients;
 use super::group::Group;
 use super::request::{ConnectionId, Packed, Submitted, packed};
-use crate::member::log::{Batch, Progress};
+use super::unconfirmed::Unconfirmed;
+use crate::member::log::{Batch, Core, Progress, is_confirmed};
 use crate::member::options::Options;
 use crate::redis::{Command, Error, LogVersion, find};
 use leasekv::consensus::{LogId, Time};
@@ -38,9 +40,10 @@ struct Proposal {
     group: Group,
 }
 
-/// The requests that are gathered, proposed or held.
+/// The requests that are unconfirmed, gathered, proposed or held.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
+    unconfirmed: Unconfirmed,
     /// The groups for the next log entries, none of them empty. New requests join the last one until it is full.
     gathered: VecDeque<Group>,
     /// The groups that this member has proposed in the current term, and not applied yet.
@@ -56,6 +59,7 @@ impl Requests {
         let tried = (self.proposed_groups()).filter_map(|group| group.tried.as_ref());
         self.gathered.iter().map(Group::bytes).sum::<usize>()
             + tried.map(|tried| tried.replies.bytes()).sum::<usize>()
+            + self.unconfirmed.bytes()
             + self.held_bytes
     }
 
@@ -66,7 +70,7 @@ impl Requests {
     /// The size of the writes that are not in the log yet, plus the padding that all pending `SETRANGE` commands can add.
     pub(crate) fn unlogged_bytes(&self) -> usize {
         let groups = self.proposed_groups().chain(&self.gathered);
-        groups.map(|it| it.writes.len() + it.gap_bytes).sum()
+        groups.map(|it| it.writes.len() + it.gap_bytes).sum::<usize>() + self.unconfirmed.write_bytes()
     }
 
     /// The most memory that the proposed writes add to the keys, in bytes.
@@ -74,10 +78,10 @@ impl Requests {
         self.proposed_groups().map(|group| group.growth).sum()
     }
 
-    /// The number of requests that wait for a log entry to be applied.
+    /// The number of requests that wait for a log entry to be applied, or for a round.
     pub(crate) fn waiting_for_log(&self) -> usize {
         let groups = self.proposed_groups().chain(&self.gathered);
-        groups.map(|group| group.requests.len()).sum()
+        groups.map(|group| group.requests.len()).sum::<usize>() + self.unconfirmed.len()
     }
 
     /// The number of requests that wait until a leader is available.
@@ -93,6 +97,37 @@ impl Requests {
     /// Whether an entry that this member has proposed in the current term is not applied yet.
     pub(crate) fn has_proposed(&self) -> bool {
         !self.proposed.is_empty()
+    }
+
+    /// Whether a request has to wait behind a read that waits for a round. One without a client may end the watches of
+    /// any connection, so it passes none.
+    pub(crate) fn is_behind_unconfirmed(&self, request: &Submitted) -> bool {
+        self.unconfirmed.first().is_some() && (!request.has_client() || self.unconfirmed.has(request.connection))
+    }
+
+    /// The time after which a round must be sent, if any request waits for one.
+    pub(crate) fn latest_unconfirmed(&self) -> Option<Time> {
+        self.unconfirmed.latest_arrival()
+    }
+
+    /// Queues a read until a round has confirmed it, or a request behind such a read.
+    pub(crate) fn await_round(&mut self, request: Submitted, args: &[&[u8]], clients: &mut Clients) {
+        clients.add_direct(request.connection);
+        self.unconfirmed.push(packed(request, args));
+    }
+
+    /// Whether the first unconfirmed request need not wait any more.
+    pub(crate) fn has_confirmed(&self, core: &Core) -> bool {
+        self.unconfirmed.first().is_some_and(|first| first.is_write() || is_confirmed(first.arrived_at, core))
+    }
+
+    /// Also returns the connections that have ended. They must be removed again once the requests are dispatched.
+    pub(crate) fn take_unconfirmed(&mut self, clients: &mut Clients) -> (VecDeque<Packed>, BTreeSet<ConnectionId>) {
+        let all = self.unconfirmed.take_all();
+        let requests = all.iter().map(|(request, _)| request);
+        let departed = departed(requests.clone(), clients);
+        clients.finish_direct(requests);
+        (all, departed)
     }
 
     /// Queues a request for a log entry of about `entry_bytes` at most. Only writes are stored in the entry; reads just
@@ -231,6 +266,7 @@ impl Requests {
         let gathered = take(&mut self.gathered);
         let requests = gathered.iter().flat_map(|group| group.each(&group.writes));
         all.extend(requests.map(|(request, args)| packed(*request, &args)));
+        all.extend(self.unconfirmed.take_all());
         all.extend(take(&mut self.held));
         self.held_bytes = 0;
         all.retain(|(request, _)| !is_orphan(request, clients));
@@ -260,13 +296,11 @@ impl Requests {
         }
         while self.gathered.front().is_some_and(is_late) {
             let late = self.next_group();
-            let orphans = late.requests.iter().filter(|request| is_orphan(request, clients));
-            let departed: BTreeSet<ConnectionId> = orphans.map(|request| request.connection).collect();
-            if !departed.is_empty() {
-                self.close(&departed, clients);
-            }
-            late.requests.iter().for_each(|request| self.refuse(request, clients));
+            self.refuse_late(&late.requests, clients);
         }
+        let is_late = |first: &Submitted| progress.timeout_at(first.arrived_at, options.commit_timeout) <= now;
+        let late: Vec<Submitted> = std::iter::from_fn(|| self.unconfirmed.pop_if(is_late)).collect();
+        self.refuse_late(&late, clients);
         let is_late = |(first, _): &Packed| first.arrived_at + options.leader_wait_timeout <= now;
         while self.held.front().is_some_and(is_late) {
             self.refuse_oldest_held(clients);
@@ -279,7 +313,18 @@ impl Requests {
         let proposed = groups.find_map(|group| Self::commit_deadline(group, options, progress));
         let held = self.held.front();
         let held = held.map(|(first, _)| first.arrived_at + options.leader_wait_timeout);
-        proposed.into_iter().chain(held).min()
+        let first = self.unconfirmed.first();
+        let unconfirmed = first.map(|first| progress.timeout_at(first.arrived_at, options.commit_timeout));
+        [proposed, unconfirmed, held].into_iter().flatten().min()
+    }
+
+    /// Refuses requests that have timed out. A departed client loses its later requests instead.
+    fn refuse_late(&mut self, late: &[Submitted], clients: &mut Clients) {
+        let departed = departed(late.iter(), clients);
+        if !departed.is_empty() {
+            self.close(&departed, clients);
+        }
+        late.iter().for_each(|request| self.refuse(request, clients));
     }
 
     fn refuse_oldest_held(&mut self, clients: &mut Clients) {
@@ -316,6 +361,7 @@ impl Requests {
             }
         }
         self.gathered.retain(|group| !group.is_empty());
+        self.unconfirmed.remove(connections);
         self.held.retain(|(request, _)| !connections.contains(&request.connection));
         self.held_bytes = self.held.iter().map(|(_, args)| args.len()).sum();
     }
@@ -324,6 +370,10 @@ impl Requests {
 /// Whether the client of a waiting request has disconnected.
 fn is_orphan(request: &Submitted, clients: &Clients) -> bool {
     request.has_client() && !clients.has_direct(request.connection)
+}
+
+fn departed<'r>(requests: impl Iterator<Item = &'r Submitted>, clients: &Clients) -> BTreeSet<ConnectionId> {
+    requests.filter(|request| is_orphan(request, clients)).map(|request| request.connection).collect()
 }
 
 #[cfg(test)]

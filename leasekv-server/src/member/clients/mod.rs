@@ -9,7 +9,8 @@
 //! | `blocked` | blocking requests that wait for a change of their keys |
 //! | `group` | the requests that share a log entry |
 //! | `connections` | the connections of both ports, and the routes of their requests |
-//! | `direct` | the direct route: requests that wait for the log or for a leader |
+//! | `unconfirmed` | reads that wait for a round, and the requests behind them |
+//! | `direct` | the direct route: requests that wait for the log, a round or a leader |
 
 mod blocked;
 mod claims;
@@ -19,6 +20,7 @@ mod group;
 mod replies;
 mod request;
 pub(crate) mod tracking;
+mod unconfirmed;
 
 pub(crate) use blocked::may_wait;
 pub use claims::Claim;

@@ -105,9 +105,8 @@ impl Inbox {
         self.bytes
     }
 
-    /// Whether a question has arrived after the entry `last`, which ends the log.
-    pub(crate) fn has_question_after(&self, last: Index) -> bool {
-        self.questions.need_entry(last)
+    pub(crate) fn has_questions(&self) -> bool {
+        self.questions.latest_arrival().is_some()
     }
 
     /// The number of the next request that is expected in `run`.
@@ -165,8 +164,7 @@ impl Inbox {
     pub(crate) fn is_slow_turn(&self, has_own: bool) -> bool {
         let is_waiting =
             |is_slow| self.queues_of(is_slow).next().is_some() || has_own && self.is_direct_slow == is_slow;
-        // A question may need an entry, too.
-        is_waiting(true) && !(self.was_slow && (is_waiting(false) || !self.questions.is_empty()))
+        is_waiting(true) && !(self.was_slow && is_waiting(false))
     }
 
     /// The queues of the slow origins, or those of the others.

@@ -151,7 +151,7 @@ impl Forwarding {
                 }
             }
             Message::Resend { run, from } => origin.resend(run, from),
-            Message::Question { serial } => inbox.questions.add(from, serial, core.last_index()),
+            Message::Question { serial } => inbox.questions.add(from, serial, core.now()),
             Message::Answer { serial, commit, at_ms } => {
                 origin.note_answer(serial, commit.index, at_ms);
                 *reported = commit.max(*reported);
@@ -272,9 +272,12 @@ impl Forwarding {
         }
     }
 
-    /// Answers the origins' questions as far as this leader may.
-    fn answer_questions(&mut self, core: &Core, clients: &mut Clients, reads: &mut Reads) {
-        let answerable = self.inbox.questions.take_answerable(|after| is_confirmed(after, core));
+    /// Answers the origins' questions as far as this leader may, and requests a round for the others.
+    fn answer_questions(&mut self, core: &mut Core, clients: &mut Clients, reads: &mut Reads) {
+        let answerable = self.inbox.questions.take_answerable(|arrived_at| is_confirmed(arrived_at, core));
+        if let Some(latest) = self.inbox.questions.latest_arrival() {
+            core.consensus.request_round(latest);
+        }
         reads.has_readers |= !answerable.is_empty();
         for (member, serial) in answerable {
             let answer = Message::Answer { serial, commit: core.last_committed(), at_ms: core.log_ms() };

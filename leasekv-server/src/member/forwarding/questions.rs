@@ -2,66 +2,76 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use leasekv::consensus::Index;
+use leasekv::consensus::Time;
 use leasekv::id::Id;
+
+/// The most questions of one member. A further one replaces the latest, whose reads then wait for it.
+const MAX_QUESTIONS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 struct Question {
     serial: u64,
-    /// The end of the leader's log when the question arrived.
-    after: Index,
+    arrived_at: Time,
 }
 
-/// The unanswered questions of one term. A member has at most one for each index, the oldest first.
+/// The unanswered questions of one term, each member's oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Questions(BTreeMap<Id, VecDeque<Question>>);
 
 impl Questions {
-    /// Adds a question that has arrived while the log ends at `last`. The waits of earlier ones go on.
-    pub(super) fn add(&mut self, from: Id, serial: u64, last: Index) {
+    /// Adds a question. The waits of earlier ones go on, and a repetition does not begin a new one.
+    pub(super) fn add(&mut self, from: Id, serial: u64, arrived_at: Time) {
         let waiting = self.0.entry(from).or_default();
-        match waiting.back_mut() {
-            Some(latest) if latest.serial == serial => {}
-            Some(latest) if latest.after == last => latest.serial = serial,
-            _ => waiting.push_back(Question { serial, after: last }),
+        if waiting.back().is_none_or(|latest| latest.serial != serial) {
+            waiting.truncate(MAX_QUESTIONS - 1);
+            waiting.push_back(Question { serial, arrived_at });
         }
     }
 
     /// Removes the questions that may be answered, and returns each member's latest one, whose answer covers the others.
-    pub(super) fn take_answerable(&mut self, is_confirmed: impl Fn(Index) -> bool) -> Vec<(Id, u64)> {
+    pub(super) fn take_answerable(&mut self, is_confirmed: impl Fn(Time) -> bool) -> Vec<(Id, u64)> {
         let mut answerable = Vec::new();
         self.0.retain(|member, waiting| {
-            let count = waiting.partition_point(|question| is_confirmed(question.after));
+            let count = waiting.partition_point(|question| is_confirmed(question.arrived_at));
             answerable.extend(waiting.drain(..count).next_back().map(|latest| (*member, latest.serial)));
             !waiting.is_empty()
         });
         answerable
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Whether a question has arrived after the entry `last`, which ends the log.
-    pub(super) fn need_entry(&self, last: Index) -> bool {
-        self.0.values().any(|waiting| waiting.back().is_some_and(|latest| latest.after == last))
+    pub(super) fn latest_arrival(&self) -> Option<Time> {
+        self.0.values().filter_map(|waiting| Some(waiting.back()?.arrived_at)).max()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
+    fn at(ms: u64) -> Time {
+        Time::from_epoch(Duration::from_millis(ms))
+    }
+
     #[test]
-    fn only_a_later_entry_answers_a_question_and_repetitions_do_not_delay_it() {
+    fn only_a_later_round_answers_a_question_and_repetitions_do_not_delay_it() {
         let mut questions = Questions::default();
-        for (serial, last) in [(10, 5), (11, 5), (11, 6), (12, 6), (13, 7)] {
-            questions.add(Id(2), serial, Index(last));
+        for (serial, ms) in [(10, 5), (11, 5), (11, 6), (12, 6), (13, 7)] {
+            questions.add(Id(2), serial, at(ms));
         }
-        assert_eq!(questions.take_answerable(|after| after < Index(5)), []);
-        assert_eq!(questions.take_answerable(|after| after < Index(6)), [(Id(2), 11)]);
-        assert!(questions.need_entry(Index(7)) && !questions.need_entry(Index(8)));
+        assert_eq!(questions.take_answerable(|arrived_at| arrived_at < at(5)), []);
+        assert_eq!(questions.take_answerable(|arrived_at| arrived_at < at(6)), [(Id(2), 11)]);
+        assert_eq!(questions.latest_arrival(), Some(at(7)));
         assert_eq!(questions.take_answerable(|_| true), [(Id(2), 13)]);
-        assert!(questions.0.is_empty());
+        assert_eq!(questions.latest_arrival(), None);
+    }
+
+    #[test]
+    fn a_question_beyond_the_limit_replaces_the_latest_and_keeps_its_own_time() {
+        let mut questions = Questions::default();
+        (1..=100).for_each(|number| questions.add(Id(2), number, at(number)));
+        assert_eq!(questions.take_answerable(|arrived_at| arrived_at < at(100)), [(Id(2), 15)]);
+        assert_eq!(questions.take_answerable(|_| true), [(Id(2), 100)]);
     }
 }

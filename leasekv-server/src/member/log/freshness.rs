@@ -16,8 +16,8 @@ const IDLE_RENEWAL: Duration = Duration::from_secs(5);
 pub(crate) struct Freshness {
     /// The last time at which this member's keys were known to be up to date with the leader's.
     fresh_at: Option<Time>,
-    /// The last commit index at which they were up to date, and `fresh_at` when it was new. Only a commit proves that
-    /// the leader has a quorum: an idle one goes on sending heartbeats for seconds after it has been cut off.
+    /// The last commit index at which they were up to date, and `fresh_at` when it was new. A heartbeat does not prove
+    /// that the leader has a quorum: an idle one goes on sending heartbeats for seconds after it has been cut off.
     proven: Option<(Index, Time)>,
     /// Whether the last message of a leader has said that it doubts its quorum.
     is_leader_in_doubt: bool,
@@ -63,8 +63,11 @@ impl Freshness {
 
     /// Whether an idle leader is due to renew its lease. The renewal shows whether this member still leads.
     pub(crate) fn must_renew(&self, consensus: &Consensus<Batch>) -> bool {
+        let is_old = |at: Time| consensus.now().since(at) >= IDLE_RENEWAL;
+        // `fresh_at` learns of a commit only at the end of its turn.
         !consensus.members().is_sole_voter()
-            && self.fresh_at.is_some_and(|at| consensus.now().since(at) >= IDLE_RENEWAL)
+            && self.fresh_at.is_some_and(is_old)
+            && consensus.log().held_since(consensus.log().last_index()).is_none_or(is_old)
     }
 
     /// Whether this member has been up to date at some time since its start.

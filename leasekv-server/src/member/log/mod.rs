@@ -10,7 +10,7 @@
 //! | `core` | the state that all components work on: the log, the keys, and who leads |
 //! | `format` | decides when the log switches to a later version |
 //! | `freshness` | how far this member's keys may be behind the leader's |
-//! | `reads` | decides when a read may run |
+//! | `reads` | decides when a read may run, and when reads are worth a lease |
 
 pub mod batch;
 mod core;

@@ -1,42 +1,41 @@
-//! Decides when a read may run.
+//! Decides when a read may run, and when reads are worth a lease.
 //!
 //! A read must see all that was committed before it arrived, so the leader has to be sure that no other one had committed
-//! anything by then. A lease proves that. So does the commit of an entry that the leader has appended after the arrival: a
-//! quorum was still in its term then. That second way is needed whenever a commit takes longer than a lease lasts.
+//! anything by then. A lease proves that. Without one, a round of empty appends does, which needs no disk.
 //!
-//! On the direct route, a read without a lease joins the next entry, and runs when that is applied. For a forwarded read,
-//! the leader holds back its answer to the origin's question.
+//! On the direct route, the read itself waits for the round. For a forwarded read, the leader holds back its answer to the
+//! origin's question.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::core::Core;
 use crate::member::options::WORK_PER_TURN;
-use crate::member::peers::handshake::DiskState;
 use crate::redis::Keyspace;
-use leasekv::consensus::Index;
+use leasekv::consensus::Time;
 
-/// Whether the leader may serve a read or a question that has arrived while its log ended at `last`.
-pub(crate) fn is_confirmed(last: Index, core: &Core) -> bool {
-    let consensus = &core.consensus;
-    // The only voter has no rival, and without its files it gets no lease.
-    let is_stranded = || consensus.is_leader() && consensus.members().is_sole_voter() && consensus.is_up_to_date();
-    consensus.lease_left().is_some()
-        || last < consensus.log().commit_index()
-        || core.disk == DiskState::LostFiles && is_stranded()
+/// The leader logs an entry for a lease once this many turns within the duration of one have had reads.
+const TURNS_FOR_A_LEASE: usize = 3;
+
+/// Whether the leader may serve a read or a question that has arrived at `arrived_at`.
+pub(crate) fn is_confirmed(arrived_at: Time, core: &Core) -> bool {
+    core.consensus.lease_left().is_some() || core.consensus.has_confirmed(arrived_at)
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// Whether a read was answered since the last entry was proposed. If so, the leader renews its lease early.
+    /// Whether a read was answered in this turn.
     pub has_readers: bool,
+    /// The last turns with reads since an entry was proposed, the oldest first.
+    turns: VecDeque<Time>,
     /// The time spent on costly reads in this turn.
     pub time: Duration,
 }
 
 impl Reads {
-    /// Whether a read that arrives now may run at once: it is confirmed, and all committed entries are applied.
+    /// Whether a confirmed read may run at once, because all committed entries are applied.
     pub(crate) fn may_run(&self, core: &Core) -> bool {
-        is_confirmed(core.consensus.log().last_index(), core) && !core.is_behind() && self.has_time()
+        !core.is_behind() && self.has_time()
     }
 
     /// After long reads, the event loop must have its turn first.
@@ -57,9 +56,27 @@ impl Reads {
         std::mem::take(&mut self.time) >= WORK_PER_TURN
     }
 
-    /// Whether clients are reading, and less than half of the lease is left.
+    /// Counts this turn if it has had reads. Call this before entries are proposed.
+    pub(crate) fn count_turn(&mut self, now: Time) {
+        if std::mem::take(&mut self.has_readers) {
+            if self.turns.len() == TURNS_FOR_A_LEASE {
+                self.turns.pop_front();
+            }
+            self.turns.push_back(now);
+        }
+    }
+
+    /// Records that an entry was proposed, whose commit will bring a lease.
+    pub(crate) fn note_entry(&mut self) {
+        self.turns.clear();
+    }
+
+    /// Whether reads are frequent, and less than half of the lease is left. The only voter needs no lease.
     pub(crate) fn must_renew(&self, core: &Core) -> bool {
         let consensus = &core.consensus;
-        self.has_readers && consensus.lease_left().is_some_and(|left| left < consensus.lease_duration() / 2)
+        self.turns.len() == TURNS_FOR_A_LEASE
+            && core.now().since(self.turns[0]) < consensus.lease_duration()
+            && consensus.lease_left().unwrap_or_default() < consensus.lease_duration() / 2
+            && !consensus.members().is_sole_voter()
     }
 }

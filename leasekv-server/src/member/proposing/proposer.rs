@@ -28,7 +28,7 @@ pub(crate) struct Agenda {
     pub must_inform_successor: bool,
     /// Whether the lease needs an entry: for clients that are reading, or to show that an idle leader has a quorum.
     pub must_renew: bool,
-    /// Whether reads may run without an entry.
+    /// Whether confirmed reads may run without an entry.
     pub may_read: bool,
     /// Whether the driver has taken any long replies, so that a trial may add more.
     pub may_try: bool,
@@ -139,10 +139,9 @@ impl Proposer {
         if changes_something {
             Step::Append
         } else if requests.has_proposed() {
-            // Reads and questions wait for the entries in flight, which may bring a lease.
+            // The reads may be behind writes of their connections.
             Step::Rest
-        } else if has_reads && !agenda.may_read || inbox.has_question_after(core.last_index()) {
-            // Only a later entry can confirm them.
+        } else if has_reads && !agenda.may_read {
             Step::Append
         } else if has_reads {
             Step::Read

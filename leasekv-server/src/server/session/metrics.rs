@@ -268,7 +268,7 @@ impl Metrics {
             ("last_index", "The last entry of the log", log.last_index().0 as f64),
             ("commit_index", "The last entry that is known to be committed", log.commit_index().0 as f64),
             ("applied_index", "The last entry that is applied to the keys", numbers.applied.0 as f64),
-            ("requests_waiting", "Requests that wait for the log", numbers.waiting as f64),
+            ("requests_waiting", "Requests that wait for the log, or for a majority to confirm the leader", numbers.waiting as f64),
             ("requests_held", "Requests that wait for a leader", numbers.held as f64),
             ("writes_unsynced", "Writes that were passed to the disk and are not durable yet", node.directory.unsynced() as f64),
             ("sync_wait_seconds", "The time for which writes have waited without the disk completing one", node.sync_wait(node.now()).as_secs_f64()),

@@ -6,6 +6,7 @@ mod cut_off;
 mod expiry;
 mod failover;
 mod held;
+mod reads;
 mod restarts;
 mod slow_disks;
 mod snapshots;

@@ -22,7 +22,7 @@ fn slow_down(world: &mut World) {
 }
 
 #[test]
-fn a_read_takes_one_commit_if_no_lease_outlasts_a_sync() {
+fn a_read_takes_no_commit_if_no_lease_outlasts_a_sync() {
     for members in [1, 3] {
         let mut world = quiet_world(1, Plan { members, ..Plan::default() });
         slow_down(&mut world);
@@ -33,10 +33,9 @@ fn a_read_takes_one_commit_if_no_lease_outlasts_a_sync() {
             world.send(client, "GET key");
             let took = world.await_replies(index + 1);
             assert_eq!(world.replies(client), ["$-1\r\n"]);
-            // A disk may first have to finish another sync.
-            assert!(took < SLOW_SYNC * 5 / 2, "{took:?} at {index} of {members}");
+            assert!(took < SLOW_SYNC / 10, "{took:?} at {index} of {members}");
             world.run_for(SECOND / 10);
-            assert_eq!(entries(&world, leader), before + 1);
+            assert_eq!(entries(&world, leader), before);
         }
     }
 }
@@ -52,8 +51,8 @@ fn a_leader_that_never_has_a_lease_opens_its_port_and_rests_while_idle() {
     world.run_for(10 * SECOND);
     assert_eq!([0, 1, 2].map(|index| world.availability(index)), [Some(Availability::Open); 3]);
     let added = entries(&world, 0) - before;
-    // Every five seconds, two entries show that it still leads.
-    assert!(added <= 6, "{added} entries in ten seconds");
+    // Every five seconds, an entry shows that it still leads.
+    assert!(added <= 2, "{added} entries in ten seconds");
 }
 
 #[test]

@@ -32,7 +32,7 @@ pub fn refusal(client: &mut Client, spec: &Spec, args: &[&[u8]], shared: &Shared
 /// Like [`refusal`], but does not record that the client has asked.
 fn obstacle(client: &Client, spec: &Spec, args: &[&[u8]], shared: &Shared, now: Time) -> Option<Error> {
     let member = shared.member();
-    // Without commits, only a sole voter can serve reads that are up to date.
+    // A member that stores no entries falls behind, unless it is the only voter.
     let needs_commit = || spec.kind == Kind::Write || !client.is_readonly && !member.is_sole_voter();
     let refusal = if shared.node.may_hold_last_copy() && needs_commit() {
         Some(LOST_FILES)

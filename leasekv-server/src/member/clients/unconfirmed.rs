@@ -1,0 +1,80 @@
+//! The reads on the direct route that wait for a round, with the later requests of their connections.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use super::group::Load;
+use super::request::{ConnectionId, Packed, Submitted};
+use crate::redis::unpack;
+use leasekv::consensus::Time;
+
+/// The requests in the order of their arrival. Each connection's limits on unanswered requests bound their number.
+#[derive(Debug, Default)]
+pub(super) struct Unconfirmed {
+    requests: VecDeque<Packed>,
+    /// The connections that have had a request here since the queue was last empty.
+    connections: BTreeSet<ConnectionId>,
+    bytes: usize,
+    /// The size of the writes, with the padding that they ask for.
+    write_bytes: usize,
+    latest_arrival: Option<Time>,
+}
+
+fn write_bytes((request, packed): &Packed) -> usize {
+    let args = request.is_write().then(|| unpack(packed).expect("this process packed the request").0);
+    args.map_or(0, |args| Load::of_write(request.spec, &args, packed.len()).bytes)
+}
+
+impl Unconfirmed {
+    pub(super) fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn write_bytes(&self) -> usize {
+        self.write_bytes
+    }
+
+    pub(super) fn latest_arrival(&self) -> Option<Time> {
+        self.latest_arrival
+    }
+
+    /// Whether the next request of `connection` must be added here, to keep its place.
+    pub(super) fn has(&self, connection: ConnectionId) -> bool {
+        self.connections.contains(&connection)
+    }
+
+    pub(super) fn first(&self) -> Option<&Submitted> {
+        self.requests.front().map(|(request, _)| request)
+    }
+
+    pub(super) fn push(&mut self, packed: Packed) {
+        self.write_bytes += write_bytes(&packed);
+        let (request, args) = packed;
+        self.latest_arrival = self.latest_arrival.max(Some(request.arrived_at));
+        self.connections.insert(request.connection);
+        self.bytes += args.len();
+        self.requests.push_back((request, args));
+    }
+
+    pub(super) fn pop_if(&mut self, is_due: impl FnOnce(&Submitted) -> bool) -> Option<Submitted> {
+        let first = self.requests.pop_front_if(|(first, _)| is_due(first))?;
+        self.bytes -= first.1.len();
+        self.write_bytes -= write_bytes(&first);
+        if self.requests.is_empty() {
+            *self = Unconfirmed::default();
+        }
+        Some(first.0)
+    }
+
+    pub(super) fn take_all(&mut self) -> VecDeque<Packed> {
+        std::mem::take(self).requests
+    }
+
+    pub(super) fn remove(&mut self, connections: &BTreeSet<ConnectionId>) {
+        let kept = self.take_all().into_iter().filter(|(request, _)| !connections.contains(&request.connection));
+        kept.for_each(|request| self.push(request));
+    }
+}

@@ -1,0 +1,154 @@
+//! Reads at a leader without a lease.
+
+use std::time::Duration;
+
+use crate::simulation::SECOND;
+use crate::simulation::clients::connection::{ConnectionId, words};
+use crate::simulation::clients::direct::quiet_world;
+use crate::simulation::system::network::Speed;
+use crate::simulation::system::with_network;
+use crate::simulation::world::{Plan, World};
+
+/// A write takes longer than any lease lasts.
+const SLOW_SYNC: Duration = Duration::from_millis(400);
+const NO_DISK: Duration = Duration::from_millis(10);
+
+/// Returns the leader, and a client at each of its ports and at a follower's standalone port.
+fn clients(world: &mut World) -> (usize, [ConnectionId; 3]) {
+    let leader = world.cluster.leader();
+    (leader, [world.connect(leader), world.connect_standalone(leader), world.connect_standalone((leader + 1) % 3)])
+}
+
+fn entries(world: &World, leader: usize) -> u64 {
+    world.cluster.member(leader).consensus().log().last_index().0
+}
+
+/// Sends a pipeline, and returns the time until `count` further replies have come.
+fn time_of(world: &mut World, client: ConnectionId, lines: &[&str], count: usize) -> Duration {
+    let (began, wanted) = (world.cluster.now, world.replies(client).len() + count);
+    world.send_all(client, &lines.iter().map(|line| words(line)).collect::<Vec<_>>());
+    while world.cluster.connections[client].replies.len() < wanted {
+        world.run_for(Duration::from_micros(200));
+        assert!(world.cluster.now < began + 10 * SECOND, "{lines:?}: {:?}", world.replies(client));
+    }
+    world.cluster.now - began
+}
+
+#[test]
+fn a_read_waits_for_no_disk_while_other_clients_write() {
+    let mut world = quiet_world(1, Plan::default());
+    let (leader, readers) = clients(&mut world);
+    let writer = world.connect(leader);
+    (0..3).for_each(|index| world.cluster.set_sync(index, SLOW_SYNC));
+    world.run_for(SECOND);
+    for turn in 0..30 {
+        world.send(writer, "INCR n");
+        world.run_for(SLOW_SYNC / 3);
+        assert_eq!(world.cluster.member(leader).consensus().lease_left(), None);
+        let took = time_of(&mut world, readers[turn % 3], &["GET a", "GET n"], 2);
+        assert!(took < NO_DISK, "read {turn}: {took:?}");
+    }
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_and_only_reads_behind_its_write_wait() {
+    let mut world = quiet_world(1, Plan::default());
+    let (_, all) = clients(&mut world);
+    (0..3).for_each(|index| world.cluster.set_sync(index, SLOW_SYNC));
+    for (number, client) in all.into_iter().enumerate() {
+        world.run_for(SECOND);
+        let (get, set) = (format!("GET k{number}"), format!("SET k{number} v"));
+        assert!(time_of(&mut world, client, &[&get, &set, &get], 1) < NO_DISK);
+        assert_eq!(world.replies(client), ["$-1\r\n"]);
+        world.run_for(4 * SLOW_SYNC);
+        assert_eq!(world.replies(client), ["$-1\r\n", "+OK\r\n", "$1\r\nv\r\n"]);
+    }
+}
+
+#[test]
+fn occasional_reads_add_nothing_to_an_idle_leaders_one_entry_in_five_seconds() {
+    let mut world = quiet_world(1, Plan::default());
+    let (leader, readers) = clients(&mut world);
+    world.run_for(20 * SECOND);
+    let (before, began) = (entries(&world, leader), world.cluster.now);
+    for turn in 1..=100 {
+        time_of(&mut world, readers[turn as usize % 3], &["GET a"], 1);
+        world.run_until(began + turn * SECOND * 3 / 10);
+    }
+    let added = entries(&world, leader) - before;
+    assert!((5..=6).contains(&added), "{added} entries in 30 s");
+}
+
+#[test]
+fn frequent_reads_get_a_lease_and_keep_it() {
+    for port in 0..3 {
+        let mut world = quiet_world(1, Plan::default());
+        let (leader, readers) = clients(&mut world);
+        (0..3).for_each(|index| world.cluster.set_sync(index, Duration::from_millis(1)));
+        world.run_for(SECOND);
+        for turn in 0..500 {
+            time_of(&mut world, readers[port], &["GET a"], 1);
+            world.run_for(Duration::from_millis(2));
+            assert!(
+                turn < 10 || world.cluster.member(leader).consensus().lease_left().is_some(),
+                "{port}: read {turn}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_leader_that_is_cut_off_answers_no_read() {
+    let mut world = quiet_world(1, Plan::default());
+    let (leader, [direct, standalone, _]) = clients(&mut world);
+    world.run_for(SECOND);
+    world.cluster.cut_off(leader);
+    [direct, standalone].into_iter().for_each(|client| world.send(client, "GET a"));
+    world.run_for(15 * SECOND);
+    assert!(world.replies(direct)[0].starts_with("-CLUSTERDOWN"), "{:?}", world.replies(direct));
+    assert_eq!(world.replies(standalone), ["closed"]);
+}
+
+#[test]
+fn short_transactions_of_cheap_reads_pass_through_a_pipeline() {
+    let mut world = quiet_world(1, Plan::default());
+    let (_, [.., follower]) = clients(&mut world);
+    let speed = Speed { bytes_a_second: 100 << 20, latency: Duration::from_millis(2) };
+    let ways = (0..3).flat_map(|from| [1, 2].map(|step| ((from, (from + step) % 3), speed)));
+    with_network(|network| network.speeds.extend(ways));
+    let mut time_for = |lines: &[&str]| time_of(&mut world, follower, &lines.repeat(300), 300 * lines.len());
+    let plain = time_for(&["PTTL k", "GET k"]);
+    let cheap = time_for(&["MULTI", "PTTL k", "GET k", "EXEC"]);
+    let costly = time_for(&["MULTI", "KEYS *", "GET k", "EXEC"]);
+    assert!(cheap < 2 * plain && costly > 10 * plain, "{plain:?}, {cheap:?}, {costly:?}");
+}
+
+#[test]
+fn a_read_that_arrives_with_a_commit_waits_for_no_further_one() {
+    let mut world = quiet_world(1, Plan::default());
+    let (leader, [reader, ..]) = clients(&mut world);
+    let writer = world.connect(leader);
+    (0..3).for_each(|index| world.cluster.set_sync(index, 2 * NO_DISK));
+    world.run_for(SECOND);
+    for turn in 0..3_000 {
+        world.send(writer, "INCR n");
+        let took = time_of(&mut world, reader, &["GET n"], 1);
+        assert!(took < NO_DISK, "read {turn}: {took:?}");
+    }
+}
+
+#[test]
+fn watches_behind_a_read_end_with_their_unwatch_and_displace_no_others() {
+    let mut world = quiet_world(1, Plan::default());
+    let leader = world.cluster.leader();
+    let [client, other] = [(); 2].map(|()| world.connect(leader));
+    let watch = |name: usize| format!("WATCH{}", String::from_iter((0..5_000).map(|key| format!(" {name}:{key}"))));
+    world.send(client, &watch(0));
+    // Together they watch more keys than a database has room for.
+    for name in 1..20 {
+        world.run_for(SECOND / 2);
+        time_of(&mut world, other, &["GET a", &watch(name), "UNWATCH"], 3);
+    }
+    time_of(&mut world, client, &["MULTI", "INCR n", "EXEC"], 3);
+    assert_eq!(world.replies(client).last().map(String::as_str), Some("*1\r\n:1\r\n"));
+}
