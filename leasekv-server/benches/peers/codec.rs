@@ -36,6 +36,9 @@ pub(crate) trait Codec: Send {
     /// Appends a request that reads a key.
     fn get(&mut self, key: &[u8], to: &mut Vec<u8>);
 
+    /// Appends what follows each single request or pipeline.
+    fn end_batch(&mut self, _to: &mut Vec<u8>) {}
+
     /// Parses the next response in `input`. Returns the number of bytes consumed, and the response if it is complete.
     /// If the server expects an acknowledgement, as for an HTTP/2 PING, appends it to `output`.
     fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>);
@@ -67,6 +70,7 @@ impl BlockingClient {
     /// Sets a key to [`VALUE`], and waits for the response.
     pub(crate) fn put(&mut self, key: &[u8]) -> io::Result<Answer> {
         self.codec.put(key, &mut self.output);
+        self.codec.end_batch(&mut self.output);
         loop {
             self.socket.write_all(&self.output)?;
             self.output.clear();

@@ -102,6 +102,7 @@ impl Requests<'_> {
                 false => codec.get(&key, output),
             }
         }
+        connection.codec.end_batch(&mut connection.output);
         connection.sent_at = Instant::now();
     }
 }

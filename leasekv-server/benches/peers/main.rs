@@ -9,6 +9,8 @@
 //! - The PART `standalone` compares pipelines and job queues at the standalone port with that Valkey. `tradeoffs`
 //!   measures latency with one connection, failovers, and 5 million keys. Both need `redis-benchmark`, and also measure
 //!   the leasekv-server that the variable `BENCH_RELEASE` names.
+//! - The PART `replicas` compares writes with a `valkey-server` that has two replicas. `sentinels` measures its outage
+//!   with three Sentinels.
 //! - SECONDS is the length of each measurement (default 2).
 //! - The variable `BENCH_SERVER` names another leasekv-server to measure, such as an older release.
 //!
@@ -28,6 +30,7 @@ mod large;
 mod load;
 mod memory;
 mod outage;
+mod replicas;
 mod requests;
 mod resp;
 mod standalone;
@@ -49,7 +52,7 @@ const KEYS: u64 = 20_000;
 
 fn main() {
     let (mut parts, mut seconds) = (Vec::new(), 2.0);
-    let known = [&PARTS[..], &requests::PARTS.map(|(name, _)| name)].concat();
+    let known = [&PARTS[..], &requests::PARTS.map(|(name, _)| name), &replicas::PARTS.map(|(name, _)| name)].concat();
     for argument in std::env::args().skip(1).filter(|it| it != "--bench") {
         match argument.parse::<f64>() {
             Ok(number) if number > 0.0 && number < 1e6 => seconds = number,
@@ -102,6 +105,12 @@ fn main() {
     }
     if names("tradeoffs") {
         println!("{}", standalone::tradeoffs(duration));
+    }
+    for (name, part) in replicas::PARTS.iter().filter(|(name, _)| names(name)) {
+        match Kind::ValkeySynced.is_installed() {
+            true => println!("{}", part(duration)),
+            false => println!("{name}: left out, valkey-server is not installed"),
+        }
     }
     println!("At the end: {}", load_average());
 }

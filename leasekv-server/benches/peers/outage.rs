@@ -110,6 +110,10 @@ fn put_until_over(client: u64, kind: Kind, addresses: &[SocketAddr], shared: &Sh
                 let named = text.strip_prefix("MOVED ");
                 next = named.and_then(|it| it.rsplit(' ').next()?.parse().ok());
                 connection = None;
+                if text.starts_with("READONLY") {
+                    // A replica of Valkey refuses at once. Leave the processors to the failover.
+                    thread::sleep(Duration::from_millis(10));
+                }
             }
             Err(_) => {
                 connection = None;

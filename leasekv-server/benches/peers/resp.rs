@@ -41,3 +41,74 @@ impl Codec for Resp {
         }
     }
 }
+
+/// How a client waits for Valkey's replicas after each write or pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Never,
+    /// `WAITAOF` alone. A replica composes its acknowledgement before it syncs, and sends no other after the sync. So
+    /// the client waits until another client asks, or for the acknowledgement that a replica sends once a second.
+    Sync,
+    /// `WAIT` alone. It promises no sync, but with `appendfsync always` a replica sends nothing before it has synced.
+    Receipt,
+    /// `WAIT`, and then `WAITAOF`, which thus asks after the sync.
+    Both,
+}
+
+impl Wait {
+    /// The requests, and the number of lines in their replies.
+    fn requests(self) -> (&'static str, usize) {
+        match self {
+            Wait::Never => ("", 0),
+            Wait::Sync => ("WAITAOF 1 1 0\r\n", 3),
+            Wait::Receipt => ("WAIT 1 0\r\n", 1),
+            Wait::Both => ("WAIT 1 0\r\nWAITAOF 1 1 0\r\n", 4),
+        }
+    }
+}
+
+/// RESP with a [`Wait`] after each batch of puts. The last put is answered when the wait is over.
+pub(crate) struct Waiting {
+    wait: Wait,
+    unanswered: usize,
+}
+
+impl Waiting {
+    pub(crate) fn new(wait: Wait) -> Waiting {
+        Waiting { wait, unanswered: 0 }
+    }
+}
+
+impl Codec for Waiting {
+    fn open(&mut self, _: &mut Vec<u8>) {}
+
+    fn put(&mut self, key: &[u8], to: &mut Vec<u8>) {
+        self.unanswered += 1;
+        Resp.put(key, to);
+    }
+
+    fn get(&mut self, _: &[u8], _: &mut Vec<u8>) {
+        unreachable!("only puts are measured with replicas");
+    }
+
+    fn end_batch(&mut self, to: &mut Vec<u8>) {
+        if self.unanswered > 0 {
+            to.extend_from_slice(self.wait.requests().0.as_bytes());
+        }
+    }
+
+    fn parse_answer(&mut self, input: &[u8], output: &mut Vec<u8>) -> (usize, Option<Answer>) {
+        // The waits have no timeout, so any reply but an error is a success.
+        let lines = if self.unanswered == 1 { 1 + self.wait.requests().1 } else { 1 };
+        let mut end = 0;
+        for _ in 0..lines {
+            match Resp.parse_answer(&input[end..], output) {
+                (used, Some(Answer::Done(_))) => end += used,
+                (used, Some(refused)) => return (end + used, Some(refused)),
+                (_, None) => return (0, None),
+            }
+        }
+        self.unanswered -= 1;
+        (end, Some(Answer::Done(end)))
+    }
+}

@@ -72,7 +72,7 @@ fn address(system: &System, is_at_follower: bool) -> SocketAddr {
 }
 
 /// A figure of each system in each round.
-struct Figures(Vec<Vec<f64>>);
+pub(crate) struct Figures(pub(crate) Vec<Vec<f64>>);
 
 impl Figures {
     fn map(self, change: impl Fn(f64) -> f64) -> Figures {
@@ -80,7 +80,7 @@ impl Figures {
     }
 
     /// The first system's figure over that of `other`: the median of the rounds, and their range.
-    fn ratio(&self, other: usize) -> String {
+    pub(crate) fn ratio(&self, other: usize) -> String {
         let ratios = self.0[0].iter().zip(&self.0[other]).map(|(own, other)| own / other);
         let (least, most) = (ratios.clone().fold(f64::NAN, f64::min), ratios.clone().fold(f64::NAN, f64::max));
         format!("{:.2} ({least:.2} to {most:.2})", median(ratios))
@@ -88,7 +88,7 @@ impl Figures {
 }
 
 /// Measures `N` figures of each system in each round. Every other round has the reverse order.
-fn take_turns<const N: usize>(
+pub(crate) fn take_turns<const N: usize>(
     systems: &mut [System],
     rounds: usize,
     mut measure: impl FnMut(usize, &mut System) -> [f64; N],

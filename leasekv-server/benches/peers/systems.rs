@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
@@ -16,7 +16,7 @@ use crate::addresses::free_addresses;
 use crate::codec::{Answer, BlockingClient, Codec, key};
 use crate::grpc::Grpc;
 use crate::load::{self, Load, Measurement, Until};
-use crate::resp::Resp;
+use crate::resp::{Resp, Wait, Waiting};
 
 /// The timeout for an election, a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,6 +41,8 @@ pub(crate) enum Kind {
     RedisLogged,
     /// A single Valkey that syncs its log before it acknowledges a write.
     ValkeySynced,
+    /// Such a Valkey with two replicas, which sync as well.
+    ValkeyReplicated(Wait),
 }
 
 impl Kind {
@@ -54,6 +56,10 @@ impl Kind {
             Kind::RedisSynced => "Redis, synced",
             Kind::RedisLogged => "Redis with a log",
             Kind::ValkeySynced => "Valkey, synced",
+            Kind::ValkeyReplicated(Wait::Never) => "Valkey, 2 replicas, no wait",
+            Kind::ValkeyReplicated(Wait::Sync) => "Valkey, 2 replicas, WAITAOF",
+            Kind::ValkeyReplicated(Wait::Receipt) => "Valkey, 2 replicas, WAIT",
+            Kind::ValkeyReplicated(Wait::Both) => "Valkey, 2 replicas, WAIT and WAITAOF",
         }
     }
 
@@ -63,7 +69,7 @@ impl Kind {
             Kind::Leasekv | Kind::LeasekvAlone => &SERVER,
             Kind::Etcd => "etcd",
             Kind::Redis | Kind::RedisSynced | Kind::RedisLogged => "redis-server",
-            Kind::ValkeySynced => "valkey-server",
+            Kind::ValkeySynced | Kind::ValkeyReplicated(_) => "valkey-server",
         }
     }
 
@@ -76,13 +82,14 @@ impl Kind {
     pub(crate) fn codec(self) -> Box<dyn Codec> {
         match self {
             Kind::Etcd => Box::new(Grpc::default()),
+            Kind::ValkeyReplicated(wait) => Box::new(Waiting::new(wait)),
             _ => Box::new(Resp),
         }
     }
 
     fn servers(self) -> usize {
         match self {
-            Kind::Leasekv | Kind::Etcd => 3,
+            Kind::Leasekv | Kind::Etcd | Kind::ValkeyReplicated(_) => 3,
             _ => 1,
         }
     }
@@ -141,7 +148,20 @@ impl System {
             system.processes.push(process);
         }
         system.leader();
+        if let Kind::ValkeyReplicated(_) = kind {
+            system.replicate();
+        }
         system
+    }
+
+    /// Makes the other Valkeys replicas of the first, and waits until they have its keys.
+    fn replicate(&self) {
+        let master = self.addresses[0];
+        let request = format!("REPLICAOF {} {}\r\nINFO\r\n", master.ip(), master.port());
+        for replica in &self.addresses[1..] {
+            // A replica rewrites its log after the first transfer, and reports no sync until then.
+            wait_for_reply(*replica, &request, &["master_link_status:up", "aof_rewrite_in_progress:0"]);
+        }
     }
 
     fn spawn(&self, position: usize) -> Child {
@@ -178,7 +198,7 @@ impl System {
                     .arg("--data-dir")
                     .arg(&data);
             }
-            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced => {
+            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced | Kind::ValkeyReplicated(_) => {
                 let synced = match self.kind {
                     Kind::RedisLogged => "everysec",
                     _ => "always",
@@ -188,7 +208,7 @@ impl System {
                     .args(["--bind", "127.0.0.1", "--port", &address.port().to_string()])
                     .args(["--save", "", "--appendfsync", synced, "--appendonly"])
                     .arg(if is_logged { "yes" } else { "no" })
-                    .args(["--aof-use-rdb-preamble", "no"])
+                    .args(["--aof-use-rdb-preamble", "no", "--repl-diskless-sync-delay", "0"])
                     // Turn off log rewriting, which would distort the measurements.
                     .args(["--auto-aof-rewrite-percentage", "0", "--dir"])
                     .arg(&data);
@@ -215,33 +235,46 @@ impl System {
         let (request, leader_marker) = match self.kind {
             Kind::Leasekv | Kind::LeasekvAlone => ("INFO replication\r\nQUIT\r\n", "raft_role:leader"),
             Kind::Etcd => ("GET /metrics HTTP/1.0\r\n\r\n", "\netcd_server_is_leader 1\n"),
-            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced => {
+            Kind::Redis | Kind::RedisSynced | Kind::RedisLogged | Kind::ValkeySynced | Kind::ValkeyReplicated(_) => {
                 ("INFO replication\r\nQUIT\r\n", "role:master")
             }
         };
-        self.ask(position, request).is_ok_and(|answer| answer.contains(leader_marker))
+        ask(self.addresses[position], request).is_ok_and(|answer| answer.contains(leader_marker))
     }
 
     /// The term of leasekv's leader, which grows with each election. It is 0 for Redis and Valkey.
     pub(crate) fn term(&self) -> u64 {
-        let info = self.ask(self.leader(), "INFO replication\r\nQUIT\r\n");
+        let info = ask(self.addresses[self.leader()], "INFO replication\r\nQUIT\r\n");
         let info = info.expect("the leader answers");
         let term = info.lines().find_map(|line| line.strip_prefix("term:"));
         term.map_or(0, |term| term.parse().expect("a number"))
     }
 
-    /// Sends `request`, and returns all that the server sends until it closes the connection.
-    fn ask(&self, position: usize, request: &str) -> std::io::Result<String> {
-        let mut socket = TcpStream::connect(self.addresses[position])?;
-        socket.set_read_timeout(Some(Duration::from_secs(1)))?;
-        socket.write_all(request.as_bytes())?;
-        let mut answer = Vec::new();
-        socket.read_to_end(&mut answer)?;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
-    }
-
     pub(crate) fn listens(&self, position: usize) -> bool {
         TcpStream::connect(self.addresses[position]).is_ok()
+    }
+
+    /// Starts three Sentinels for the first Valkey, and waits until they know all other processes.
+    pub(crate) fn start_sentinels(&mut self) {
+        let (master, addresses) = (self.addresses[0], free_addresses(3));
+        for address in &addresses {
+            let lines = [
+                format!("bind {}\nport {}", address.ip(), address.port()),
+                format!("sentinel monitor bench {} {} 2", master.ip(), master.port()),
+                // About as long as leasekv waits for its leader. The default is 30 s.
+                "sentinel down-after-milliseconds bench 500".to_owned(),
+                // A split vote is repeated after twice this time. The default is 3 minutes.
+                "sentinel failover-timeout bench 2000".to_owned(),
+            ];
+            let file = self.directory.path().join(format!("sentinel-{}.conf", address.port()));
+            fs::write(&file, lines.join("\n")).expect("a file");
+            let mut command = Command::new(&self.program);
+            command.arg(file).arg("--sentinel").stdin(Stdio::null()).stdout(Stdio::null());
+            self.processes.push(command.spawn().expect("it is installed"));
+        }
+        for address in addresses {
+            wait_for_reply(address, "INFO sentinel\r\n", &["status=ok", "slaves=2,sentinels=3"]);
+        }
     }
 
     /// Benchmarks the leader with `load`. If a request fails, for instance after a failover, prints the error and
@@ -375,6 +408,35 @@ impl System {
             assert!(Instant::now() < until, "{} stays away", self.kind.name());
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+}
+
+fn send(address: SocketAddr, request: &str) -> std::io::Result<TcpStream> {
+    let mut socket = TcpStream::connect(address)?;
+    socket.set_read_timeout(Some(Duration::from_secs(1)))?;
+    socket.write_all(request.as_bytes())?;
+    Ok(socket)
+}
+
+/// Sends `request`, and returns all that the server sends until it closes the connection.
+fn ask(address: SocketAddr, request: &str) -> std::io::Result<String> {
+    let mut answer = Vec::new();
+    send(address, request)?.read_to_end(&mut answer)?;
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
+
+/// Repeats `request` until the reply has all of `parts`.
+fn wait_for_reply(address: SocketAddr, request: &str, parts: &[&str]) {
+    let reply = || {
+        let socket = send(address, request)?;
+        // A Sentinel has no `QUIT`.
+        socket.shutdown(Shutdown::Write)?;
+        std::io::read_to_string(socket)
+    };
+    let until = Instant::now() + TIMEOUT;
+    while !reply().is_ok_and(|reply| parts.iter().all(|part| reply.contains(part))) {
+        assert!(Instant::now() < until, "{address} does not report {parts:?}");
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 
