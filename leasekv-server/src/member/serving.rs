@@ -63,7 +63,7 @@ impl Member {
             _ if must_wait && core.is_leading() || requests.is_behind_unconfirmed(&request) => {
                 requests.await_round(request, args, clients);
             }
-            _ if may_run || core.is_leading() => {
+            _ if core.is_leading() => {
                 self.proposer.needs_entry |= may_run;
                 requests.gather(request, args, core.options.entry_bytes, clients);
             }

@@ -190,6 +190,8 @@ impl Member {
         assert!(!requests.has_proposed() || leadership.term().is_some(), "only a leader's requests are in the log");
         let is_known = matches!(leadership, Leadership::Leading(_) | Leadership::Following(_));
         assert!(requests.held() == 0 || !is_known, "no request is held while it is known which member serves clients");
+        let is_queued = !requests.gathered().is_empty() || requests.latest_unconfirmed().is_some();
+        assert!(!is_queued || self.core.is_leading(), "the refusal of a held request could pass a queued one");
     }
 
     /// The time of the next [turn](Self::advance_timed) if no input arrives first.
