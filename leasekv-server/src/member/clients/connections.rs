@@ -129,6 +129,7 @@ impl Clients {
     }
 
     pub(crate) fn add_direct(&mut self, connection: ConnectionId) {
+        debug_assert!(!self.replies.is_closed(connection), "no request waits behind those that a closing has dropped");
         self.table.entries.entry(connection).or_default().direct += 1;
     }
 
