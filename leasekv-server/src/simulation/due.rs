@@ -49,6 +49,7 @@ pub(crate) struct Vigil {
     stopping_for: Duration,
     /// Since when it has lacked a majority, and how much of that time it has slept.
     stranded: Option<(Duration, Duration)>,
+    commit: Index,
     /// Its applied index, and its turns since it has got there or has slept.
     turns: (Index, u32),
     /// Its own time at which it has last had nothing to sync.
@@ -162,7 +163,12 @@ impl Cluster {
         let has_company = (0..self.machines.len()).any(|other| other != index && is_near(other));
         let is_stopping = self.machines[index].process.as_ref().is_some_and(|it| it.is_stopping());
         let is_asleep = self.sleeper(index).is_some();
+        let commit = member.consensus().log().commit_index();
         let vigil = &mut self.machines[index].duty.vigil;
+        // A leader that has just been cut off may join it, with new commits. It cannot know yet that they are the last.
+        if std::mem::replace(&mut vigil.commit, commit) < commit {
+            vigil.stranded = None;
+        }
         vigil.stranded = (!has_majority).then(|| vigil.stranded.unwrap_or((self.now, Duration::ZERO)));
         if !is_asleep {
             return;
