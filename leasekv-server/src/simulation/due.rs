@@ -240,6 +240,13 @@ impl Cluster {
         if budget::SEED.get().is_some() {
             return;
         }
+        // An election and its first commit wait for timers. The deadlines for replies still hold.
+        if let Some(consensus) = self.machines[index].member().map(|member| member.consensus())
+            && let Some(committed) = consensus.log().id_at(consensus.log().commit_index())
+            && (consensus.leader().is_none() || committed.term < consensus.term())
+        {
+            return;
+        }
         let is_idle = |(index, machine): (usize, &Machine)| {
             machine.process.is_none() || self.sleeper(index).is_some() && machine.disk.next_event_at() == Duration::MAX
         };
