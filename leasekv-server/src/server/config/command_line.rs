@@ -80,6 +80,7 @@ Sources:
 
 Examples:
   leasekv-server import redis://10.0.0.9:6379 --at 10.0.0.1:7001
+  leasekv-server import redis://10.0.0.9:6379 --at 10.0.0.1:7001 --follow
   leasekv-server import backup.resp --config /etc/leasekv/server.conf
   leasekv-server import backup.resp --match 'user:*' --existing keep
 
@@ -161,6 +162,7 @@ const IMPORT_OPTIONS: &[OptionSpec] = &[
     option("at", "HOST:PORT,...", "Any members of the cluster that gets the keys [default: the server at --listen]"),
     option("config", "FILE", "A server's config file, for its address, password and TLS files"),
     option("timeout", "SECONDS", "Give up when either side is unavailable for this time [default: 120]"),
+    option("follow", "", "Copy while the source is being written, and stay close behind until SIGUSR1 or Enter says to finish"),
     option("database", "N", "Copy only this database; the cluster's other databases may have keys"),
     option("into", "N", "With --database: put its keys into this database; the cluster may be in use"),
     option("match", "PATTERN", "Copy only the keys that match this pattern, as in SCAN"),

@@ -17,17 +17,28 @@
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
 //! | `copying` | turns the parts of values into writes |
 //! | `comparing` | compares both sides |
+//! | `activity` | the source's counters of writes and commands; no I/O |
+//! | `tracking` | a thread that collects the names of the keys that change |
+//! | `pace` | when large keys are copied again, and the pause to expect; no I/O |
+//! | `mirror` | makes single keys equal while the source is written |
+//! | `operator` | the request to finish |
+//! | `following` | `--follow`: passes, rounds and the finish |
 //! | `extras` | restores a backup's scripts and its setting for notifications |
 //! | `restoring` | checks and restores a backup |
 
+mod activity;
 mod comparing;
 mod connection;
 mod copying;
 mod eviction;
 mod extras;
+mod following;
 mod link;
+mod mirror;
+mod operator;
 pub mod origin;
 mod ownership;
+mod pace;
 mod reading;
 mod report;
 mod restoring;
@@ -35,6 +46,7 @@ mod selection;
 mod source;
 mod staging;
 mod target;
+mod tracking;
 mod url;
 mod writer;
 
@@ -43,12 +55,15 @@ use std::time::Duration;
 
 use crate::server::config::settings::Settings;
 use eviction::Doubt;
+use mirror::Mirror;
+use operator::Operator;
 use origin::Origin;
 use ownership::MARKER;
 use report::{Report, counted};
 pub use restoring::BackupFile;
 use selection::Selection;
 use source::Source;
+use tracking::Tracking;
 use writer::Writer;
 
 /// The cluster that gets the keys.
@@ -110,10 +125,42 @@ fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -
 /// An error message: a side fails, the target has other data, a key was not carried over, or the sides differ.
 pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String, String> {
     let report = Report::new();
+    let operator = origin.is_followed.then(Operator::listen).transpose()?;
     let mut source = Source::open(origin, destination.timeout, &report)?;
+    let Some(operator) = operator else {
+        return transfer(origin, destination, &mut source, &report, |source, writer| {
+            let scope = origin.selection.scope();
+            if writer.is_continuing() {
+                copying::resume(source, writer, scope.clone(), &report)?;
+            }
+            copying::copy_all(source, writer, &report)?;
+            comparing::compare_all(source, writer, scope, &report)?;
+            source.check_losses()?;
+            report.verdict()
+        });
+    };
+    let (tracking, dialer) = (Tracking::default(), source.link.dialer.clone());
+    std::thread::scope(|threads| {
+        threads.spawn(|| tracking.collect(dialer, destination.timeout));
+        let _stop = tracking.stopper();
+        let activity = following::prepare(&mut source, &tracking)?;
+        transfer(origin, destination, &mut source, &report, |source, writer| {
+            following::run(Mirror::new((source, activity), writer, &tracking, &report), &operator)
+        })
+    })
+}
+
+/// Marks the target, lets `equalize` make both sides equal, and removes the mark.
+fn transfer<'a>(
+    origin: &Origin,
+    destination: &'a Destination,
+    source: &mut Source<'a>,
+    report: &'a Report,
+    equalize: impl FnOnce(&mut Source<'a>, &mut Writer<'a>) -> Result<(), String>,
+) -> Result<String, String> {
     let (selection, scope) = (&origin.selection, origin.selection.scope());
     let unfinished = |problem| unfinished(problem, selection);
-    let mut writer = Writer::begin(destination, origin.name(), selection, None, &report)?;
+    let mut writer = Writer::begin(destination, origin.name(), selection, None, report)?;
     // A cluster may copy one of its databases into another.
     let keeps_numbers = selection.into.is_none() || selection.into == selection.database;
     if keeps_numbers && !writer.is_continuing() && writer.has_marked(&mut source.link).map_err(unfinished)? {
@@ -122,16 +169,11 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
             "the source and the target are the same. Name a member of the target with --at HOST:PORT".to_owned()
         );
     }
-    let mut run = || {
-        if writer.is_continuing() {
-            copying::resume(&mut source, &mut writer, scope.clone(), &report)?;
-        } else {
+    let run = || {
+        if !writer.is_continuing() {
             writer.set_note(source.eviction.note());
         }
-        copying::copy_all(&mut source, &mut writer, &report)?;
-        comparing::compare_all(&mut source, &mut writer, scope.clone(), &report)?;
-        source.check_losses()?;
-        report.verdict()?;
+        equalize(source, &mut writer)?;
         if let Some(doubt @ (Doubt::Evicted | Doubt::Interrupted)) = source.eviction.doubt {
             report.say(&format!("warning: {}; neither side has those keys", doubt.reason()));
         }

@@ -9,8 +9,7 @@ use std::rc::Rc;
 
 use super::connection::{Requests, Value, now_ms};
 use super::link::{Arrival, Scan};
-use super::ownership::MARKER;
-use super::reading::{Key, Kind, Part, Query, Step};
+use super::reading::{Depth, Key, Kind, Part, Query, Step};
 use super::report::Report;
 use super::source::{Database, Event, Source, total_keys};
 use super::writer::Writer;
@@ -30,7 +29,14 @@ pub(super) struct Difference {
     end_ms: Option<i64>,
 }
 
-type Differences = BTreeMap<Vec<u8>, Difference>;
+impl Difference {
+    /// Whether the key may have expired on one side already.
+    pub(super) fn is_expiring(&self) -> bool {
+        self.end_ms.is_some_and(|end_ms| end_ms <= now_ms() + EXPIRY_MARGIN_MS)
+    }
+}
+
+pub(super) type Differences = BTreeMap<Vec<u8>, Difference>;
 
 /// Compares all keys in both directions, and names those that differ.
 pub(super) fn compare_all(
@@ -46,9 +52,9 @@ pub(super) fn compare_all(
         while let Some(mut names) = source.link.next_keys(&mut scan)? {
             names.retain(|name| source.selection().matches(name) && !report.is_lost(database.into, name));
             let count = names.len();
-            for (name, Difference { how, end_ms }) in differences(source, writer, database, names)? {
-                if end_ms.is_none_or(|end_ms| end_ms > now_ms() + EXPIRY_MARGIN_MS) {
-                    report.differs(database.into, &name, how);
+            for (name, difference) in differences(source, writer, database, names, Depth::Compare, |_| ())? {
+                if !difference.is_expiring() {
+                    report.differs(database.into, &name, difference.how);
                 }
             }
             report.advance(count, 0);
@@ -78,35 +84,62 @@ pub(super) fn find_surplus(
     report: &Report,
     mut found: impl FnMut(&mut Writer, usize, &[u8], bool) -> Result<(), String>,
 ) -> Result<(), String> {
-    let (at_source, selection) = (source.databases()?, source.selection());
+    let at_source = source.databases()?;
     for database in scope {
-        let mut scan = Scan::new(database);
+        let (mut scan, origin) = (Scan::new(database), at_source.iter().find(|it| it.into == database));
         while let Some(mut names) = writer.settled_target()?.next_keys(&mut scan)? {
-            names.retain(|name| (database, &name[..]) != (selection.marker_database(), MARKER.as_bytes()));
+            names.retain(|name| !writer.is_marker(database, name));
             report.advance(names.len(), 0);
-            let mut is_missing = vec![true; names.len()];
-            if let Some(origin) = at_source.iter().find(|it| it.into == database) {
-                source.link.ask(origin.number, &for_each(b"TYPE", &names), |index, reply, _| {
-                    is_missing[index] = reply.bytes() == b"none" || !selection.matches(&names[index]);
-                    Ok(())
-                })?;
-            }
-            let missing: Vec<_> =
-                names.into_iter().zip(is_missing).filter_map(|(name, it)| it.then_some(name)).collect();
-            if !missing.is_empty() {
-                source.check_eviction(0)?;
-            }
-            let mut lifetimes = Vec::new();
-            writer.settled_target()?.ask(database, &for_each(b"PTTL", &missing), |_, reply, _| {
-                lifetimes.push(reply.integer().unwrap_or(-1));
-                Ok(())
-            })?;
-            for (name, ms) in missing.iter().zip(lifetimes).filter(|(_, ms)| *ms != -2) {
-                found(writer, database, name, (0..=TOLERANCE_MS as i64).contains(&ms))?;
+            for (name, is_expiring) in only_at_target(source, writer, (origin.map(|it| it.number), database), names)? {
+                found(writer, database, &name, is_expiring)?;
             }
         }
     }
     writer.drain()
+}
+
+/// Returns those of `names` that the target has in `database`, and the source lacks in `origin`. Each comes with whether it
+/// is about to expire. Without `origin`, the source has none of them.
+pub(super) fn only_at_target(
+    source: &mut Source,
+    writer: &mut Writer,
+    (origin, database): (Option<usize>, usize),
+    mut names: Vec<Vec<u8>>,
+) -> Result<Vec<(Vec<u8>, bool)>, String> {
+    names.retain(|name| database < DATABASES && !writer.is_marker(database, name) && writer.fits(&[b"PTTL", name]));
+    let (mut is_missing, selection) = (vec![true; names.len()], source.selection());
+    if let Some(origin) = origin {
+        source.link.ask(origin, &for_each(b"TYPE", &names), |index, reply, _| {
+            is_missing[index] = reply.bytes() == b"none" || !selection.matches(&names[index]);
+            Ok(())
+        })?;
+    }
+    let missing: Vec<_> = names.into_iter().zip(is_missing).filter_map(|(name, it)| it.then_some(name)).collect();
+    if !missing.is_empty() {
+        source.check_eviction(0)?;
+    }
+    let mut lifetimes = Vec::new();
+    writer.settled_target()?.ask(database, &for_each(b"PTTL", &missing), |_, reply, _| {
+        lifetimes.push(reply.integer().unwrap_or(-1));
+        Ok(())
+    })?;
+    let found = missing.into_iter().zip(lifetimes).filter(|(_, ms)| *ms != -2);
+    Ok(found.map(|(name, ms)| (name, (0..=TOLERANCE_MS as i64).contains(&ms))).collect())
+}
+
+/// Splits `names` into those that the target has in `database`, and the others.
+pub(super) fn split_by_target(
+    writer: &mut Writer,
+    database: usize,
+    names: Vec<Vec<u8>>,
+) -> Result<[Vec<Vec<u8>>; 2], String> {
+    let (mut asked, mut absent): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| writer.may_have(database, name));
+    let (requests, mut present) = (for_each(b"EXISTS", &asked), Vec::new());
+    writer.settled_target()?.ask(database, &requests, |index, reply, _| {
+        if reply == Value::Integer(0) { &mut absent } else { &mut present }.push(std::mem::take(&mut asked[index]));
+        Ok(())
+    })?;
+    Ok([present, absent])
 }
 
 fn for_each(command: &[u8], names: &[Vec<u8>]) -> Requests {
@@ -115,15 +148,18 @@ fn for_each(command: &[u8], names: &[Vec<u8>]) -> Requests {
     requests
 }
 
-/// Returns those of the source's keys `names` that the target lacks, or has with other contents.
+/// Returns those of the source's keys `names` that the target lacks, or has with other contents. `observe` sees what is read.
 pub(super) fn differences(
     source: &mut Source,
     writer: &mut Writer,
     database: Database,
     names: Vec<Vec<u8>>,
+    depth: Depth,
+    mut observe: impl FnMut(&Event),
 ) -> Result<Differences, String> {
     let mut checks = Checks { database: database.into, ..Checks::default() };
-    source.read(database, names, true, |event| {
+    source.read(database, names, depth, |event| {
+        observe(&event);
         checks.add(event, writer);
         match checks.expected_bytes + checks.requests.from(0).len() >= PIPELINE_BYTES {
             true => checks.run(writer),

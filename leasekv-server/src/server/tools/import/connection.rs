@@ -1,4 +1,6 @@
-//! A connection that sends pipelines of requests, and reads RESP2 replies of any size in bounded memory.
+//! A connection that sends pipelines of requests, and reads replies of any size in bounded memory.
+//!
+//! It speaks RESP2. Of RESP3, it reads what tracking needs: pushes and maps, both as lists, and null.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::sync::LazyLock;
@@ -247,7 +249,8 @@ impl Connection {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         let [mark, text @ .., b'\r', b'\n'] = &self.line[..] else {
-            let is_cut = self.line.last() != Some(&b'\n') && self.line.first().is_some_and(|it| b"+-:$*".contains(it));
+            let is_cut =
+                self.line.last() != Some(&b'\n') && self.line.first().is_some_and(|it| b"+-:$*>%_".contains(it));
             return Err(if is_cut { ErrorKind::UnexpectedEof.into() } else { invalid() });
         };
         self.reply_bytes = self.reply_bytes.saturating_add(size_of::<Value>() + text.len());
@@ -256,9 +259,10 @@ impl Connection {
             (b'+', _) => Value::Text(text.to_vec()),
             (b'-', _) => Value::Error(String::from_utf8_lossy(text).into_owned()),
             (b':', Some(number)) => Value::Integer(number),
-            (b'$' | b'*', Some(-1)) => Value::Null,
+            (b'$' | b'*', Some(-1)) | (b'_', None) => Value::Null,
             (b'$', Some(length @ 0..)) => self.read_text(length as u64)?,
-            (b'*', Some(count @ 0..)) if depth < MAX_DEPTH => {
+            (b'*' | b'>' | b'%', Some(count @ 0..)) if depth < MAX_DEPTH => {
+                let count = if *mark == b'%' { count.saturating_mul(2) } else { count };
                 let mut items = Vec::with_capacity(count.min(1_024) as usize);
                 for _ in 0..count {
                     let item = self.read_value(depth + 1)?;

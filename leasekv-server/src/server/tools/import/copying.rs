@@ -6,13 +6,13 @@ use std::ops::Range;
 use super::comparing;
 use super::link::Scan;
 use super::ownership::{self, Fingerprint};
-use super::reading::{Failure, Id, Key, Kind, Part, Pending, Query, Step};
+use super::reading::{Depth, Failure, Id, Key, Kind, Part, Pending, Query, Step};
 use super::report::Report;
-use super::source::{Event, Source, total_keys};
+use super::source::{Database, Event, Source, total_keys};
 use super::writer::Writer;
 
 /// The most memory for the names of keys that wait to be removed.
-const MAX_SURPLUS_BYTES: usize = 8 << 20;
+pub(super) const MAX_SURPLUS_BYTES: usize = 8 << 20;
 
 /// Prepares to continue an import. Removes the copies of keys that the source no longer has, unless it may have evicted
 /// them.
@@ -22,16 +22,7 @@ pub(super) fn resume(
     scope: Range<usize>,
     report: &Report,
 ) -> Result<(), String> {
-    let keys = writer.settled_target()?.count(scope.clone())?;
-    let (has_copies, note) = (keys > u64::from(scope.contains(&source.selection().marker_database())), writer.note()?);
-    if has_copies || note.is_some() {
-        source.eviction.continue_from(note.as_deref());
-    }
-    writer.set_note(source.eviction.note().filter(|new| Some(new) != note.as_ref()));
-    // A Redis without persistence is empty after a restart. The target may then have the only copy.
-    if has_copies && total_keys(&source.databases()?) == Some(0) {
-        return Err("the source has no keys any more. If that is right, delete the imported keys".to_owned());
-    }
+    let keys = check_earlier_runs(source, writer, scope.clone())?;
     if source.eviction.doubt.is_some() {
         return Ok(());
     }
@@ -49,6 +40,21 @@ pub(super) fn resume(
     remove_own(&surplus, writer, report)?;
     report.end();
     Ok(())
+}
+
+/// Finds out whether the source may have lost keys since the first run. Returns the number of keys in the target.
+pub(super) fn check_earlier_runs(source: &mut Source, writer: &mut Writer, scope: Range<usize>) -> Result<u64, String> {
+    let keys = writer.settled_target()?.count(scope.clone())?;
+    let (has_copies, note) = (keys > u64::from(scope.contains(&source.selection().marker_database())), writer.note()?);
+    if has_copies || note.is_some() {
+        source.eviction.continue_from(note.as_deref());
+    }
+    writer.set_note(source.eviction.note().filter(|new| Some(new) != note.as_ref()));
+    // A Redis without persistence is empty after a restart. The target may then have the only copy.
+    if has_copies && total_keys(&source.databases()?) == Some(0) {
+        return Err("the source has no keys any more. If that is right, delete the imported keys".to_owned());
+    }
+    Ok(keys)
 }
 
 /// Removes those of the keys that the import has written. Another client may have added the others since it began.
@@ -73,36 +79,47 @@ pub(super) fn copy_all(source: &mut Source, writer: &mut Writer, report: &Report
             names.retain(|name| source.selection().matches(name));
             let count = names.len();
             if writer.is_continuing() {
-                names = comparing::differences(source, writer, database, names)?.into_keys().collect();
+                names = comparing::differences(source, writer, database, names, Depth::Compare, |_| ())?
+                    .into_keys()
+                    .collect();
             }
-            let mut strings = Vec::new();
-            let read = source.read(database, names, false, |event| match event {
-                // A scan may return a key twice, so the target may have it already.
-                Event::Begin(key) => {
-                    let may_exist = written.note(database.into, &key.name) || writer.is_continuing();
-                    match may_exist && key.kind != Kind::String {
-                        true => writer.write(database.into, &key.name, &[b"DEL", &key.name]),
-                        false => Ok(()),
-                    }
-                }
-                Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
-                    if key.end_ms.is_none() && writer.is_ordinary(database.into, &key.name, &text) =>
-                {
-                    strings.extend([key.name.clone(), text]);
-                    Ok(())
-                }
-                event => copy(event, database.into, writer),
-            });
-            if read.is_ok() || source.eviction.has_happened {
-                writer.set_all(database.into, &strings)?;
-            }
-            read?;
+            // A scan may return a key twice, so the target may have it already.
+            let is_continuing = writer.is_continuing();
+            copy_keys(source, writer, database, names, |name| written.note(database.into, name) || is_continuing)?;
             report.advance(count, 0);
         }
     }
     writer.drain()?;
     report.end();
     Ok(())
+}
+
+/// Copies those of the keys `names` that the source has. `may_exist` is asked for each whether the target may have it.
+pub(super) fn copy_keys(
+    source: &mut Source,
+    writer: &mut Writer,
+    database: Database,
+    names: Vec<Vec<u8>>,
+    mut may_exist: impl FnMut(&[u8]) -> bool,
+) -> Result<(), String> {
+    let mut strings = Vec::new();
+    let read = source.read(database, names, Depth::Copy, |event| match event {
+        Event::Begin(key) => match may_exist(&key.name) && key.kind != Kind::String {
+            true => writer.write(database.into, &key.name, &[b"DEL", &key.name]),
+            false => Ok(()),
+        },
+        Event::Part(key, Query { step: Step::String(0), .. }, Part::String(text))
+            if key.end_ms.is_none() && writer.is_ordinary(database.into, &key.name, &text) =>
+        {
+            strings.extend([key.name.clone(), text]);
+            Ok(())
+        }
+        event => copy(event, database.into, writer),
+    });
+    if read.is_ok() || source.eviction.has_happened {
+        writer.set_all(database.into, &strings)?;
+    }
+    read
 }
 
 /// The keys that were written, as a Bloom filter with one hash function.

@@ -22,6 +22,8 @@ pub struct Origin {
     /// Present for `rediss://`.
     pub(super) tls: Option<Arc<ClientConfig>>,
     pub(super) selection: Selection,
+    /// Whether its clients go on writing during the import.
+    pub(super) is_followed: bool,
 }
 
 impl Origin {
@@ -33,7 +35,7 @@ impl Origin {
     pub fn read(source: &str, options: &BTreeMap<&str, String>) -> Result<Option<Origin>, String> {
         let path = |name: &str| options.get(name).map(Path::new);
         if !source.contains("://") && Path::new(source).exists() || source == "-" {
-            return match options.keys().find(|name| name.starts_with("source-")) {
+            return match options.keys().find(|name| name.starts_with("source-") || **name == "follow") {
                 Some(name) => Err(format!("--{name} works only with a URL, not with a file")),
                 None => Ok(None),
             };
@@ -75,7 +77,7 @@ impl Origin {
         if selection.existing.is_some() {
             return Err("--existing works only with a backup, not with a URL".to_owned());
         }
-        Ok(Some(Origin { url, tls, selection }))
+        Ok(Some(Origin { url, tls, selection, is_followed: options.contains_key("follow") }))
     }
 
     /// Identifies the source when an import is continued.

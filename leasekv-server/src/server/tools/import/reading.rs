@@ -361,11 +361,21 @@ fn counters(info: &Value) -> Option<Counters> {
     })
 }
 
+/// How much of a value is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Depth {
+    Copy,
+    /// Also the lengths of collections.
+    Compare,
+    /// The same, but without the entries of streams.
+    Groups,
+}
+
 /// What is read besides the elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extras {
     pub field_lifetimes: bool,
-    pub lengths: bool,
+    pub depth: Depth,
 }
 
 /// The progress in reading one value.
@@ -396,11 +406,12 @@ impl Reading {
             Kind::SortedSet => vec![Step::SortedSet(0)],
             Kind::Set => vec![Step::Set { cursor: b"0".to_vec() }],
             Kind::Hash => vec![Step::Hash { cursor: b"0".to_vec() }],
+            Kind::Stream if extras.depth == Depth::Groups => vec![Step::Counters, Step::Groups],
             // The groups come first, because their pending entries can only be written to a stream without entries.
             Kind::Stream => vec![Step::Counters, Step::Entries(Id::default()), Step::Groups],
         };
         let is_large = bytes > Some(PART_BYTES);
-        if kind != Kind::String && (extras.lengths || is_large) {
+        if kind != Kind::String && (extras.depth != Depth::Copy || is_large) {
             steps.push(Step::Length);
         }
         let count = if is_large { 1 } else { bytes.map_or(FIRST_BLIND_COUNT, |_| FIRST_COUNT) };

@@ -32,6 +32,10 @@ struct State {
     has_open_line: bool,
     /// The hashes of the keys that were not carried over.
     lost: HashSet<u64>,
+    /// Those that were named as such, and have got another try. They are not named again.
+    forgiven: HashSet<u64>,
+    /// When the status of an import that follows was last shown.
+    status_at: Option<Instant>,
     differing: u64,
     removed: u64,
     /// The number of keys that only the target has and that the source may have evicted, and the reason for that doubt.
@@ -71,8 +75,9 @@ impl Report {
 
     /// Prints a line that stays.
     pub(super) fn say(&self, line: &str) {
-        let has_open_line = std::mem::take(&mut self.state.borrow_mut().has_open_line);
-        print(&format!("{}{}\n", if has_open_line { ERASE_LINE } else { "" }, printable(line)));
+        self.state.borrow_mut().has_open_line = false;
+        // Another report may have left a line of progress.
+        print(&format!("{}{}\n", if self.is_terminal { ERASE_LINE } else { "" }, printable(line)));
     }
 
     /// Begins a pass over about `total` keys.
@@ -86,11 +91,27 @@ impl Report {
         let Some(phase) = &mut state.phase else { return };
         phase.keys += keys as u64;
         phase.bytes += bytes as u64;
-        if phase.shown_at.elapsed() >= if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL } {
+        if self.is_due(phase.shown_at) {
             (phase.shown_at, state.has_open_line) = (Instant::now(), self.is_terminal);
-            let line = phase.line(false);
-            print(&if self.is_terminal { format!("{ERASE_LINE}{line}") } else { format!("{line}\n") });
+            self.print_progress(&phase.line(false));
         }
+    }
+
+    /// Shows a line like the progress of a pass.
+    pub(super) fn show_status(&self, line: impl FnOnce() -> String) {
+        if self.state.borrow().status_at.is_none_or(|at| self.is_due(at)) {
+            self.print_progress(&line());
+            let state = &mut *self.state.borrow_mut();
+            (state.status_at, state.has_open_line) = (Some(Instant::now()), self.is_terminal);
+        }
+    }
+
+    fn is_due(&self, shown_at: Instant) -> bool {
+        shown_at.elapsed() >= if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL }
+    }
+
+    fn print_progress(&self, line: &str) {
+        print(&if self.is_terminal { format!("{ERASE_LINE}{line}") } else { format!("{line}\n") });
     }
 
     pub(super) fn end(&self) {
@@ -108,11 +129,30 @@ impl Report {
                 counted(MAX_LOST as u64, "key")
             ));
         }
-        let is_new = self.state.borrow_mut().lost.insert(self.hasher.hash_one((database, key)));
-        if is_new {
+        let hash = self.hasher.hash_one((database, key));
+        let is_new = self.state.borrow_mut().lost.insert(hash);
+        if is_new && !self.state.borrow_mut().forgiven.remove(&hash) {
             self.say(&format!("not carried over: {}: {reason}", named(database, key)));
         }
         Ok(is_new)
+    }
+
+    /// Gives a key that has changed another try.
+    pub(super) fn forgive(&self, database: usize, key: &[u8]) {
+        let State { lost, forgiven, .. } = &mut *self.state.borrow_mut();
+        if !lost.is_empty()
+            && let Some(hash) = lost.take(&self.hasher.hash_one((database, key)))
+            && forgiven.len() < MAX_LOST
+        {
+            forgiven.insert(hash);
+        }
+    }
+
+    /// Gives all keys another try. Those that fail are named again.
+    pub(super) fn forgive_all(&self) {
+        let State { lost, forgiven, .. } = &mut *self.state.borrow_mut();
+        lost.clear();
+        forgiven.clear();
     }
 
     pub(super) fn is_lost(&self, database: usize, key: &[u8]) -> bool {
@@ -120,8 +160,9 @@ impl Report {
         !lost.is_empty() && lost.contains(&self.hasher.hash_one((database, key)))
     }
 
-    pub(super) fn has_losses(&self) -> bool {
-        !self.state.borrow().lost.is_empty()
+    /// The number of keys that were not carried over.
+    pub(super) fn losses(&self) -> u64 {
+        self.state.borrow().lost.len() as u64
     }
 
     /// Names a key that was not restored, because the target has it. `count` includes it.
@@ -165,6 +206,12 @@ impl Report {
         } else if count == MAX_NAMED + 1 {
             self.say("further such keys are not named");
         }
+    }
+
+    /// Like [`verdict`](Self::verdict), but lost keys alone are no failure.
+    pub(super) fn check_target(&self) -> Result<(), String> {
+        let (differing, kept) = (self.state.borrow().differing, self.state.borrow().kept.0);
+        if differing + kept > 0 { self.verdict() } else { Ok(()) }
     }
 
     /// Fails if keys are lost or differ.

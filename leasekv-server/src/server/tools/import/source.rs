@@ -12,11 +12,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::activity::Activity;
 use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
 use super::eviction::Eviction;
 use super::link::{Arrival, Dialer, Link, Scan};
 use super::origin::{Origin, PASSWORD_VARIABLE};
-use super::reading::{Extras, Failure, Key, Kind, PART_BYTES, Part, Query, Reading};
+use super::reading::{Depth, Extras, Failure, Key, Kind, PART_BYTES, Part, Query, Reading};
 use super::report::{Report, counted, named};
 use super::selection::Selection;
 use super::url::Url;
@@ -39,6 +40,7 @@ const MAX_DATABASES: usize = 1_024;
 /// A key for requests that only test whether a command is allowed.
 const PROBE: &[u8] = b"leasekv:probe";
 
+#[derive(Clone)]
 pub(super) struct SourceDialer<'a> {
     origin: &'a Origin,
     timeout: Duration,
@@ -48,7 +50,11 @@ pub(super) struct SourceDialer<'a> {
     run_id: Option<String>,
 }
 
-impl SourceDialer<'_> {
+impl<'a> SourceDialer<'a> {
+    pub(super) fn selection(&self) -> &'a Selection {
+        &self.origin.selection
+    }
+
     fn open(&self) -> Result<Box<dyn Wire>, Trouble> {
         let address = &self.origin.url.address;
         let unknown = |problem| Trouble::Passing(Cause::UnknownHost, problem);
@@ -193,6 +199,12 @@ pub(super) struct Database {
     has_field_lifetimes: bool,
 }
 
+impl Database {
+    pub(super) fn empty(number: usize, into: usize) -> Database {
+        Database { number, into, keys: Some(0), expiring_keys: 0, has_field_lifetimes: false }
+    }
+}
+
 /// The number of keys in all of them, if it is known.
 pub(super) fn total_keys(databases: &[Database]) -> Option<u64> {
     databases.iter().try_fold(0, |sum: u64, it| sum.checked_add(it.keys?))
@@ -312,7 +324,7 @@ impl<'a> Source<'a> {
     }
 
     pub(super) fn selection(&self) -> &'a Selection {
-        &self.link.dialer.origin.selection
+        self.link.dialer.selection()
     }
 
     /// Lists the databases to copy. Any that is left out has no keys.
@@ -362,6 +374,17 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// Returns the counters of a source that is being written. Fails if it has evicted, or if replies would make it evict.
+    pub(super) fn survey(&mut self) -> Result<Option<Activity>, String> {
+        let info = self.link.ask_one(0, &[b"INFO", b"all"])?;
+        let Some(activity) = Activity::of(&info).filter(|_| self.eviction.count.is_some()) else { return Ok(None) };
+        self.eviction.check(&info)?;
+        let now = Eviction::new(&info, &info);
+        (self.eviction.is_possible, self.eviction.room_bytes) = (now.is_possible, now.room_bytes);
+        self.budget_bytes = self.budget_bytes.min(max_budget_bytes(&self.eviction));
+        self.eviction.check_room(0).map(|()| Some(activity))
+    }
+
     /// Like [`check_eviction`](Self::check_eviction). If the source does not count evictions, warns if it has shrunk.
     pub(super) fn check_losses(&mut self) -> Result<(), String> {
         if self.eviction.count.is_none()
@@ -396,15 +419,15 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Reads keys in parts. With `lengths`, it also reads the lengths of collections.
+    /// Reads keys in parts.
     pub(super) fn read(
         &mut self,
         database: Database,
         names: Vec<Vec<u8>>,
-        lengths: bool,
+        depth: Depth,
         mut visit: impl FnMut(Event) -> Result<(), String>,
     ) -> Result<(), String> {
-        let extras = Extras { field_lifetimes: database.has_field_lifetimes, lengths };
+        let extras = Extras { field_lifetimes: database.has_field_lifetimes, depth };
         let keys = self.look_up(database.number, names, &mut visit)?;
         let keys = self.measure(database.number, keys)?.into_iter();
         let mut unread: VecDeque<_> = keys

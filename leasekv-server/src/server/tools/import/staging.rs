@@ -86,7 +86,7 @@ impl Staging {
 
     /// The note for the next batch. A later run must come to each lost key again.
     pub(super) fn note(&self, report: &Report) -> Option<String> {
-        let finished = if report.has_losses() { 0 } else { self.finished };
+        let finished = if report.losses() > 0 { 0 } else { self.finished };
         (self.finished > 0).then(|| self.earlier.saturating_add(finished).to_string())
     }
 

@@ -7,6 +7,7 @@
 //! The marker also names the source and [the keys](super::ownership), so that only an import from there can continue,
 //! and only among its own keys. The next batch is filled while the target works on the last one.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::Destination;
@@ -214,6 +215,10 @@ pub(super) struct Writer<'a> {
     /// Present if a backup is restored into a cluster that may be in use.
     staging: Option<Staging>,
     batch_requests: usize,
+    /// Whether the marker names the keys that are written now, because the target has them.
+    pub is_rewriting: bool,
+    /// Present if the source is followed: the keys of refused requests, with their databases and the reasons.
+    refused: Option<BTreeMap<(usize, Vec<u8>), String>>,
     report: &'a Report,
 }
 
@@ -257,6 +262,8 @@ impl<'a> Writer<'a> {
             position: (listing.is_some() && staging.is_none()).then_some(0),
             staging,
             batch_requests: if selection.is_default() { BATCH_REQUESTS } else { SHORT_BATCH_REQUESTS },
+            is_rewriting: false,
+            refused: None,
             report,
         };
         writer.send()?;
@@ -267,6 +274,16 @@ impl<'a> Writer<'a> {
             writer.staging = Some(staging);
         }
         Ok(writer)
+    }
+
+    /// Prepares for a source that is being written. A key with a refused request is no longer given up, and the marker keeps
+    /// only the last mark.
+    pub(super) fn follow(&mut self) {
+        self.refused = Some(BTreeMap::new());
+    }
+
+    pub(super) fn take_refused(&mut self) -> BTreeMap<(usize, Vec<u8>), String> {
+        self.refused.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     pub(super) fn staging(&self) -> Option<&Staging> {
@@ -295,8 +312,13 @@ impl<'a> Writer<'a> {
         self.target.dialer.marker_database
     }
 
-    fn is_marker(&self, database: usize, key: &[u8]) -> bool {
+    pub(super) fn is_marker(&self, database: usize, key: &[u8]) -> bool {
         (database, key) == (self.marker_database(), MARKER.as_bytes())
+    }
+
+    /// Whether the import can have written a key with this name.
+    pub(super) fn may_have(&self, database: usize, key: &[u8]) -> bool {
+        database < DATABASES && self.fits_key(key) && !self.is_marker(database, key)
     }
 
     pub(super) fn is_continuing(&self) -> bool {
@@ -406,7 +428,8 @@ impl<'a> Writer<'a> {
     pub(super) fn set_all(&mut self, database: usize, mut pairs: &[Vec<u8>]) -> Result<(), String> {
         while let Some(first) = pairs.first() {
             let some = self.take_some(b"", &mut pairs, 2).iter().map(Vec::as_slice);
-            self.filling.created.extend(some.clone().step_by(2).map(|key| Fingerprint::of(database, key)));
+            let keys = some.clone().step_by(2).filter(|_| !self.is_rewriting);
+            self.filling.created.extend(keys.map(|key| Fingerprint::of(database, key)));
             self.write(database, first, &[&b"MSET"[..]].into_iter().chain(some).collect::<Vec<_>>())?;
         }
         Ok(())
@@ -449,7 +472,7 @@ impl<'a> Writer<'a> {
                 &format!("an element exceeds the target's --max-request of {limit} bytes"),
             );
         }
-        if words[0] != b"DEL" && staged.is_none() {
+        if words[0] != b"DEL" && staged.is_none() && !self.is_rewriting {
             self.filling.created.push(Fingerprint::of(database, key));
         }
         if bytes > MAX_BATCHED_BYTES {
@@ -482,7 +505,7 @@ impl<'a> Writer<'a> {
 
     /// Names a key as not carried over, and removes what the import has written under that name.
     pub(super) fn give_up(&mut self, database: usize, key: &[u8], reason: &str) -> Result<(), String> {
-        let may_exist = database < DATABASES && self.fits_key(key) && !self.is_marker(database, key);
+        let may_exist = self.may_have(database, key);
         if !self.report.lose(database, key, reason)? || !may_exist || self.staging.is_some() {
             return Ok(());
         }
@@ -503,6 +526,9 @@ impl<'a> Writer<'a> {
         if batch.is_last {
             batch.push(database, key, &[b"DEL", key], None);
         } else {
+            if self.refused.is_some() {
+                batch.push(database, key, &[b"RPOP", key], None);
+            }
             let elements = match self.position {
                 Some(position) => vec![ownership::position_element(position)],
                 None => ownership::elements(std::mem::take(&mut batch.created), self.room(key)),
@@ -548,8 +574,10 @@ impl<'a> Writer<'a> {
                     (_, Value::Error(error)) => Some(error),
                     _ => None,
                 };
-                if let Some(error) = error {
-                    self.give_up(note.database, key, &format!("the target refuses it: {error}"))?;
+                match (error.map(|error| format!("the target refuses it: {error}")), &mut self.refused) {
+                    (Some(reason), Some(refused)) => _ = refused.entry((note.database, key.to_vec())).or_insert(reason),
+                    (Some(reason), None) => self.give_up(note.database, key, &reason)?,
+                    (None, _) => {}
                 }
             }
         }

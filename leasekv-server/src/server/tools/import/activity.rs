@@ -1,0 +1,75 @@
+//! What the source's `INFO all` tells about changes that [tracking](super::tracking) does not name. No I/O.
+
+use super::connection::Value;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Activity {
+    /// The number of writes since the last save. Expiry is no write.
+    pub writes: i64,
+    /// Changes with each save, which lowers `writes`.
+    pub saves: [Option<i64>; 2],
+    pub flushes: u64,
+    pub swaps: u64,
+    /// The calls that can change a stream without groups, and send no name.
+    pub stream_calls: u64,
+    /// The calls of `INFO`. They only fall if the statistics were reset.
+    pub surveys: u64,
+}
+
+impl Activity {
+    /// `None` if the reply lacks the counters.
+    pub(super) fn of(info: &Value) -> Option<Activity> {
+        let number = |name| info.info(name)?.parse().ok();
+        // Such as `cmdstat_xgroup|create:calls=3,usec=20`.
+        let calls = |commands: &[&str]| {
+            let counts = info.info_lines().filter_map(|(name, line)| {
+                let command = name.strip_prefix("cmdstat_")?.split('|').next()?;
+                let calls = line.strip_prefix("calls=")?.split(',').next()?;
+                calls.parse::<u64>().ok().filter(|_| commands.contains(&command))
+            });
+            counts.fold(0, u64::saturating_add)
+        };
+        info.bytes().split(|byte| *byte == b'\n').find(|line| line.starts_with(b"# Commandstats"))?;
+        Some(Activity {
+            writes: number("rdb_changes_since_last_save")?,
+            saves: [number("rdb_last_save_time"), number("rdb_bgsave_in_progress")],
+            flushes: calls(&["flushdb", "flushall"]),
+            swaps: calls(&["swapdb"]),
+            stream_calls: calls(&["xgroup", "xsetid"]),
+            surveys: calls(&["info"]),
+        })
+    }
+}
+
+/// The number of keys without a lifetime in each database that has any, from a reply to `INFO keyspace`.
+pub(super) fn lasting_keys(info: &Value) -> Vec<(usize, u64)> {
+    let counts = info.info_lines().filter_map(|(name, line)| {
+        let count = |name: &str| line.split(',').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+        Some((name.strip_prefix("db")?.parse().ok()?, count("keys=")?.saturating_sub(count("expires=")?)))
+    });
+    counts.filter(|(_, keys)| *keys > 0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn info(lines: &str) -> Value {
+        Value::Text(lines.replace(';', "\r\n").into())
+    }
+
+    #[test]
+    fn subcommands_count_for_their_command_and_missing_counters_are_noticed() {
+        let calls =
+            "# Commandstats;cmdstat_xgroup|create:calls=2,usec=9;cmdstat_xsetid:calls=1,usec=9;cmdstat_xadd:calls=7";
+        let activity = Activity::of(&info(&format!("rdb_changes_since_last_save:5;{calls}"))).expect("it has all");
+        assert_eq!((activity.writes, activity.stream_calls, activity.swaps), (5, 3, 0));
+        assert_eq!([calls, "rdb_changes_since_last_save:5"].map(|lines| Activity::of(&info(lines))), [None, None]);
+    }
+
+    #[test]
+    fn keys_with_a_lifetime_are_not_counted() {
+        let lines = "# Keyspace;db0:keys=3,expires=1,avg_ttl=5;db2:keys=1,expires=1,avg_ttl=5;db11:keys=4,expires=0";
+        assert_eq!(lasting_keys(&info(lines)), [(0, 2), (11, 4)]);
+    }
+}

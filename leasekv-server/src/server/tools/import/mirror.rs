@@ -1,0 +1,195 @@
+//! Makes single keys of the target equal to those of a source that is being written.
+//!
+//! A value is read in parts, so its copy may be torn. That does no harm: the change has left the key's name, and the key is
+//! copied again. Each copy is compared, and a key that differs gets its name added, too.
+
+use std::collections::BTreeMap;
+
+use super::activity::Activity;
+use super::comparing::{self, Differences};
+use super::copying;
+use super::pace::LARGE_BYTES;
+use super::reading::{Depth, Part};
+use super::report::Report;
+use super::source::{Database, Event, Source};
+use super::tracking::{Names, Tracking};
+use super::writer::Writer;
+
+/// The streams of one database, and whether each has consumer groups.
+type Streams = BTreeMap<Vec<u8>, bool>;
+
+pub(super) struct Mirror<'a, 'b> {
+    pub source: &'b mut Source<'a>,
+    pub writer: &'b mut Writer<'a>,
+    pub tracking: &'b Tracking,
+    pub report: &'a Report,
+    /// The last survey of the source.
+    activity: Activity,
+    /// Every database that has had keys, by its number at the source.
+    databases: BTreeMap<usize, Database>,
+    streams: BTreeMap<usize, Streams>,
+    /// [`Activity::stream_calls`] before all streams were last checked.
+    checked_calls: u64,
+    pub sizes: Sizes,
+}
+
+/// The sizes of the values that were compared since this was last taken.
+#[derive(Default)]
+pub(super) struct Sizes {
+    pub total: usize,
+    /// Those above [`LARGE_BYTES`], by database and name.
+    pub large: BTreeMap<(usize, Vec<u8>), usize>,
+}
+
+impl<'a, 'b> Mirror<'a, 'b> {
+    pub(super) fn new(
+        (source, activity): (&'b mut Source<'a>, Activity),
+        writer: &'b mut Writer<'a>,
+        tracking: &'b Tracking,
+        report: &'a Report,
+    ) -> Mirror<'a, 'b> {
+        writer.follow();
+        let (databases, streams, sizes) = Default::default();
+        let checked_calls = activity.stream_calls;
+        Mirror { source, writer, tracking, report, activity, databases, streams, checked_calls, sizes }
+    }
+
+    /// Looks for changes that send no names. Fails if the source has lost keys, of which the target may have the only copy.
+    pub(super) fn survey(&mut self) -> Result<Activity, String> {
+        self.tracking.check()?;
+        let now = self.source.survey()?.ok_or("the source's INFO no longer has the counters that following needs")?;
+        let before = std::mem::replace(&mut self.activity, now);
+        let was_reset = now.surveys < before.surveys;
+        if self.tracking.is_flushed() || now.flushes > if was_reset { 0 } else { before.flushes } {
+            return Err("a database of the source was emptied, so the import has stopped. The target keeps what was \
+                        copied. Another run removes the keys that the source lacks"
+                .to_owned());
+        }
+        if was_reset {
+            self.tracking.note_gap("the source's statistics were reset");
+        } else if now.swaps != before.swaps {
+            self.tracking.note_gap("databases were swapped");
+        }
+        Ok(now)
+    }
+
+    /// The databases in which a name may stand for a key, on either side. Call this after the names were taken.
+    pub(super) fn databases(&mut self) -> Result<Vec<Database>, String> {
+        self.databases.values_mut().for_each(|database| database.keys = Some(0));
+        self.databases.extend(self.source.databases()?.into_iter().map(|it| (it.number, it)));
+        Ok(self.databases.values().copied().collect())
+    }
+
+    /// Notes a database in which the target has keys, perhaps from an earlier run.
+    pub(super) fn note_database(&mut self, number: usize, into: usize) {
+        self.databases.entry(number).or_insert(Database::empty(number, into));
+    }
+
+    /// Copies these keys, or deletes them if the source lacks them, and compares the copies.
+    pub(super) fn refresh(&mut self, database: Database, names: Vec<Vec<u8>>) -> Result<(), String> {
+        names.iter().for_each(|name| self.report.forgive(database.into, name));
+        let [old, new] = comparing::split_by_target(self.writer, database.into, names)?;
+        let (mut gone, mut copied) = (Names::from_iter(old.iter().cloned()), Vec::new());
+        for (names, is_old) in [(new, false), (old, true)] {
+            self.writer.is_rewriting = is_old;
+            let is_replaced = |name: &[u8]| {
+                gone.remove(name);
+                copied.push(name.to_vec());
+                is_old
+            };
+            copying::copy_keys(self.source, self.writer, database, names, is_replaced)?;
+        }
+        self.writer.is_rewriting = false;
+        if !gone.is_empty() {
+            self.survey()?;
+        }
+        for name in &gone {
+            self.streams.entry(database.number).or_default().remove(name);
+            self.writer.write(database.into, name, &[b"DEL", name])?;
+        }
+        self.writer.drain()?;
+        self.give_up_refused()?;
+        let differing = self.compare(database, copied, Depth::Compare)?;
+        self.tracking.add(differing.into_keys());
+        Ok(())
+    }
+
+    /// The target may refuse a part of a torn value. If the key has not changed, it cannot be carried over.
+    fn give_up_refused(&mut self) -> Result<(), String> {
+        let refused = self.writer.take_refused();
+        if !refused.is_empty() {
+            self.tracking.sync()?;
+        }
+        for ((database, name), reason) in refused {
+            if !self.tracking.has(&name) && !self.tracking.has_gap() {
+                self.writer.give_up(database, &name, &reason)?;
+            }
+        }
+        self.writer.drain()
+    }
+
+    /// Returns those of the source's keys `names` that differ. Notes which of them are streams, and their sizes.
+    pub(super) fn compare(
+        &mut self,
+        database: Database,
+        mut names: Vec<Vec<u8>>,
+        depth: Depth,
+    ) -> Result<Differences, String> {
+        let streams = self.streams.entry(database.number).or_default();
+        names.iter().for_each(|name| _ = streams.remove(name));
+        names.retain(|name| !self.report.is_lost(database.into, name));
+        let (sizes, mut unfinished) = (&mut self.sizes, BTreeMap::<Vec<u8>, usize>::new());
+        let mut found =
+            comparing::differences(self.source, self.writer, database, names, depth, |event| match event {
+                Event::Part(key, _, part) => {
+                    *unfinished.entry(key.name.clone()).or_default() += part.bytes();
+                    sizes.total += part.bytes();
+                    if let Part::Groups(groups) = part {
+                        streams.insert(key.name.clone(), !groups.is_empty());
+                    }
+                }
+                Event::End(key) => {
+                    let bytes = unfinished.remove(&key.name).filter(|bytes| *bytes > LARGE_BYTES);
+                    sizes.large.extend(bytes.map(|bytes| ((database.number, key.name.clone()), bytes)));
+                }
+                Event::Begin(_) | Event::Failed { .. } => {}
+            })?;
+        found.retain(|_, difference| !difference.is_expiring());
+        Ok(found)
+    }
+
+    /// Compares the consumer groups and the counters of streams, whose changes send no names. Adds the names of those
+    /// that differ, and returns one of them.
+    pub(super) fn check_streams(&mut self) -> Result<Option<(usize, Vec<u8>)>, String> {
+        let needs_all = std::mem::replace(&mut self.checked_calls, self.activity.stream_calls) != self.checked_calls;
+        let mut example = None;
+        for database in Vec::from_iter(self.databases.values().copied()) {
+            let streams = self.streams.get(&database.number).into_iter().flatten();
+            let names = streams.filter(|(_, has_groups)| needs_all || **has_groups).map(|(name, _)| name.clone());
+            for page in pages(names.collect()) {
+                let differing = self.compare(database, page, Depth::Groups)?;
+                example = example.or(differing.keys().next().map(|name| (database.number, name.clone())));
+                self.tracking.add(differing.into_keys());
+            }
+        }
+        Ok(example)
+    }
+}
+
+/// Splits names into lists that suit one pipeline.
+pub(super) fn pages(names: Names) -> impl Iterator<Item = Vec<Vec<u8>>> {
+    const MAX_NAMES: usize = 1_000;
+    const MAX_BYTES: usize = 256 << 10;
+    let mut names = names.into_iter();
+    std::iter::from_fn(move || {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        while page.len() < MAX_NAMES
+            && bytes < MAX_BYTES
+            && let Some(name) = names.next()
+        {
+            bytes += name.len();
+            page.push(name);
+        }
+        (!page.is_empty()).then_some(page)
+    })
+}
