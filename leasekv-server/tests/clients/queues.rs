@@ -21,6 +21,8 @@ use super::haproxy::{self, Haproxy};
 use super::standalone::{Members, url};
 use super::{node_packages, path_of, python_modules};
 use crate::cluster::{Cluster, wait_until};
+use crate::import::follower::Follower;
+use crate::import::programs::{Redis, import};
 use crate::needs::{Need, slow};
 
 /// The number of jobs that the test enqueues as one batch.
@@ -62,6 +64,8 @@ const LIBRARIES: [Library; 8] = [
     Library { max_lost: 1, ..exactly_once("huey", "huey_jobs.py", "huey.redis.example") },
 ];
 
+const MOVING: Library = exactly_once("bullmq", "bullmq_moving.js", "bull:example:active");
+
 /// Describes a library that runs each job exactly once, and whose worker never needs a restart.
 const fn exactly_once(package: &'static str, example: &'static str, pending_key: &'static str) -> Library {
     Library { package, example, pending_key, max_lost: 0, max_repeated: 0, restart: Restart::Never }
@@ -69,7 +73,9 @@ const fn exactly_once(package: &'static str, example: &'static str, pending_key:
 
 pub(crate) fn trials() -> impl Iterator<Item = Trial> {
     let haproxy = haproxy::need();
-    LIBRARIES.into_iter().flat_map(move |library| {
+    let need = MOVING.need().and(&Need::program("redis-server"));
+    let moving = need.trial(&format!("queues/{}", MOVING.example), an_application_moves_in_with_jobs_in_flight);
+    let failovers = LIBRARIES.into_iter().flat_map(move |library| {
         let (need, example) = (library.need(), library.example);
         let stays = |kills| {
             need.trial(&format!("queues/{kills}_kills/{example}"), move || {
@@ -87,7 +93,39 @@ pub(crate) fn trials() -> impl Iterator<Item = Trial> {
             trials.push(stays(2));
         }
         trials
-    })
+    });
+    failovers.chain([moving])
+}
+
+/// Takes the steps of `docs/server/migrating.md`.
+fn an_application_moves_in_with_jobs_in_flight() {
+    let (source, members) = (Redis::start(&[]), Members::start());
+    let count = |command, state| source.client().submit(&[command, &format!("bull:example:{state}")]).text();
+    let mut queue = Queue::new(MOVING, &members.cluster, Some(source.address));
+    queue.command.env("HOLD_FROM", "201");
+    queue.start_worker();
+    queue.add(50);
+
+    queue.request(100);
+    let follower = Follower::ready(&mut import(&source.url(), members.cluster.address(0)));
+    queue.add(100);
+    queue.wait("the worker holds two jobs", |jobs| {
+        jobs.runs.len() == 180 && count("ZCARD", "completed") == "180" && count("LLEN", "active") == "2"
+    });
+
+    queue.stop_worker();
+    queue.stop_producer();
+    assert_eq!([count("LLEN", "active"), count("LLEN", "wait"), count("ZCARD", "delayed")], ["2", "43", "25"]);
+    follower.finish();
+    drop(source);
+
+    queue.command.env("REDIS_URL", url(members.standalone[0])).env_remove("HOLD_FROM");
+    queue.start_producer();
+    queue.start_worker();
+    let all = queue.add(9);
+    let completed = || members.cluster.submit_with_retries(&["ZCARD", "bull:example:completed"]).text();
+    let jobs = queue.wait("all jobs have run", |jobs| jobs.runs.len() == all && completed() == all.to_string());
+    assert_eq!((jobs.added.len(), jobs.repeats()), (all, 0));
 }
 
 /// With a plain URL at a member that stays alive, no library has an error, loses a job, repeats one, or needs a restart.
@@ -274,6 +312,15 @@ impl Queue {
         let producer = command.process_group(0).env("ROLE", "producer").spawn();
         let producer = Process(producer.expect("it is installed"));
         Queue { library, command, producer, worker: None, requested: 0, output }
+    }
+
+    fn start_producer(&mut self) {
+        self.producer = Process(self.command.env("ROLE", "producer").spawn().expect("it is installed"));
+    }
+
+    fn stop_producer(&mut self) {
+        drop(self.producer.0.stdin.take());
+        wait_until("the producer ends", || self.producer.has_ended().then_some(()));
     }
 
     fn start_worker(&mut self) {

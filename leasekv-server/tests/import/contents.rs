@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::client::{Client, Value};
+use crate::cluster::wait_until;
 
 /// Sends a request, and returns its reply, which must not be an error.
 pub(crate) fn call(client: &mut Client, words: &[&[u8]]) -> Value {
@@ -137,6 +138,19 @@ fn contents(mut client: Client) -> BTreeMap<String, Described> {
         }
     }
     all
+}
+
+/// Waits until no key is left that expires within ten seconds.
+pub(crate) fn await_expiry(mut client: Client) {
+    for database in 0..16 {
+        send(&mut client, &format!("SELECT {database}"));
+        for key in items(call(&mut client, &[b"KEYS", b"*"])) {
+            let Value::Bulk(key) = key else { panic!("{key:?} is no key") };
+            wait_until("a key expires", || {
+                (!matches!(call(&mut client, &[b"PTTL", &key]), Value::Integer(0..10_000))).then_some(())
+            });
+        }
+    }
 }
 
 /// Asserts that two servers have the same keys, values and lifetimes.

@@ -88,7 +88,7 @@ pub(crate) fn a_limit_on_output_buffers_is_no_obstacle() {
 }
 
 /// Makes the source evict its keys with a lifetime, and lifts the limit again.
-fn evict(client: &mut Client) {
+pub(super) fn evict(client: &mut Client) {
     send(client, "CONFIG SET maxmemory-policy volatile-lru maxmemory-eviction-tenacity 100 maxmemory 1");
     send(client, "CONFIG SET maxmemory 0");
 }

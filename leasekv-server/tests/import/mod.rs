@@ -5,8 +5,11 @@
 mod contents;
 mod failures;
 mod files;
+pub(crate) mod follower;
+mod following;
 mod memory;
-mod programs;
+pub(crate) mod programs;
+mod random;
 mod sources;
 
 use libtest_mimic::Trial;
@@ -14,12 +17,37 @@ use libtest_mimic::Trial;
 use crate::needs::{Need, slow, trials};
 use failures::*;
 use files::*;
+use following::*;
 use memory::*;
+use random::*;
 use sources::*;
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let mut all = Vec::from(trials!(
-        Need::program("redis-server").and(&Need::program("redis-cli")),
+    let redis = Need::program("redis-server");
+    let mut all = vec![redis.trial("redis_7_is_followed", || random_writes_are_followed("redis-server"))];
+    all.extend(trials!(
+        redis,
+        [
+            changes_are_followed_until_the_signal,
+            the_signal_may_come_before_the_copy,
+            an_active_writer_puts_off_the_finish,
+            writes_to_other_keys_do_not_put_off_the_finish,
+            a_database_is_followed_into_another,
+            expiring_keys_do_not_put_off_the_finish,
+            changes_of_consumer_groups_alone_are_copied,
+            a_large_key_that_changes_is_named,
+            the_marker_does_not_grow_while_the_same_keys_change,
+            everything_is_compared_again_when_changes_may_be_missed,
+            a_swap_just_before_the_signal_is_noticed,
+            the_copies_are_kept_when_the_source_loses_keys,
+            a_source_that_cannot_be_followed_is_refused_first,
+            only_keys_that_are_too_large_at_the_end_count,
+            a_foreign_key_in_the_target_fails_the_finish
+        ]
+    ));
+    all.extend(trials!(redis.and(&Need::program("python3")), [enter_at_a_terminal_finishes]));
+    all.extend(trials!(
+        redis.and(&Need::program("redis-cli")),
         [
             redis_7_moves_in_and_out,
             a_user_who_may_only_read_is_enough,
@@ -56,11 +84,14 @@ pub(crate) fn trials() -> Vec<Trial> {
             a_restore_counts_the_keys_that_have_expired,
             a_backup_fits_into_the_memory_that_its_keys_had,
             a_restore_is_continued_only_among_its_own_keys,
-            a_cluster_is_not_imported_into_itself
+            a_cluster_is_not_imported_into_itself,
+            a_file_cannot_be_followed,
         ]
     ));
     for (name, program) in [("redis_8", "redis-8/bin/redis-server"), ("valkey_9", "valkey-9/bin/valkey-server")] {
         let program = format!("{}/../target/{program}", env!("CARGO_MANIFEST_DIR"));
+        let copy = program.clone();
+        all.push(slow(Need::NOTHING.trial(&format!("{name}_is_followed"), move || random_writes_are_followed(&copy))));
         let test = move || a_newer_server_moves_in_and_out(&program);
         all.push(slow(Need::program("redis-cli").trial(&format!("{name}_moves_in_and_out"), test)));
     }
