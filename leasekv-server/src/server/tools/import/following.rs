@@ -248,8 +248,10 @@ impl Follower<'_, '_> {
             self.mirror.tracking.sync()?;
             self.round(true)?;
             std::thread::sleep(QUIET.saturating_sub(start.elapsed()));
+            // The counts come first, so that a write that makes them differ has left its name.
+            let has_same_counts = selection.pattern.is_some() || self.has_same_counts()?;
             self.mirror.tracking.sync()?;
-            let (changed, has_same_counts) = (self.find_change()?, !is_whole || self.has_same_counts()?);
+            let changed = self.find_change()?;
             let after = self.mirror.survey()?;
             let is_counted = is_whole && after.saves == before.saves;
             if is_counted && after.writes != before.writes || !is_whole && changed.is_some() {
@@ -295,15 +297,16 @@ impl Follower<'_, '_> {
         self.mirror.check_streams()
     }
 
-    /// Whether each database has as many keys without a lifetime on both sides. Another client may have written to the target.
+    /// Whether each selected database has as many keys without a lifetime on both sides. Another client may have written to
+    /// the target.
     fn has_same_counts(&mut self) -> Result<bool, String> {
-        let request: [&[u8]; 2] = [b"INFO", b"keyspace"];
-        let mut at_source = lasting_keys(&self.mirror.source.link.ask_one(0, &request)?);
-        // The target also has the marker.
-        match at_source.first_mut() {
-            Some((0, keys)) => *keys += 1,
-            _ => at_source.insert(0, (0, 1)),
-        }
-        Ok(at_source == lasting_keys(&self.mirror.writer.settled_target()?.ask_one(0, &request)?))
+        let (selection, request) = (self.mirror.source.selection(), [&b"INFO"[..], b"keyspace"]);
+        let at_source = lasting_keys(&self.mirror.source.link.ask_one(0, &request)?);
+        let at_target = lasting_keys(&self.mirror.writer.settled_target()?.ask_one(0, &request)?);
+        let count = |all: &[(usize, u64)], database| all.iter().find(|it| it.0 == database).map_or(0, |it| it.1);
+        Ok(selection.scope().all(|into| {
+            let marker = u64::from(into == selection.marker_database());
+            count(&at_source, selection.database.unwrap_or(into)).saturating_add(marker) == count(&at_target, into)
+        }))
     }
 }
