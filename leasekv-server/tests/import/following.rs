@@ -126,7 +126,13 @@ pub(crate) fn enter_at_a_terminal_finishes() {
 /// Tracking reports the first of these writes, but not the others.
 pub(crate) fn an_active_writer_puts_off_the_finish() {
     const GROUPS: &str = "XGROUP SETID jobs group 0; XREADGROUP GROUP group ann STREAMS jobs >";
-    for (requests, options) in [("INCR counter", &[][..]), (GROUPS, &[]), ("INCR counter", &["--database", "0"])] {
+    for (requests, options) in [
+        ("INCR counter", &[][..]),
+        (GROUPS, &[]),
+        // These two leave no difference that a comparison could see.
+        ("RPUSH queue job; LPOP queue", &["--database", "0"]),
+        ("SET lock held PX 600000", &["--match", "*"]),
+    ] {
         let (source, target) = sides("XADD jobs 1-1 a b; XGROUP CREATE jobs group 0");
         let application = Application::start(&source, requests);
         let mut follower = Follower::ready(import(&application.url, target.address(0)).args(options));
@@ -276,11 +282,15 @@ pub(crate) fn a_swap_just_before_the_signal_is_noticed() {
 }
 
 pub(crate) fn the_copies_are_kept_when_the_source_loses_keys() {
-    for loss in ["FLUSHALL", "FLUSHDB", "evicted", "restarted"] {
+    for loss in ["FLUSHALL", "FLUSHDB", "evicted", "restarted", "become a replica"] {
         let (mut source, target) = sides("SET lost 1 EX 1000");
         let follower = follow(&source, &target);
         match loss {
             "evicted" => evict(&mut source.client()),
+            "become a replica" => {
+                let unused = crate::addresses::free_addresses(1)[0];
+                send(&mut source.client(), &format!("REPLICAOF 127.0.0.1 {}", unused.port()));
+            }
             "restarted" => {
                 let address = source.address;
                 drop(source);
@@ -304,6 +314,12 @@ pub(crate) fn a_source_that_cannot_be_followed_is_refused_first() {
     let without_hello = Redis::start(&["--rename-command", "HELLO", ""]);
     send(&mut without_hello.client(), "SET a b");
     is_refused(&without_hello.url(), "HELLO");
+    let master = Redis::start(&["--repl-diskless-sync-delay", "0"]);
+    let replica = Redis::start(&["--replicaof", "127.0.0.1", &master.address.port().to_string()]);
+    send(&mut master.client(), "SET a b");
+    let mut client = replica.client();
+    wait_until("the replica has the key", || (client.submit(&["GET", "a"]) == Value::bulk("b")).then_some(()));
+    is_refused(&replica.url(), "is a replica");
 
     let manual = include_str!("../../../docs/server/migrating.md");
     let user = manual.lines().find(|line| line.starts_with("ACL SETUSER mover")).expect("a user");

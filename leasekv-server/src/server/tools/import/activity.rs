@@ -14,6 +14,8 @@ pub(super) struct Activity {
     pub stream_calls: u64,
     /// The calls of `INFO`. They only fall if the statistics were reset.
     pub surveys: u64,
+    /// A replica may lag, and counts its master's expiries as writes.
+    pub is_replica: bool,
 }
 
 impl Activity {
@@ -37,6 +39,7 @@ impl Activity {
             swaps: calls(&["swapdb"]),
             stream_calls: calls(&["xgroup", "xsetid"]),
             surveys: calls(&["info"]),
+            is_replica: info.info("role") == Some("slave"),
         })
     }
 }

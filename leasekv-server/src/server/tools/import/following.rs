@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::activity::{Activity, lasting_keys};
 use super::link::{Dialer, Scan};
-use super::mirror::{Mirror, pages};
+use super::mirror::{Mirror, lasting, pages};
 use super::operator::Operator;
 use super::ownership::{self, Fingerprint};
 use super::pace::{Effort, Pace, QUIET};
@@ -35,13 +35,13 @@ pub(super) fn prepare(source: &mut Source, tracking: &Tracking) -> Result<Activi
     let name = source.link.dialer.name();
     let activity =
         source.survey()?.ok_or_else(|| tracking::refusal(&name, "INFO does not tell its writes and commands"))?;
-    match source.eviction.doubt {
-        None => Ok(activity),
-        Some(_) => Err(format!(
-            "{name} cannot be followed: it is a replica, and cannot tell whether its master deletes or evicts a key. Nothing \
-             was imported. Follow the master, or stop the writers and import without --follow"
-        )),
+    if activity.is_replica {
+        return Err(format!(
+            "{name} cannot be followed: it is a replica, which may lack its master's last writes. Nothing was imported. Follow \
+             the master, or stop the writers and import without --follow"
+        ));
     }
+    Ok(activity)
 }
 
 /// Follows the source until the operator asks to finish, and both sides are equal.
@@ -178,7 +178,10 @@ impl Follower<'_, '_> {
                             report.differs(into, &name, "only the target has it");
                         }
                         Some(doubt) if !is_expiring && !tracking.has(&name) => report.kept(into, &name, doubt.reason()),
-                        _ => writer.write(into, &name, &[b"DEL", &name])?,
+                        _ => {
+                            report.removed(into, &name);
+                            writer.write(into, &name, &[b"DEL", &name])?;
+                        }
                     }
                 }
                 writer.drain()?;
@@ -238,21 +241,25 @@ impl Follower<'_, '_> {
     /// Tries to finish. Returns the reason if the source is still being written.
     fn finish(&mut self) -> Result<Option<String>, String> {
         let (selection, report) = (self.mirror.source.selection(), self.mirror.report);
-        // The source counts the writes to all keys together.
-        let is_whole = selection.database.is_none() && selection.pattern.is_none();
         let (mut doubts, mut was_recounted) = (0, false);
         report.say("finishing");
         loop {
             self.close_gaps()?;
             let (start, before) = (Instant::now(), self.mirror.survey()?);
             self.mirror.tracking.sync()?;
+            self.mirror.tracking.add(std::mem::take(&mut self.mirror.given_up));
             self.round(true)?;
             std::thread::sleep(QUIET.saturating_sub(start.elapsed()));
             // The counts come first, so that a write that makes them differ has left its name.
             let has_same_counts = selection.pattern.is_some() || self.has_same_counts()?;
             self.mirror.tracking.sync()?;
-            let changed = self.find_change()?;
-            let after = self.mirror.survey()?;
+            let mut changed = self.find_change()?;
+            let (others, after) = (self.other_databases()?, self.mirror.survey()?);
+            // The source counts the writes to all keys together.
+            let is_whole = selection.pattern.is_none() && others.is_empty();
+            if !is_whole && after.writes != before.writes && changed.is_none() {
+                changed = self.find_rewritten(&others)?;
+            }
             let is_counted = is_whole && after.saves == before.saves;
             if is_counted && after.writes != before.writes || !is_whole && changed.is_some() {
                 let example = changed.map(|(database, name)| format!(", for example {}", named(database, &name)));
@@ -281,11 +288,10 @@ impl Follower<'_, '_> {
     /// Returns a key that differs since the last round. A name alone shows no write: its key may have expired.
     fn find_change(&mut self) -> Result<Option<Place>, String> {
         self.mirror.survey()?;
-        let names = self.mirror.tracking.take();
-        self.mirror.tracking.add(names.iter().cloned());
+        let names = self.mirror.tracking.peek();
         for database in self.mirror.databases()? {
             for page in pages(names.clone()) {
-                let differing = self.mirror.compare(database, page.clone(), Depth::Compare)?.into_keys();
+                let differing = lasting(self.mirror.compare(database, page.clone(), Depth::Compare)?);
                 let Mirror { source, writer, .. } = &mut self.mirror;
                 let missing = comparing::only_at_target(source, writer, (Some(database.number), database.into), page)?;
                 let deleted = missing.into_iter().filter_map(|(name, is_expiring)| (!is_expiring).then_some(name));
@@ -295,6 +301,32 @@ impl Follower<'_, '_> {
             }
         }
         self.mirror.check_streams()
+    }
+
+    /// The source's databases that have keys and are not selected.
+    fn other_databases(&mut self) -> Result<Vec<usize>, String> {
+        let Some(only) = self.mirror.source.selection().database else { return Ok(Vec::new()) };
+        let info = self.mirror.source.link.ask_one(0, &[b"INFO", b"keyspace"])?;
+        let numbers = info.info_lines().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
+        Ok(numbers.filter(|number| *number != only).collect())
+    }
+
+    /// Returns a selected key that has sent its name since the last round, although it may look the same. The name must not
+    /// stand for a key in one of the `others` databases, too.
+    fn find_rewritten(&mut self, others: &[usize]) -> Result<Option<Place>, String> {
+        for database in self.mirror.databases()? {
+            for page in pages(self.mirror.tracking.peek()) {
+                let mut names = self.mirror.source.existing(database.number, page)?;
+                for other in others {
+                    let shared = Names::from_iter(self.mirror.source.existing(*other, names.clone())?);
+                    names.retain(|name| !shared.contains(name));
+                }
+                if let Some(name) = names.pop() {
+                    return Ok(Some((database.number, name)));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Whether each selected database has as many keys without a lifetime on both sides. Another client may have written to

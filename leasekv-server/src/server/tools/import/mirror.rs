@@ -11,7 +11,7 @@ use super::copying;
 use super::pace::LARGE_BYTES;
 use super::reading::{Depth, Part};
 use super::report::Report;
-use super::source::{Database, Event, Source};
+use super::source::{Database, Event, FLUSHED, Source};
 use super::tracking::{Names, Tracking};
 use super::writer::Writer;
 
@@ -31,6 +31,8 @@ pub(super) struct Mirror<'a, 'b> {
     /// [`Activity::stream_calls`] before all streams were last checked.
     checked_calls: u64,
     pub sizes: Sizes,
+    /// The names of keys that were given up halfway. A stream can become fit for a copy without sending its name.
+    pub given_up: Names,
 }
 
 /// The sizes of the values that were compared since this was last taken.
@@ -49,9 +51,9 @@ impl<'a, 'b> Mirror<'a, 'b> {
         report: &'a Report,
     ) -> Mirror<'a, 'b> {
         writer.follow();
-        let (databases, streams, sizes) = Default::default();
+        let (databases, streams, sizes, given_up) = Default::default();
         let checked_calls = activity.stream_calls;
-        Mirror { source, writer, tracking, report, activity, databases, streams, checked_calls, sizes }
+        Mirror { source, writer, tracking, report, activity, databases, streams, checked_calls, sizes, given_up }
     }
 
     /// Looks for changes that send no names. Fails if the source has lost keys, of which the target may have the only copy.
@@ -59,13 +61,10 @@ impl<'a, 'b> Mirror<'a, 'b> {
         self.tracking.check()?;
         let now = self.source.survey()?.ok_or("the source's INFO no longer has the counters that following needs")?;
         let before = std::mem::replace(&mut self.activity, now);
-        let was_reset = now.surveys < before.surveys;
-        if self.tracking.is_flushed() || now.flushes > if was_reset { 0 } else { before.flushes } {
-            return Err("a database of the source was emptied, so the import has stopped. The target keeps what was \
-                        copied. Another run removes the keys that the source lacks"
-                .to_owned());
+        if self.tracking.is_flushed() {
+            return Err(FLUSHED.to_owned());
         }
-        if was_reset {
+        if now.surveys < before.surveys {
             self.tracking.note_gap("the source's statistics were reset");
         } else if now.swaps != before.swaps {
             self.tracking.note_gap("databases were swapped");
@@ -109,8 +108,9 @@ impl<'a, 'b> Mirror<'a, 'b> {
         }
         self.writer.drain()?;
         self.give_up_refused()?;
+        self.given_up.extend(copied.iter().filter(|name| self.report.is_lost(database.into, name)).cloned());
         let differing = self.compare(database, copied, Depth::Compare)?;
-        self.tracking.add(differing.into_keys());
+        self.tracking.add(lasting(differing));
         Ok(())
     }
 
@@ -139,23 +139,20 @@ impl<'a, 'b> Mirror<'a, 'b> {
         names.iter().for_each(|name| _ = streams.remove(name));
         names.retain(|name| !self.report.is_lost(database.into, name));
         let (sizes, mut unfinished) = (&mut self.sizes, BTreeMap::<Vec<u8>, usize>::new());
-        let mut found =
-            comparing::differences(self.source, self.writer, database, names, depth, |event| match event {
-                Event::Part(key, _, part) => {
-                    *unfinished.entry(key.name.clone()).or_default() += part.bytes();
-                    sizes.total += part.bytes();
-                    if let Part::Groups(groups) = part {
-                        streams.insert(key.name.clone(), !groups.is_empty());
-                    }
+        comparing::differences(self.source, self.writer, database, names, depth, |event| match event {
+            Event::Part(key, _, part) => {
+                *unfinished.entry(key.name.clone()).or_default() += part.bytes();
+                sizes.total += part.bytes();
+                if let Part::Groups(groups) = part {
+                    streams.insert(key.name.clone(), !groups.is_empty());
                 }
-                Event::End(key) => {
-                    let bytes = unfinished.remove(&key.name).filter(|bytes| *bytes > LARGE_BYTES);
-                    sizes.large.extend(bytes.map(|bytes| ((database.number, key.name.clone()), bytes)));
-                }
-                Event::Begin(_) | Event::Failed { .. } => {}
-            })?;
-        found.retain(|_, difference| !difference.is_expiring());
-        Ok(found)
+            }
+            Event::End(key) => {
+                let bytes = unfinished.remove(&key.name).filter(|bytes| *bytes > LARGE_BYTES);
+                sizes.large.extend(bytes.map(|bytes| ((database.number, key.name.clone()), bytes)));
+            }
+            Event::Begin(_) | Event::Failed { .. } => {}
+        })
     }
 
     /// Compares the consumer groups and the counters of streams, whose changes send no names. Adds the names of those
@@ -167,13 +164,18 @@ impl<'a, 'b> Mirror<'a, 'b> {
             let streams = self.streams.get(&database.number).into_iter().flatten();
             let names = streams.filter(|(_, has_groups)| needs_all || **has_groups).map(|(name, _)| name.clone());
             for page in pages(names.collect()) {
-                let differing = self.compare(database, page, Depth::Groups)?;
-                example = example.or(differing.keys().next().map(|name| (database.number, name.clone())));
-                self.tracking.add(differing.into_keys());
+                let differing = Vec::from_iter(lasting(self.compare(database, page, Depth::Groups)?));
+                example = example.or(differing.first().map(|name| (database.number, name.clone())));
+                self.tracking.add(differing);
             }
         }
         Ok(example)
     }
+}
+
+/// The names of differing keys that were just copied. Those that may have expired on one side only are left out.
+pub(super) fn lasting(differences: Differences) -> impl Iterator<Item = Vec<u8>> {
+    differences.into_iter().filter_map(|(name, difference)| (!difference.is_expiring()).then_some(name))
 }
 
 /// Splits names into lists that suit one pipeline.

@@ -40,6 +40,9 @@ const MAX_DATABASES: usize = 1_024;
 /// A key for requests that only test whether a command is allowed.
 const PROBE: &[u8] = b"leasekv:probe";
 
+pub(super) const FLUSHED: &str = "a database of the source was emptied, so the import has stopped. The target keeps what was \
+                                  copied. Another run removes the keys that the source lacks";
+
 #[derive(Clone)]
 pub(super) struct SourceDialer<'a> {
     origin: &'a Origin,
@@ -269,6 +272,8 @@ pub(super) struct Source<'a> {
     /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
     budget_bytes: usize,
     keys_at_start: Option<u64>,
+    /// [`Activity::flushes`] at the last survey; `None` unless the source is followed.
+    flushes: Option<u64>,
     report: &'a Report,
 }
 
@@ -309,8 +314,16 @@ impl<'a> Source<'a> {
             }
         }
         let budget_bytes = max_budget_bytes(&eviction);
-        let mut source =
-            Source { link, eviction, has_expiry_times, has_sizes: true, budget_bytes, keys_at_start: None, report };
+        let mut source = Source {
+            link,
+            eviction,
+            has_expiry_times,
+            has_sizes: true,
+            budget_bytes,
+            keys_at_start: None,
+            flushes: None,
+            report,
+        };
         let databases = source.databases()?;
         source.keys_at_start = total_keys(&databases);
         if let (Some(named), None) = (origin.url.database, origin.selection.database)
@@ -366,19 +379,30 @@ impl<'a> Source<'a> {
         Ok(databases)
     }
 
-    /// Fails if the source has evicted a key during this run. `database` is one that it lets be selected.
+    /// Fails if the source has evicted a key during this run, or if it is followed and has lost keys in another way.
+    /// `database` is one that it lets be selected.
     pub(super) fn check_eviction(&mut self, database: usize) -> Result<(), String> {
         match self.eviction.count {
+            Some(_) if self.flushes.is_some() => self.survey().map(drop),
             Some(_) => self.eviction.check(&self.link.ask_one(database, &[b"INFO", b"stats"])?),
             None => Ok(()),
         }
     }
 
-    /// Returns the counters of a source that is being written. Fails if it has evicted, or if replies would make it evict.
+    /// Returns the counters of a source that is being written. Fails if it has lost keys, has become a replica, or would evict
+    /// to reply.
     pub(super) fn survey(&mut self) -> Result<Option<Activity>, String> {
         let info = self.link.ask_one(0, &[b"INFO", b"all"])?;
         let Some(activity) = Activity::of(&info).filter(|_| self.eviction.count.is_some()) else { return Ok(None) };
         self.eviction.check(&info)?;
+        let before = self.flushes.replace(activity.flushes);
+        // `CONFIG RESETSTAT` lets the count begin again.
+        if activity.flushes > 0 && before.is_some_and(|before| before != activity.flushes) {
+            return Err(FLUSHED.to_owned());
+        }
+        if activity.is_replica && before.is_some() {
+            return Err(format!("{} has become a replica, so the import has stopped", self.link.dialer.name()));
+        }
         let now = Eviction::new(&info, &info);
         (self.eviction.is_possible, self.eviction.room_bytes) = (now.is_possible, now.room_bytes);
         self.budget_bytes = self.budget_bytes.min(max_budget_bytes(&self.eviction));
@@ -417,6 +441,17 @@ impl<'a> Source<'a> {
             _ => self.report.unlisted(before.number, scan.listed, keys),
         }
         Ok(())
+    }
+
+    /// Returns those of the keys `names` that `database` has.
+    pub(super) fn existing(&mut self, database: usize, mut names: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
+        let (mut requests, mut found) = (Requests::default(), Vec::new());
+        names.iter().for_each(|name| requests.push(&[b"TYPE", name]));
+        self.link.ask(database, &requests, |index, reply, _| {
+            found.extend((reply.bytes() != b"none").then(|| std::mem::take(&mut names[index])));
+            Ok(())
+        })?;
+        Ok(found)
     }
 
     /// Reads keys in parts.

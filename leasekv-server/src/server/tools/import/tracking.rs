@@ -159,6 +159,10 @@ impl Tracking {
         std::mem::take(&mut state.names)
     }
 
+    pub(super) fn peek(&self) -> Names {
+        self.state().names.clone()
+    }
+
     /// Adds the names of keys that must be copied again.
     pub(super) fn add(&self, names: impl IntoIterator<Item = Vec<u8>>) {
         let mut state = self.state();
