@@ -348,7 +348,7 @@ fn the_port_takes_two_passwords_of_its_own_and_reloads_them() {
     let reload = |text: &str, count: usize| {
         fs::write(&own, text).expect("a file");
         cluster.signal(0, Signal::HUP);
-        wait_until("it is read", || (cluster.log(0).matches("passwords").count() >= count).then_some(()));
+        wait_until("it is read", || (cluster.log(0).matches("--listen-standalone:").count() >= count).then_some(()));
     };
     let mut client = cluster.standalone_client(0);
     assert!(client.submit(&["GET", "key"]).text().starts_with("NOAUTH"));
