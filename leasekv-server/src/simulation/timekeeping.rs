@@ -226,7 +226,10 @@ impl Cluster {
             + (self.now.saturating_sub(arrived_at)) / 500
             + if is_whole { Duration::ZERO } else { UNKNOWN_AGE };
         if guesses && expiry.counted_at < own.started_at {
-            back = back.min(expiry.lead(creator, None));
+            // A peer's time of day is late by its way here, which began after this process had started.
+            let reported_at = node.peers.time_reports().map(|(_, at)| machine.true_time(at)).max();
+            back =
+                back.min(expiry.lead(creator, None) + reported_at.unwrap_or_default().saturating_sub(own.started_at));
         }
         let forward = guesses.then(|| expiry.lead(Some(index), creator));
         self.log(|| format!("{index} may set the log's clock back by {back:?}, or forward by {forward:?}"));

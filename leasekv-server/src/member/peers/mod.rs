@@ -644,7 +644,7 @@ impl Peers {
         }
     }
 
-    pub(super) fn time_reports(&self) -> impl Iterator<Item = (TimeReport, Time)> {
+    pub(crate) fn time_reports(&self) -> impl Iterator<Item = (TimeReport, Time)> {
         self.peers.values().filter_map(|peer| peer.time)
     }
 
