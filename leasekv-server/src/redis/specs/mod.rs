@@ -18,6 +18,9 @@ use super::table::{Command, Handler, Kind, Spec, Tag};
 /// The [number](Spec::number) of a command that is not in the table.
 pub(super) const UNCOUNTED: u16 = u16::MAX;
 
+/// The log version of the commands that came with Redis 7.4, or that this server has gained with it.
+const REDIS_7_4_VERSION: u32 = super::LogVersion::REDIS_7_4.number();
+
 /// A template for the `Spec` of a command without a handler function. The keyspace or the server runs such a command in
 /// a `match` on `Command`.
 const fn special(command: Command, kind: Kind) -> Spec {
