@@ -1,6 +1,6 @@
 //! Tests of `leasekv-server import` with real servers on both sides.
 //!
-//! The source is Debian's `redis-server`. The slow tests use Redis 8 and Valkey 9, which `.ci/install-long` installs.
+//! The source is Debian's `redis-server`. Some tests use a later [`Release`].
 
 mod contents;
 mod failures;
@@ -15,6 +15,7 @@ mod sources;
 use libtest_mimic::Trial;
 
 use crate::needs::{Need, slow, trials};
+use crate::redis::releases::Release;
 use failures::*;
 use files::*;
 use following::*;
@@ -88,12 +89,12 @@ pub(crate) fn trials() -> Vec<Trial> {
             a_file_cannot_be_followed,
         ]
     ));
-    for (name, program) in [("redis_8", "redis-8/bin/redis-server"), ("valkey_9", "valkey-9/bin/valkey-server")] {
-        let program = format!("{}/../target/{program}", env!("CARGO_MANIFEST_DIR"));
-        let copy = program.clone();
-        all.push(slow(Need::NOTHING.trial(&format!("{name}_is_followed"), move || random_writes_are_followed(&copy))));
-        let test = move || a_newer_server_moves_in_and_out(&program);
-        all.push(slow(Need::program("redis-cli").trial(&format!("{name}_moves_in_and_out"), test)));
+    let newer = [("redis_7_4", Release::REDIS_7_4), ("redis_8", Release::REDIS_8), ("valkey_9", Release::VALKEY_9)];
+    for (name, release) in newer {
+        let (need, program) = (release.need(), release.program);
+        all.push(slow(need.trial(&format!("{name}_is_followed"), move || random_writes_are_followed(program))));
+        let test = move || a_newer_server_moves_in_and_out(program);
+        all.push(slow(need.and(&Need::program("redis-cli")).trial(&format!("{name}_moves_in_and_out"), test)));
     }
     all
 }

@@ -1,7 +1,7 @@
 //! Compares replies and the parsing of requests with a real Redis, byte by byte.
 //!
-//! Each test starts its own `redis-server`, version 7.0 from the Debian package. If it is not installed, these tests
-//! are ignored. The parser is also compared with the crate redis-protocol.
+//! Each test starts its own `redis-server`, the oldest of the [`releases`] that has its commands. If that is not
+//! installed, the test is ignored. The parser is also compared with the crate redis-protocol.
 //!
 //! These differences are intended:
 //!
@@ -23,6 +23,7 @@ mod answers;
 mod connections;
 mod events;
 mod parsing;
+pub(crate) mod releases;
 mod requests;
 mod scripts;
 mod server;
@@ -34,9 +35,10 @@ use leasekv_server::redis::Protocol;
 use libtest_mimic::Trial;
 
 use crate::needs::Need;
+use releases::Release;
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let redis = Need::program(server::PROGRAM);
+    let redis = Release::REDIS_7_0.need();
     let against_redis = |name: &str, test: fn()| redis.trial(name, test);
     vec![
         Need::NOTHING.trial("requests_are_those_of_redis_protocol", requests::compare_with_crate),

@@ -5,10 +5,9 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use super::releases::Release;
 use crate::addresses::free_addresses;
 use crate::cluster::wait_until;
-
-pub(crate) const PROGRAM: &str = "redis-server";
 
 pub(crate) struct Redis {
     process: Child,
@@ -16,10 +15,14 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    /// Starts Redis on a free port, and waits until it accepts connections.
     pub(crate) fn start() -> Redis {
+        Redis::start_release(Release::REDIS_7_0)
+    }
+
+    /// Starts Redis on a free port, and waits until it accepts connections.
+    pub(crate) fn start_release(release: Release) -> Redis {
         let address = free_addresses(1)[0];
-        let process = Command::new(PROGRAM)
+        let process = Command::new(release.program)
             .args(["--port", &address.port().to_string(), "--bind", "127.0.0.1"])
             .args(["--save", "", "--appendonly", "no", "--proto-max-bulk-len", "16mb"])
             .stdout(Stdio::null())
