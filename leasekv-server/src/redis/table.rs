@@ -173,6 +173,10 @@ pub(crate) enum Tag {
     ClientTrackinginfo,
     /// HSCAN, SSCAN or ZSCAN.
     CollectionScan,
+    /// A read of only the fields that follow its key, such as HGET.
+    FieldRead,
+    /// HTTL, HPTTL, HEXPIRETIME or HPEXPIRETIME.
+    FieldTtl,
     /// LMOVE or RPOPLPUSH.
     Lmove,
     MarkPlace,

@@ -124,6 +124,7 @@ impl Keyspace {
                     true => left -= items.clean_up(left),
                     false => _ = items.clean_up(MAX_EXPIRED_PER_ENTRY),
                 }
+                keyspace.local.statistics.expired_fields.add(std::mem::take(&mut items.activity.expired_fields));
             }
         });
         self.publish_events();
@@ -169,7 +170,7 @@ impl Keyspace {
         self.replicated.databases.get(database).prefetch(keys);
     }
 
-    /// Returns the earliest expiry time of any stored key, in milliseconds on the keyspace's clock.
+    /// Returns the earliest expiry time of any stored key or field, in milliseconds on the keyspace's clock.
     ///
     /// Expired keys are removed only when a log entry is applied, and only a limited number per entry. So as long as
     /// the returned time is in the past, another entry is needed.

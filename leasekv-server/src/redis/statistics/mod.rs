@@ -112,6 +112,8 @@ pub struct Statistics {
     /// The keys that reading commands have found, and have not found.
     pub hits: Counter,
     pub misses: Counter,
+    /// The fields of hashes that were removed because they had expired.
+    pub(crate) expired_fields: Counter,
     /// All error replies, including those beyond `MAX_ERROR_CODES`.
     pub errors: Counter,
     errors_by_code: Mutex<BTreeMap<String, u64>>,
@@ -127,6 +129,7 @@ impl Default for Statistics {
             commands: SPECS.iter().map(|_| Usage::default()).collect(),
             hits: Counter::default(),
             misses: Counter::default(),
+            expired_fields: Counter::default(),
             errors: Counter::default(),
             errors_by_code: Mutex::default(),
             longest_ns: Default::default(),
@@ -145,7 +148,7 @@ impl Statistics {
     /// Sets all counts to zero. The slow log stays.
     pub fn reset(&self) {
         self.commands.iter().for_each(Usage::reset);
-        [&self.hits, &self.misses, &self.errors].iter().for_each(|it| it.set(0));
+        [&self.hits, &self.misses, &self.expired_fields, &self.errors].iter().for_each(|it| it.set(0));
         self.errors_by_code().clear();
     }
 

@@ -5,18 +5,21 @@
 //! | --- | --- |
 //! | this one | a [`Collection`] of any type |
 //! | `text` | the bytes of an element |
-//! | `table` | a map from names to values, and the sets, hashes and sorted sets built on it |
+//! | `table` | a map from names to values, and the sets and sorted sets built on it |
+//! | `hash` | a hash, with the deadlines of its fields |
 //! | `stream` | a stream with its consumer groups |
 //! | `rows` | the encoding of collections in snapshots and backups |
 
+mod hash;
 pub(crate) mod rows;
 pub(super) mod stream;
 mod table;
 mod text;
 
 use crate::rope::{ELEMENT_BYTES, Rope};
+pub(super) use hash::{Field, Hash, SavedField};
 pub(super) use stream::Stream;
-pub(super) use table::{Field, Hash, SavedField, ScoredMember, Set, Slot, SortedSet, Table};
+pub(super) use table::{ScoredMember, Set, Slot, SortedSet, Table};
 pub(super) use text::Text;
 
 pub(super) type List = Rope<Text>;
@@ -82,7 +85,7 @@ impl Collection {
     pub(super) fn row_count(&self) -> usize {
         match self {
             Collection::List(list) => list.len(),
-            Collection::Hash(hash) => hash.fields.len(),
+            Collection::Hash(hash) => hash.fields().len(),
             Collection::Set(set) => set.len(),
             Collection::SortedSet(set) => set.len(),
             Collection::Stream(stream) => stream.row_count(),
@@ -93,7 +96,7 @@ impl Collection {
     pub(super) fn touch_step(&self, step: usize) -> Option<u64> {
         match self {
             Collection::List(list) => list.touch_step(step),
-            Collection::Hash(hash) => hash.fields.slots().touch_step(step),
+            Collection::Hash(hash) => hash.fields().slots().touch_step(step),
             Collection::Set(set) => set.slots().touch_step(step),
             Collection::SortedSet(set) => set.scores().slots().touch_step(step),
             Collection::Stream(_) => None,
@@ -107,12 +110,15 @@ impl Collection {
     pub(super) fn memory(&self) -> usize {
         /// The fixed memory overhead of a collection, for the root nodes of its trees.
         const ROOT_BYTES: usize = 160;
+        let sorted = |set: &SortedSet| set.scores().slots().memory() + set.len() * ELEMENT_BYTES;
         ROOT_BYTES
             + match self {
                 Collection::List(list) => list.memory(),
-                Collection::Hash(hash) => hash.fields.slots().memory(),
+                Collection::Hash(hash) => {
+                    hash.fields().slots().memory() + hash.deadlines().map_or(0, |it| ROOT_BYTES + sorted(it))
+                }
                 Collection::Set(set) => set.slots().memory(),
-                Collection::SortedSet(set) => set.scores().slots().memory() + set.len() * ELEMENT_BYTES,
+                Collection::SortedSet(set) => sorted(set),
                 Collection::Stream(stream) => stream.memory(),
             }
     }

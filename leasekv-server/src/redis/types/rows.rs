@@ -6,7 +6,7 @@
 //! | --- | --- | --- |
 //! | `l` | list | an element |
 //! | `e` | set | a member |
-//! | `h` | hash | a field, its value, its number in the order of creation, and the number for the next new field |
+//! | `h` | hash | a field, its value, its number in the order of creation, the number for the next new field, and its deadline if it has one |
 //! | `z` | sorted set | a score and its member |
 //! | `x` | stream | a [`Row`] |
 
@@ -15,9 +15,15 @@ use std::borrow::Cow;
 use serde::Serialize;
 
 use super::stream::{EntryId, Row};
-use super::{Collection, Text};
+use super::{Collection, Hash, Text};
 
 type HashRow<'a> = (&'a [u8], &'a [u8], u64, u64);
+
+/// Decodes the row of a field, with the deadline that may follow it.
+fn hash_row(row: &[u8]) -> postcard::Result<(HashRow<'_>, Option<u64>)> {
+    let (field, rest) = postcard::take_from_bytes(row)?;
+    Ok((field, (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose()?))
+}
 
 fn encoded<'a>(row: impl Serialize) -> Cow<'a, [u8]> {
     postcard::to_stdvec(&row).expect("writing to memory cannot fail").into()
@@ -52,12 +58,10 @@ impl Collection {
         match self {
             Collection::List(list) => Box::new(list.range(rest).map(|it| Cow::from(&**it))),
             Collection::Set(set) => Box::new(set.slots().range(rest).map(|it| Cow::from(&*it.name))),
-            Collection::Hash(hash) => Box::new(
-                hash.fields
-                    .slots()
-                    .range(rest)
-                    .map(|it| encoded((&it.name, &it.value.text, it.value.number, hash.next_number))),
-            ),
+            Collection::Hash(hash) => Box::new(hash.with_deadlines(rest).map(|(it, deadline_ms)| {
+                let row = (&it.name, &it.value.text, it.value.number, hash.next_number);
+                deadline_ms.map_or_else(|| encoded(row), |deadline_ms| encoded((row, deadline_ms)))
+            })),
             Collection::SortedSet(set) => Box::new(set.ranked().range(rest).map(|it| encoded((it.score, &it.name)))),
             Collection::Stream(stream) => Box::new(stream.rows_from(start).map(encoded)),
         }
@@ -69,10 +73,13 @@ impl Collection {
             Collection::List(list) => list.push(Text::new(row)),
             Collection::Set(set) => set.add(Text::new(row)).then_some(())?,
             Collection::Hash(hash) => {
-                let (name, value, number, next_number): HashRow = postcard::from_bytes(row).ok()?;
+                let ((name, value, number, next_number), deadline_ms) = hash_row(row).ok()?;
                 hash.next_number = number;
                 hash.set(name, value).then_some(())?;
                 hash.next_number = next_number;
+                if let Some(deadline_ms) = deadline_ms {
+                    (deadline_ms <= Hash::MAX_DEADLINE_MS).then(|| hash.set_deadline(name, deadline_ms))?;
+                }
             }
             Collection::SortedSet(set) => {
                 let (score, name): (f64, Text) = postcard::from_bytes(row).ok()?;

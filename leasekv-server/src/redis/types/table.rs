@@ -1,4 +1,4 @@
-//! A map from names to values, and the sets, hashes and sorted sets built on it.
+//! A map from names to values, and the sets and sorted sets built on it.
 
 use std::ops::Range;
 
@@ -59,7 +59,7 @@ impl<V: Element> Table<V> {
 
     /// Adds or updates an entry. `change` gets the old value, and returns the new one or `None` for no change. Returns
     /// whether the entry is new.
-    fn update(&mut self, name: Text, change: impl FnOnce(Option<&V>) -> Option<V>) -> bool {
+    pub(super) fn update(&mut self, name: Text, change: impl FnOnce(Option<&V>) -> Option<V>) -> bool {
         let cursor = cursor(&name);
         let found = self.search(cursor, &name);
         let Some(value) = change(found.ok().map(|(_, slot)| &slot.value)) else {
@@ -94,64 +94,6 @@ impl Set {
     pub(crate) fn add(&mut self, name: Text) -> bool {
         self.update(name, |old| old.is_none().then_some(()))
     }
-}
-
-/// A Redis hash.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Hash {
-    pub fields: Table<Field>,
-    /// The number that the next new field will get. Fields are numbered in the order of creation.
-    pub(super) next_number: u64,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Field {
-    /// The field's sequence number, in the order of creation.
-    pub number: u64,
-    pub text: Text,
-}
-
-impl Element for Field {
-    fn bytes(&self) -> usize {
-        self.text.len()
-    }
-}
-
-impl Hash {
-    pub(crate) fn get(&self, name: &[u8]) -> Option<&[u8]> {
-        self.fields.get(name).map(|field| &*field.text)
-    }
-
-    /// Sets a field, and returns whether it is new.
-    pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> bool {
-        let is_new = self.fields.update(Text::new(name), |old| {
-            Some(Field { number: old.map_or(self.next_number, |old| old.number), text: Text::new(value) })
-        });
-        self.next_number = self.next_number.saturating_add(is_new.into());
-        is_new
-    }
-
-    pub(crate) fn save_field(&self, name: &[u8]) -> SavedField {
-        SavedField { name: Text::new(name), field: self.fields.get(name).cloned(), next_number: self.next_number }
-    }
-
-    /// Undoes the changes of a field. Saved fields must be restored in reverse order.
-    pub(crate) fn restore_field(&mut self, saved: SavedField) {
-        self.next_number = saved.next_number;
-        match saved.field {
-            Some(field) => _ = self.fields.update(saved.name, |_| Some(field)),
-            None => _ = self.fields.remove(&saved.name),
-        }
-    }
-}
-
-/// What a field of a hash was like before it was set.
-#[derive(Debug)]
-pub(crate) struct SavedField {
-    name: Text,
-    /// `None` if it did not exist.
-    field: Option<Field>,
-    next_number: u64,
 }
 
 /// A Redis sorted set. A score is never NaN.

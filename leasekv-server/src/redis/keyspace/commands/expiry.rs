@@ -30,7 +30,7 @@ pub(super) struct Expiry<'a> {
 impl Expiry<'_> {
     /// Converts this expiry time to a timestamp on `clock`, in milliseconds. The result may be in the past, or even
     /// negative. `name` is the command's name, for error messages.
-    fn ms(self, clock: Clock, name: &str) -> Result<i64, Error> {
+    pub(super) fn ms(self, clock: Clock, name: &str) -> Result<i64, Error> {
         let number = integer(self.number).ok_or(Error::NOT_INTEGER)?;
         let ms = match self.unit {
             Unit::Seconds | Unit::UnixSeconds => number.checked_mul(1000),

@@ -1,7 +1,8 @@
-//! The commands for hashes. Commands shared with other types are in `tables.rs`.
+//! The commands for hashes. Commands shared with other types are in `tables.rs`, and those for the lifetimes of fields in
+//! `field_lifetimes.rs`.
 
 use super::arguments::{integer, integer_or};
-use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked};
+use super::tables::{MAX_COMPACT_BYTES, MAX_SMALL_LEN, TableBacked, in_order};
 use crate::redis::decimal;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{Outcome, write_each};
@@ -15,12 +16,12 @@ impl TableBacked for Hash {
     const WITH_VALUES: Option<&str> = Some("withvalues");
 
     fn table(&self) -> &Table<Field> {
-        &self.fields
+        self.fields()
     }
 
     fn is_compact(&self) -> bool {
         let is_short = |field: &Slot<Field>| field.name.len().max(field.value.text.len()) <= MAX_COMPACT_BYTES;
-        self.fields.len() <= MAX_SMALL_LEN && self.fields.slots().iter().all(is_short)
+        self.fields().len() <= MAX_SMALL_LEN && self.fields().slots().iter().all(is_short)
     }
 
     fn sort(fields: &mut [&Slot<Field>]) {
@@ -29,6 +30,22 @@ impl TableBacked for Hash {
 
     fn write(field: &Field, _: bool, reply: &mut Reply) {
         reply.bulk(&field.text);
+    }
+
+    fn living_len(&self, now_ms: u64) -> usize {
+        self.fields().len() - self.overdue_len(now_ms)
+    }
+
+    fn living_value(&self, name: &[u8], now_ms: u64) -> Option<&Field> {
+        self.living_field(name, now_ms)
+    }
+
+    fn living_members(&self, now_ms: u64) -> Vec<&Slot<Field>> {
+        if self.overdue_len(now_ms) == 0 {
+            return self.members();
+        }
+        let living = self.with_deadlines(0..usize::MAX).filter(|(_, end_ms)| end_ms.is_none_or(|it| it > now_ms));
+        in_order::<Hash>(living.map(|(field, _)| field).collect())
     }
 }
 
@@ -64,8 +81,8 @@ pub(crate) fn hsetnx(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
 }
 
 pub(crate) fn hdel(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.edit(args[1], "hdel", |hash: &mut Hash| {
-        Ok(args[2..].iter().filter_map(|name| hash.fields.remove(name)).count())
+    reply.count(items.edit_fields(args[1], "hdel", args[2..].iter().copied(), |hash| {
+        Ok(args[2..].iter().filter_map(|name| hash.remove(name)).count())
     })?);
     Ok(())
 }
@@ -75,7 +92,7 @@ pub(crate) fn hincrby(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> O
     items.edit_fields(args[1], "hincrby", [args[2]].into_iter(), |hash| {
         let old = integer_or(hash.get(args[2]).unwrap_or(b"0"), "ERR hash value is not an integer")?;
         let sum = old.checked_add(by).ok_or(Error::constant("ERR increment or decrement would overflow"))?;
-        hash.set(args[2], itoa::Buffer::new().format(sum).as_bytes());
+        hash.set_keeping_deadline(args[2], itoa::Buffer::new().format(sum).as_bytes());
         reply.integer(sum);
         Ok(1)
     })?;
@@ -92,7 +109,7 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
     items.edit_fields(args[1], "hincrbyfloat", [args[2]].into_iter(), |hash| {
         let sum = decimal::sum(hash.get(args[2]).unwrap_or(b"0"), args[3]);
         let sum = sum.map_err(reworded(decimal::INVALID, "ERR hash value is not a float"))?;
-        hash.set(args[2], sum.as_bytes());
+        hash.set_keeping_deadline(args[2], sum.as_bytes());
         reply.bulk(sum.as_bytes());
         Ok(1)
     })?;
@@ -100,14 +117,15 @@ pub(crate) fn hincrbyfloat(items: &mut Items, args: &[&[u8]], reply: &mut Reply)
 }
 
 pub(crate) fn hstrlen(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.collection_or_empty::<Hash>(args[1])?.get(args[2]).map_or(0, <[u8]>::len));
+    let hash = items.collection_or_empty::<Hash>(args[1])?;
+    reply.count(hash.living_field(args[2], items.clock.ms).map_or(0, |field| field.text.len()));
     Ok(())
 }
 
 pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
-    reply.map(hash.fields.len());
-    write_each(hash.members(), reply, |field, reply| {
+    reply.map(hash.living_len(items.clock.ms));
+    write_each(hash.living_members(items.clock.ms), reply, |field, reply| {
         reply.bulk(&field.name);
         reply.bulk(&field.value.text);
     })
@@ -115,12 +133,12 @@ pub(crate) fn hgetall(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outco
 
 pub(crate) fn hkeys(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
-    reply.array(hash.fields.len());
-    write_each(hash.members(), reply, |field, reply| reply.bulk(&field.name))
+    reply.array(hash.living_len(items.clock.ms));
+    write_each(hash.living_members(items.clock.ms), reply, |field, reply| reply.bulk(&field.name))
 }
 
 pub(crate) fn hvals(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let hash = items.collection_or_empty::<Hash>(args[1])?;
-    reply.array(hash.fields.len());
-    write_each(hash.members(), reply, |field, reply| reply.bulk(&field.value.text))
+    reply.array(hash.living_len(items.clock.ms));
+    write_each(hash.living_members(items.clock.ms), reply, |field, reply| reply.bulk(&field.value.text))
 }

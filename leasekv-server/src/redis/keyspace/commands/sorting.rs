@@ -47,7 +47,9 @@ impl<'a> Pattern<'a> {
             Pattern::Key { prefix, suffix, field } => {
                 match (items.get(&[prefix, element, suffix].concat())?.value(), field) {
                     (Value::String(value), None) => Some(value),
-                    (Value::Collection(Collection::Hash(hash)), Some(field)) => hash.get(field),
+                    (Value::Collection(Collection::Hash(hash)), Some(field)) => {
+                        hash.living_field(field, items.clock.ms).map(|it| &*it.text)
+                    }
                     _ => None,
                 }
             }

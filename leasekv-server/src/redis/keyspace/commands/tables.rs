@@ -39,30 +39,49 @@ pub(crate) trait TableBacked: CollectionType {
 
     /// Returns all members. A small collection is returned in the order that Redis uses, a large one in hash order.
     fn members(&self) -> Vec<&Slot<Self::Value>> {
-        let mut members: Vec<_> = self.table().slots().iter().collect();
-        if members.len() <= MAX_SMALL_LEN {
-            Self::sort(&mut members);
-        }
-        members
+        in_order::<Self>(self.table().slots().iter().collect())
     }
+
+    /// The number of members that have not expired at `now_ms`. Only fields of hashes expire.
+    fn living_len(&self, _now_ms: u64) -> usize {
+        self.table().len()
+    }
+
+    /// The value of a member, unless it has expired at `now_ms`.
+    fn living_value(&self, name: &[u8], _now_ms: u64) -> Option<&Self::Value> {
+        self.table().get(name)
+    }
+
+    /// Like [`members`](Self::members), without those that have expired at `now_ms`.
+    fn living_members(&self, _now_ms: u64) -> Vec<&Slot<Self::Value>> {
+        self.members()
+    }
+}
+
+/// Sorts the members of a small collection into the order that Redis uses.
+pub(super) fn in_order<T: TableBacked>(mut members: Vec<&Slot<T::Value>>) -> Vec<&Slot<T::Value>> {
+    if members.len() <= MAX_SMALL_LEN {
+        T::sort(&mut members);
+    }
+    members
 }
 
 /// HLEN, SCARD and ZCARD.
 pub(crate) fn len<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.count(items.collection_or_empty::<T>(args[1])?.table().len());
+    reply.count(items.collection_or_empty::<T>(args[1])?.living_len(items.clock.ms));
     Ok(())
 }
 
 /// HEXISTS and SISMEMBER.
 pub(crate) fn has<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let all = items.collection_or_empty::<T>(args[1])?;
-    write_each(&args[2..], reply, |name, reply| reply.count(all.table().get(name).is_some().into()))
+    write_each(&args[2..], reply, |name, reply| reply.count(all.living_value(name, items.clock.ms).is_some().into()))
 }
 
 /// HGET and ZSCORE.
 pub(crate) fn get<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let all = items.collection_or_empty::<T>(args[1])?;
-    write_each(&args[2..], reply, |name, reply| match all.table().get(name) {
+    write_each(&args[2..], reply, |name, reply| match all.living_value(name, items.clock.ms) {
         Some(value) => T::write(value, false, reply),
         None => reply.null(),
     })
@@ -86,7 +105,7 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
         true => cursor == 0 && all.is_compact(),
         false => slots.len() <= MAX_SMALL_LEN,
     };
-    let (found, next) = match is_one_page {
+    let (mut found, next) = match is_one_page {
         true => (all.members(), 0),
         false => {
             let rest = slots.range(slots.partition_point(|slot| slot.cursor < cursor)..usize::MAX);
@@ -94,6 +113,9 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
         }
     };
     found.iter().for_each(|slot| items.note_visit(&slot.name));
+    if all.living_len(items.clock.ms) < slots.len() {
+        found.retain(|slot| all.living_value(&slot.name, items.clock.ms).is_some());
+    }
     let found = matching(scan.pattern, found, |slot| &slot.name, reply)?;
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());
@@ -106,18 +128,32 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
 
 /// Up to `count` different random members.
 pub(super) fn sample<'a, T: TableBacked>(items: &Items, all: &'a T, count: usize) -> Vec<&'a Slot<T::Value>> {
-    let slots = all.table().slots();
-    if count >= slots.len() {
-        return all.members();
+    let len = all.living_len(items.clock.ms);
+    if count >= len {
+        return all.living_members(items.clock.ms);
     }
     // Draw `count` different positions with the first steps of a Fisher-Yates shuffle. To avoid building the whole
     // array `0..len`, `moved` holds only the elements that a swap has changed.
     let mut moved = BTreeMap::new();
     let positions = (0..count).map(|first| {
-        let drawn = first + items.random(slots.len() - first);
+        let drawn = first + items.random(len - first);
         moved.insert(drawn, *moved.get(&first).unwrap_or(&first)).unwrap_or(drawn)
     });
-    positions.filter_map(|at| slots.get(at)).collect()
+    living_at(items, all, positions)
+}
+
+/// The members at these positions, counted among those that have not expired.
+fn living_at<'a, T: TableBacked>(
+    items: &Items,
+    all: &'a T,
+    positions: impl Iterator<Item = usize>,
+) -> Vec<&'a Slot<T::Value>> {
+    let slots = all.table().slots();
+    if all.living_len(items.clock.ms) == slots.len() {
+        return positions.filter_map(|at| slots.get(at)).collect();
+    }
+    let living = all.living_members(items.clock.ms);
+    positions.map(|at| living[at]).collect()
 }
 
 /// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
@@ -137,15 +173,15 @@ pub(crate) fn random<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut 
     };
     require(!with_values || count.abs() <= i64::MAX / 2, "ERR value is out of range")?;
     let all = items.collection_or_empty::<T>(args[1])?;
-    let slots = all.table().slots();
-    let found = match count >= 0 || slots.is_empty() {
+    let len = all.living_len(items.clock.ms);
+    let found = match count >= 0 || len == 0 {
         true => sample(items, &*all, count.unsigned_abs() as usize),
         false if count.unsigned_abs() > MAX_REPEATED => {
             return Err(Error::new(format!(
                 "ERR value is out of range, a negative count can be down to -{MAX_REPEATED}"
             )));
         }
-        false => (count..0).filter_map(|_| slots.get(items.random(slots.len()))).collect(),
+        false => living_at(items, &*all, (count..0).map(|_| items.random(len))),
     };
     match with_values {
         true => reply.pairs(found.len()),

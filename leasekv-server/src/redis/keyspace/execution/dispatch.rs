@@ -10,7 +10,7 @@ use super::transactions;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
-use crate::redis::keyspace::commands::{copying, expiry, scans};
+use crate::redis::keyspace::commands::{copying, expiry, field_lifetimes, scans};
 use crate::redis::keyspace::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES, Outcome, TOO_LONG};
 use crate::redis::keyspace::observing::Flush;
 use crate::redis::keyspace::storage::items::Items;
@@ -249,6 +249,11 @@ impl Keyspace {
                     self.count_lookups(items, spec, args, missed);
                     Ok(())
                 }
+                _ if spec.tag == Tag::FieldTtl => {
+                    field_lifetimes::ttl(items, spec, args, now_ms, reply)?;
+                    self.count_lookups(items, spec, args, missed);
+                    Ok(())
+                }
                 Command::Randomkey => {
                     let number = self.randomkey_counter.fetch_add(1, Ordering::Relaxed);
                     let numbers = [number, now_ms].map(u64::to_le_bytes);
@@ -272,7 +277,7 @@ impl Keyspace {
 
     /// Whether a read must wait for a new log entry. Only entries advance the keyspace's time, so that time can lag
     /// behind `now_ms`. The lag would give a wrong result in two cases:
-    /// - A requested key has expired since the last entry. If the command has no keys at fixed positions, as with
+    /// - A requested key or field has expired since the last entry. If the command has no keys at fixed positions, as with
     ///   `SCAN`, `XREAD` or the patterns of `SORT`, any expired key in the database counts. A script can select any
     ///   database.
     /// - The command reports idle times (`XPENDING`, `XINFO CONSUMERS`).
@@ -291,13 +296,8 @@ impl Keyspace {
         }
         let is_any = items.next_expiry_ms().is_some_and(|expiry_ms| expiry_ms <= now_ms);
         let reads_all = spec.keys.0 == 0 || spec.command == Command::Sort;
-        is_any
-            && (reads_all
-                || spec.keys(args).any(|key| {
-                    let item = items.at(&items.locate(key));
-                    let expiry_ms = item.and_then(|item| item.expiry_ms());
-                    expiry_ms.is_some_and(|end_ms| end_ms > self.time_ms() && end_ms <= now_ms)
-                }))
+        let fields = args.get(2..).filter(|_| matches!(spec.tag, Tag::FieldRead | Tag::FieldTtl));
+        is_any && (reads_all || spec.keys(args).any(|key| items.expires_by(key, fields, now_ms)))
     }
 }
 

@@ -22,12 +22,18 @@ pub struct DatabaseStats {
     pub expiring_keys: usize,
     /// The average time to live of the keys with an expiry time, in milliseconds.
     pub ttl_ms: u64,
+    /// The number of hashes in which a field has a deadline.
+    expiring_hashes: usize,
 }
 
 impl std::fmt::Display for DatabaseStats {
     /// Writes the database's line in the reply to `INFO`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "db{}:keys={},expires={},avg_ttl={}", self.database, self.keys, self.expiring_keys, self.ttl_ms)
+        write!(f, "db{}:keys={},expires={},avg_ttl={}", self.database, self.keys, self.expiring_keys, self.ttl_ms)?;
+        match self.expiring_hashes {
+            0 => Ok(()),
+            count => write!(f, ",subexpiry={count}"),
+        }
     }
 }
 
@@ -159,6 +165,7 @@ impl Keyspace {
                 database,
                 keys: items.len(),
                 expiring_keys,
+                expiring_hashes: items.expiring_hashes(),
                 ttl_ms: match expiring_keys {
                     0 => 0,
                     _ => expiry_ms.saturating_sub(unix_ms),

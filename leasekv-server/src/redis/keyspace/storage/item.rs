@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::redis::types::Collection;
+use crate::redis::types::{Collection, CollectionType, Hash};
 use crate::trie;
 
 /// A key and its string value share one allocation if together they have at most this many bytes.
@@ -156,6 +156,16 @@ impl Item {
             Item::Packed(bytes) => Item::unpacked(bytes).0,
             Item::Large(large) => large.expiry_ms,
         }
+    }
+
+    /// The hash; `None` if the value has another type.
+    pub(in crate::redis::keyspace) fn as_hash(&self) -> Option<&Hash> {
+        Hash::downcast(self.collection()?)
+    }
+
+    /// The earliest deadline of a hash's fields.
+    pub(super) fn field_expiry_ms(&self) -> Option<u64> {
+        self.as_hash()?.first_deadline_ms()
     }
 
     pub(in crate::redis::keyspace) fn value(&self) -> Value<'_> {

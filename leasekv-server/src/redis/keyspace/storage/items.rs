@@ -1,13 +1,15 @@
 //! The keys of one database, with their values and expiry times.
 
+mod expiring;
+
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::mem::take;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use siphasher::sip::SipHasher13;
 
+use self::expiring::Expiries;
 use super::clock::Clock;
 use super::events::{Class, Event, Setting};
 use super::item::{Item, Value};
@@ -24,8 +26,6 @@ use crate::trie::{Position, Trie};
 /// The number of bits in a key's hash. It must not exceed 53, because hashes serve as SCAN cursors, and some clients
 /// parse a cursor as an `f64`.
 const HASH_BITS: u32 = 48;
-/// How many entries of the old `ExpiryIndex` to free with each leaf of the trie, after FLUSHDB or FLUSHALL.
-const EXPIRIES_FREED_PER_STEP: usize = 128;
 /// If a log entry changes more collections than this, all keys count as changed.
 const MAX_CHANGED: usize = 1 << 14;
 
@@ -34,9 +34,6 @@ const MIN_PREFETCHED_LEN: usize = 1_000;
 /// A write to more fields of a hash, or to fields with longer names or values, records the whole hash in the journal.
 const MAX_PATCHED_FIELDS: usize = 8;
 const MAX_PATCHED_FIELD_BYTES: usize = 64;
-
-/// The average expiry time is estimated from this many of the earliest times, and as many of the latest.
-const AVERAGE_SAMPLES: usize = 50_000;
 
 /// One database. Each *item* in it is a key with its value and expiry time.
 #[derive(Debug)]
@@ -50,8 +47,7 @@ pub(crate) struct Items {
     trie: Trie<Item>,
     /// The total memory of the items, in bytes.
     bytes: usize,
-    /// The expiry index: a sorted set of `(expiry time, key hash)`. Keys with the same time and hash share one entry.
-    expiries: ExpiryIndex,
+    expiries: Expiries,
     /// The keys that have not changed since a client began to `WATCH` them.
     pub(in crate::redis::keyspace) watched: Watched,
     /// The counter from which random numbers are derived. It is reset before each write, so that a command such as SPOP
@@ -78,6 +74,8 @@ pub(in crate::redis::keyspace) struct Activity {
     pub(in crate::redis::keyspace) missed: Counter,
     /// The number of keys that were removed because they had expired. Trials do not count, because they are undone.
     pub(in crate::redis::keyspace) expired: u64,
+    /// The same for fields of hashes, until the next entry adds them to the statistics.
+    pub(in crate::redis::keyspace) expired_fields: u64,
     /// The events of the present write that the setting asks for.
     pub(in crate::redis::keyspace) events: Vec<Event>,
     /// `None` while no client tracks keys.
@@ -88,7 +86,7 @@ pub(in crate::redis::keyspace) struct Activity {
 #[derive(Debug)]
 pub(super) struct Contents {
     trie: Trie<Item>,
-    expiries: ExpiryIndex,
+    expiries: Expiries,
     bytes: usize,
 }
 
@@ -99,12 +97,10 @@ impl Waste for Contents {
 
     fn free_some(&mut self) -> bool {
         let has_items = self.trie.free_leaf(|item| self.bytes -= item.bytes());
-        let has_expiries = (0..EXPIRIES_FREED_PER_STEP).all(|_| self.expiries.pop_first().is_some());
+        let has_expiries = self.expiries.free_some();
         has_items || has_expiries
     }
 }
-
-type ExpiryIndex = BTreeSet<(u64, u64)>;
 
 impl Items {
     pub(in crate::redis::keyspace) fn new(seed: u64) -> Items {
@@ -113,7 +109,7 @@ impl Items {
             clock: Clock::default(),
             trie: Trie::default(),
             bytes: 0,
-            expiries: BTreeSet::new(),
+            expiries: Expiries::default(),
             watched: Watched::default(),
             random_counter: AtomicU64::new(0),
             event_setting: Setting::default(),
@@ -137,24 +133,6 @@ impl Items {
 
     pub(in crate::redis::keyspace) fn bytes(&self) -> usize {
         self.bytes
-    }
-
-    /// The earliest expiry time, in milliseconds on `self.clock`; `None` if no key has a TTL.
-    pub(in crate::redis::keyspace) fn next_expiry_ms(&self) -> Option<u64> {
-        self.expiries.first().map(|&(expiry_ms, _)| expiry_ms)
-    }
-
-    /// The number of keys with an expiry time.
-    pub(in crate::redis::keyspace) fn expiring_len(&self) -> usize {
-        self.expiries.len()
-    }
-
-    /// The average expiry time, in milliseconds on `self.clock`; 0 if no key has a TTL.
-    pub(in crate::redis::keyspace) fn average_expiry_ms(&self) -> u64 {
-        let (first, last) = (self.expiries.iter(), self.expiries.iter().rev());
-        let some = first.take(AVERAGE_SAMPLES).chain(last.take(AVERAGE_SAMPLES));
-        let (count, sum) = some.fold((0, 0), |(count, sum), (expiry_ms, _)| (count + 1, sum + u128::from(*expiry_ms)));
-        u64::try_from(sum / u128::max(count, 1)).unwrap_or(u64::MAX)
     }
 
     pub(in crate::redis::keyspace) fn hash(&self, key: &[u8]) -> u64 {
@@ -203,17 +181,12 @@ impl Items {
         item
     }
 
-    pub(in crate::redis::keyspace) fn is_alive(&self, item: &Item) -> bool {
-        item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)
-    }
-
     /// Returns the position of a key for a write. If the key has expired, it is removed first.
     pub(in crate::redis::keyspace) fn locate_for_write(&mut self, key: &[u8]) -> Position {
         let position = self.locate(key);
         match self.at(&position) {
             Some(item) if !self.is_alive(item) => {
-                self.activity.expired += u64::from(self.journals.is_empty());
-                self.remove_as(position, Class::Expired, "expired");
+                self.remove_expired(position);
                 self.locate(key)
             }
             _ => position,
@@ -240,10 +213,9 @@ impl Items {
         self.report(|_| Some(Change::Written(item.key().into())));
         self.note_collection(item.collection().is_some(), position);
         self.bytes += item.bytes();
-        if let Some(expiry_ms) = item.expiry_ms() {
-            self.expiries.insert((expiry_ms, position.hash()));
-        }
+        let times = Expiries::times(&item);
         self.trie.insert(position, item);
+        self.expiries.update(&self.trie, position.hash(), [None; 2], times);
     }
 
     /// Like [`put`](Self::put) for a string, but may reuse the memory of the old one.
@@ -286,18 +258,15 @@ impl Items {
     fn change_unrecorded<R>(&mut self, position: &Position, change: impl FnOnce(&mut Item) -> R) -> R {
         let item = self.trie.get_mut(position);
         let was_collection = item.collection().is_some();
-        let (bytes, old_expiry_ms) = (item.bytes(), item.expiry_ms());
+        let (bytes, old_times) = (item.bytes(), Expiries::times(item));
         let result = change(item);
         let new_bytes = item.bytes();
         self.bytes = self.bytes - bytes + new_bytes;
         self.activity.shrinks += u64::from(new_bytes < bytes);
-        let expiry_ms = item.expiry_ms();
+        let times = Expiries::times(item);
         let is_collection = item.collection().is_some();
         self.note_collection(was_collection || is_collection, position);
-        if expiry_ms != old_expiry_ms {
-            self.unindex_expiry(old_expiry_ms, position.hash());
-            self.expiries.extend(expiry_ms.map(|end_ms| (end_ms, position.hash())));
-        }
+        self.expiries.update(&self.trie, position.hash(), old_times, times);
         result
     }
 
@@ -311,18 +280,14 @@ impl Items {
             self.activity.shrinks += 1;
             self.bytes -= item.bytes();
             self.note_collection(item.collection().is_some(), &position);
-            self.unindex_expiry(item.expiry_ms(), position.hash());
+            self.expiries.update(&self.trie, position.hash(), Expiries::times(&item), [None; 2]);
             item
         })
     }
 
     /// Like [`remove`](Self::remove), with the event `del`. Returns whether there was an item.
     pub(in crate::redis::keyspace) fn delete(&mut self, position: Position) -> bool {
-        self.remove_as(position, Class::Generic, "del")
-    }
-
-    fn remove_as(&mut self, position: Position, class: Class, event: &'static str) -> bool {
-        self.remove(position).inspect(|item| self.notify(class, event, item.key())).is_some()
+        self.remove(position).inspect(|item| self.notify(Class::Generic, "del", item.key())).is_some()
     }
 
     /// Notes an event for keyspace notifications. A trial has none, because its writes run again when they are committed.
@@ -331,38 +296,6 @@ impl Items {
         if self.event_setting.wants(class) && self.journals.is_empty() {
             self.activity.events.push(Event { name, key: key.to_vec() });
         }
-    }
-
-    /// Removes `(expiry_ms, hash)` from the expiry index `expiries`, unless another key has the same hash and expiry
-    /// time.
-    fn unindex_expiry(&mut self, expiry_ms: Option<u64>, hash: u64) {
-        if let Some(expiry_ms) = expiry_ms
-            && self.locate_by_expiry(expiry_ms, hash).is_none()
-        {
-            self.expiries.remove(&(expiry_ms, hash));
-        }
-    }
-
-    /// Returns the position of a key with this hash and this expiry time.
-    fn locate_by_expiry(&self, expiry_ms: u64, hash: u64) -> Option<Position> {
-        self.trie.find_by(hash, |item| item.expiry_ms() == Some(expiry_ms))
-    }
-
-    /// Removes up to `max_removed` expired keys, the earliest first. Returns the number of removed keys.
-    pub(in crate::redis::keyspace) fn clean_up(&mut self, max_removed: usize) -> usize {
-        let before = self.len();
-        for _ in 0..max_removed {
-            let Some(&(expiry_ms, hash)) = self.expiries.first() else {
-                break;
-            };
-            if expiry_ms > self.clock.ms {
-                break;
-            }
-            self.activity.expired += u64::from(self.journals.is_empty());
-            let position = self.locate_by_expiry(expiry_ms, hash).expect("every expiry time belongs to a key");
-            self.remove_as(position, Class::Expired, "expired");
-        }
-        before - self.len()
     }
 
     pub(in crate::redis::keyspace) fn clear(&mut self) {
@@ -456,7 +389,7 @@ impl Items {
         self.record(hash);
     }
 
-    /// Like [`record`](Self::record), before only the fields `names` of a hash are set.
+    /// Like [`record`](Self::record), before only the fields `names` of a hash are changed.
     fn record_fields<'n>(&mut self, position: &Position, names: impl ExactSizeIterator<Item = &'n [u8]> + Clone) {
         let hash = position.hash();
         if let Some(journal) = self.journals.last_mut().filter(|it| it.flushed.is_none())
@@ -545,7 +478,8 @@ impl Items {
         self.edit_recording(key, event, |items, position| items.record(position.hash()), change)
     }
 
-    /// Like [`edit`](Self::edit), for a `change` that only sets some of the fields `names` of a hash.
+    /// Like [`edit`](Self::edit), for a `change` that only touches the fields `names` of a hash. Those of them that are
+    /// overdue are removed first.
     pub(in crate::redis::keyspace) fn edit_fields<'n>(
         &mut self,
         key: &[u8],
@@ -553,6 +487,7 @@ impl Items {
         names: impl ExactSizeIterator<Item = &'n [u8]> + Clone,
         change: impl FnOnce(&mut Hash) -> Result<usize, Error>,
     ) -> Result<usize, Error> {
+        self.remove_overdue_fields(key, names.clone());
         self.edit_recording(key, event, |items, position| items.record_fields(position, names), change)
     }
 
@@ -585,7 +520,7 @@ impl Items {
             self.note_change(&position);
             self.notify(class, event, key);
         }
-        if rows == 0 {
+        if rows == 0 || self.has_overdue_fields() && self.at(&position).is_some_and(|item| !self.is_alive(item)) {
             self.delete(position);
         }
         Ok(changes)
@@ -638,8 +573,9 @@ impl Items {
         assert_eq!(self.len(), items().count());
         let bytes: usize = items().map(|(_, item)| item.bytes()).sum();
         assert_eq!(self.bytes, bytes);
-        let expiries = items().filter_map(|(hash, item)| Some((item.expiry_ms()?, hash)));
-        assert_eq!(self.expiries, expiries.collect());
+        let mut expiries = Expiries::default();
+        items().for_each(|(hash, item)| expiries.update(&self.trie, hash, [None; 2], Expiries::times(item)));
+        assert_eq!(self.expiries, expiries);
     }
 }
 

@@ -5,6 +5,7 @@
 //! [transaction](crate::redis::transaction).
 
 use super::databases::Databases;
+use super::item::Item;
 use super::items::Items;
 use crate::redis::database::split_prefix;
 use crate::redis::errors::Error;
@@ -96,8 +97,14 @@ pub(in crate::redis::keyspace) fn check_and_unwatch(databases: &mut Databases, a
         };
         // Look up each key, so that expired keys are deleted now and count as changed.
         let items = databases.get_mut(database);
-        let hashes = keys.iter().map(|key| items.locate_for_write(key).hash());
-        all.extend(hashes.map(|hash| (database, (hash, watch_id))));
+        for key in keys {
+            let position = items.locate_for_write(key);
+            // A field that has expired is a change, even if it is not removed yet.
+            if items.at(&position).and_then(Item::field_expiry_ms).is_some_and(|end_ms| end_ms <= items.clock.ms) {
+                items.watched.note_change(position.hash());
+            }
+            all.push((database, (position.hash(), watch_id)));
+        }
     }
     let is_there = |&(database, it): &(usize, _)| databases.get(database).watched.search(it).is_ok();
     let are_unchanged = all.iter().all(is_there);

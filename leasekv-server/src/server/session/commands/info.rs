@@ -143,6 +143,7 @@ fn stats(shared: &Shared, to: &mut Lines) {
     to.add("instantaneous_output_kbps", format_args!("{:.2}", rate(recent.output_bytes) / 1_024.0));
     to.add("rejected_connections", counted.rejected_connections);
     to.add("expired_keys", metrics.expired_keys(node));
+    to.add("expired_subkeys", statistics.expired_fields.get());
     to.add("evicted_keys", 0);
     to.add("keyspace_hits", statistics.hits.get());
     to.add("keyspace_misses", statistics.misses.get());

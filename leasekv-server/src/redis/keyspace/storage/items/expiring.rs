@@ -1,0 +1,208 @@
+//! Finds and removes what has expired in a database: keys, and fields of hashes.
+//!
+//! What has expired counts as missing at once, but each log entry removes only a limited amount. So the effect of a write
+//! must not depend on how far that cleanup has come. A hash whose fields are all overdue is an expired key.
+
+use std::collections::BTreeSet;
+
+use super::Items;
+use crate::redis::keyspace::observing::Change;
+use crate::redis::keyspace::storage::events::Class;
+use crate::redis::keyspace::storage::item::Item;
+use crate::redis::types::{CollectionType, Hash};
+use crate::trie::{Position, Trie};
+
+/// How many entries of each old index to free with each leaf of the trie, after FLUSHDB or FLUSHALL.
+const FREED_PER_STEP: usize = 128;
+/// The average expiry time is estimated from this many of the earliest times, and as many of the latest.
+const AVERAGE_SAMPLES: usize = 50_000;
+/// Towards the limit of a cleanup, a field counts as this many keys, because it is in three trees. This is part of the
+/// log's meaning.
+const KEYS_PER_FIELD: usize = 4;
+
+/// A sorted set of `(time, key hash)`. Keys with the same time and hash share one entry.
+type Index = BTreeSet<(u64, u64)>;
+/// Returns the time under which an index has an item.
+type TimeOf = fn(&Item) -> Option<u64>;
+
+/// When something expires next in each item.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Expiries {
+    /// The expiry times of keys.
+    keys: Index,
+    /// The earliest deadline of each hash.
+    fields: Index,
+}
+
+impl Expiries {
+    /// The times under which the two indexes have an item.
+    #[inline]
+    pub(super) fn times(item: &Item) -> [Option<u64>; 2] {
+        [item.expiry_ms(), item.field_expiry_ms()]
+    }
+
+    /// Notes that the [times](Self::times) of an item have changed. `trie` must have that change already.
+    #[inline]
+    pub(super) fn update(&mut self, trie: &Trie<Item>, hash: u64, old: [Option<u64>; 2], new: [Option<u64>; 2]) {
+        let update = |index: &mut Index, time_of: TimeOf, old: Option<u64>, new: Option<u64>| {
+            if old != new {
+                if let Some(ms) = old.filter(|ms| locate(trie, time_of, (*ms, hash)).is_none()) {
+                    index.remove(&(ms, hash));
+                }
+                index.extend(new.map(|ms| (ms, hash)));
+            }
+        };
+        update(&mut self.keys, Item::expiry_ms, old[0], new[0]);
+        update(&mut self.fields, Item::field_expiry_ms, old[1], new[1]);
+    }
+
+    /// Frees a few entries. Returns whether any may be left.
+    pub(super) fn free_some(&mut self) -> bool {
+        let free = |index: &mut Index| (0..FREED_PER_STEP).all(|_| index.pop_first().is_some());
+        free(&mut self.keys) | free(&mut self.fields)
+    }
+}
+
+/// Returns the position of an item to which an entry of an index belongs.
+fn locate(trie: &Trie<Item>, time_of: TimeOf, (ms, hash): (u64, u64)) -> Option<Position> {
+    trie.find_by(hash, |item| time_of(item) == Some(ms))
+}
+
+impl Items {
+    pub(in crate::redis::keyspace) fn is_alive(&self, item: &Item) -> bool {
+        item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)
+            && !item.as_hash().is_some_and(|hash| hash.is_all_overdue(self.clock.ms))
+    }
+
+    /// The earliest time at which a key or a field expires, in milliseconds on `self.clock`.
+    pub(in crate::redis::keyspace) fn next_expiry_ms(&self) -> Option<u64> {
+        [&self.expiries.keys, &self.expiries.fields].into_iter().filter_map(|index| Some(index.first()?.0)).min()
+    }
+
+    /// The number of keys with an expiry time.
+    pub(in crate::redis::keyspace) fn expiring_len(&self) -> usize {
+        self.expiries.keys.len()
+    }
+
+    /// The number of hashes in which a field has a deadline.
+    pub(in crate::redis::keyspace) fn expiring_hashes(&self) -> usize {
+        self.expiries.fields.len()
+    }
+
+    /// The average expiry time of keys, in milliseconds on `self.clock`; 0 if no key has a TTL.
+    pub(in crate::redis::keyspace) fn average_expiry_ms(&self) -> u64 {
+        let (first, last) = (self.expiries.keys.iter(), self.expiries.keys.iter().rev());
+        let some = first.take(AVERAGE_SAMPLES).chain(last.take(AVERAGE_SAMPLES));
+        let (count, sum) = some.fold((0, 0), |(count, sum), (expiry_ms, _)| (count + 1, sum + u128::from(*expiry_ms)));
+        u64::try_from(sum / u128::max(count, 1)).unwrap_or(u64::MAX)
+    }
+
+    /// Whether a key, or one of its fields, expires after the clock's time and up to `later_ms`. If there are `names`,
+    /// only those fields count.
+    pub(in crate::redis::keyspace) fn expires_by(&self, key: &[u8], names: Option<&[&[u8]]>, later_ms: u64) -> bool {
+        let Some(item) = self.at(&self.locate(key)) else {
+            return false;
+        };
+        let is_between = |end_ms: Option<u64>| end_ms.is_some_and(|it| it > self.clock.ms && it <= later_ms);
+        is_between(item.expiry_ms())
+            || item.as_hash().is_some_and(|hash| match names {
+                Some(names) => names.iter().any(|name| is_between(hash.deadline_ms(name))),
+                None => hash.overdue_len(later_ms) > hash.overdue_len(self.clock.ms),
+            })
+    }
+
+    /// Whether any hash has an overdue field.
+    #[inline]
+    pub(super) fn has_overdue_fields(&self) -> bool {
+        self.expiries.fields.first().is_some_and(|(ms, _)| *ms <= self.clock.ms)
+    }
+
+    /// Removes expired keys and fields, the earliest first, with at most the work of `limit` keys. Returns that work.
+    pub(in crate::redis::keyspace) fn clean_up(&mut self, limit: usize) -> usize {
+        let mut left = limit;
+        while left > 0 {
+            let due = |index: &Index| index.first().copied().filter(|(ms, _)| *ms <= self.clock.ms);
+            let find = |time_of, entry| locate(&self.trie, time_of, entry).expect("every time belongs to a key");
+            let work = match (due(&self.expiries.keys), due(&self.expiries.fields)) {
+                (Some(key), field) if field.is_none_or(|field| key.0 <= field.0) => {
+                    self.remove_expired(find(Item::expiry_ms, key));
+                    1
+                }
+                (_, Some(field)) => {
+                    let most = left.div_ceil(KEYS_PER_FIELD);
+                    KEYS_PER_FIELD * self.clean_up_hash(find(Item::field_expiry_ms, field), most)
+                }
+                (_, None) => break,
+            };
+            left = left.saturating_sub(work);
+        }
+        limit - left
+    }
+
+    /// Removes up to `most` overdue fields of a hash, and returns their number. An expired hash goes as a whole, and counts
+    /// as one.
+    fn clean_up_hash(&mut self, position: Position, most: usize) -> usize {
+        let Some(hash) = self.living_hash(&position) else {
+            self.remove_expired(position);
+            return 1;
+        };
+        let count = hash.overdue_len(self.clock.ms).min(most);
+        self.record(position.hash());
+        self.expire_fields(&position, count, |hash| hash.remove_earliest(count));
+        count
+    }
+
+    /// Removes those of the fields `names` that are overdue, so that a write finds only living ones.
+    #[inline]
+    pub(super) fn remove_overdue_fields<'n>(&mut self, key: &[u8], names: impl Iterator<Item = &'n [u8]>) {
+        if !self.has_overdue_fields() {
+            return;
+        }
+        let position = self.locate(key);
+        let Some(hash) = self.living_hash(&position) else {
+            return;
+        };
+        let overdue: BTreeSet<_> = names.filter(|name| hash.is_overdue(name, self.clock.ms)).collect();
+        if !overdue.is_empty() {
+            self.record_fields(&position, overdue.iter().copied());
+            self.expire_fields(&position, overdue.len(), |hash| overdue.iter().for_each(|name| _ = hash.remove(name)));
+        }
+    }
+
+    fn living_hash(&self, position: &Position) -> Option<&Hash> {
+        self.at(position).filter(|item| self.is_alive(item))?.as_hash()
+    }
+
+    /// Lets `remove` take `count` overdue fields out of a living hash. The journal must have them already.
+    fn expire_fields(&mut self, position: &Position, count: usize, remove: impl FnOnce(&mut Hash)) {
+        let key: Box<[u8]> = self.change_unrecorded(position, |item| {
+            remove(item.collection_mut().and_then(Hash::downcast_mut).expect("it is a hash"));
+            item.key().into()
+        });
+        self.watched.note_change(position.hash());
+        self.note_expired_fields(&key, count);
+        self.report(|_| Some(Change::Expired(key)));
+    }
+
+    /// Removes an item that is not alive.
+    pub(super) fn remove_expired(&mut self, position: Position) {
+        let item = self.remove(position).expect("the key is stored");
+        match item.as_hash().filter(|_| item.expiry_ms().is_none_or(|end_ms| end_ms > self.clock.ms)) {
+            Some(hash) => {
+                self.note_expired_fields(item.key(), hash.fields().len());
+                self.notify(Class::Generic, "del", item.key());
+            }
+            None => {
+                self.activity.expired += u64::from(self.journals.is_empty());
+                self.notify(Class::Expired, "expired", item.key());
+            }
+        }
+    }
+
+    fn note_expired_fields(&mut self, key: &[u8], count: usize) {
+        if self.journals.is_empty() {
+            self.activity.expired_fields += count as u64;
+        }
+        self.notify(Class::Hash, "hexpired", key);
+    }
+}
