@@ -10,8 +10,8 @@ use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
 use super::specs::{
-    EXEC_WRITES, FORGET_SCRIPTS, Group, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE, MARK_REPLY, Properties, SET_EVENTS, SPECS,
-    WATCH_WRITE,
+    EXEC_WRITES, FORGET_LIBRARIES, FORGET_SCRIPTS, Group, KEEP_LIBRARY, KEEP_SCRIPT, KEEP_TOKEN, MARK_PLACE,
+    MARK_REPLY, Properties, SET_EVENTS, SPECS, WATCH_WRITE,
 };
 use super::transaction::commands;
 use super::version::LogVersion;
@@ -177,6 +177,13 @@ pub(crate) enum Tag {
     FieldRead,
     /// HTTL, HPTTL, HEXPIRETIME or HPEXPIRETIME.
     FieldTtl,
+    /// FCALL or FCALL_RO.
+    Fcall,
+    ForgetLibraries,
+    FunctionDelete,
+    FunctionList,
+    FunctionLoad,
+    KeepLibrary,
     /// LMOVE or RPOPLPUSH.
     Lmove,
     MarkPlace,
@@ -302,7 +309,7 @@ pub fn all() -> &'static [Spec] {
 pub fn find_write(name: &[u8]) -> Option<&'static Spec> {
     let Some(spec) = find(name) else {
         let internal = [&MARK_PLACE, &MARK_REPLY, &KEEP_TOKEN, &KEEP_SCRIPT, &FORGET_SCRIPTS, &SET_EVENTS];
-        return internal.into_iter().find(|it| it.name.as_bytes() == name);
+        return internal.into_iter().chain([&KEEP_LIBRARY, &FORGET_LIBRARIES]).find(|it| it.name.as_bytes() == name);
     };
     match (spec.kind, spec.command) {
         (Kind::Write, _) => Some(spec),
@@ -346,10 +353,12 @@ static SORT_READ: LazyLock<Spec> = LazyLock::new(|| Spec {
 });
 
 impl Spec {
-    /// The form of this command that runs a request. It differs only for SORT without `STORE`.
+    /// The form of this command that runs a request. It differs only for SORT without `STORE`, and for FUNCTION, whose
+    /// subcommands are of different kinds.
     pub(super) fn for_request(&'static self, args: &[&[u8]]) -> &'static Spec {
         match (self.command, self.kind) {
             (Command::Sort, Kind::Write) if sorting::destination(args).is_none() => &SORT_READ,
+            (Command::Function, Kind::Connection) if args.len() > 1 => look_up(args).unwrap_or(self),
             _ => self,
         }
     }
@@ -446,6 +455,11 @@ impl Spec {
         matches!(self.command, Command::Flushdb | Command::Flushall)
     }
 
+    /// Whether this is FUNCTION LOAD, DELETE or FLUSH. The log gets internal writes in their place.
+    pub(super) fn changes_libraries(&self) -> bool {
+        matches!(self.command, Command::Function | Command::FunctionFlush) && self.kind == Kind::Write
+    }
+
     /// Whether this request can take far more time or memory than its size shows. The leader logs such a request only
     /// after a [trial](super::keyspace::trial). `args` may have the prefix of a database.
     pub fn is_costly(&self, args: &[&[u8]]) -> bool {
@@ -454,6 +468,7 @@ impl Spec {
             Command::Eval | Command::EvalRo | Command::Evalsha | Command::EvalshaRo => true,
             // SCRIPT takes little, but only a trial can log what it changes.
             Command::Script | Command::Keys => true,
+            Command::Function | Command::FunctionFlush if spec.kind != Kind::Read => true,
             Command::Exec if spec.kind == Kind::Read => commands(args)
                 .enumerate()
                 .any(|(count, (spec, args))| count == MAX_CHEAP_READS || spec.is_costly(&args)),
@@ -531,7 +546,7 @@ impl Spec {
     /// Whether this is one of the writes that only the server can put into the log.
     pub(super) fn is_internal(&self) -> bool {
         matches!(self.command, Command::KeepToken | Command::KeepScript | Command::ForgetScripts | Command::SetEvents)
-            || matches!(self.tag, Tag::MarkPlace | Tag::MarkReply)
+            || matches!(self.tag, Tag::MarkPlace | Tag::MarkReply | Tag::KeepLibrary | Tag::ForgetLibraries)
     }
 
     pub(super) fn subcommands(&self) -> impl Iterator<Item = &'static Spec> {

@@ -11,6 +11,7 @@ use super::database::split_prefix;
 use super::packed::{Args, unpack};
 use super::table::{Spec, find};
 
+pub(crate) use super::specs::EMPTY_FUNCTION_FLUSH;
 pub use super::specs::{CATCH_UP, EXEC_READS, EXEC_WRITES, SCRIPT_READ, SET_EVENTS, WATCH_WRITE};
 
 /// Returns the commands of a transaction, in order. Stops at a malformed or unknown command; [`check`] reports those.

@@ -190,11 +190,14 @@ impl Keyspace {
 
     /// The approximate memory that the keyspace takes, in bytes.
     pub fn bytes(&self) -> usize {
-        self.key_bytes() + self.replicated.tokens.bytes() + self.replicated.scripts.bytes()
+        self.key_bytes()
+            + self.replicated.tokens.bytes()
+            + self.replicated.scripts.bytes()
+            + self.replicated.libraries.bytes()
     }
 
-    /// The approximate memory of the keys and their values, in bytes. This is what `--max-memory` limits. Tokens and
-    /// scripts have limits of their own.
+    /// The approximate memory of the keys and their values, in bytes. This is what `--max-memory` limits. Tokens,
+    /// scripts and libraries have limits of their own.
     pub fn key_bytes(&self) -> usize {
         self.replicated.databases.all().map(|(_, items)| items.bytes()).sum()
     }

@@ -168,7 +168,7 @@ fn find_for(host: &Host, name: &[u8]) -> Option<&'static Spec> {
 /// have stored the error for an unknown one.
 fn exists_for(host: &Host, spec: &Spec) -> bool {
     use Command::*;
-    let is_newer = !spec.predates_trials()
+    let is_newer = !spec.predates_trials() && spec.command != FunctionFlush
         || matches!(spec.command, LeasekvDump | LeasekvMember | Help | ClientKill | Wait | Waitaof | Slowlog | Latency)
         || matches!(spec.command, Ssubscribe | Sunsubscribe | PubsubShardchannels | PubsubShardnumsub)
         || spec.tag.is_about_tracking()

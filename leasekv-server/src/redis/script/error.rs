@@ -11,6 +11,8 @@ use crate::redis::errors;
 
 /// The name of the user's script in error messages. The `@` makes Lua print it like a file name.
 pub(super) const SCRIPT: &str = "@user_script";
+/// The same for a library of functions.
+pub(super) const FUNCTION: &str = "@user_function";
 /// The Lua chunk name of `library.lua`. The unusual name is easy to recognise and strip from error messages.
 pub(super) const LIBRARY: &str = "@\x01";
 /// The maximum number of Lua stack frames to search when looking for the script's current line number.
@@ -70,14 +72,24 @@ pub(super) struct Uncaught {
 impl Uncaught {
     /// Describes `problem`, which the running script has just thrown.
     pub(super) fn new(lua: &Lua, problem: &Value) -> Uncaught {
-        Uncaught { error: from_lua_value(problem).unwrap_or_else(|| uncaught(problem)), line: script_line(lua) }
+        Uncaught::in_chunk(lua, problem, SCRIPT)
+    }
+
+    /// Like [`new`](Self::new), for the user's code with the name `chunk`.
+    pub(super) fn in_chunk(lua: &Lua, problem: &Value, chunk: &str) -> Uncaught {
+        Uncaught { error: from_lua_value(problem).unwrap_or_else(|| uncaught(problem)), line: script_line(lua, chunk) }
     }
 
     /// Returns the error reply. `sha1` is that of the script.
     pub(super) fn reply(&self, sha1: &str) -> errors::Error {
+        self.reply_in(sha1, SCRIPT)
+    }
+
+    /// Like [`reply`](Self::reply), for the script or function `name` in the code `chunk`.
+    pub(super) fn reply_in(&self, name: &str, chunk: &str) -> errors::Error {
         let mut text = until_nul(&self.error.text()).to_vec();
         if let Some(line) = self.line {
-            text.extend(format!(" script: {sha1}, on @user_script:{line}.").into_bytes());
+            text.extend(format!(" script: {name}, on {chunk}:{line}.").into_bytes());
         }
         errors::Error::new(text)
     }
@@ -156,10 +168,10 @@ fn position(lua: &Lua) -> String {
 }
 
 /// The number of the line that the script is executing. Error replies end with this number.
-fn script_line(lua: &Lua) -> Option<usize> {
+fn script_line(lua: &Lua, chunk: &str) -> Option<usize> {
     for level in 1..MAX_LEVELS {
         let line = lua.inspect_stack(level, |frame| {
-            let is_script = frame.source().source.as_deref() == Some(SCRIPT);
+            let is_script = frame.source().source.as_deref() == Some(chunk);
             is_script.then(|| frame.current_line()).flatten()
         })?;
         if line.is_some() {

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use crate::redis::errors::Error;
 
-/// The flags that Redis knows. Except for `no-writes`, they have no effect here.
-const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+/// The flags that Redis knows. Except for `no-writes`, they have no effect here. The log and snapshots depend on
+/// their order.
+pub(super) const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 /// A script's write permissions, parsed from its `#!` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,6 +12,7 @@
 //! | `frozen` | the interpreter for old log entries, with its [`budget`] |
 //! | [`cache`] | the texts of scripts by their SHA-1 |
 //! | `header` | the first line of a script: `#!lua flags=…` |
+//! | `functions` | libraries of functions |
 //! | `host` | what library functions need from an interpreter |
 //! | `commands`, `replies` | the functions of `redis`, and the conversion of replies |
 //! | `numbers`, `format` | the functions of `math` and `bit`, and numbers as text |
@@ -25,6 +26,7 @@ mod engine;
 mod error;
 pub(super) mod format;
 mod frozen;
+mod functions;
 mod header;
 mod host;
 mod json;
@@ -43,6 +45,7 @@ use super::reply::Reply;
 use super::table::Spec;
 use commands::Rules;
 pub use frozen::{RunCommand, budget, eval};
+pub(super) use functions::{Declaration, Library};
 
 /// A slice of a request's arguments.
 type Words<'a> = &'a [&'a [u8]];

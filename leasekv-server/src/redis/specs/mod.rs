@@ -2,6 +2,7 @@
 
 mod channels;
 mod data;
+mod functions;
 mod properties;
 mod server;
 
@@ -108,6 +109,10 @@ pub static SCRIPT_READ: Spec = derived(Spec {
     ..special(Script, Read)
 });
 
+/// `FUNCTION FLUSH` while the log cannot have libraries. The server only replies `OK`.
+pub(crate) static EMPTY_FUNCTION_FLUSH: Spec =
+    Spec { kind: Connection, version: FIRST_VERSION, ..named("function|flush") };
+
 /// A template for a write that only the server can put into the log. It is not in [`SPECS`], so no client or script can
 /// name it.
 const fn internal(name: &'static str, command: Command, arity: i8) -> Spec {
@@ -120,6 +125,12 @@ pub(super) static KEEP_TOKEN: Spec = internal("!token", KeepToken, 3);
 pub(super) static KEEP_SCRIPT: Spec = internal("!script", KeepScript, 3);
 /// `!noscripts` makes all members forget all scripts.
 pub(super) static FORGET_SCRIPTS: Spec = internal("!noscripts", ForgetScripts, 1);
+/// `!library NAME TEXT …` adds or replaces a [library](super::script::Library::encode).
+pub(super) static KEEP_LIBRARY: Spec =
+    Spec { tag: Tag::KeepLibrary, version: REDIS_7_4_VERSION, ..internal("!library", Plain, -3) };
+/// `!nolibrary [NAME]` deletes one library, or all.
+pub(super) static FORGET_LIBRARIES: Spec =
+    Spec { tag: Tag::ForgetLibraries, version: REDIS_7_4_VERSION, ..internal("!nolibrary", Plain, -1) };
 /// `!events LETTERS` is what `CONFIG SET notify-keyspace-events LETTERS` becomes in the log.
 pub static SET_EVENTS: Spec = internal("!events", SetEvents, 2);
 /// `!place TICKET COUNT` and `!reply TICKET REPLY` are [marks](super::marks).
@@ -130,12 +141,14 @@ pub(super) static MARK_REPLY: Spec = Spec { tag: Tag::MarkReply, ..internal("!re
 pub(super) static SPECS: &[Spec] = ALL;
 
 const ALL: &[Spec] = &{
-    let mut all = [EXEC; data::SPECS.len() + channels::SPECS.len() + server::SPECS.len()];
+    let mut all = [EXEC; data::SPECS.len() + functions::SPECS.len() + channels::SPECS.len() + server::SPECS.len()];
     let (first, rest) = all.split_at_mut(data::SPECS.len());
-    let (second, third) = rest.split_at_mut(channels::SPECS.len());
+    let (second, rest) = rest.split_at_mut(functions::SPECS.len());
+    let (third, fourth) = rest.split_at_mut(channels::SPECS.len());
     first.copy_from_slice(data::SPECS);
-    second.copy_from_slice(channels::SPECS);
-    third.copy_from_slice(server::SPECS);
+    second.copy_from_slice(functions::SPECS);
+    third.copy_from_slice(channels::SPECS);
+    fourth.copy_from_slice(server::SPECS);
     let mut number = 0;
     while number < all.len() {
         all[number] = derived(Spec { number: number as u16, ..all[number] });

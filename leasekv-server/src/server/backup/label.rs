@@ -6,13 +6,40 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::redis::keyspace::Clock;
+use crate::redis::keyspace::{Clock, Keyspace};
 use crate::server::storage::identity::Identity;
 use leasekv::consensus::Index;
 use leasekv::text::printable;
 
 const SEPARATOR: &str = "; ";
 const FIELDS: usize = 4;
+
+/// The format of a backup that has a label.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Second,
+    Third,
+}
+
+impl Format {
+    /// The earliest format that can hold all of `keyspace`.
+    pub(super) fn of(keyspace: &Keyspace) -> Format {
+        if keyspace.has_libraries() { Format::Third } else { Format::Second }
+    }
+
+    /// The text of a backup's first request, up to its label.
+    pub(crate) fn beginning(self) -> &'static str {
+        match self {
+            Format::Second => "leasekv backup, format 2; ",
+            Format::Third => "leasekv backup, format 3; ",
+        }
+    }
+}
+
+/// Returns the label in the text of a backup's first request; `None` if the format has none, or is unknown.
+pub(crate) fn find(heading: &[u8]) -> Option<&[u8]> {
+    [Format::Second, Format::Third].iter().find_map(|format| heading.strip_prefix(format.beginning().as_bytes()))
+}
 
 /// Where the keys of a backup come from.
 #[derive(Clone, Copy, Debug)]

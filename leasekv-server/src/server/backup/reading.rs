@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, BufRead, Read};
 
 use super::label;
-use super::seal::{BEGINNING, COMMAND, LABELLED_BEGINNING, Tally, number};
+use super::seal::{BEGINNING, COMMAND, Tally, number};
 
 /// The most memory for one request. No backup has a longer one, because keys and elements are limited.
 const MAX_REQUEST_BYTES: usize = 256 << 20;
@@ -157,8 +157,8 @@ impl<R: BufRead> Reader<R> {
         let before = self.tally.clone();
         let words = self.read_words()?;
         match (&*words[0], &words[1..], self.start) {
-            (COMMAND, [text], 0) if text == BEGINNING || text.starts_with(LABELLED_BEGINNING) => {
-                self.label = text.strip_prefix(LABELLED_BEGINNING).map(label::fields).unwrap_or_default();
+            (COMMAND, [text], 0) if text == BEGINNING || label::find(text).is_some() => {
+                self.label = label::find(text).map(label::fields).unwrap_or_default();
                 self.is_sealed = true;
                 self.next_request()
             }
@@ -289,12 +289,13 @@ mod tests {
     }
 
     fn sealed(requests: &[u8], chunk_bytes: usize) -> Vec<u8> {
-        sealed_with(Some("time: now; cluster: 1; log index: 2; origin: a; b\x1b"), requests, chunk_bytes)
+        let heading = "leasekv backup, format 2; time: now; cluster: 1; log index: 2; origin: a; b\x1b";
+        sealed_with(Some(heading), requests, chunk_bytes)
     }
 
-    fn sealed_with(label: Option<&str>, requests: &[u8], chunk_bytes: usize) -> Vec<u8> {
+    fn sealed_with(heading: Option<&str>, requests: &[u8], chunk_bytes: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let mut sealer = Sealer::new(label, &mut bytes);
+        let mut sealer = Sealer::new(heading, &mut bytes);
         for chunk in requests.chunks(chunk_bytes) {
             sealer.write_all(chunk).expect("memory takes anything");
         }
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn only_format_2_has_a_label() {
+    fn only_format_1_has_no_label() {
         let summary = summarize(&*sealed(&requests(), 100)).expect("it is whole");
         assert_eq!(summary.label, ["time: now", "cluster: 1", "log index: 2", "origin: a; b\u{fffd}"]);
         let summary = summarize(&*sealed_with(None, &requests(), 100)).expect("it is whole");
@@ -361,7 +362,7 @@ mod tests {
             (text.replace("\r\n", "\r").into(), "line ends were converted"),
             (text.replace('\n', "\r\n").into(), "line ends were converted"),
             (b"\x1f\x8b\x08".into(), "it is compressed"),
-            (text.replace("format 2", "format 3").into(), "a later release has written it"),
+            (text.replace("format 2", "format 4").into(), "a later release has written it"),
             (b"REDIS0011".into(), "an RDB file"),
             (b"*1\r\n$18446744073709551615\r\n".into(), "at byte 0 is invalid"),
         ];

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::label::Format;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::events::SETTING_NAME;
 use crate::redis::types::rows::{Words, restore_command, restore_stream_requests};
@@ -33,6 +34,10 @@ pub struct Export {
     max_request_bytes: usize,
     /// `None` for format 1.
     label: Option<String>,
+    /// The format that it has with a label.
+    format: Format,
+    /// Whether its receiver knows only the label, and takes the format to be 2.
+    hides_format: bool,
 }
 
 impl Export {
@@ -40,18 +45,27 @@ impl Export {
     pub fn begin(keyspace: &Keyspace, max_request_bytes: usize) -> Option<Export> {
         let is_allowed = EXPORTS.fetch_add(1, Ordering::Relaxed) < MAX_EXPORTS;
         // Create the `Export` even if the limit is reached, because dropping it undoes the increment above.
-        let export = Export { keys: keyspace.freeze(), max_request_bytes, label: None };
+        let (keys, format) = (keyspace.freeze(), Format::of(keyspace));
+        let export = Export { keys, max_request_bytes, label: None, format, hides_format: false };
         is_allowed.then_some(export)
     }
 
-    /// Makes this an export for format 2, which also has the loaded scripts and the setting for notifications.
+    /// Makes this an export for format 2 or 3, which also have what is not a key.
     pub(crate) fn with_label(mut self, label: String) -> Export {
         self.label = Some(label);
         self
     }
 
-    pub(crate) fn label(&self) -> Option<&str> {
-        self.label.as_deref()
+    /// Leaves the format out of the [heading](Self::heading), for a program that writes it by itself.
+    pub(crate) fn without_format(mut self) -> Export {
+        self.hides_format = true;
+        self
+    }
+
+    /// The text of the backup's first request: its format and its label. `None` for format 1.
+    pub(crate) fn heading(&self) -> Option<String> {
+        let beginning = if self.hides_format { "" } else { self.format.beginning() };
+        self.label.as_ref().map(|label| format!("{beginning}{label}"))
     }
 
     /// Writes the dump to `to`. Large values are split to respect the request size limit: a string, for example,
@@ -94,12 +108,12 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
             // An item is one record of the snapshot: a letter for its type, the expiry time, the key, and all or part
             // of the value.
             // Some items hold the server's own state instead of a key, and are skipped: the clock (`t`), the tokens by
-            // which the command `ONCE` detects repeated requests (`o`), watches (`w`), scripts (`c`) and the parts of an
-            // unfinished outcome (`p`).
+            // which the command `ONCE` detects repeated requests (`o`), watches (`w`), scripts (`c`), libraries (`f`) and
+            // the parts of an unfinished outcome (`p`).
             let &[tag, expiry, key, ref rows @ ..] = item else {
                 continue;
             };
-            if matches!(tag, b"t" | b"o" | b"w" | b"c" | b"p") {
+            if matches!(tag, b"t" | b"o" | b"w" | b"c" | b"f" | b"p") {
                 continue;
             }
             let is_first = database != selected || open.as_ref().is_none_or(|(last, _)| last != key);
@@ -135,13 +149,14 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
     }
 }
 
-/// The request that restores a loaded script or the setting for notifications; `None` for any other item. These items
-/// follow the keys, so restoring the keys causes no notifications.
+/// The request that restores a loaded script, a library or the setting for notifications; `None` for any other item.
+/// These items follow the keys, so restoring the keys causes no notifications.
 ///
 /// Scripts from `EVAL` are left out: their clients have the text, and loading them would displace loaded ones.
 fn extra_request<'a>(item: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     match *item {
         [b"c", b"load", text] => Some(vec![b"SCRIPT", b"LOAD", text]),
+        [b"f", _, text, ..] => Some(vec![b"FUNCTION", b"LOAD", b"REPLACE", text]),
         [b"n", letters] => Some(vec![b"CONFIG", b"SET", SETTING_NAME.as_bytes(), letters]),
         _ => None,
     }

@@ -13,8 +13,6 @@ use super::requests::request;
 pub(super) const COMMAND: &[u8] = b"ECHO";
 /// The text of the first request in format 1.
 pub(super) const BEGINNING: &[u8] = b"leasekv backup, format 1";
-/// The same in format 2, where the [label](super::label) follows it.
-pub(super) const LABELLED_BEGINNING: &[u8] = b"leasekv backup, format 2; ";
 
 /// The number of keys and the checksum of a backup so far.
 #[derive(Clone)]
@@ -63,9 +61,9 @@ pub(crate) struct Sealer<W> {
 }
 
 impl<W: Write> Sealer<W> {
-    /// A backup with a label has format 2.
-    pub(crate) fn new(label: Option<&str>, to: W) -> Sealer<W> {
-        let beginning = label.map_or(BEGINNING.to_vec(), |label| [LABELLED_BEGINNING, label.as_bytes()].concat());
+    /// `heading` has the format and the [label](super::label). A backup without one has format 1.
+    pub(crate) fn new(heading: Option<&str>, to: W) -> Sealer<W> {
+        let beginning = heading.map_or(BEGINNING, str::as_bytes).to_vec();
         Sealer { to, tally: Tally::new(), beginning: Some(beginning), line: Vec::new(), lines: 0, skipped: 0 }
     }
 

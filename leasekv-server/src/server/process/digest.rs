@@ -1,7 +1,7 @@
 //! Digests of keys, by which `member verify` compares members.
 //!
 //! Keys are spread over [`BUCKETS`] by their names. Members first compare one digest for each bucket, and then the keys
-//! of a few buckets that differ.
+//! of a few buckets that differ. A library of functions is compared like a key.
 
 use std::hash::Hasher;
 
@@ -17,6 +17,9 @@ pub(crate) const BUCKETS: usize = 4_096;
 pub(crate) const MAX_LISTED: usize = 50_000;
 /// The approximate number of bytes of the keys that are encoded at a time.
 const CHUNK_BYTES: usize = 1 << 18;
+
+/// The number that stands in place of a database for libraries.
+const LIBRARIES: usize = usize::MAX;
 
 /// A key whose value is being hashed.
 struct Key {
@@ -52,7 +55,7 @@ impl Key {
 pub(crate) fn summary(keys: &Frozen, is_wanted: impl Fn() -> bool) -> String {
     let (mut count, mut buckets) = (0_u64, vec![0_u64; BUCKETS]);
     each_key(keys, is_wanted, |key| {
-        count += 1;
+        count += u64::from(key.database != LIBRARIES);
         buckets[key.bucket()] ^= key.hasher.finish();
     });
     let digests: String = buckets.iter().map(|it| format!(" {it:x}")).collect();
@@ -66,7 +69,10 @@ pub(crate) fn list(keys: &Frozen, buckets: &[usize], is_wanted: impl Fn() -> boo
     each_key(keys, is_wanted, |key| {
         if buckets.contains(&key.bucket()) && lines.len() < MAX_LISTED {
             let (digest, name) = (key.hasher.finish(), quoted(&key.name));
-            lines.push(format!("{digest:x} {:x} {name} in database {}\n", key.id, key.database));
+            lines.push(match key.database {
+                LIBRARIES => format!("{digest:x} {:x} the library {name}\n", key.id),
+                database => format!("{digest:x} {:x} {name} in database {database}\n", key.id),
+            });
         }
     });
     lines.concat()
@@ -84,6 +90,11 @@ fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&
             rest = after;
             match split_prefix(&record) {
                 (_, [b"t", ms, ..]) => now_ms = number(ms),
+                (_, &[tag @ b"f", name, ref rest @ ..]) => {
+                    let mut library = Key::new(LIBRARIES, name, tag, b"");
+                    library.add(rest);
+                    visit(&library);
+                }
                 (database, &[tag, expiry, name, ref rows @ ..])
                     if (tag == b"s" || Collection::from_type_tag(tag).is_some())
                         && (expiry.is_empty() || number(expiry) > now_ms) =>
@@ -141,6 +152,8 @@ mod tests {
             "rpush a 12",
             "hset a f 1",
             "hset a f 2",
+            "function load #!lua\tname=a\nredis.register_function('f',function()end)",
+            "function load #!lua\tname=a\nredis.register_function('f',function()return(1)end)",
             "zadd a 1 m",
             "zadd a 2 m",
             "xadd a 1-1 f 1",

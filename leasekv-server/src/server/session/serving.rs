@@ -74,6 +74,7 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         let replaced = source.as_ref().map(|text| scripts::with_source(sent, text));
         let args = replaced.as_deref().unwrap_or(sent);
         let spec = redis::look_up(args).and_then(|spec| standalone::check(caller.client, spec, args));
+        let spec = spec.map(|spec| scripts::without_libraries(spec, shared));
         let request = Request { sent, args, spec, has_caught_up };
         if !caller.client.is_counted && admission == Admission::Run && !places::is_for_operators(sent) {
             caller.client.is_counted = places::count_as_client(caller.connection_id, shared);

@@ -92,7 +92,8 @@ fn expire(keys: &mut Keyspace, at_ms: u64) -> usize {
 fn write_keys(keys: &Keyspace, label: String, settings: &Settings, to: impl Write) -> Result<(), String> {
     let export = Export::begin(keys, settings.max_request_bytes).expect("no other export is running");
     let export = export.with_label(label);
-    seal(export.label(), to, |to| export.write(to)).map_err(|error| format!("cannot write the keys: {error}"))
+    seal(export.heading().as_deref(), to, |to| export.write(to))
+        .map_err(|error| format!("cannot write the keys: {error}"))
 }
 
 /// Dumps the keys of the leader, which is found through the members `at`. No directory is read.
@@ -106,11 +107,11 @@ pub fn from_cluster(at: Vec<String>, settings: &Settings, timeout: Duration, to:
 
 /// Writes a backup, whose requests come from `write`. It gets its checksum only if that succeeds.
 fn seal<W: Write>(
-    label: Option<&str>,
+    heading: Option<&str>,
     to: W,
     write: impl FnOnce(&mut BufWriter<Sealer<W>>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut to = BufWriter::with_capacity(1 << 16, Sealer::new(label, to));
+    let mut to = BufWriter::with_capacity(1 << 16, Sealer::new(heading, to));
     write(&mut to)?;
     to.into_inner()?.end()
 }

@@ -40,9 +40,14 @@ impl Keyspace {
         let has_inner = matches!(spec.command, Command::Eval | Command::Evalsha | Command::Exec | Command::Once);
         let is_script_or_transaction = || {
             let (inner, _) = spec.inner(split_prefix(args).1);
-            matches!(inner.command, Command::Eval | Command::Evalsha | Command::Exec) && spec.is_costly(args)
+            // An earlier release may have logged a `ONCE` with a command that it does not know.
+            let is_known = inner.exists_in(self.clock().log_version());
+            matches!(inner.command, Command::Eval | Command::Evalsha | Command::Exec)
+                && is_known
+                && spec.is_costly(args)
         };
-        match has_inner && self.clock().log_version().has_trials() && is_script_or_transaction() {
+        let is_unlogged = has_inner && self.clock().log_version().has_trials() && is_script_or_transaction();
+        match is_unlogged || spec.changes_libraries() {
             true => self.run_unlogged(spec, args, reply),
             false => self.write_as_logged(spec, args, reply),
         }
@@ -100,6 +105,7 @@ impl Keyspace {
                     self.replicated.scripts.add(text, origin);
                 }
             }
+            _ if matches!(spec.tag, Tag::KeepLibrary | Tag::ForgetLibraries) => self.apply_to_libraries(spec, args),
             (Command::ForgetScripts, _) => {
                 self.replicated.scripts = KnownScripts::default();
                 self.script_cache().clear();
@@ -264,6 +270,7 @@ impl Keyspace {
                     self.run_read(spec, args, now_ms, reply);
                 }),
                 Command::Script => self.answer_script(args, reply),
+                Command::Function => self.describe_libraries(spec, args, reply),
                 Command::EvalRo | Command::EvalshaRo if self.clock().log_version().has_trials() => {
                     self.read_by_script(database, spec, args, now_ms, reply)
                 }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `dispatch` | runs one read or write |
 //! | `transactions`, `scripts` | runs the commands of a transaction or a script |
+//! | `functions` | loads, lists and deletes libraries of functions |
 //! | `old_scripts` | runs scripts as log versions up to 4 do |
 //! | [`trial`] | runs requests before they are logged, and undoes them |
 //! | [`outcome`] | the writes of a trial, in parts for the log |
@@ -14,6 +15,7 @@
 
 mod counting;
 mod dispatch;
+mod functions;
 mod old_scripts;
 pub mod outcome;
 pub(super) mod prefetch;

@@ -9,8 +9,8 @@ use crate::redis::keyspace::Keyspace;
 use crate::redis::keyspace::limits::Outcome;
 use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
-use crate::redis::script::{self, Failure, Runner, Script};
-use crate::redis::table::{Command, Spec, look_up};
+use crate::redis::script::{self, Failure, Library, Runner, Script};
+use crate::redis::table::{Command, Spec, Tag, look_up};
 use crate::redis::{REDIS_VERSION, answer_command};
 
 /// The error for an `EVALSHA` with an unknown SHA-1. The client then sends the script's source.
@@ -104,21 +104,43 @@ impl Runner for Run<'_> {
     }
 }
 
-/// Runs the script with this SHA-1 and text. `args` is the request without a prefix.
-pub(super) fn run_script(
+/// What `EVAL`, `FCALL` or a relative runs.
+pub(super) enum Program {
+    /// Its SHA-1 and its text.
+    Script(String, Arc<[u8]>),
+    /// Its library, and its position there.
+    Function(Arc<Library>, usize),
+}
+
+/// Runs a script or a function. `args` is the request without a prefix.
+pub(super) fn run_program(
     host: &mut dyn Host,
-    (sha1, text): (&str, &[u8]),
+    program: &Program,
     database: usize,
     args: &[&[u8]],
     is_readonly: bool,
     reply: &mut Reply,
 ) -> Outcome {
     let unix_ms = host.keyspace().clock().to_unix_ms(host.now_ms());
+    run_lua(host, database, reply, |runner, reply| match program {
+        Program::Script(sha1, text) => script::run(Script { sha1, text }, args, is_readonly, unix_ms, runner, reply),
+        Program::Function(library, position) => {
+            library.call(&library.functions[*position], args, is_readonly, unix_ms, runner, reply)
+        }
+    })
+}
+
+/// Calls `work`, which runs Lua, under the request's limits.
+pub(super) fn run_lua<T>(
+    host: &mut dyn Host,
+    database: usize,
+    reply: &mut Reply,
+    work: impl FnOnce(&mut dyn Runner, &mut Reply) -> Result<T, Failure>,
+) -> Result<T, Error> {
     let guard = reply.guard.take();
     let guard = Some(guard.unwrap_or_else(|| Guard::new(&host.keyspace().local.limits)));
-    let mut run = Run { host, database, guard, error: None };
-    let (script, start) = (Script { sha1, text }, reply.position());
-    let result = script::run(script, args, is_readonly, unix_ms, &mut run, reply);
+    let (mut run, start) = (Run { host, database, guard, error: None }, reply.position());
+    let result = work(&mut run, reply);
     if let Some(text) = run.error.filter(|_| result.is_ok() && !reply.since(start).starts_with(b"-")) {
         run.host.keyspace().local.statistics.note_error(&text);
     }
@@ -127,10 +149,11 @@ pub(super) fn run_script(
     let checked = (guard.check(Limit::WorkingMemory, is_out_of_memory))
         .and_then(|()| guard.check_reply(reply.position() - start));
     reply.guard = Some(guard);
-    match result {
-        Err(Failure::Error(error)) => checked.and(Err(error)),
-        _ => checked,
-    }
+    checked?;
+    result.map_err(|failure| match failure {
+        Failure::Error(error) => error,
+        Failure::Stopped | Failure::OutOfMemory => Error::constant("ERR the script was stopped"),
+    })
 }
 
 impl Keyspace {
@@ -148,17 +171,25 @@ impl Keyspace {
         self.replicated.scripts.get(sha1).is_none().then(|| self.script_cache().get(sha1))?
     }
 
-    /// Returns the SHA-1 and the text of the script that EVAL, EVALSHA or a relative names by the argument `arg`.
-    pub(super) fn script_named(&self, spec: &Spec, arg: &[u8]) -> Result<(String, Arc<[u8]>), Error> {
+    /// Returns what EVAL, EVALSHA, FCALL or a relative names by the argument `arg`.
+    pub(super) fn program_named(&self, spec: &Spec, arg: &[u8]) -> Result<Program, Error> {
+        if spec.tag == Tag::Fcall {
+            if !spec.exists_in(self.clock().log_version()) {
+                return Err(spec.too_new_error());
+            }
+            let found = self.replicated.libraries.function(arg).cloned();
+            let (library, position) = found.ok_or(Error::constant("ERR Function not found"))?;
+            return Ok(Program::Function(library, position));
+        }
         let sha1 = match spec.command {
             Command::Eval | Command::EvalRo => self.script_cache().add(arg),
             _ => lower_case(arg),
         };
         let text = self.script_text(&sha1).ok_or(NO_SCRIPT)?;
-        Ok((sha1, text))
+        Ok(Program::Script(sha1, text))
     }
 
-    /// Runs EVAL_RO or EVALSHA_RO. `now_ms` is the caller's estimate of the time on the keyspace's clock.
+    /// Runs EVAL_RO, EVALSHA_RO or FCALL_RO. `now_ms` is the caller's estimate of the time on the keyspace's clock.
     pub(super) fn read_by_script(
         &self,
         database: usize,
@@ -167,10 +198,12 @@ impl Keyspace {
         now_ms: u64,
         reply: &mut Reply,
     ) -> Outcome {
-        let (sha1, text) = self.script_named(spec, args[1])?;
-        let mut reader = Reader { keyspace: self, now_ms };
-        let outcome = run_script(&mut reader, (&sha1, &text), database, args, true, reply);
-        outcome.inspect_err(|_| _ = self.forget_if_invalid(&sha1, &text, reply))
+        let program = self.program_named(spec, args[1])?;
+        let outcome = run_program(&mut Reader { keyspace: self, now_ms }, &program, database, args, true, reply);
+        if let (Err(_), Program::Script(sha1, text)) = (&outcome, &program) {
+            self.forget_if_invalid(sha1, text, reply);
+        }
+        outcome
     }
 
     /// Removes a script that has failed from this member's cache if it does not compile. Returns whether it has.

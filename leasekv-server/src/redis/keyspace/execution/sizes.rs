@@ -102,6 +102,7 @@ impl Keyspace {
             Command::Get | Command::Getex | Command::Mget => values(Some(args.len())),
             Command::Set | Command::Getset | Command::Getdel if spec.returns_values(args) => values(Some(1)),
             Command::Lrange => values(None),
+            _ if spec.tag == Tag::FunctionList => self.replicated.libraries.bytes(),
             _ if spec.returns_only_numbers() => 0,
             // Assume that a command on a collection returns the whole collection. If the command is blocking or in
             // Redis's `@fast` category (such as HMGET), assume only one element per argument.

@@ -9,7 +9,7 @@
 
 use super::dispatch::run_or_reply_error;
 use super::outcome::{OutcomeWriter, PART_BYTES};
-use super::scripts::{Host, run_script};
+use super::scripts::{Host, Program, run_program};
 use super::transactions;
 use crate::redis::channels::ChannelKind;
 use crate::redis::database::{split_prefix, with_prefix};
@@ -21,6 +21,7 @@ use crate::redis::keyspace::limits::{MAX_VALUE_BYTES, Outcome};
 use crate::redis::keyspace::storage::clock::Clock;
 use crate::redis::keyspace::storage::events::Setting;
 use crate::redis::keyspace::storage::known_scripts::{KnownScripts, Origin};
+use crate::redis::keyspace::storage::libraries::Libraries;
 use crate::redis::keyspace::storage::tokens;
 use crate::redis::marks::{Mark, Ticket};
 use crate::redis::reply::{Protocol, Reply, Shape};
@@ -41,6 +42,7 @@ struct Savepoint {
     writes_in_entry: u64,
     tokens: usize,
     scripts: KnownScripts,
+    libraries: Libraries,
 }
 
 impl Keyspace {
@@ -52,6 +54,7 @@ impl Keyspace {
             writes_in_entry: self.writes_in_entry,
             tokens: self.replicated.tokens.all().len(),
             scripts: self.replicated.scripts.clone(),
+            libraries: self.replicated.libraries.clone(),
         }
     }
 
@@ -65,6 +68,7 @@ impl Keyspace {
         self.writes_in_entry = savepoint.writes_in_entry;
         self.replicated.tokens.truncate(savepoint.tokens);
         self.replicated.scripts = savepoint.scripts;
+        self.replicated.libraries = savepoint.libraries;
     }
 
     /// Lets `run` try requests as a log entry that sets `clock` would run them. Returns the parts of their outcome, of
@@ -256,6 +260,7 @@ impl Trial<'_> {
             Command::Once => self.once(database, args, reply),
             Command::Exec if spec.kind == Kind::Write => self.exec(spec, args, reply),
             Command::Script => self.script(args, reply),
+            _ if spec.changes_libraries() => self.change_libraries(spec, args, reply),
             _ if spec.kind == Kind::Write => self.write(spec, prefixed, reply),
             _ => {
                 (self.keyspace).run_read(spec, prefixed, self.keyspace.time_ms(), reply);
@@ -325,7 +330,7 @@ impl Trial<'_> {
     }
 
     /// Like [`log`](Self::log), but returns the reply instead of passing it on.
-    fn log_quietly(&mut self, spec: &Spec, args: &[&[u8]]) -> Vec<u8> {
+    pub(super) fn log_quietly(&mut self, spec: &Spec, args: &[&[u8]]) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.log(spec, args, &mut Reply::new(Protocol::Resp3, &mut bytes));
         bytes
@@ -350,8 +355,9 @@ impl Trial<'_> {
             return Ok(());
         }
         // After `NOSCRIPT`, the client sends the text with the same token. That must not count as a repetition.
+        // Nor must an `FCALL` after the client has loaded a missing function.
         if spec.command == Command::Evalsha {
-            self.keyspace.script_named(spec, args[1])?;
+            self.keyspace.program_named(spec, args[1])?;
         }
         let mut bytes = Vec::new();
         let mut first = Reply::for_storage(&mut bytes);
@@ -368,9 +374,11 @@ impl Trial<'_> {
 
     fn eval(&mut self, database: usize, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         spec.check_arity(args)?;
-        let (sha1, text) = self.keyspace.script_named(spec, args[1])?;
-        let outcome = run_script(self, (&sha1, &text), database, args, false, reply);
-        if outcome.is_ok() || !self.keyspace.forget_if_invalid(&sha1, &text, reply) {
+        let program = self.keyspace.program_named(spec, args[1])?;
+        let outcome = run_program(self, &program, database, args, false, reply);
+        if let Program::Script(sha1, text) = program
+            && (outcome.is_ok() || !self.keyspace.forget_if_invalid(&sha1, &text, reply))
+        {
             self.keep_script(&sha1, &text, Origin::Eval);
         }
         outcome

@@ -11,11 +11,12 @@
 //! | `l`, `e`, `h`, `z`, `x` | a collection | the expiry time, the key, the elements (see `types/rows.rs`) |
 //! | `w` | a watch on a key that is still unchanged | the database, the key's hash, the ID of the `WATCH` request |
 //! | `c` | a script that all members know | `eval` or `load`, its text |
+//! | `f` | a library of functions | its name, its text, and each function's name, flags and description |
 //! | `p` | a part of an unfinished [outcome](crate::redis::keyspace::outcome) | its bytes |
 //! | `n` | the [setting](super::events) for notifications, unless it is empty | its letters |
 //!
 //! The header comes first, followed by the tokens (oldest first), the keys (in hash order), the watches, the scripts,
-//! the parts and the setting. Numbers are 64-bit little-endian.
+//! the libraries, the parts and the setting. Numbers are 64-bit little-endian.
 //! An expiry time refers to the header's clock, and is empty if the key never expires. All
 //! members produce identical bytes.
 //!
@@ -38,6 +39,7 @@ use super::events::Setting;
 use super::item::{Item, Value};
 use super::items::Items;
 use super::known_scripts::{KnownScripts, Origin};
+use super::libraries::Libraries;
 use super::tokens::StoredReply;
 use crate::redis::LogVersion;
 use crate::redis::database::{DATABASES, split_prefix, with_prefix};
@@ -45,6 +47,7 @@ use crate::redis::keyspace::FREED_AT_ONCE;
 use crate::redis::keyspace::limits::{MAX_TOKEN_BYTES, MAX_VALUE_BYTES};
 use crate::redis::keyspace::outcome::Part;
 use crate::redis::packed::{pack, unpack};
+use crate::redis::script::Library;
 use crate::redis::types::Collection;
 use crate::rope::garbage::Garbage;
 use crate::trie::Trie;
@@ -66,6 +69,7 @@ pub struct Frozen {
     /// The watches on keys that are still unchanged, as (database, key hash, ID of the `WATCH` request).
     watched: Vec<[u64; 3]>,
     scripts: KnownScripts,
+    libraries: Libraries,
     parts: Vec<Part>,
     event_setting: Option<Setting>,
     /// The rest of the collections that [`free_some`](Self::free_some) has dropped.
@@ -86,6 +90,7 @@ impl Frozen {
             seed: databases.seed(),
             tokens: state.tokens.all().clone(),
             scripts: state.scripts.clone(),
+            libraries: state.libraries.clone(),
             parts: state.parts.clone(),
             event_setting: Some(databases.event_setting()).filter(|setting| !setting.is_empty()),
             databases: keys.rev().collect(),
@@ -98,7 +103,8 @@ impl Frozen {
     /// records, because positions are not consecutive (see `row_bits`).
     pub fn end_number(&self) -> u64 {
         let keys = self.databases.iter().map(|(_, keys)| keys.len());
-        let others = self.tokens.len() + self.watched.len() + self.scripts.len() + self.parts.len();
+        let others =
+            self.tokens.len() + self.watched.len() + self.scripts.len() + self.libraries.len() + self.parts.len();
         ((1 + keys.sum::<usize>() + others + self.event_setting.iter().len()) as u64) << self.row_bits()
     }
 
@@ -163,6 +169,7 @@ impl Frozen {
             };
             let mut watched = self.watched.iter().skip(skip(self.watched.len()));
             let mut scripts = self.scripts.all().skip(skip(self.scripts.len()));
+            let mut libraries = self.libraries.all().skip(skip(self.libraries.len()));
             let mut parts = self.parts.iter().skip(skip(self.parts.len()));
             let mut setting = self.event_setting.iter().skip(skip(1));
             let _ = has_room
@@ -171,6 +178,7 @@ impl Frozen {
                     add(&[b"w", &database, &hash, &watch], None)
                 })
                 && scripts.all(|script| add(&[b"c", script.origin.name(), &script.text], None))
+                && libraries.all(|library| library.encode(b"f", |words| add(words, None)))
                 && parts.all(|part| add(&[b"p", part.bytes()], None))
                 && setting.all(|setting| add(&[b"n", setting.to_string().as_bytes()], None));
         }
@@ -274,6 +282,7 @@ pub(in crate::redis::keyspace) fn load_chunk(packed: &[u8], state: &mut Replicat
                 let origin = Origin::from_name(origin).ok_or("a script of an unknown origin")?;
                 state.scripts.add(text, origin);
             }
+            [b"f", ..] => state.libraries.add(Library::decode(args).ok_or("an invalid library")?),
             [b"p", bytes] => state.parts.push(Part::new(bytes.into(), 0)),
             [b"n", letters] => databases
                 .set_event_setting(Setting::parse(letters).map_err(|_| "an invalid setting for notifications")?),

@@ -10,6 +10,7 @@
 //! | `watched` | the keys that clients watch |
 //! | `tokens` | the tokens of `ONCE`, with the replies |
 //! | `known_scripts` | the scripts that all members know |
+//! | `libraries` | the libraries of functions |
 //! | [`events`] | keyspace notifications |
 //! | [`frozen`] | immutable copies for snapshots, and their encoding |
 
@@ -21,11 +22,13 @@ pub(super) mod item;
 pub(super) mod items;
 mod journal;
 pub(super) mod known_scripts;
+pub(super) mod libraries;
 pub(super) mod tokens;
 pub(super) mod watched;
 
 use databases::Databases;
 use known_scripts::KnownScripts;
+use libraries::Libraries;
 use tokens::Tokens;
 
 use super::outcome::Part;
@@ -38,6 +41,7 @@ pub(super) struct Replicated {
     /// The idempotency tokens of writes sent with the at-most-once command `ONCE`, for all databases.
     pub(super) tokens: Tokens,
     pub(super) scripts: KnownScripts,
+    pub(super) libraries: Libraries,
     /// The parts of an unfinished outcome. They have no effect until the last part arrives.
     pub(super) parts: Vec<Part>,
 }
@@ -48,6 +52,7 @@ impl Replicated {
             databases: Databases::new(seed),
             tokens: Tokens::default(),
             scripts: KnownScripts::default(),
+            libraries: Libraries::default(),
             parts: Vec::new(),
         }
     }

@@ -11,7 +11,7 @@ use super::meter::{Meter, MeteredLua};
 use crate::redis::reply::Reply;
 use crate::redis::script::arguments::Arguments;
 use crate::redis::script::commands::{self, Rules, refused, returned, words};
-use crate::redis::script::error::{LIBRARY, ScriptError, Uncaught, from_mlua_error};
+use crate::redis::script::error::{LIBRARY, SCRIPT, ScriptError, Uncaught, from_mlua_error};
 use crate::redis::script::host::{Account, Function, Host, return_string};
 use crate::redis::script::replies::{error_table, until_nul};
 use crate::redis::script::{json, msgpack, numbers, structs};
@@ -31,6 +31,8 @@ pub(super) struct Context {
     pub(super) rules: Cell<Rules>,
     /// Whether the script has called `math.randomseed`.
     pub(super) is_seeded: Cell<bool>,
+    /// The name of its code in error messages.
+    pub(super) chunk: Cell<&'static str>,
     /// The error that has ended the script.
     pub(super) failure: Cell<Option<Uncaught>>,
     reply: Cell<Vec<u8>>,
@@ -43,6 +45,7 @@ impl Context {
             meter: Rc::clone(meter),
             rules: Cell::default(),
             is_seeded: Cell::default(),
+            chunk: Cell::new(SCRIPT),
             failure: Cell::default(),
             reply: Cell::default(),
         }
@@ -55,7 +58,7 @@ type Own = fn(&Arguments<'_>, &Context) -> Result<MultiValue>;
 const OWN: &[(&str, Own)] = &[
     ("call", |args, context| call(args, context, true)),
     ("failed", |args, context| {
-        context.failure.set(Some(Uncaught::new(args.lua, args.get(1))));
+        context.failure.set(Some(Uncaught::in_chunk(args.lua, args.get(1), context.chunk.get())));
         Ok(MultiValue::new())
     }),
     ("json_with", json_with),

@@ -187,6 +187,16 @@ impl Meter {
         self.shared.weight.update(|weight| weight + (text.len() / CONSTANT_BYTES).cast_signed());
     }
 
+    /// The cost of an instruction. It grows with the largest value that the script has created.
+    pub(super) fn weight(&self) -> isize {
+        self.shared.weight.get()
+    }
+
+    /// Tells the meter about values from an earlier run, which had this [`weight`](Self::weight).
+    pub(super) fn weigh_at_least(&self, weight: isize) {
+        self.shared.weight.update(|own| own.max(weight));
+    }
+
     /// Calls `run`, which passes control to a script.
     pub(super) fn enter_script<R>(&self, run: impl FnOnce() -> R) -> R {
         self.shared.in_script.set(true);

@@ -5,9 +5,11 @@
 //! | module | contents |
 //! | --- | --- |
 //! | this one | compiles and runs scripts |
+//! | `functions`, `functions.lua` | loads libraries of functions, and calls those |
 //! | `library`, `library.lua` | the global variables and functions that scripts can use |
 //! | `meter` | the limits of time and memory |
 
+mod functions;
 mod library;
 mod meter;
 #[cfg(test)]
@@ -26,6 +28,8 @@ use super::{Failure, Request, Runner, Words};
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::table::Spec;
+use functions::Libraries;
+pub(super) use functions::{call_function, load_library};
 use library::Context;
 use meter::MeteredLua;
 
@@ -34,6 +38,8 @@ const MAX_SCRIPTS: usize = 4_000;
 const MAX_SCRIPT_BYTES: usize = 8 << 20;
 /// The state is closed after a script that has used more memory than this, so that all of it is given back.
 const MAX_KEPT_BYTES: usize = 16 << 20;
+/// It is also closed at this size, which it can reach if libraries keep data between calls.
+const MAX_STATE_BYTES: usize = 256 << 20;
 /// The limits for compiling a script without running it. The polls are a few seconds of work, which only a huge chain
 /// of conditions needs.
 const MAX_CHECK_POLLS: usize = 200_000;
@@ -52,6 +58,7 @@ struct Engine {
     xpcall: Function,
     handler: Function,
     scripts: RefCell<Compiled>,
+    libraries: Libraries,
     state: MeteredLua,
 }
 
@@ -69,7 +76,7 @@ pub(super) fn run(
     runner: &mut dyn Runner,
     reply: &mut Reply<'_>,
 ) -> Result<(), Failure> {
-    let result = with_engine(runner, |engine| engine.run(sha1, request, reply))?;
+    let result = with_engine(runner, |engine| engine.run(request, SCRIPT, reply, || engine.script(sha1, request)))?;
     result.map_err(|uncaught| Failure::Error(uncaught.reply(sha1)))
 }
 
@@ -102,7 +109,7 @@ fn with_engine<R>(runner: &mut dyn Runner, work: impl FnOnce(&Engine) -> R) -> R
     let engine = ENGINE.take();
     let engine = engine.unwrap_or_else(|| Engine::new().expect("a state of Lua"));
     let result = engine.state.watch(runner, || work(&engine));
-    if engine.state.meter.peak() > MAX_KEPT_BYTES {
+    if engine.state.meter.peak() > MAX_KEPT_BYTES || engine.state.lua.used_memory() > MAX_STATE_BYTES {
         drop(engine);
         meter::meter_trim();
     } else if result.is_ok() {
@@ -118,11 +125,20 @@ impl Engine {
         let context = Rc::new(Context::new(&state.meter));
         let handler = library::install(&state, &context)?;
         let globals = state.lua.globals();
-        Ok(Engine { context, xpcall: globals.raw_get("xpcall")?, globals, handler, scripts: RefCell::default(), state })
+        let (xpcall, libraries) = (globals.raw_get("xpcall")?, Libraries::new(&state)?);
+        Ok(Engine { context, xpcall, globals, handler, scripts: RefCell::default(), libraries, state })
     }
 
-    fn run(&self, sha1: &str, request: &Request<'_>, reply: &mut Reply<'_>) -> Result<(), Uncaught> {
+    /// Runs the function that `prepare` returns, and writes its result. `chunk` is the name of its code.
+    fn run(
+        &self,
+        request: &Request<'_>,
+        chunk: &'static str,
+        reply: &mut Reply<'_>,
+        prepare: impl Fn() -> mlua::Result<Function>,
+    ) -> Result<(), Uncaught> {
         let (context, host) = (&self.context, &self.context.host);
+        context.chunk.set(chunk);
         context.rules.set(request.rules);
         self.state.meter.weigh_constants(&request.body);
         host.protocol.take();
@@ -130,9 +146,7 @@ impl Engine {
         context.is_seeded.set(false);
         RANDOM.with(|random| host.random.continue_from(random));
         let mut run = || {
-            let script = self.compiled(sha1, &request.body)?;
-            self.globals.raw_set("KEYS", self.list(request.keys)?)?;
-            self.globals.raw_set("ARGV", self.list(request.arguments)?)?;
+            let script = prepare()?;
             let call = || self.xpcall.call::<(bool, Value)>((script, &self.handler));
             match self.state.meter.enter_script(call)? {
                 (true, result) => Writer::new(reply, host).write(&result).map(Ok),
@@ -150,6 +164,14 @@ impl Engine {
             let error = from_mlua_error(&error);
             Err(Uncaught { error, line: None })
         })
+    }
+
+    /// Returns a script as a function, and sets its global variables.
+    fn script(&self, sha1: &str, request: &Request<'_>) -> mlua::Result<Function> {
+        let script = self.compiled(sha1, &request.body)?;
+        self.globals.raw_set("KEYS", self.list(request.keys)?)?;
+        self.globals.raw_set("ARGV", self.list(request.arguments)?)?;
+        Ok(script)
     }
 
     /// Creates `KEYS` or `ARGV`. The table grows as in Redis, because its capacity decides `#` once it has holes.

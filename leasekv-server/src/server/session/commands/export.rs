@@ -50,14 +50,16 @@ pub fn directory_id(directory: &Path) -> io::Result<String> {
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
 
-/// Handles the four forms of [`COMMAND`]:
+/// Handles the five forms of [`COMMAND`]:
 ///
 /// - `LEASEKV.DUMP DIRECTORY id` lets the client check that it has reached the right server. The command fails unless
 ///   `id` is the [`directory_id`] of this server's data directory.
 /// - `LEASEKV.DUMP KEYS n` exports all keys as Redis commands, of at most `n` bytes each where possible. The reply is a
 ///   series of bulk strings that ends with an empty one. Released programs seal it as format 1, so it must not change.
-/// - `LEASEKV.DUMP BACKUP n` is the same for format 2, whose label is the first bulk string. Only a leader answers it,
-///   and a member whose memory may be the last copy, because files were removed.
+/// - `LEASEKV.DUMP FULL n` is the same for formats 2 and 3. The first bulk string has the format and the label. Only a
+///   leader answers it, and a member whose memory may be the last copy, because files were removed.
+/// - `LEASEKV.DUMP BACKUP n` leaves out the format, because released programs seal it as format 2. They still get all
+///   data, since a backup that only a later release can import is better than none.
 /// - `LEASEKV.DUMP LAST` returns the applied index of such a member, and `no` at all others.
 ///
 /// Once the client [has an export](crate::server::session::client::Client::export), the caller must take the
@@ -73,7 +75,10 @@ pub fn run(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) -> Result<(
             caller.reply(|reply| reply.ok());
         }
         [b"KEYS", max_request_bytes] => caller.client.export = Some(begin(max_request_bytes, shared)?),
-        [b"BACKUP", max_request_bytes] => caller.client.export = Some(begin_backup(max_request_bytes, shared)?),
+        [b"FULL", max_request_bytes] => caller.client.export = Some(begin_backup(max_request_bytes, shared)?),
+        [b"BACKUP", max_request_bytes] => {
+            caller.client.export = Some(begin_backup(max_request_bytes, shared)?.without_format());
+        }
         [b"LAST"] if shared.node.may_hold_last_copy() => {
             caller.reply(|reply| reply.bulk(shared.member().stats().applied.to_string().as_bytes()));
         }
@@ -102,7 +107,7 @@ fn begin(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     export.ok_or(Error::constant("ERR too many dumps are under way"))
 }
 
-/// Starts an export for format 2.
+/// Starts an export for format 2 or 3.
 fn begin_backup(max_request_bytes: &[u8], shared: &Shared) -> Result<Export, Error> {
     let Node { member, identity, peers, .. } = &shared.node;
     let origin = match member.is_leader() {
@@ -174,8 +179,8 @@ pub fn send(connection: Connection, registry: &Registry) {
 
 fn copy(export: &Export, stream: Stream, stall_timeout: Duration) -> io::Result<()> {
     let mut bulks = Bulks { stream, output: Output::with_idle_capacity(2 * PART_BYTES), stall_timeout };
-    if let Some(label) = export.label() {
-        bulks.send(label.as_bytes())?;
+    if let Some(heading) = export.heading() {
+        bulks.send(heading.as_bytes())?;
     }
     let mut to = BufWriter::with_capacity(PART_BYTES, &mut bulks);
     let written = export.write(&mut to).and_then(|()| to.flush());

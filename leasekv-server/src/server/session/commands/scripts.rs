@@ -7,7 +7,8 @@
 use std::sync::Arc;
 
 use super::caller::{Caller, text};
-use crate::redis::transaction::SCRIPT_READ;
+use crate::redis::table::Tag;
+use crate::redis::transaction::{EMPTY_FUNCTION_FLUSH, SCRIPT_READ};
 use crate::redis::{Args, Command, Spec, find};
 use crate::server::session::shared::Shared;
 
@@ -37,7 +38,7 @@ pub fn cached_source(args: &[&[u8]], caller: &Caller<'_>, shared: &Shared) -> Op
         return None;
     }
     let keyspace = shared.keyspace();
-    match find(name)?.command {
+    match find(name).filter(|spec| spec.tag != Tag::Fcall)?.command {
         // The leader does not know a script that `EVAL_RO` has run here.
         Command::Evalsha if has_trials => keyspace.own_script_text(&sha1(script)),
         _ if has_trials => None,
@@ -76,6 +77,14 @@ pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool 
         _ => false,
     };
     is_ordered && (member.is_leader() || caller.client.is_standalone) && member.has_trials()
+}
+
+/// Lets `FUNCTION FLUSH` succeed while the log cannot have libraries, because tools send it to clear a server.
+pub(crate) fn without_libraries(spec: &'static Spec, shared: &Shared) -> &'static Spec {
+    match spec.command == Command::FunctionFlush && !spec.exists_in(shared.member().stored_log_version()) {
+        true => &EMPTY_FUNCTION_FLUSH,
+        false => spec,
+    }
 }
 
 /// Runs `SCRIPT EXISTS`, `FLUSH`, `KILL` or `LOAD` on this member's own cache.

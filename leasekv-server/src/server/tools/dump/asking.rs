@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use super::{seal, warn};
+use crate::server::backup::label::Format;
 use crate::server::config::settings::Settings;
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
@@ -21,8 +22,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A connection on which a leader has begun to send its keys.
 pub(super) struct Download {
     server: Server,
-    /// `None` if the leader runs a release that sends only keys.
-    label: Option<String>,
+    /// The backup's format and label. `None` if the leader runs a release that sends only keys.
+    heading: Option<String>,
 }
 
 /// Starts a download through the server that is running on `settings.data`.
@@ -183,14 +184,15 @@ impl Download {
     fn begin(mut server: Server, max_request_bytes: usize) -> Result<Download, RequestError> {
         server.set_timeout(COPY_TIMEOUT)?;
         let max_request_bytes = max_request_bytes.to_string();
-        let label = match server.request(&[COMMAND, "BACKUP", &max_request_bytes]) {
-            Err(RequestError::Reply(error)) if ErrorReply::parse(&error) == ErrorReply::Syntax => {
-                server.send(&[COMMAND, "KEYS", &max_request_bytes])?;
-                None
+        // Earlier releases know only the later forms in this list.
+        for (form, beginning) in [("FULL", ""), ("BACKUP", Format::Second.beginning())] {
+            match server.request(&[COMMAND, form, &max_request_bytes]) {
+                Err(RequestError::Reply(error)) if ErrorReply::parse(&error) == ErrorReply::Syntax => {}
+                text => return Ok(Download { heading: Some(format!("{beginning}{}", text?)), server }),
             }
-            label => Some(label?),
-        };
-        Ok(Download { server, label })
+        }
+        server.send(&[COMMAND, "KEYS", &max_request_bytes])?;
+        Ok(Download { server, heading: None })
     }
 
     /// Writes the backup to `to`.
@@ -199,15 +201,15 @@ impl Download {
     ///
     /// An error message: the connection breaks, or `to` cannot be written.
     pub(super) fn copy(self, to: impl Write) -> Result<(), String> {
-        let Download { mut server, label } = self;
+        let Download { mut server, heading } = self;
         let address = server.address;
-        if label.is_none() {
+        if heading.is_none() {
             warn(&format!(
                 "the leader at {address} runs an earlier release, so this backup has format 1: it has all keys, but not \
                  its time and origin, loaded scripts or notify-keyspace-events"
             ));
         }
-        let copied = seal(label.as_deref(), to, |to| {
+        let copied = seal(heading.as_deref(), to, |to| {
             loop {
                 let line = server.read_line()?;
                 if server.copy_bulk(&line, u64::MAX, to)? == 0 {

@@ -13,6 +13,7 @@ use super::timeline::{Event, Step, Timeline};
 use crate::member::batch::Record;
 use crate::redis::database::split_prefix;
 use crate::redis::marks::Mark;
+use crate::redis::table::Tag;
 use crate::redis::{Command, Kind, find_write, look_up, transaction, unpack};
 use crate::server::config::settings::Settings;
 use leasekv::consensus::{Index, Payload};
@@ -182,6 +183,9 @@ fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
         Command::KeepScript if matches!(args, [_, b"load", _]) => "script load",
         Command::ForgetScripts => "script flush",
         Command::SetEvents => "config set",
+        _ if spec.tag == Tag::KeepLibrary => "function load",
+        _ if spec.tag == Tag::ForgetLibraries && args.len() > 1 => "function delete",
+        _ if spec.tag == Tag::ForgetLibraries => "function flush",
         // These change nothing that a backup has.
         Command::Watch | Command::KeepToken | Command::KeepScript => return,
         _ => spec.name,
@@ -189,7 +193,8 @@ fn describe(request: &[&[u8]], note: &str, lines: &mut Vec<String>) {
     let spec = if spec.command == Command::Container { look_up(args).unwrap_or(spec) } else { spec };
     let name = if spec.name.contains('|') { spec.name } else { name };
     let mut line = format!("db{database} {}", name.to_ascii_uppercase().replace('|', " "));
-    for key in spec.keys(args) {
+    let library = args.get(1).filter(|_| matches!(spec.tag, Tag::KeepLibrary | Tag::ForgetLibraries));
+    for key in spec.keys(args).chain(library.copied()) {
         line.push(' ');
         line += &shown(key);
     }
