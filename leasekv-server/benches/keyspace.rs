@@ -2,7 +2,7 @@
 //!
 //! KEYS is the number of keys (default 1,000,000). Keys have 16 bytes, as in redis-benchmark, and values have 256. The
 //! benchmark sets every key twice, and reads it once. Then it takes a snapshot, sets every key again, and builds
-//! another keyspace from the snapshot.
+//! another keyspace from the snapshot. Last, as many keys expire at once, and then as many fields of one hash.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -89,6 +89,25 @@ fn measure_gets(keyspace: &Keyspace, keys: u64) {
     println!("GET: {} ns in all", reading.as_nanos() as u64 / keys);
 }
 
+/// Runs the request that `line` returns for each number. Then lets all expire, and times the entries that remove them.
+fn measure_expiry(what: &str, count: u64, line: impl Fn(u64) -> String) {
+    let mut keyspace = Keyspace::latest(1);
+    // A hash whose fields have all expired would go in one step.
+    for line in (0..count).map(line).chain(["hset hash kept x".to_owned()]) {
+        let args: Args = line.split(' ').map(str::as_bytes).collect();
+        keyspace.write(look_up(&args).expect("a command"), &args, &mut Reply::new(Protocol::Resp2, &mut Vec::new()));
+    }
+    let mut times = Vec::new();
+    while let Some(expiry_ms) = keyspace.next_expiry_ms() {
+        let begun = Instant::now();
+        keyspace.set_time(expiry_ms);
+        times.push(begun.elapsed());
+    }
+    times.sort_unstable();
+    let (all, median, longest) = (times.iter().sum::<Duration>(), times[times.len() / 2], times[times.len() - 1]);
+    println!("expired {what}: removed in {all:?} by {} entries, median {median:?}, longest {longest:?}", times.len());
+}
+
 /// The resident memory of this process in bytes; 0 if the system does not report it.
 fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -137,4 +156,6 @@ fn main() {
         }
     }
     println!("let go of it in {:?}, in steps of {longest:?} at most", all.elapsed());
+    measure_expiry("keys", keys, |number| format!("set key:{number:012} x px 1"));
+    measure_expiry("fields", keys, |number| format!("hsetex hash px 1 fields 1 key:{number:012} x"));
 }

@@ -40,13 +40,17 @@ fn without_blocking(command: &Words) -> Vec<Words> {
 }
 
 pub(crate) fn compare() {
-    let redis = Redis::start();
-    let (mut both, mut subscriber) = (Both::new(&redis, Protocol::Resp2), BufReader::new(redis.connect()));
+    compare_commands(&Redis::start(), SEQUENCES, random_commands);
+}
+
+/// `random_commands` returns the sequence for a seed.
+pub(crate) fn compare_commands(redis: &Redis, sequences: u64, random_commands: impl Fn(u64) -> Vec<Words>) {
+    let (mut both, mut subscriber) = (Both::new(redis, Protocol::Resp2), BufReader::new(redis.connect()));
     subscriber.get_mut().write_all(b"PSUBSCRIBE __key*\r\n").expect("it is open");
     subscriber.read_exact(&mut [0; b"*3\r\n$10\r\npsubscribe\r\n$6\r\n__key*\r\n:1\r\n".len()]).expect("a reply");
     // This follows each command, so that a missing event shows at once.
     let end = parse_commands(&["publish __key end"]).remove(0);
-    for seed in 0..SEQUENCES {
+    for seed in 0..sequences {
         let (commands, setting) = (random_commands(seed), SETTINGS[(seed / 11) as usize % SETTINGS.len()]);
         let mut keyspace = Keyspace::latest(seed);
         keyspace.set_time(now_ms());

@@ -22,6 +22,7 @@
 mod answers;
 mod connections;
 mod events;
+mod field_lifetimes;
 mod parsing;
 pub(crate) mod releases;
 mod requests;
@@ -39,6 +40,7 @@ use releases::Release;
 
 pub(crate) fn trials() -> Vec<Trial> {
     let redis = Release::REDIS_7_0.need();
+    let (redis_7_4, redis_8) = (Release::REDIS_7_4.need(), Release::REDIS_8.need());
     let against_redis = |name: &str, test: fn()| redis.trial(name, test);
     vec![
         Need::NOTHING.trial("requests_are_those_of_redis_protocol", requests::compare_with_crate),
@@ -50,6 +52,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         against_redis("types_are_the_same_in_resp3", || types::compare(Protocol::Resp3)),
         against_redis("types_are_described_alike", types::compare_command_info),
         against_redis("keyspace_notifications_are_the_same", events::compare),
+        redis_7_4.trial("field_lifetimes_are_those_of_redis_7_4", || field_lifetimes::compare(Release::REDIS_7_4)),
+        redis_8.trial("field_lifetimes_are_those_of_redis_8", || field_lifetimes::compare(Release::REDIS_8)),
+        redis_7_4.and(&redis_8).trial("field_lifetimes_are_described_alike", field_lifetimes::compare_command_info),
         against_redis("hyperloglogs_have_the_same_bytes", values::compare_sketches),
         against_redis("corrupt_hyperloglogs_are_refused_alike", values::compare_corrupt_sketches),
         against_redis("streams_are_trimmed_alike", values::compare_trimming),

@@ -257,6 +257,7 @@ pub(crate) fn compare_command_info() {
     let redis = Redis::start();
     let skipped = ["memory", "object", "xgroup", "xinfo", "bitfield", "pfcount", "sort", "sort_ro", "xadd", "delifeq"];
     let typed = table::all().iter().filter(|it| it.needs_types_version() && !skipped.contains(&it.name));
+    let typed = typed.filter(|it| it.since <= "7.0.0");
     let commands: Vec<_> = typed.flat_map(|it| parse_commands(&[&format!("command info {}", it.name)])).collect();
     assert_same(&mut Both::new(&redis, Protocol::Resp3), &mut [Keyspace::new(0)], &commands, &mut std::iter::empty());
 }

@@ -25,6 +25,8 @@ KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "pubsubshard", "scripti
 SERVER = ["protocol", "quit", "other", "lazyfree", "info-command", "introspection", "introspection-2"]
 MONITORING = ["slowlog", "latency-monitor"]
 UNITS = [f"type/{name}" for name in TYPES] + VALUES + KEYS + SERVER + MONITORING
+# This unit is only in the suite of Redis 8.0, and runs on request.
+FIELD_UNIT = "type/hash-field-expire"
 OPTIONS = ["--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--tags", "-needs:debug -needs:repl"]
 # Tests that are skipped, with what they need. Their failure would break the connections of the following tests.
 SKIPPED = {
@@ -34,6 +36,18 @@ SKIPPED = {
     "RESP3 based basic redirect invalidation with client reply off": "CLIENT REPLY",
     "RESP3 based basic tracking-redir-broken with client reply off": "CLIENT REPLY",
 }
+# These expect an expired field to stay visible while the cleanup is paused.
+SKIPPED |= {
+    f"{test} ({encoding})": "DEBUG"
+    for test in [
+        "Lazy Expire - fields are lazy deleted",
+        "Lazy Expire - HLEN does count expired fields",
+        "Lazy Expire - verify various HASH commands handling expired fields",
+        "Test HSCAN with mostly expired fields return empty result",
+        "Test RENAME hash with fields to be expired",
+    ]
+    for encoding in ["listpackex", "hashtable"]
+} | {"Test listpack converts to ht and active expiry works": "DEBUG"}
 HOST = "127.0.0.1"
 WANTED_SHARE = 0.97
 # The timeout in seconds for starting the server, and for each test.
@@ -139,6 +153,14 @@ def wait_until_listening(server: subprocess.Popen[bytes], port: int) -> None:
     sys.exit("the server has not started")
 
 
+def lift_field_tests(path: Path) -> None:
+    """Lets the tests of fields' lifetimes run against an external server, without those of Redis' files and replication."""
+    parts = path.read_text().split('\nstart_server {tags {"external:skip needs:debug"}} {')
+    text = "\nstart_server {} {".join(parts[:-1])
+    # Redis pauses its cleanup to test the lazy kind. Here the cleanup just goes on.
+    path.write_text(re.sub(r"r debug set-active-expire \d", "", text))
+
+
 def run_unit(source: Path, program: Path, unit: str) -> Results:
     """Runs one unit in a copy of the suite, against a new server."""
     with tempfile.TemporaryDirectory() as name, reserved_port() as port:
@@ -150,6 +172,8 @@ def run_unit(source: Path, program: Path, unit: str) -> Results:
         # The suite skips this unit for an external server, although only its second part needs a Redis of its own.
         sharded = directory / "tests/unit/pubsubshard.tcl"
         sharded.write_text(sharded.read_text().replace(" external:skip", "", 1))
+        if unit == FIELD_UNIT:
+            lift_field_tests(directory / f"tests/unit/{unit}.tcl")
         recorded = directory / "results"
         recorded.touch()
         command = ["tclsh", "tests/test_helper.tcl", "--host", HOST, "--port", str(port), *OPTIONS]

@@ -14,6 +14,8 @@
 
 pub(super) mod commands;
 mod execution;
+#[cfg(test)]
+mod field_tests;
 pub mod limits;
 mod local;
 pub(crate) mod observing;

@@ -8,7 +8,7 @@ use crate::redis::transaction::{EXEC_READS, EXEC_WRITES};
 use crate::redis::{Protocol, find, find_write, look_up, pack};
 
 /// Runs a command as if it came from a log entry. Returns the reply, with spaces in place of line ends.
-fn run(keyspace: &mut Keyspace, line: &str) -> String {
+pub(super) fn run(keyspace: &mut Keyspace, line: &str) -> String {
     let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let mut bytes = Vec::new();
     let mut reply = Reply::new(Protocol::Resp3, &mut bytes);
@@ -20,7 +20,7 @@ fn run(keyspace: &mut Keyspace, line: &str) -> String {
 }
 
 /// Encodes a transaction as a single `exec` command, which contains `commands` and the preceding `watch` requests.
-fn exec(commands: &[&str], watches: &[&str]) -> String {
+pub(super) fn exec(commands: &[&str], watches: &[&str]) -> String {
     let packed = |lines: &[&str]| {
         let mut bytes = Vec::new();
         for line in lines {
@@ -43,13 +43,13 @@ fn keyspace_after(lines: &[&str]) -> Keyspace {
     keyspace
 }
 
-fn check(keyspace: &Keyspace) {
+pub(super) fn check(keyspace: &Keyspace) {
     keyspace.replicated.databases.all().for_each(|(_, items)| items.check());
 }
 
 /// The encoded snapshot of a keyspace, in chunks of up to `max_bytes`. Data that is larger and cannot be split, such as
 /// a long string, gets a chunk of its own.
-fn snapshot_chunks(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
+pub(super) fn snapshot_chunks(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
     let frozen = keyspace.freeze();
     let (mut parts, mut next) = (Vec::new(), 0);
     while next < frozen.end_number() {
@@ -61,7 +61,7 @@ fn snapshot_chunks(keyspace: &Keyspace, max_bytes: usize) -> Vec<Vec<u8>> {
     parts
 }
 
-fn restore(parts: &[Vec<u8>]) -> Result<Keyspace, String> {
+pub(super) fn restore(parts: &[Vec<u8>]) -> Result<Keyspace, String> {
     let mut keyspace = Keyspace::new(0);
     parts.iter().try_for_each(|part| keyspace.load_chunk(part))?;
     Ok(keyspace)

@@ -14,6 +14,9 @@ use crate::redis::types::Hash;
 
 /// The latest Unix time that Redis accepts as a deadline, in milliseconds.
 const MAX_UNIX_MS: u64 = (1 << 46) - 1;
+/// How far rounding may keep the log's Unix time behind the wall clock. HTTL allows for it, or it would report 11 s for a
+/// field that a client has told to end 10 s after the present Unix time.
+const UNIX_LAG_MS: u64 = 2;
 
 // What the replies say about a field.
 const NO_FIELD: i64 = -2;
@@ -133,7 +136,7 @@ pub(in crate::redis::keyspace) fn ttl(
     let hash = items.collection_or_empty::<Hash>(args[1])?;
     let names = field_names(&args[2..], BAD_COUNT)?;
     let time = |deadline_ms: u64| match spec.name {
-        "httl" => deadline_ms.saturating_sub(now_ms).div_ceil(1000),
+        "httl" => deadline_ms.saturating_sub(now_ms).saturating_sub(UNIX_LAG_MS).div_ceil(1000).max(1),
         "hpttl" => deadline_ms.saturating_sub(now_ms),
         "hexpiretime" => items.clock.to_unix_ms(deadline_ms).div_ceil(1000),
         _ => items.clock.to_unix_ms(deadline_ms),

@@ -16,9 +16,9 @@ use crate::trie::{Position, Trie};
 const FREED_PER_STEP: usize = 128;
 /// The average expiry time is estimated from this many of the earliest times, and as many of the latest.
 const AVERAGE_SAMPLES: usize = 50_000;
-/// Towards the limit of a cleanup, a field counts as this many keys, because it is in three trees. This is part of the
+/// Towards the limit of a cleanup, a field counts as this many keys, because it is in three large trees. This is part of the
 /// log's meaning.
-const KEYS_PER_FIELD: usize = 4;
+const KEYS_PER_FIELD: usize = 16;
 
 /// A sorted set of `(time, key hash)`. Keys with the same time and hash share one entry.
 type Index = BTreeSet<(u64, u64)>;
