@@ -163,7 +163,7 @@ fn with_cluster<T>(program: &str, measure: impl FnOnce(SocketAddr) -> T) -> T {
             command.args(["--id", &id, "--listen", &listen, "--peers", &peers, "--data", &id]).current_dir(&directory),
         )
     });
-    measure(await_info(&addresses, &["raft_role:leader", "\nlog_version:5"]))
+    measure(await_info(&addresses, &["raft_role:leader", "\nlog_version:6"]))
 }
 
 fn main() {
