@@ -235,6 +235,11 @@ impl Member {
         self.core.version().number()
     }
 
+    /// Whether this member leads, and has proposed a switch to a later version that it has not applied yet.
+    pub(crate) fn is_switching(&self) -> bool {
+        self.core.is_leading() && self.core.version() < self.core.log_time.version()
+    }
+
     /// The highest format version in this member's log. The switch to it may not be committed yet.
     pub(crate) fn stored_log_version(&self) -> LogVersion {
         self.format.stored(&self.core)

@@ -11,6 +11,7 @@
 //! | [`database`] | the databases, and the encoding of a request's database |
 //! | [`transaction`] | the encoding of a transaction |
 //! | [`table`], `specs` | the description of a command, and the table of all commands |
+//! | `gate` | finds the requests that need a later version of the log |
 //! | [`marks`] | the encoding of the places and replies of forwarded requests in the log |
 //! | [`about`] | the replies to COMMAND and HELP |
 //! | [`statistics`] | the counts and durations of commands, and the slow log |
@@ -30,6 +31,7 @@ pub mod channels;
 pub mod database;
 mod decimal;
 pub mod errors;
+mod gate;
 pub mod glob;
 mod inline;
 pub mod keyspace;
@@ -60,5 +62,6 @@ pub use slot::slot;
 pub use table::{Command, Kind, Spec, find, find_write, look_up};
 pub(crate) use version::LogVersion;
 
-/// The Redis version that the commands follow. It is reported to clients, and some of them check it.
-pub const REDIS_VERSION: &str = "7.0.15";
+/// The Redis version that the commands follow. It is reported to clients, and some of them check it. A cluster that has
+/// not switched to log version 6 reports 7.0.15.
+pub const REDIS_VERSION: &str = LogVersion::LATEST.redis_version().0;

@@ -197,6 +197,8 @@ pub(crate) enum Tag {
     XinfoConsumers,
     Xpending,
     Xtrim,
+    /// ZRANK or ZREVRANK.
+    Zrank,
 }
 
 impl Tag {

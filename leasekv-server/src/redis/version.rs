@@ -48,6 +48,14 @@ impl LogVersion {
         self.0 + 1
     }
 
+    /// The version of Redis that is reported to clients and scripts, as a text and as Lua's `REDIS_VERSION_NUM`.
+    pub(crate) const fn redis_version(self) -> (&'static str, i64) {
+        match self.0 >= Self::REDIS_7_4.0 {
+            true => ("7.4.0", 0x07_0400),
+            false => ("7.0.15", 0x07_000F),
+        }
+    }
+
     /// Whether keys expire by a clock of the log's own, and not by the leader's wall clock. Entries and snapshots then
     /// also state their version and the Unix time.
     pub(crate) fn has_own_clock(self) -> bool {
@@ -112,6 +120,17 @@ impl LogVersion {
     /// Whether a scan returns a collection at once if Redis would encode it compactly, and not if it has few members.
     pub(crate) fn has_scans_by_encoding(self) -> bool {
         self >= Self::OUTCOMES
+    }
+
+    /// Whether `XREADGROUP`, `XCLAIM` and `XAUTOCLAIM` create their consumer and reset its idle time even if they find
+    /// nothing.
+    pub(crate) fn has_polling_consumers(self) -> bool {
+        self >= Self::REDIS_7_4
+    }
+
+    /// Whether there are `ZRANK … WITHSCORE`, `HSCAN … NOVALUES` and `XREAD … +`, and scripts may call blocking commands.
+    pub(crate) fn has_options_of_7_4(self) -> bool {
+        self >= Self::REDIS_7_4
     }
 
     /// Whether consumer groups leave out of their lag the entries that were trimmed before they were read.

@@ -5,6 +5,7 @@ use std::io::{Read, Write as _};
 use std::net::TcpStream;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use leasekv_server::redis::keyspace::clock::OUTCOME_VERSION;
 use leasekv_server::redis::transaction::EXEC_WRITES;
 use leasekv_server::redis::{Command, Keyspace, Kind, Protocol, Reply, answer_command, look_up, pack};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -209,6 +210,15 @@ impl Both {
         }
         answer
     }
+}
+
+/// An empty keyspace of the last log version that reports Redis 7.0.
+pub(crate) fn before_7_4(seed: u64) -> Keyspace {
+    let mut keyspace = Keyspace::new(seed);
+    let mut clock = keyspace.clock();
+    clock.upgrade_to(OUTCOME_VERSION);
+    keyspace.set_clock(clock);
+    keyspace
 }
 
 pub(crate) fn format_commands(commands: &[Vec<Vec<u8>>]) -> String {

@@ -52,7 +52,9 @@ pub(crate) fn compare_commands(redis: &Redis, sequences: u64, random_commands: i
     let end = parse_commands(&["publish __key end"]).remove(0);
     for seed in 0..sequences {
         let (commands, setting) = (random_commands(seed), SETTINGS[(seed / 11) as usize % SETTINGS.len()]);
-        let mut keyspace = Keyspace::latest(seed);
+        // From log version 6 on, empty polls create their consumers. `options` compares those events with Redis 7.4.
+        let has_groups = commands.iter().flatten().any(|word| word == b"xgroup");
+        let mut keyspace = if has_groups { answers::before_7_4(seed) } else { Keyspace::latest(seed) };
         keyspace.set_time(now_ms());
         keyspace.channels().by_pattern.insert(PATTERN.into(), BTreeSet::from([1]));
         let set = [SET_EVENTS.name.as_bytes(), setting.as_bytes()];

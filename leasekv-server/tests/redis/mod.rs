@@ -23,6 +23,7 @@ mod answers;
 mod connections;
 mod events;
 mod field_lifetimes;
+mod options;
 mod parsing;
 pub(crate) mod releases;
 mod requests;
@@ -51,6 +52,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         against_redis("types_are_the_same_in_resp2", || types::compare(Protocol::Resp2)),
         against_redis("types_are_the_same_in_resp3", || types::compare(Protocol::Resp3)),
         against_redis("types_are_described_alike", types::compare_command_info),
+        redis_7_4.trial("newer_options_are_the_same_in_resp2", || options::compare(Protocol::Resp2)),
+        redis_7_4.trial("newer_options_are_the_same_in_resp3", || options::compare(Protocol::Resp3)),
         against_redis("keyspace_notifications_are_the_same", events::compare),
         redis_7_4.trial("field_lifetimes_are_those_of_redis_7_4", || field_lifetimes::compare(Release::REDIS_7_4)),
         redis_8.trial("field_lifetimes_are_those_of_redis_8", || field_lifetimes::compare(Release::REDIS_8)),

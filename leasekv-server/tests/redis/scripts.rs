@@ -387,6 +387,10 @@ impl Runner for Unlimited<'_> {
     fn allowance(&mut self, _: usize) -> Option<usize> {
         Some(usize::MAX)
     }
+
+    fn log_version(&self) -> u32 {
+        self.0.clock().version()
+    }
 }
 
 /// Returns our reply to the `EVAL` in `words`.
@@ -405,7 +409,8 @@ fn eval(keyspace: &mut Keyspace, protocol: Protocol, words: &[&str]) -> Vec<u8> 
 pub(crate) fn compare_handwritten() {
     let redis = Redis::start();
     let mut both = Both::new(&redis, Protocol::Resp2);
-    let mut keyspace = Keyspace::latest(0);
+    // Later, scripts may call blocking commands.
+    let mut keyspace = super::answers::before_7_4(0);
     let packing = packing_scripts();
     let mut differences = Vec::new();
     for text in HANDWRITTEN.iter().copied().chain(packing.iter().map(String::as_str)) {

@@ -103,6 +103,8 @@ pub(crate) fn command(templates: &str, rng: &mut Xoshiro256PlusPlus) -> Vec<Vec<
         // Now and then, test error handling and case: drop the last argument, add one, or capitalize the name. SPOP
         // keeps its arguments: without a count it pops a random member, so the replies could differ.
         0 if command[0] != b"spop" => drop(command.pop()),
+        // Redis 7.4 has an option in this place.
+        1 if command[0].ends_with(b"rank") && command.len() == 3 => {}
         1 => command.push(b"x".to_vec()),
         2 => command[0].make_ascii_uppercase(),
         _ => {}
@@ -256,6 +258,8 @@ pub(crate) fn compare(protocol: Protocol) {
 pub(crate) fn compare_command_info() {
     let redis = Redis::start();
     let skipped = ["memory", "object", "xgroup", "xinfo", "bitfield", "pfcount", "sort", "sort_ro", "xadd", "delifeq"];
+    // `options` compares these with Redis 7.4.
+    let skipped = [&skipped[..], &["zrank", "zrevrank"]].concat();
     let typed = table::all().iter().filter(|it| it.needs_types_version() && !skipped.contains(&it.name));
     let typed = typed.filter(|it| it.since <= "7.0.0");
     let commands: Vec<_> = typed.flat_map(|it| parse_commands(&[&format!("command info {}", it.name)])).collect();

@@ -57,6 +57,7 @@ mod skipping;
 mod slow_disks;
 mod standalone;
 mod starting;
+mod switching;
 mod tls;
 mod together;
 mod transactions;

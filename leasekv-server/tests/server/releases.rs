@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::addresses::free_addresses;
 use crate::client::{Client, Value};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, STANDALONE};
 use crate::dumping::{PROGRAM, run_with_input};
 use crate::operator::{member_command, run_with_status};
 
@@ -42,6 +42,13 @@ impl Cluster {
     /// held, too.
     pub(crate) fn held_at_version_4() -> Cluster {
         let cluster = Cluster::from_archive("e7062f87/directories.tar.xz", &["9"], &["--hold-version"]);
+        cluster.submit_with_retries(&["SET", "first", "kept"]);
+        cluster
+    }
+
+    /// The same for 3568a1e6. The server and one more have a standalone port.
+    pub(crate) fn held_at_version_5() -> Cluster {
+        let cluster = Cluster::from_archive("3568a1e6/directories.tar.xz", &["9"], &["--hold-version", STANDALONE]);
         cluster.submit_with_retries(&["SET", "first", "kept"]);
         cluster
     }

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::client::{Client, Value, request};
-use crate::cluster::{Addresses, Cluster, wait_until};
+use crate::cluster::{Addresses, Cluster, STANDALONE, wait_until};
 use crate::dumping::{PROGRAM, command, dump, run_with_input};
 use crate::operator::run_with_status;
 
@@ -19,7 +19,9 @@ const THIRD_RELEASE: &str = "3568a1e6";
 const FOURTH_RELEASE: &str = "f858be60";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
-const FORMAT_UPGRADED: &str = "the log's contents have version 5";
+const FORMAT_UPGRADED: &str = "the log's contents have version 6";
+/// The same message of the third and the fourth release.
+const HAS_VERSION_5: &str = "the log's contents have version 5";
 
 /// Returns the path of a release's server binary: the one in a variable such as `LEASEKV_RELEASE_e7062f87`, or else one
 /// that is built from the Git history.
@@ -69,7 +71,8 @@ fn select_binary(cluster: &mut Cluster, release: Option<&str>) {
 
 /// Creates a cluster of three members that run an earlier release, starting from empty directories.
 fn old_cluster(release: &str) -> Cluster {
-    let mut cluster = Cluster::launch(3, &[], None);
+    let has_standalone_port = [THIRD_RELEASE, FOURTH_RELEASE].contains(&release);
+    let mut cluster = Cluster::launch(3, if has_standalone_port { &[STANDALONE] } else { &[] }, None);
     for position in 0..3 {
         cluster.kill(position);
         fs::remove_dir_all(cluster.data_dir(position)).expect("a directory");
@@ -154,7 +157,7 @@ fn members_are_upgraded_one_by_one_and_back_until_the_last_one_is_new() {
     assert_eq!(cluster.await_exit(0).code(), Some(2));
     let log = cluster.log(0);
     let last = log.lines().last().unwrap_or_default();
-    assert!(last.contains("format 6"), "{last}");
+    assert!(last.contains("format 7"), "{last}");
 }
 
 /// Appends a number to a list, and counts it in a hash.
@@ -215,18 +218,32 @@ fn update_with_a_rollback(cluster: &mut Cluster) {
     (0..3).for_each(|position| restart_on_binary(cluster, position, None));
 }
 
-/// Updates all members, goes back to the `earlier` release, and updates them again. In each mix of releases, each
-/// member leads once, and all have the same keys.
-fn update_in_the_same_format(cluster: &mut Cluster, earlier: &str) {
-    for release in [None, Some(earlier), None] {
-        for position in 0..3 {
-            restart_on_binary(cluster, position, release);
-            for id in 1..=3 {
-                cluster.run_member(&format!("transfer {id}"));
-            }
-            cluster.run_member("verify");
+/// Updates all members while one of them holds version 5, goes back to the `earlier` release, and updates them for good.
+/// In each mix of releases, each member leads once, the updated ones refuse newer commands, and all have the same keys.
+fn update_from_version_5(cluster: &mut Cluster, earlier: &str) {
+    let mut is_updated = [false; 3];
+    let steps = [(None, true), (Some(earlier), false), (None, false)];
+    for (release, holds, position) in steps.into_iter().flat_map(|(it, holds)| (0..3).map(move |at| (it, holds, at))) {
+        cluster.set_options(if holds && position == 2 { &["--hold-version"] } else { &[] });
+        restart_on_binary(cluster, position, release);
+        is_updated[position] = release.is_none();
+        let switches = !holds && is_updated == [true; 3];
+        for id in (1..=3).filter(|_| !switches) {
+            cluster.run_member(&format!("transfer {id}"));
+            (0..3).filter(|at| is_updated[*at]).for_each(|at| cluster.assert_has_not_switched(at));
         }
+        cluster.run_member("verify");
     }
+    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    (0..3).for_each(|position| cluster.assert_has_switched(position));
+
+    assert!(cluster.terminate(0).success());
+    select_binary(cluster, Some(earlier));
+    cluster.spawn(0, &[]);
+    assert_eq!(cluster.await_exit(0).code(), Some(2));
+    assert!(cluster.log(0).lines().last().is_some_and(|last| last.contains("format 7")), "{}", cluster.log(0));
+    select_binary(cluster, None);
+    cluster.restart(0);
 }
 
 #[test]
@@ -241,23 +258,23 @@ fn an_update_from_the_second_release_loses_nothing() {
 #[ignore = "builds the third release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn an_update_from_the_third_release_loses_nothing() {
     let cluster = old_cluster(THIRD_RELEASE);
-    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
-    update_under_scripts_and_transactions(cluster, |it| update_in_the_same_format(it, THIRD_RELEASE));
+    (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_5));
+    update_under_scripts_and_transactions(cluster, |it| update_from_version_5(it, THIRD_RELEASE));
 }
 
 #[test]
 #[ignore = "builds the fourth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn an_update_from_the_fourth_release_loses_nothing() {
     let cluster = old_cluster(FOURTH_RELEASE);
-    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
-    update_under_scripts_and_transactions(cluster, |it| update_in_the_same_format(it, FOURTH_RELEASE));
+    (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_5));
+    update_under_scripts_and_transactions(cluster, |it| update_from_version_5(it, FOURTH_RELEASE));
 }
 
 #[test]
 #[ignore = "builds the third release, which takes minutes: cargo test --test server upgrading -- --ignored"]
 fn the_tools_of_the_third_release_work_with_these_servers_and_the_reverse() {
     let (old, mut cluster) = (program_of(THIRD_RELEASE), old_cluster(THIRD_RELEASE));
-    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_5));
     let mut client = cluster.leader_client();
     for words in ["SET a 1", "SCRIPT LOAD return(1)", "CONFIG SET notify-keyspace-events Ex", "SELECT 2", "HSET h a b"]
     {
@@ -274,6 +291,8 @@ fn the_tools_of_the_third_release_work_with_these_servers_and_the_reverse() {
 
     (0..3).for_each(|position| cluster.kill(position));
     select_binary(&mut cluster, None);
+    // The old `--dump` reads the directory.
+    cluster.set_options(&["--hold-version"]);
     (0..3).for_each(|position| cluster.restart(position));
     cluster.submit_with_retries(&["GET", "a"]);
     assert!(dump(&old, &own).0 == released);
@@ -284,7 +303,7 @@ fn the_tools_of_the_third_release_work_with_these_servers_and_the_reverse() {
     cluster.submit_with_retries(&["FLUSHALL"]);
     assert!(run_with_input(&old, &format!("import - {at}"), &released, 0).contains("restored 2 keys"));
     let target = old_cluster(THIRD_RELEASE);
-    (0..3).for_each(|position| target.await_log(position, FORMAT_UPGRADED));
+    (0..3).for_each(|position| target.await_log(position, HAS_VERSION_5));
     run_with_input(PROGRAM, &format!("import - --at {}", target.running_addresses()), &backup, 0);
     let script = cluster.leader_client().submit(&["SCRIPT", "LOAD", "return(1)"]).text();
     assert_eq!(target.submit_with_retries(&["EVALSHA", &script, "0"]), Value::Integer(1));

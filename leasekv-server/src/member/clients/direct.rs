@@ -27,6 +27,8 @@ use super::request::{ConnectionId, Packed, Submitted, packed};
 use super::unconfirmed::Unconfirmed;
 use crate::member::log::{Batch, Core, Progress, is_confirmed};
 use crate::member::options::Options;
+use crate::redis::database::split_prefix;
+use crate::redis::transaction::commands;
 use crate::redis::{Command, Error, LogVersion, find};
 use leasekv::consensus::{LogId, Time};
 
@@ -185,10 +187,16 @@ impl Requests {
             let mut request = *request;
             match is_too_new(&request, &args) {
                 true => {
-                    // A transaction that is too new for the log format never runs, so leave out its commands.
-                    let args = match request.spec.command {
-                        Command::Exec => &args[..1],
-                        _ => &args,
+                    // A transaction that is too new for the log format never runs. Keep only the command for its error.
+                    let args = split_prefix(&args).1;
+                    let newer = match request.spec.command {
+                        Command::Exec => commands(args).find(|(spec, args)| spec.check_version(args, version).is_err()),
+                        _ => None,
+                    };
+                    let args = match (&newer, request.spec.command) {
+                        (Some((_, args)), _) => split_prefix(args).1,
+                        (None, Command::Exec) => &args[..1],
+                        (None, _) => args,
                     };
                     request.spec = find(once[0]).expect("the request begins with a known command");
                     group.add(request, &[&once, args].concat());

@@ -14,13 +14,13 @@ use crate::redis::script::sha1;
 use crate::redis::transaction::{EXEC_WRITES, SCRIPT_READ};
 use crate::redis::{Keyspace, Protocol, Reply, RequestLimits, Stopwatch, find, find_write, look_up, pack};
 
-type Words = Vec<Vec<u8>>;
+pub(super) type Words = Vec<Vec<u8>>;
 
-fn words(line: &str) -> Words {
+pub(super) fn words(line: &str) -> Words {
     line.split(' ').map(|word| word.into()).collect()
 }
 
-fn eval(script: &str) -> Words {
+pub(super) fn eval(script: &str) -> Words {
     vec!["eval".into(), script.into(), "0".into()]
 }
 
@@ -32,7 +32,7 @@ fn packed(commands: &[Words]) -> Vec<u8> {
     bytes
 }
 
-fn exec(commands: &[Words], watches: &[Words]) -> Words {
+pub(super) fn exec(commands: &[Words], watches: &[Words]) -> Words {
     vec!["exec".into(), packed(commands), packed(watches)]
 }
 
@@ -53,15 +53,15 @@ fn limited(max_memory: Option<usize>) -> Keyspace {
     keyspace
 }
 
-struct Tried {
-    replies: Vec<String>,
+pub(super) struct Tried {
+    pub(super) replies: Vec<String>,
     /// The snapshot at the end of the trial.
     state: Vec<u8>,
-    entries: Vec<Batch>,
+    pub(super) entries: Vec<Batch>,
 }
 
 /// Tries requests 10 ms after the last entry.
-fn try_out(keyspace: &mut Keyspace, requests: &[Words], part_bytes: usize) -> Tried {
+pub(super) fn try_out(keyspace: &mut Keyspace, requests: &[Words], part_bytes: usize) -> Tried {
     let first = Batch { at_ms: keyspace.time_ms() + 10, requests: [].into() };
     let mut clock = keyspace.clock();
     first.update_clock(&mut clock);
@@ -91,7 +91,7 @@ fn commit(keyspace: &mut Keyspace, requests: &[Words]) -> Vec<String> {
     tried.replies
 }
 
-fn one(keyspace: &mut Keyspace, request: Words) -> String {
+pub(super) fn one(keyspace: &mut Keyspace, request: Words) -> String {
     commit(keyspace, &[request]).remove(0)
 }
 

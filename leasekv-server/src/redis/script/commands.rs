@@ -15,8 +15,6 @@ use crate::redis::keyspace::streams::reading::XreadArgs;
 use crate::redis::reply::{Protocol, Reply};
 use crate::redis::table::{Command, Kind, Spec, Tag, find, look_up};
 
-/// The Redis version that is reported to scripts, as a string and as a number.
-const VERSION: (&str, i64) = ("7.0.15", 0x07_000F);
 /// `redis.log` cuts longer messages, as Redis does.
 const MAX_LOGGED_BYTES: usize = 1024;
 
@@ -51,7 +49,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     }),
 ];
 
-/// Adds constants such as `redis.LOG_DEBUG` to the Lua table `to`.
+/// Adds constants such as `redis.LOG_DEBUG` to the Lua table `to`, as a frozen script sees them.
 pub(super) fn add_constants(to: &Table) -> Result<()> {
     let numbers = [
         ("LOG_DEBUG", 0),
@@ -63,12 +61,18 @@ pub(super) fn add_constants(to: &Table) -> Result<()> {
         ("REPL_SLAVE", 2),
         ("REPL_REPLICA", 2),
         ("REPL_ALL", 3),
-        ("REDIS_VERSION_NUM", VERSION.1),
     ];
     for (name, number) in numbers {
         to.raw_set(name, number)?;
     }
-    to.raw_set("REDIS_VERSION", VERSION.0)
+    set_version(to, LogVersion::FIRST)
+}
+
+/// Sets the constants that tell the version of Redis.
+pub(super) fn set_version(to: &Table, version: LogVersion) -> Result<()> {
+    let (text, number) = version.redis_version();
+    to.raw_set("REDIS_VERSION_NUM", number)?;
+    to.raw_set("REDIS_VERSION", text)
 }
 
 fn raise<T>(text: &str) -> Result<T> {
@@ -178,8 +182,9 @@ fn exists_for(host: &Host, spec: &Spec) -> bool {
 
 /// Looks up the command that a script calls. Fails if the call is invalid, or not allowed for this script.
 fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::result::Result<&'static Spec, &'static str> {
-    let found = find_for(host, args[0]);
-    let spec = found.and_then(|_| look_up(args).ok()).filter(|spec| exists_for(host, spec));
+    let (found, version) = (find_for(host, args[0]), LogVersion::new(host.version()));
+    let spec = found.and_then(|_| look_up(args).ok());
+    let spec = spec.filter(|spec| exists_for(host, spec) && !spec.has_too_many_words(args, version));
     let spec = spec.ok_or_else(|| {
         let has_subcommand = args.len() > 1 && found.is_some_and(|it| it.arity == -2);
         match found {
@@ -195,6 +200,8 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
             Command::Select | Command::Info | Command::Help | Command::Slowlog => !host.is_frozen(),
             _ => false,
         },
+        // As in a transaction, it does not wait.
+        _ if spec.may_block() && version.has_options_of_7_4() => true,
         Kind::Read | Kind::Write => spec.command != Command::Once && !spec.properties.is_barred_from_scripts,
     };
     match is_allowed {
@@ -206,9 +213,11 @@ fn allowed_command(args: &[&[u8]], is_readonly: bool, host: &Host) -> std::resul
     }
 }
 
-/// Whether a command is XREAD or XREADGROUP with the option BLOCK.
-fn has_block_option(spec: &Spec, words: &[&[u8]]) -> bool {
-    spec.may_block() && XreadArgs::parse(words).is_ok_and(|reading| reading.timeout.is_some())
+/// Whether a command is XREAD or XREADGROUP with the option BLOCK, in a version that refuses that.
+fn has_forbidden_block(spec: &Spec, words: &[&[u8]], host: &Host) -> bool {
+    spec.may_block()
+        && !LogVersion::new(host.version()).has_options_of_7_4()
+        && XreadArgs::parse(words).is_ok_and(|reading| reading.timeout.is_some())
 }
 
 /// Converts the Lua arguments of `redis.call` to strings.
@@ -261,7 +270,7 @@ impl Rules {
     pub(super) fn admit(self, words: &[&[u8]], host: &Host, reply: &mut Reply<'_>) -> Option<&'static Spec> {
         match allowed_command(words, self.is_readonly, host) {
             Err(problem) => reply.error(&Error::constant(problem)),
-            Ok(spec) if has_block_option(spec, words) => {
+            Ok(spec) if has_forbidden_block(spec, words, host) => {
                 let problem = b" command is not allowed with BLOCK option from scripts";
                 reply.error(&Error::new([b"ERR ", words[0], problem].concat()));
             }

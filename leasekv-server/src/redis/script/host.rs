@@ -9,6 +9,7 @@ use super::arguments::Arguments;
 use super::error::ScriptError;
 use super::json;
 use super::numbers::Random;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::reply::Protocol;
 
 /// The maximum number of return values of a library function such as `string.byte`. Lua has such a limit too.
@@ -33,6 +34,8 @@ pub(super) struct Host {
     /// The log format version whose results the script must have. `None` for a script that runs once, which behaves
     /// as in Redis.
     pub(super) frozen_version: Option<u32>,
+    /// For a script that runs once: the version of the cluster's log.
+    pub(super) log_version: Cell<u32>,
     pub(super) budget: Rc<dyn Account>,
     pub(super) random: Random,
     /// The RESP version in which the script gets replies from `redis.call`.
@@ -46,6 +49,7 @@ impl Host {
     pub(super) fn new(frozen_version: Option<u32>, budget: Rc<dyn Account>) -> Host {
         Host {
             frozen_version,
+            log_version: Cell::new(OUTCOME_VERSION),
             budget,
             random: Random::default(),
             protocol: Cell::default(),
@@ -60,7 +64,7 @@ impl Host {
 
     /// The log format version whose features the script has.
     pub(super) fn version(&self) -> u32 {
-        self.frozen_version.unwrap_or(u32::MAX)
+        self.frozen_version.unwrap_or(self.log_version.get())
     }
 }
 

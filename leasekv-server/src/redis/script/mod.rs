@@ -36,6 +36,7 @@ mod replies;
 mod structs;
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
@@ -43,6 +44,7 @@ use super::errors::Error;
 use super::number::integer;
 use super::reply::Reply;
 use super::table::Spec;
+use super::version::LogVersion;
 use commands::Rules;
 pub use frozen::{RunCommand, budget, eval};
 pub(super) use functions::{Declaration, Library};
@@ -65,6 +67,16 @@ pub trait Runner {
 
     /// Returns the most memory that the script may use, or `None` if it must stop now. It uses `script_bytes` now.
     fn allowance(&mut self, script_bytes: usize) -> Option<usize>;
+
+    /// The version of the cluster's log. It decides which version of Redis the script sees.
+    fn log_version(&self) -> u32 {
+        LogVersion::LATEST.number()
+    }
+
+    /// Reads the monotonic clock behind `os.clock`.
+    fn stopwatch(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Why a script has no result.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::client::Client;
+use super::commands::versions::{self, Verdict};
 use super::commands::{channels, databases, monitor, standalone, submitting, transactions};
 use super::connections::Connection;
 use super::places;
@@ -58,6 +59,8 @@ pub(super) enum Hold {
     Memory { reply_bytes: usize },
     /// The databases of a new cluster.
     Databases,
+    /// That this leader applies its switch to a later log version.
+    Switch,
     /// That this member applies all that is committed by now.
     CatchUp,
     /// The replies to the client's earlier requests.
@@ -127,6 +130,12 @@ pub(super) fn decide(
     let spec = match &request.spec {
         Ok(spec) => *spec,
         Err(error) => return Decision::Refuse(Refusal::Invalid(error.clone())),
+    };
+    let spec = match versions::check(client, spec, request.args, request.has_caught_up, shared, now) {
+        Verdict::Run(spec) => spec,
+        Verdict::AwaitSwitch => return Decision::Hold(Hold::Switch),
+        Verdict::CatchUp => return Decision::Hold(Hold::CatchUp),
+        Verdict::Refuse(error) => return Decision::Refuse(Refusal::Invalid(error)),
     };
     if client.is_monitor && spec.kind != Kind::Connection {
         return Decision::Refuse(Refusal::Invalid(monitor::NO_KEYS));
@@ -201,6 +210,8 @@ enum Awaited {
     CatchingUp,
     /// The databases of a new cluster.
     Databases,
+    /// The switch to a later log version.
+    Switch,
     /// Memory for replies, which other clients or this one must read first.
     Memory,
     /// Room for more unanswered requests: of this client, or in the member.
@@ -228,6 +239,8 @@ fn awaited(client: &Client, load: Load, shared: &Shared, now: Time) -> Option<Aw
         Some(Awaited::CatchingUp)
     } else if client.awaits_databases_until.is_some_and(|until| now < until) && databases::are_awaited(shared) {
         Some(Awaited::Databases)
+    } else if client.awaits_switch && shared.member().is_switching() {
+        Some(Awaited::Switch)
     } else if load.is_full(shared) && load.own_bytes + client.wanted_bytes >= share() {
         Some(Awaited::Memory)
     } else if client.waiting() >= MAX_WAITING.get()

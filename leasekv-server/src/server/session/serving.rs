@@ -74,7 +74,6 @@ pub fn serve(connection: &mut Connection, bytes: &[u8], shared: &mut Shared, now
         let replaced = source.as_ref().map(|text| scripts::with_source(sent, text));
         let args = replaced.as_deref().unwrap_or(sent);
         let spec = redis::look_up(args).and_then(|spec| standalone::check(caller.client, spec, args));
-        let spec = spec.map(|spec| scripts::without_libraries(spec, shared));
         let request = Request { sent, args, spec, has_caught_up };
         if !caller.client.is_counted && admission == Admission::Run && !places::is_for_operators(sent) {
             caller.client.is_counted = places::count_as_client(caller.connection_id, shared);
@@ -137,6 +136,7 @@ fn hold(caller: &mut Caller<'_>, request: &Request<'_>, reason: Hold, shared: &m
     match reason {
         Hold::Memory { reply_bytes } => caller.client.wanted_bytes = reply_bytes,
         Hold::Databases => caller.client.awaits_databases_until = Some(now + DATABASES_TIMEOUT),
+        Hold::Switch => caller.client.awaits_switch = true,
         Hold::CatchUp => {
             submitting::catch_up(caller, shared, now);
             caller.client.must_drain = true;

@@ -1,5 +1,6 @@
 //! The commands that work on a whole database, such as KEYS, SCAN, DBSIZE and FLUSHDB.
 
+use super::arguments::next_value;
 use crate::redis::errors::Error;
 use crate::redis::glob::try_match;
 use crate::redis::keyspace::limits::{Outcome, Work, write_each};
@@ -57,7 +58,7 @@ fn write_keys(keys: Vec<&[u8]>, reply: &mut Reply) -> Outcome {
 /// never misses a key that exists throughout, even if other keys come and go or the client switches to another member.
 pub(crate) fn scan(items: &Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let cursor = parse_cursor(args[1])?;
-    let scan = Scan::parse(&args[2..], true)?;
+    let scan = Scan::parse(&args[2..], Some(Extra::Type))?;
     let (found, next) = scan.next_page(items.iter_from_cursor(cursor));
     let wanted = found.into_iter().filter(|item| {
         items.is_alive(item)
@@ -73,24 +74,30 @@ pub(super) fn parse_cursor(arg: &[u8]) -> Result<u64, Error> {
     str::from_utf8(arg).ok().and_then(|cursor| cursor.parse().ok()).ok_or(Error::constant("ERR invalid cursor"))
 }
 
+/// An option that only one of the scans has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extra {
+    Type,
+    NoValues,
+}
+
 /// The options of SCAN, HSCAN, SSCAN and ZSCAN.
 pub(super) struct Scan<'a> {
     count: i64,
     pub(super) pattern: Option<&'a [u8]>,
     kind: Option<&'a [u8]>,
+    pub(super) wants_values: bool,
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn parse(options: &[&'a [u8]], has_types: bool) -> Result<Scan<'a>, Error> {
-        let mut scan = Scan { count: DEFAULT_SCANNED, pattern: None, kind: None };
-        for option in options.chunks(2) {
-            let &[name, value] = option else {
-                return Err(Error::SYNTAX);
-            };
-            match name.to_ascii_lowercase().as_slice() {
-                b"count" => scan.count = integer(value).ok_or(Error::NOT_INTEGER)?,
-                b"match" => scan.pattern = Some(value),
-                b"type" if has_types => scan.kind = Some(value),
+    pub(super) fn parse(mut options: &[&'a [u8]], extra: Option<Extra>) -> Result<Scan<'a>, Error> {
+        let mut scan = Scan { count: DEFAULT_SCANNED, pattern: None, kind: None, wants_values: true };
+        while let Some(name) = options.split_off_first() {
+            match (name.to_ascii_lowercase().as_slice(), extra) {
+                (b"count", _) => scan.count = integer(next_value(&mut options)?).ok_or(Error::NOT_INTEGER)?,
+                (b"match", _) => scan.pattern = Some(next_value(&mut options)?),
+                (b"type", Some(Extra::Type)) => scan.kind = Some(next_value(&mut options)?),
+                (b"novalues", Some(Extra::NoValues)) => scan.wants_values = false,
                 _ => return Err(Error::SYNTAX),
             }
             if scan.count < 1 {

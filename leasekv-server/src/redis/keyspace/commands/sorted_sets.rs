@@ -110,11 +110,23 @@ pub(crate) fn zrem(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outc
 
 /// ZRANK and ZREVRANK.
 pub(crate) fn zrank(items: &Items, args: &[&[u8]], reply: &mut Reply, order: Order) -> Outcome {
+    let with_score = match args[3..] {
+        [] => false,
+        [option] if is(option, "withscore") => true,
+        [_] => return Err(Error::SYNTAX),
+        _ => return Err(Error::wrong_arity(if order == Order::Ascending { "zrank" } else { "zrevrank" })),
+    };
     let set = items.collection_or_empty::<SortedSet>(args[1])?;
-    match set.rank(args[2]) {
-        Some(rank) if order == Order::Ascending => reply.count(rank),
-        Some(rank) => reply.count(set.len() - 1 - rank),
-        None => reply.null(),
+    let rank = set.rank(args[2]).map(|rank| if order == Order::Ascending { rank } else { set.len() - 1 - rank });
+    match (rank, with_score.then(|| set.score(args[2]))) {
+        (Some(rank), Some(Some(score))) => {
+            reply.array(2);
+            reply.count(rank);
+            SortedSet::write(&score, false, reply);
+        }
+        (Some(rank), _) => reply.count(rank),
+        (None, Some(_)) => reply.null_array(),
+        (None, None) => reply.null(),
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::arguments::{is, require, signed};
-use super::scans::{Scan, matching, parse_cursor};
+use super::scans::{Extra, Scan, matching, parse_cursor};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::limits::{Outcome, write_each};
 use crate::redis::keyspace::storage::items::Items;
@@ -98,7 +98,8 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     let cursor = parse_cursor(args[2])?;
     let all = items.collection_or_empty::<T>(args[1])?;
     let slots = all.table().slots();
-    let scan = Scan::parse(if slots.is_empty() { &[] } else { &args[3..] }, false)?;
+    let extra = (is(args[0], "hscan") && items.clock.log_version().has_options_of_7_4()).then_some(Extra::NoValues);
+    let scan = Scan::parse(if slots.is_empty() { &[] } else { &args[3..] }, extra)?;
     // Scripts in earlier entries may have stored what they found. A collection that becomes compact during a scan does
     // not start over.
     let is_one_page = match items.clock.log_version().has_scans_by_encoding() {
@@ -119,10 +120,12 @@ pub(crate) fn scan<T: TableBacked>(items: &Items, args: &[&[u8]], reply: &mut Re
     let found = matching(scan.pattern, found, |slot| &slot.name, reply)?;
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());
-    reply.array(found.len() * (1 + usize::from(T::WITH_VALUES.is_some())));
+    reply.array(found.len() * (1 + usize::from(T::WITH_VALUES.is_some() && scan.wants_values)));
     write_each(found, reply, |slot, reply| {
         reply.bulk(&slot.name);
-        T::write(&slot.value, true, reply);
+        if scan.wants_values {
+            T::write(&slot.value, true, reply);
+        }
     })
 }
 

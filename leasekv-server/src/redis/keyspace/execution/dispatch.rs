@@ -242,6 +242,7 @@ impl Keyspace {
         let items = self.replicated.databases.get(database);
         let outcome = |reply: &mut Reply| {
             spec.check_arity(args)?;
+            spec.check_version(args, self.clock().log_version())?;
             let spec = if spec.command == Command::Container { look_up(args)? } else { spec };
             let missed = items.activity.missed.get();
             if let Handler::Read(run) = spec.handler {

@@ -2,7 +2,9 @@
 
 use std::fmt::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::redis::answer_command;
 use crate::redis::database::{self, with_prefix};
 use crate::redis::errors::Error;
 use crate::redis::keyspace::Keyspace;
@@ -11,7 +13,6 @@ use crate::redis::reply::Reply;
 use crate::redis::request_limits::{Guard, Limit};
 use crate::redis::script::{self, Failure, Library, Runner, Script};
 use crate::redis::table::{Command, Spec, Tag, look_up};
-use crate::redis::{REDIS_VERSION, answer_command};
 
 /// The error for an `EVALSHA` with an unknown SHA-1. The client then sends the script's source.
 pub(super) const NO_SCRIPT: Error = Error::constant("NOSCRIPT No matching script. Please use EVAL.");
@@ -101,6 +102,14 @@ impl Runner for Run<'_> {
         let guard = self.guard.as_ref()?;
         guard.check_time().ok()?;
         Some((guard.limits().working_bytes()).saturating_sub(self.host.held_bytes()))
+    }
+
+    fn log_version(&self) -> u32 {
+        self.host.keyspace().clock().version()
+    }
+
+    fn stopwatch(&self) -> Duration {
+        self.host.keyspace().local.limits.stopwatch.read()
     }
 }
 
@@ -254,7 +263,7 @@ impl Keyspace {
             self.local.limits.max_memory.unwrap_or(0)
         );
         let sections = [
-            ("Server", format!("redis_version:{REDIS_VERSION}\r\n")),
+            ("Server", format!("redis_version:{}\r\n", self.clock().log_version().redis_version().0)),
             ("Memory", memory),
             ("Persistence", "loading:0\r\naof_enabled:1\r\n".to_owned()),
             ("Keyspace", keys.collect()),

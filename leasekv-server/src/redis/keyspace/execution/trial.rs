@@ -255,6 +255,12 @@ impl Trial<'_> {
     /// Runs a request, or a command in a transaction or a script.
     fn run(&mut self, spec: &Spec, prefixed: &[&[u8]], reply: &mut Reply) {
         let (database, args) = split_prefix(prefixed);
+        // A transaction must first end its watches.
+        if spec.command != Command::Exec
+            && let Err(error) = spec.check_version(args, self.keyspace.clock().log_version())
+        {
+            return reply.error(&error);
+        }
         let outcome = |reply: &mut Reply| match spec.command {
             Command::Eval | Command::Evalsha => self.eval(database, spec, args, reply),
             Command::Once => self.once(database, args, reply),
@@ -344,6 +350,7 @@ impl Trial<'_> {
             reply.null_array();
             return Ok(());
         }
+        spec.check_version(args, self.keyspace.clock().log_version())?;
         let statistics = self.keyspace.local.statistics.clone();
         transactions::run(args, &statistics, reply, |spec, args, reply| self.run(spec, args, reply))
     }

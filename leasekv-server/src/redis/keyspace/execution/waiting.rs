@@ -50,10 +50,8 @@ impl Keyspace {
         let timeout = match spec.properties.group {
             Group::Stream => {
                 let reading = XreadArgs::parse(args).ok()?;
-                // In XREAD, `$` means the stream's last ID. Resolve it now, or a retry would skip the entries that were
-                // added during the wait.
                 if spec.kind == Kind::Read {
-                    ids.extend(reading.start_ids(items).ok()?.iter().map(ToString::to_string));
+                    ids = reading.ids_for_retry(items).ok()?;
                 }
                 group.extend(reading.group_and_consumer.unwrap_or_default().0);
                 reading.timeout?

@@ -13,6 +13,7 @@ server = redis
 math.random, math.randomseed = own.random, own.randomseed
 string.rep = own.rep
 loadstring = own.loadstring
+os = { clock = own.clock }
 
 function load(read, name)
   if type(read) ~= "function" then

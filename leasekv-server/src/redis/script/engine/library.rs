@@ -57,6 +57,10 @@ type Own = fn(&Arguments<'_>, &Context) -> Result<MultiValue>;
 
 const OWN: &[(&str, Own)] = &[
     ("call", |args, context| call(args, context, true)),
+    ("clock", |args, context| {
+        let time = context.meter.with_runner(|runner| runner.stopwatch());
+        time.unwrap_or_default().as_secs_f64().into_lua_multi(args.lua)
+    }),
     ("failed", |args, context| {
         context.failure.set(Some(Uncaught::in_chunk(args.lua, args.get(1), context.chunk.get())));
         Ok(MultiValue::new())

@@ -21,10 +21,12 @@ use std::rc::Rc;
 
 use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
+use super::commands::set_version;
 use super::error::{SCRIPT, ScriptError, Uncaught, from_mlua_error};
 use super::numbers::Random;
 use super::replies::Writer;
 use super::{Failure, Request, Runner, Words};
+use crate::redis::LogVersion;
 use crate::redis::errors::Error;
 use crate::redis::reply::Reply;
 use crate::redis::table::Spec;
@@ -108,6 +110,7 @@ pub(super) fn check(sha1: &str, body: &[u8]) -> Result<(), Error> {
 fn with_engine<R>(runner: &mut dyn Runner, work: impl FnOnce(&Engine) -> R) -> Result<R, Failure> {
     let engine = ENGINE.take();
     let engine = engine.unwrap_or_else(|| Engine::new().expect("a state of Lua"));
+    engine.follow_version(runner.log_version()).expect("no limit applies yet");
     let result = engine.state.watch(runner, || work(&engine));
     if engine.state.meter.peak() > MAX_KEPT_BYTES || engine.state.lua.used_memory() > MAX_STATE_BYTES {
         drop(engine);
@@ -172,6 +175,14 @@ impl Engine {
         self.globals.raw_set("KEYS", self.list(request.keys)?)?;
         self.globals.raw_set("ARGV", self.list(request.arguments)?)?;
         Ok(script)
+    }
+
+    /// Lets scripts see the Redis of this log version.
+    fn follow_version(&self, version: u32) -> mlua::Result<()> {
+        match self.context.host.log_version.replace(version) == version {
+            true => Ok(()),
+            false => set_version(&self.globals.raw_get("redis")?, LogVersion::new(version)),
+        }
     }
 
     /// Creates `KEYS` or `ARGV`. The table grows as in Redis, because its capacity decides `#` once it has holes.

@@ -280,7 +280,7 @@ fn a_script_leaves_nothing_for_the_next_one() {
     ] {
         assert!(eval(text).contains("Attempt to modify a readonly table"), "{text}");
     }
-    for name in ["debug", "getfenv", "io", "loadfile", "newproxy", "os", "require", "setfenv"] {
+    for name in ["debug", "getfenv", "io", "loadfile", "newproxy", "require", "setfenv"] {
         assert!(shown(name).contains("nonexistent global variable"), "{name}");
     }
     eval("redis.setresp(3) KEYS[1] = 'other' cjson.encode_number_precision(2)");

@@ -51,6 +51,8 @@ pub struct Client {
     pub must_drain: bool,
     /// Whether its last request is a read that the server has added, and whose reply is dropped.
     pub is_catching_up: bool,
+    /// Whether its requests wait while this leader switches to a later log version.
+    pub(super) awaits_switch: bool,
     /// Whether the client has sent `READONLY`, which allows a follower to answer its reads.
     pub is_readonly: bool,
     /// Whether the client has sent a request that only the leader answers.
@@ -219,6 +221,7 @@ impl Client {
             is_counted: true,
             must_drain: false,
             is_catching_up: false,
+            awaits_switch: false,
             is_readonly: false,
             needs_leader: false,
             redirected_since: None,

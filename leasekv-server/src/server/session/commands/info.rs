@@ -2,8 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-use super::{cluster, standalone};
-use crate::redis::REDIS_VERSION;
+use super::{cluster, standalone, versions};
 use crate::redis::keyspace::clock::LATEST_VERSION;
 use crate::server::process::machine;
 use crate::server::session::metrics;
@@ -71,7 +70,7 @@ pub(super) fn text(args: &[&[u8]], mode: &str, is_standalone: bool, shared: &Sha
 
 fn server(mode: &str, is_standalone: bool, shared: &Shared, to: &mut Lines) {
     let uptime = shared.node.now().since_epoch().as_secs();
-    to.add("redis_version", REDIS_VERSION);
+    to.add("redis_version", versions::reported(shared));
     to.add("leasekv_version", env!("CARGO_PKG_VERSION"));
     to.add("redis_mode", mode);
     to.add("os", std::env::consts::OS);

@@ -21,6 +21,7 @@
 //! | [`scripts`] | `SCRIPT`, and the sources for `EVALSHA` |
 //! | [`wait`] | `WAIT` and `WAITAOF` |
 //! | `submitting` | passes a read or a write to the member |
+//! | `versions` | the reported version of Redis, and the refusal of commands that are too new |
 //! | [`transactions`] | `MULTI`, `WATCH`, and the queue of a transaction |
 //! | `answering` | picks among these for a command that the server answers itself |
 //! | `exec` | `EXEC` |
@@ -47,6 +48,7 @@ pub(crate) mod standalone;
 pub(super) mod submitting;
 pub(crate) mod tracking;
 pub mod transactions;
+pub(super) mod versions;
 pub mod wait;
 
 pub use answering::run;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::caller::{Caller, text};
-use super::{databases, standalone, tracking};
-use crate::redis::{Command, Error, Protocol, REDIS_VERSION};
+use super::{databases, standalone, tracking, versions};
+use crate::redis::{Command, Error, Protocol};
 use crate::server::session::client::Client;
 use crate::server::session::client::subscriptions::Subscriptions;
 use crate::server::session::connections::{BufferUsage, Connections};
@@ -91,7 +91,7 @@ pub(super) fn hello(caller: &mut Caller<'_>, args: &[&[u8]], shared: &Shared) ->
     let number = i64::try_from(caller.connection_id).unwrap_or(i64::MAX);
     caller.reply(|reply| {
         reply.map(7);
-        for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+        for (name, value) in [("server", "redis"), ("version", versions::reported(shared))] {
             reply.bulk(name.as_bytes());
             reply.bulk(value.as_bytes());
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::caller::{Caller, text};
 use crate::redis::table::Tag;
-use crate::redis::transaction::{EMPTY_FUNCTION_FLUSH, SCRIPT_READ};
+use crate::redis::transaction::SCRIPT_READ;
 use crate::redis::{Args, Command, Spec, find};
 use crate::server::session::shared::Shared;
 
@@ -77,14 +77,6 @@ pub fn is_for_member(spec: &Spec, caller: &Caller<'_>, shared: &Shared) -> bool 
         _ => false,
     };
     is_ordered && (member.is_leader() || caller.client.is_standalone) && member.has_trials()
-}
-
-/// Lets `FUNCTION FLUSH` succeed while the log cannot have libraries, because tools send it to clear a server.
-pub(crate) fn without_libraries(spec: &'static Spec, shared: &Shared) -> &'static Spec {
-    match spec.command == Command::FunctionFlush && !spec.exists_in(shared.member().stored_log_version()) {
-        true => &EMPTY_FUNCTION_FLUSH,
-        false => spec,
-    }
 }
 
 /// Runs `SCRIPT EXISTS`, `FLUSH`, `KILL` or `LOAD` on this member's own cache.

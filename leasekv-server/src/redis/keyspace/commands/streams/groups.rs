@@ -121,6 +121,8 @@ struct Claim<'a> {
     /// Whether entries are claimed even if they are not pending.
     is_forced: bool,
     wants_only_ids: bool,
+    /// Whether the consumer counts as seen even if it claims nothing.
+    is_poll: bool,
     claimed: Vec<Entry>,
     /// The IDs of pending entries that are no longer in the stream.
     deleted: Vec<EntryId>,
@@ -139,9 +141,16 @@ impl<'a> Claim<'a> {
             deliveries: None,
             is_forced: false,
             wants_only_ids: false,
+            is_poll: items.clock.log_version().has_polling_consumers(),
             claimed: Vec::new(),
             deleted: Vec::new(),
         })
+    }
+
+    fn begin(&self, stream: &mut Stream) {
+        if self.is_poll {
+            stream.touch_consumer(&self.group, self.consumer, self.now_ms);
+        }
     }
 
     fn try_entry(&mut self, stream: &mut Stream, id: EntryId) {
@@ -199,6 +208,7 @@ pub(crate) fn xclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Ou
     }
     edit_consumer(items, [args[1], args[2], args[3]], |stream| {
         stream.set_group(claim.group.clone());
+        claim.begin(stream);
         for id in ids {
             check_long_names(stream, args[2], args[3], reply)?;
             claim.try_entry(stream, id);
@@ -223,6 +233,7 @@ pub(crate) fn xautoclaim(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
     let mut claim = Claim { wants_only_ids, ..Claim::new(items, args)? };
     let mut examined = 0;
     edit_consumer(items, [args[1], args[2], args[3]], |stream| {
+        claim.begin(stream);
         let first_from = |stream: &Stream, id| stream.pending(args[2], id..=EntryId::MAX).next().map(|it| it.id);
         let mut next = first_from(stream, start);
         while let Some(id) = next

@@ -59,18 +59,19 @@ impl<'a> XreadArgs<'a> {
         Ok(XreadArgs { group_and_consumer, count, needs_acknowledgement, timeout, keys, ids })
     }
 
-    /// For each stream, the entry ID after which reading starts. This resolves the special IDs `$` and `>`.
-    pub(crate) fn start_ids(&self, items: &Items) -> Result<Vec<EntryId>, Error> {
+    /// For each stream, the entry ID after which reading starts. This resolves the special IDs `$`, `+` and `>`.
+    fn start_ids(&self, items: &Items) -> Result<Vec<EntryId>, Error> {
         // A request may repeat a key very often, and the group's name may be long.
         let mut groups = BTreeMap::new();
         let start = |(key, arg): (&'a &'a [u8], &&[u8])| {
-            let last_id = items.collection_or_empty::<Stream>(key)?.metadata.last_id;
+            let stream = items.collection_or_empty::<Stream>(key)?;
             let group = self.group_and_consumer.map(|(name, _)| {
                 let find = || find_group(items, key, name, " in XREADGROUP with GROUP option");
                 groups.entry(key).or_insert_with(find).clone()
             });
             match (*arg, group.transpose()?) {
-                (b"$", None) => Ok(last_id),
+                (b"$", None) => Ok(stream.metadata.last_id),
+                (b"+", None) if items.clock.log_version().has_options_of_7_4() => Ok(before_last_entry(&stream)),
                 (b">", Some((_, group))) => Ok(group.last_id),
                 (b"$", Some(_)) => Err(Error::constant(
                     "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
@@ -83,6 +84,13 @@ impl<'a> XreadArgs<'a> {
             }
         };
         self.keys.iter().zip(self.ids).map(start).collect()
+    }
+
+    /// The IDs with which XREAD is retried after a wait. `$` means the stream's last ID now, or a retry would skip the
+    /// entries that were added during the wait. `+` still asks for the last entry.
+    pub(crate) fn ids_for_retry(&self, items: &Items) -> Result<Vec<String>, Error> {
+        let fixed = |(id, arg): (EntryId, &&[u8])| if *arg == b"+" { "+".to_owned() } else { id.to_string() };
+        Ok(self.start_ids(items)?.into_iter().zip(self.ids).map(fixed).collect())
     }
 
     /// Returns an upper bound on how many clients could be served now if they all waited with this request. With
@@ -113,6 +121,12 @@ impl<'a> XreadArgs<'a> {
             new => Ok(new.div_ceil(self.count)),
         }
     }
+}
+
+/// The ID after which a stream has only its last entry.
+fn before_last_entry(stream: &Stream) -> EntryId {
+    let last = stream.after(EntryId::MIN).next_back();
+    last.and_then(|entry| entry.id.plus(-1)).unwrap_or(EntryId::MIN)
 }
 
 /// Writes the reply of XREAD or XREADGROUP. `write(i, reply)` writes the entries for `keys[i]`, and returns whether to
@@ -160,11 +174,14 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
         let (stream, group) = find_group(items, key, group, "")?;
         check_long_names(stream, &group.name, consumer, reply)?;
         let (is_served, group) = (!wants_new || stream.after(group.last_id).len() > 0, group.clone());
-        if !is_served {
+        if !is_served && !items.clock.log_version().has_polling_consumers() {
             return Ok(false);
         }
         edit_consumer(items, [key, &group.name.clone(), consumer], |stream| {
             let consumer = stream.touch_consumer(&group, consumer, now_ms);
+            if !is_served {
+                return Ok(());
+            }
             let delivery = Pending {
                 group: group.name.clone(),
                 consumer,
@@ -177,7 +194,7 @@ pub(crate) fn xreadgroup(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -
                 false => deliver_again(stream, &delivery, reading.count, reply),
             }
         })?;
-        Ok(true)
+        Ok(is_served)
     })
 }
 

@@ -1,0 +1,77 @@
+//! What clients see of the log's version: the reported version of Redis, and the refusal of commands that are too new.
+
+use super::submitting::can_catch_up;
+use crate::redis::transaction::EMPTY_FUNCTION_FLUSH;
+use crate::redis::{Command, Error, Kind, LogVersion, Spec};
+use crate::server::session::client::Client;
+use crate::server::session::shared::Shared;
+use leasekv::consensus::Time;
+
+/// The version of Redis in `INFO` and `HELLO`. Some libraries ask only once, so a member that has just started answers
+/// for its whole log, which it may not have applied yet. The only voter switches before it runs any request.
+pub(super) fn reported(shared: &Shared) -> &'static str {
+    let member = shared.member();
+    let version = match member.staleness(shared.node.now()) {
+        _ if member.is_sole_voter() => member.stored_log_version().max(shared.node.peers.log_version()),
+        None => member.stored_log_version(),
+        Some(_) => LogVersion::new(member.version()),
+    };
+    version.redis_version().0
+}
+
+/// What the log's version makes of a request.
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    /// It runs as this command.
+    Run(&'static Spec),
+    /// It waits for the switch that this leader has proposed.
+    AwaitSwitch,
+    /// It waits until this member is up to date, because its client may know of the switch from another member.
+    CatchUp,
+    Refuse(Error),
+}
+
+/// Checks a request against the log's version. `has_caught_up` says that the member has, since the request arrived.
+///
+/// A request at the standalone port is forwarded, perhaps to an earlier release, so this member must have applied the
+/// switch. One at the other port is left to the leader if this member may have missed the switch.
+#[inline]
+pub(crate) fn check(
+    client: &Client,
+    spec: &'static Spec,
+    args: &[&[u8]],
+    has_caught_up: bool,
+    shared: &Shared,
+    now: Time,
+) -> Verdict {
+    let member = shared.member();
+    let applied = LogVersion::new(member.version());
+    if applied >= LogVersion::LATEST || !client.is_authenticated {
+        return Verdict::Run(spec);
+    }
+    let checked = spec.check_version(args, applied);
+    // A write follows the switch in the log anyway.
+    if member.is_switching() && (checked.is_err() || spec.kind == Kind::Read) {
+        return Verdict::AwaitSwitch;
+    }
+    let Err(error) = checked else {
+        return Verdict::Run(spec);
+    };
+    // Tools send this to clear a server, and there are no libraries yet.
+    let is_flush = spec.command == Command::FunctionFlush;
+    let knows_version = match client.is_standalone {
+        true => has_caught_up,
+        false => {
+            // A new cluster switches once its members have met.
+            let is_new = !member.has_upgraded_format() && !shared.settings.holds_version;
+            let is_current = member.is_fresh(now) || member.is_leader();
+            is_current && (is_flush || !is_new) && spec.check_version(args, member.stored_log_version()).is_err()
+        }
+    };
+    match knows_version {
+        true if is_flush => Verdict::Run(&EMPTY_FUNCTION_FLUSH),
+        false if !client.is_standalone => Verdict::Run(spec),
+        false if can_catch_up(client, shared, now) => Verdict::CatchUp,
+        _ => Verdict::Refuse(error),
+    }
+}
