@@ -17,6 +17,7 @@ use super::service::Disturbance;
 use super::system::network::{CLIENT_HOST, LARGE_BUFFER_BYTES, address};
 use super::system::{self, System, with_network};
 use super::timekeeping::Expiry;
+use super::update::Update;
 use super::world::Plan;
 use crate::member::{Batch, Member, Options};
 use crate::server::config::options::GivenOptions;
@@ -55,8 +56,7 @@ pub(crate) struct Cluster {
     /// The number of founding members.
     pub(crate) initial_members: usize,
     pub(crate) expiry: Expiry,
-    /// The time from which starting members offer the latest version of the log format.
-    pub(crate) upgrades_at: Duration,
+    pub(crate) update: Update,
     pub(crate) options: Options,
     /// The work between two readings of a server's stopwatch.
     pub(crate) tick: Duration,
@@ -105,12 +105,7 @@ impl Cluster {
             connections: Connections::default(),
             initial_members: plan.members,
             expiry: Expiry::default(),
-            // Most clusters use the latest version of the log format from the beginning.
-            upgrades_at: match rng.random_bool(0.8) || plan.has_changes {
-                true => Duration::ZERO,
-                false if plan.is_short => Duration::from_millis(rng.random_range(0..3_000)),
-                false => Duration::from_millis(rng.random_range(0..8_000)),
-            },
+            update: Update::pick(plan, &mut rng),
             options,
             tick,
             limits,

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::member::Member;
 use crate::member::batch::Record;
+use crate::redis::database::split_prefix;
+use crate::redis::find_write;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use leasekv::consensus::{Index, Term};
 
@@ -17,6 +19,8 @@ pub(crate) enum Case {
     Evalsha,
     /// An entry of an older log version has a script's text.
     ScriptInLog,
+    /// The log has gone from version 5 to a later one.
+    SwitchFromVersion5,
     OutcomeOfSeveralParts,
     /// A later term has discarded the committed parts of an outcome.
     DiscardedOutcome,
@@ -107,7 +111,14 @@ impl LogReader {
                 }
                 continue;
             };
+            if self.version == OUTCOME_VERSION && batch.version() > Some(OUTCOME_VERSION) {
+                coverage.count(Case::SwitchFromVersion5);
+            }
             self.version = batch.version().unwrap_or(self.version);
+            let is_newer = |name| find_write(name).is_some_and(|spec| spec.version > self.version.max(OUTCOME_VERSION));
+            if batch.requests().any(|args| is_newer(split_prefix(&args).1[0])) {
+                return Err(format!("entry {} has a command of a later version", self.last));
+            }
             let record = batch.part().map(|(record, _)| record);
             match record {
                 None | Some(Record::Part(0)) if is_same_term => {

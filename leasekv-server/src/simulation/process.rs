@@ -14,7 +14,6 @@ use super::event::Event;
 use super::system::network::address;
 use super::system::{self, Directory, Events, Signals, Tick, Waker, enter, with_network};
 use crate::redis::Keyspace;
-use crate::redis::keyspace::clock::{FIRST_VERSION, LATEST_VERSION, SCRIPT_FIXES_VERSION};
 use crate::server::config::settings::Settings;
 use crate::server::event_loop::{Ending, Phase, Ports, SIGNALS, Server};
 use crate::server::process::clock::Clock;
@@ -104,11 +103,7 @@ impl Cluster {
         let founders = if index < self.initial_members { self.initial_members } else { 0 };
         let initial_members = (0..founders).map(|it| (id(it), address(it, LISTEN_PORT).to_string())).collect();
         let identity = Identity { id: id(index), cluster: 1, seed: KEYSPACE_SEED, initial_members };
-        let version = match self.upgrades_at <= now {
-            true => LATEST_VERSION,
-            false if self.plan.has_scripts => SCRIPT_FIXES_VERSION,
-            false => FIRST_VERSION,
-        };
+        let version = self.update.version_at(now);
         let (mut settings, options) = (self.settings(index), self.options.clone());
         let machine = &mut self.machines[index];
         let (process, _) = enter(machine.host, || {

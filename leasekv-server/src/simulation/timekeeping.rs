@@ -19,7 +19,7 @@ use super::event::Event;
 use super::machine::{DRIFT_PPB, Machine};
 use super::process::Process;
 use crate::member::Member;
-use crate::redis::keyspace::clock::LATEST_VERSION;
+use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use leasekv::consensus::{Index, LogId, RoleName, Term};
 use leasekv::machine::clock::TRUE_RATE_PPB;
 
@@ -196,7 +196,7 @@ impl Cluster {
         }
         if role == RoleName::Leader {
             self.expiry.created.entry(last).or_insert((index, stepped_at));
-            if version == LATEST_VERSION {
+            if version >= OUTCOME_VERSION {
                 self.expiry.trusted_since.get_or_insert(self.now);
             }
         }
