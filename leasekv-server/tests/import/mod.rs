@@ -7,6 +7,7 @@ mod failures;
 mod files;
 pub(crate) mod follower;
 mod following;
+mod libraries;
 mod memory;
 pub(crate) mod programs;
 mod random;
@@ -19,6 +20,7 @@ use crate::redis::releases::Release;
 use failures::*;
 use files::*;
 use following::*;
+use libraries::*;
 use memory::*;
 use random::*;
 use sources::*;
@@ -31,6 +33,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         [
             changes_are_followed_until_the_signal,
             the_signal_may_come_before_the_copy,
+            libraries_come_along_with_all_keys,
+            changes_of_libraries_are_followed,
             an_active_writer_puts_off_the_finish,
             writes_to_other_keys_do_not_put_off_the_finish,
             a_database_is_followed_into_another,

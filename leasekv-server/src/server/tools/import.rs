@@ -20,10 +20,11 @@
 //! | `activity` | the source's counters of writes and commands; no I/O |
 //! | `tracking` | a thread that collects the names of the keys that change |
 //! | `pace` | when large keys are copied again, and the pause to expect; no I/O |
+//! | `libraries` | copies and compares the libraries of functions |
 //! | `mirror` | makes single keys equal while the source is written |
 //! | `operator` | the request to finish |
 //! | `following` | `--follow`: passes, rounds and the finish |
-//! | `extras` | restores a backup's scripts and its setting for notifications |
+//! | `extras` | restores a backup's scripts, its libraries and its setting for notifications |
 //! | `restoring` | checks and restores a backup |
 
 mod activity;
@@ -33,6 +34,7 @@ mod copying;
 mod eviction;
 mod extras;
 mod following;
+mod libraries;
 mod link;
 mod mirror;
 mod operator;
@@ -55,6 +57,7 @@ use std::time::Duration;
 
 use crate::server::config::settings::Settings;
 use eviction::Doubt;
+use libraries::Libraries;
 use mirror::Mirror;
 use operator::Operator;
 use origin::Origin;
@@ -133,10 +136,15 @@ pub fn from_server(origin: &Origin, destination: &Destination) -> Result<String,
             if writer.is_continuing() {
                 copying::resume(source, writer, scope.clone(), &report)?;
             }
+            let mut libraries = Libraries::default();
+            libraries.copy(source, writer, &report)?;
             copying::copy_all(source, writer, &report)?;
             comparing::compare_all(source, writer, scope, &report)?;
             source.check_losses()?;
-            report.verdict()
+            report.verdict()?;
+            libraries.compare(source, writer, &report)?.map_or(Ok(()), |name| {
+                Err(format!("the two sides differ in the library {name}: stop all clients that still write to either"))
+            })
         });
     };
     let (tracking, dialer) = (Tracking::default(), source.link.dialer.clone());

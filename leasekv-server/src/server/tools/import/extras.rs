@@ -1,13 +1,14 @@
-//! Restores what a backup has besides keys: loaded scripts, and the setting for notifications.
+//! Restores what a backup has besides keys: loaded scripts, libraries, and the setting for notifications.
 
 use super::connection::Value;
+use super::report::MAX_SHOWN_BYTES;
 use super::writer::Writer;
 use crate::redis::keyspace::events::SETTING_NAME;
 
 /// Whether a request of a backup restores one of these.
 pub(super) fn is_extra(words: &[&[u8]]) -> bool {
     match *words {
-        [b"SCRIPT", b"LOAD", _] => true,
+        [b"SCRIPT", b"LOAD", _] | [b"FUNCTION", b"LOAD", b"REPLACE", _] => true,
         [b"CONFIG", b"SET", name, _] => name == SETTING_NAME.as_bytes(),
         _ => false,
     }
@@ -18,6 +19,10 @@ pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), String
     writer.drain()?;
     let what = match *words {
         [b"SCRIPT", _, text] => format!("a script of {} bytes", text.len()),
+        [b"FUNCTION", .., text] => {
+            let first_line = text.iter().take(MAX_SHOWN_BYTES).take_while(|byte| **byte != b'\n').count();
+            format!("the library \"{}\"", text[..first_line].escape_ascii())
+        }
         _ => format!("the setting {SETTING_NAME}"),
     };
     if !writer.fits(words) {

@@ -5,11 +5,13 @@
 //! 3. Each *round* copies and compares the keys whose names it takes, and checks the consumer groups.
 //! 4. The finish is one more round. It succeeds if the source is not written from before that round until after it.
 //!
-//! Each key has then been compared after its last change.
+//! Each key has then been compared after its last change. Tracking does not cover libraries, so they are copied before
+//! the first pass and in each finish.
 
 use std::time::{Duration, Instant};
 
 use super::activity::{Activity, lasting_keys};
+use super::libraries::Libraries;
 use super::link::{Dialer, Scan};
 use super::mirror::{Mirror, lasting, pages};
 use super::operator::Operator;
@@ -46,11 +48,12 @@ pub(super) fn prepare(source: &mut Source, tracking: &Tracking) -> Result<Activi
 
 /// Follows the source until the operator asks to finish, and both sides are equal.
 pub(super) fn run(mirror: Mirror, operator: &Operator) -> Result<(), String> {
-    let mut follower = Follower { mirror, pace: Pace::default() };
+    let mut follower = Follower { mirror, pace: Pace::default(), libraries: Libraries::default() };
     if follower.mirror.writer.is_continuing() {
         let Mirror { source, writer, .. } = &mut follower.mirror;
         copying::check_earlier_runs(source, writer, source.selection().scope())?;
     }
+    follower.copy_libraries()?;
     follower.pass(!follower.mirror.writer.is_continuing())?;
     loop {
         follower.close_gaps()?;
@@ -75,6 +78,7 @@ pub(super) fn run(mirror: Mirror, operator: &Operator) -> Result<(), String> {
 struct Follower<'a, 'b> {
     mirror: Mirror<'a, 'b>,
     pace: Pace,
+    libraries: Libraries,
 }
 
 impl Follower<'_, '_> {
@@ -85,6 +89,11 @@ impl Follower<'_, '_> {
             keys => format!("; {} cannot be carried over", counted(keys, "key")),
         };
         format!("{behind} behind; expect a pause of {pause:.1} s{lost}")
+    }
+
+    fn copy_libraries(&mut self) -> Result<(), String> {
+        let Mirror { source, writer, report, .. } = &mut self.mirror;
+        self.libraries.copy(source, writer, report)
     }
 
     /// Repeats the pass until no names are missing.
@@ -249,6 +258,7 @@ impl Follower<'_, '_> {
             self.mirror.tracking.sync()?;
             self.mirror.tracking.add(std::mem::take(&mut self.mirror.given_up));
             self.round(true)?;
+            self.copy_libraries()?;
             std::thread::sleep(QUIET.saturating_sub(start.elapsed()));
             // The counts come first, so that a write that makes them differ has left its name.
             let has_same_counts = selection.pattern.is_some() || self.has_same_counts()?;
@@ -274,7 +284,8 @@ impl Follower<'_, '_> {
                     return Ok(Some(format!("{} differs after each copy", named(database, &name))));
                 }
             } else if has_same_counts || report.losses() > 0 {
-                return Ok(None);
+                let differing = self.libraries.compare(self.mirror.source, self.mirror.writer, report)?;
+                return Ok(differing.map(|name| format!("the library {name} has changed on one side")));
             } else if std::mem::replace(&mut was_recounted, true) {
                 return Err(
                     "the two sides count different numbers of keys, although each listed key is equal".to_owned()

@@ -126,7 +126,7 @@ impl<'a> Backup<'a> {
             report.say(&format!("left out: {} of database {database}", counted(keys, "key")));
         }
         if has_extras && !selection.is_default() {
-            report.say("left out: the backup's scripts and settings");
+            report.say("left out: the backup's scripts and settings, and any libraries");
         }
         if selected == 0 && contents.keys > 0 {
             report.say("warning: none of the backup's keys is selected");

@@ -1,0 +1,114 @@
+//! Copies and compares the libraries of functions. They belong to no database, so only an import of all keys takes them.
+
+use std::collections::BTreeMap;
+
+use super::connection::Value;
+use super::extras;
+use super::link::{Dialer, Link};
+use super::report::Report;
+use super::source::Source;
+use super::writer::Writer;
+use crate::server::tools::remote::ErrorReply;
+
+const ONLY_KEYS: &str = "To import only the keys, empty the target, and add --match '*'";
+
+/// The texts of libraries by their names.
+type Texts = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// The libraries that this run has copied. Any others of the target stay.
+#[derive(Default)]
+pub(super) struct Libraries {
+    copied: Texts,
+    /// Whether the operator knows why the source's libraries are left out.
+    is_explained: bool,
+}
+
+impl Libraries {
+    /// Gives the target the source's libraries, and deletes the copies of those that the source no longer has.
+    pub(super) fn copy(&mut self, source: &mut Source, writer: &mut Writer, report: &Report) -> Result<(), String> {
+        let wanted = self.wanted(source, report)?;
+        // A function may have moved to another library, so all outdated ones go first.
+        for (name, _) in self.copied.iter().filter(|(name, text)| wanted.get(*name) != Some(text)) {
+            writer.settled_target()?.retry(|connection| connection.call(&[b"FUNCTION", b"DELETE", name]))?;
+        }
+        for (name, text) in wanted.iter().filter(|(name, text)| self.copied.get(*name) != Some(text)) {
+            extras::restore(writer, &[b"FUNCTION", b"LOAD", b"REPLACE", text])
+                .map_err(|problem| format!("{problem}. {ONLY_KEYS}"))?;
+            report.say(&format!("copied the library {}", name.escape_ascii()));
+        }
+        self.copied = wanted;
+        Ok(())
+    }
+
+    /// Compares both sides. Returns the name of a library that differs.
+    pub(super) fn compare(
+        &mut self,
+        source: &mut Source,
+        writer: &mut Writer,
+        report: &Report,
+    ) -> Result<Option<String>, String> {
+        let wanted = self.wanted(source, report)?;
+        if wanted.is_empty() && self.copied.is_empty() {
+            return Ok(None);
+        }
+        let Listed::All(present) = list(writer.settled_target()?)? else {
+            return Err("the target does not list its libraries".to_owned());
+        };
+        let differing = wanted.keys().chain(self.copied.keys()).find(|name| wanted.get(*name) != present.get(*name));
+        let differing = differing.map(|name| name.escape_ascii().to_string());
+        // The next copy must not rely on a library that has changed at the target.
+        for (_, text) in self.copied.iter_mut().filter(|(name, text)| present.get(*name) != Some(text)) {
+            text.clear();
+        }
+        Ok(differing)
+    }
+
+    /// The source's libraries, if they are to be copied.
+    fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<Texts, String> {
+        let is_selected = source.selection().is_default();
+        let explanation = match list(&mut source.link)? {
+            Listed::All(all) if is_selected || all.is_empty() => return Ok(all),
+            Listed::TooLarge if is_selected => {
+                return Err(format!("the source's libraries are too large. {ONLY_KEYS}"));
+            }
+            Listed::All(_) | Listed::TooLarge => "left out: the source's libraries of functions".to_owned(),
+            Listed::Refused(_) if !is_selected => return Ok(Texts::new()),
+            Listed::Refused(problem) if !self.copied.is_empty() => {
+                return Err(format!("the source no longer lists its libraries: {problem}"));
+            }
+            Listed::Refused(problem) => {
+                format!("libraries of functions are not copied, because FUNCTION LIST fails: {problem}")
+            }
+        };
+        if !std::mem::replace(&mut self.is_explained, true) {
+            report.say(&explanation);
+        }
+        Ok(Texts::new())
+    }
+}
+
+enum Listed {
+    All(Texts),
+    TooLarge,
+    Refused(String),
+}
+
+/// Lists a server's libraries. A server without the commands has none.
+fn list(link: &mut Link<impl Dialer>) -> Result<Listed, String> {
+    let reply = link.retry(|connection| connection.call(&[b"FUNCTION", b"LIST", b"WITHCODE"]))?;
+    let lacks_functions = |error: &str| {
+        ErrorReply::parse(error) == ErrorReply::UnknownCommand
+            || error.starts_with("ERR unknown subcommand")
+            || error.contains("needs an upgrade of all members")
+    };
+    let read = |library: &Value| match (library.field("library_name"), library.field("library_code")) {
+        (Some(Value::Text(name)), Some(Value::Text(text))) => Some((name.clone(), text.clone())),
+        _ => None,
+    };
+    Ok(match &reply {
+        Value::List(all) => all.iter().map(read).collect::<Option<_>>().map_or(Listed::TooLarge, Listed::All),
+        Value::LongReply => Listed::TooLarge,
+        Value::Error(error) if lacks_functions(error) => Listed::All(Texts::new()),
+        _ => Listed::Refused(reply.problem()),
+    })
+}

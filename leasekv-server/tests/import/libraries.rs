@@ -1,0 +1,53 @@
+//! Imports of libraries of functions.
+
+use super::follower::Follower;
+use super::programs::{Redis, import, run};
+use crate::client::{Client, Value};
+use crate::cluster::Cluster;
+
+/// Loads a library whose `function` returns `result`.
+fn load(client: &mut Client, name: &str, function: &str, result: &str) {
+    let text = format!("#!lua name={name}\nredis.register_function('{function}', function() return '{result}' end)");
+    assert_eq!(client.submit(&["FUNCTION", "LOAD", "REPLACE", &text]), Value::bulk(name));
+}
+
+fn results(cluster: &Cluster, functions: &str) -> Vec<String> {
+    functions.split(' ').map(|name| cluster.submit_with_retries(&["FCALL", name, "0"]).text()).collect()
+}
+
+const MISSING: &str = "ERR Function not found";
+
+pub(super) fn libraries_come_along_with_all_keys() {
+    let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));
+    let (mut client, mut owner) = (source.client(), target.leader_client());
+    load(&mut client, "first", "f", "1");
+    load(&mut client, "second", "g", "2");
+    let command = || import(&source.url(), target.address(0));
+    run(command().args(["--database", "0"]), 0, &["left out: the source's libraries"]);
+    client.submit(&["ACL", "SETUSER", "default", "-function|list"]);
+    run(&mut command(), 0, &["libraries of functions are not copied", "NOPERM"]);
+    assert_eq!(results(&target, "f"), [MISSING]);
+    client.submit(&["ACL", "SETUSER", "default", "+@all"]);
+
+    load(&mut owner, "own", "g", "own");
+    run(&mut command(), 1, &["name=second", "Function g already exists", "not finished"]);
+    load(&mut owner, "own", "h", "own");
+    run(&mut command(), 0, &["copied the library second", "both sides are equal"]);
+    assert_eq!(results(&target, "f g h"), ["1", "2", "own"]);
+}
+
+pub(super) fn changes_of_libraries_are_followed() {
+    let (source, target) = (Redis::start(&[]), Cluster::start(1, &[]));
+    let mut client = source.client();
+    for (name, function) in [("a", "f"), ("b", "g"), ("c", "h"), ("d", "i")] {
+        load(&mut client, name, function, "old");
+    }
+    let follower = Follower::ready(&mut import(&source.url(), target.address(0)));
+    assert_eq!(results(&target, "f g h i"), ["old"; 4]);
+    client.submit(&["FUNCTION", "DELETE", "c"]);
+    // The function `g` moves to a library that is loaded earlier.
+    load(&mut client, "b", "j", "new");
+    load(&mut client, "a", "g", "moved");
+    follower.finish();
+    assert_eq!(results(&target, "f g h i j"), [MISSING, "moved", MISSING, "old", "new"]);
+}
