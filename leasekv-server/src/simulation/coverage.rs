@@ -17,6 +17,7 @@ pub(crate) enum Case {
     OutcomeLimit,
     RepeatedToken,
     Evalsha,
+    Fcall,
     /// An entry of an older log version has a script's text.
     ScriptInLog,
     /// The log has gone from version 5 to a later one.

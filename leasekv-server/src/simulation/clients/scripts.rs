@@ -10,10 +10,11 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::connection::{Request, request};
+use super::libraries::{Libraries, Step};
 use super::{CLIENTS, Client, PendingRequest};
-use crate::redis::Keyspace;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::redis::script::sha1;
+use crate::redis::{Keyspace, LogVersion};
 use crate::simulation::coverage::{Case, Coverage};
 use crate::simulation::judge::read;
 
@@ -77,6 +78,7 @@ pub(crate) enum Expected {
     Loaded(String),
     /// The reply to an `EXEC` that comes after a `WATCH` and a script.
     Exec,
+    Library(Step),
 }
 
 /// A call of [`MARK`], which a client may repeat if it has a token.
@@ -95,6 +97,7 @@ pub(crate) struct Scripts {
     markings: Vec<Marking>,
     /// The texts that a leader has loaded.
     loaded: Vec<String>,
+    libraries: Libraries,
     /// For each client, how many requests of its present sequence were served.
     served: [usize; CLIENTS],
 }
@@ -117,11 +120,16 @@ impl Scripts {
         rng: &mut Xoshiro256PlusPlus,
     ) {
         let has_trials = version >= OUTCOME_VERSION;
-        let token = format!("token{unique}");
+        let has_functions = LogVersion::new(version) >= LogVersion::REDIS_7_4;
+        if has_functions && rng.random_bool(0.5) {
+            let (request, step) = self.libraries.next_request(MARK, rng);
+            client.add(request, PendingRequest::Script(Expected::Library(step)));
+        }
+        let (token, abilities) = (format!("token{unique}"), (has_trials, has_functions));
         let requests = match rng.random_range(0..if has_trials { 20 } else { 14 }) {
-            0..8 => vec![self.mark(None, has_trials, rng)],
-            8..12 => vec![self.mark(Some(&token), has_trials, rng)],
-            12..14 => self.repeat(has_trials, rng).into_iter().collect(),
+            0..8 => vec![self.mark(None, abilities, rng)],
+            8..12 => vec![self.mark(Some(&token), abilities, rng)],
+            12..14 => self.repeat(abilities, rng).into_iter().collect(),
             14 => {
                 let text = format!("{MARK} -- {unique}");
                 vec![
@@ -137,7 +145,7 @@ impl Scripts {
                 // The token must still be free for the second script.
                 let (script, limit) = excessive_script(rng);
                 let first = (with_token(&token, script), Expected::Limit(limit));
-                let second = self.mark(Some(&token), true, rng);
+                let second = self.mark(Some(&token), abilities, rng);
                 // A repetition could overtake both, and take the token.
                 self.markings.last_mut().expect("it was added").may_repeat = false;
                 vec![first, second]
@@ -145,7 +153,10 @@ impl Scripts {
             kind => {
                 client.add(request(&["WATCH", UNDONE]), PendingRequest::Script(Expected::Start));
                 if kind > 17 {
-                    let (commands, limit) = excessive_transaction(rng);
+                    let (mut commands, limit) = excessive_transaction(rng);
+                    if has_functions {
+                        commands.insert(0, request(&["FUNCTION", "FLUSH"]));
+                    }
                     return client.add_transaction(commands, PendingRequest::Script(Expected::Limit(limit)));
                 }
                 // A script's undone writes leave the watch intact.
@@ -157,7 +168,12 @@ impl Scripts {
         requests.into_iter().for_each(|(request, expected)| client.add(request, PendingRequest::Script(expected)));
     }
 
-    fn mark(&mut self, token: Option<&str>, has_trials: bool, rng: &mut Xoshiro256PlusPlus) -> (Request, Expected) {
+    fn mark(
+        &mut self,
+        token: Option<&str>,
+        (has_trials, has_functions): (bool, bool),
+        rng: &mut Xoshiro256PlusPlus,
+    ) -> (Request, Expected) {
         let (number, copies) = (self.markings.len(), rng.random_range(1..20_usize));
         let mut call = match has_trials && !self.loaded.is_empty() && rng.random() {
             true => {
@@ -166,6 +182,9 @@ impl Scripts {
             }
             false => request(&["EVAL", MARK]),
         };
+        if let Some(function) = self.libraries.lasting_function(rng).filter(|_| has_functions && rng.random()) {
+            call = request(&["FCALL", &function]);
+        }
         // In older log versions each member runs the script, so it must not depend on addresses.
         let (list, uses_addresses) = (list_name(number), has_trials.to_string());
         call.extend(request(&["0", &list, &copies.to_string(), &uses_addresses]));
@@ -183,11 +202,16 @@ impl Scripts {
     }
 
     /// Repeats a recent script if it has a token.
-    fn repeat(&mut self, has_trials: bool, rng: &mut Xoshiro256PlusPlus) -> Option<(Request, Expected)> {
+    fn repeat(
+        &mut self,
+        (has_trials, has_functions): (bool, bool),
+        rng: &mut Xoshiro256PlusPlus,
+    ) -> Option<(Request, Expected)> {
         let number = self.markings.len().checked_sub(rng.random_range(1..20))?;
         let marking = &mut self.markings[number];
         let needs_trial = marking.request.last().is_some_and(|it| it == b"true");
-        if !marking.may_repeat || needs_trial && !has_trials {
+        let needs_functions = marking.request.iter().any(|it| it == b"FCALL");
+        if !marking.may_repeat || needs_trial && !has_trials || needs_functions && !has_functions {
             return None;
         }
         marking.attempts += 1;
@@ -197,8 +221,10 @@ impl Scripts {
     /// Records that a member has redirected or refused a request without running it.
     pub(crate) fn note_refusal(&mut self, client: usize, expected: &Expected) {
         self.served[client] = 0;
-        if let Expected::Mark(number) = expected {
-            self.markings[*number].attempts -= 1;
+        match expected {
+            Expected::Mark(number) => self.markings[*number].attempts -= 1,
+            Expected::Library(step) => self.libraries.note_refusal(step),
+            _ => {}
         }
     }
 
@@ -224,6 +250,8 @@ impl Scripts {
                     coverage.count(Case::RepeatedToken);
                 } else if marking.request[0] == b"EVALSHA" {
                     coverage.count(Case::Evalsha);
+                } else if marking.request[0] == b"FCALL" {
+                    coverage.count(Case::Fcall);
                 }
                 let has_form = match marking.copies % 5 {
                     0 => text.starts_with('-') && text.contains("WRONGTYPE"),
@@ -249,6 +277,7 @@ impl Scripts {
                 text == "+OK\r\n"
             }
             Expected::Exec => before != 2 || text == "*1\r\n+PONG\r\n",
+            Expected::Library(step) => self.libraries.accept(step, reply),
         };
         match is_right {
             true => Ok(()),
@@ -294,6 +323,7 @@ impl Scripts {
         if !is_halved || added != pool.into_iter().chain(taken).collect() {
             return Err("the scripts have not moved what SPOP has removed".to_owned());
         }
+        self.libraries.check(keyspace)?;
         let is_lost = |text: &&String| keyspace.script_text(&sha1(text.as_bytes())).is_none();
         match self.loaded.iter().find(is_lost) {
             Some(_) => Err("a loaded script is gone".to_owned()),
