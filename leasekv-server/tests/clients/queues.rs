@@ -66,6 +66,9 @@ const LIBRARIES: [Library; 8] = [
 
 const MOVING: Library = exactly_once("bullmq", "bullmq_moving.js", "bull:example:active");
 
+/// It is tested only at the standalone port.
+const STREAQ: Library = exactly_once("streaq", "streaq_jobs.py", "streaq:default:index:running");
+
 /// Describes a library that runs each job exactly once, and whose worker never needs a restart.
 const fn exactly_once(package: &'static str, example: &'static str, pending_key: &'static str) -> Library {
     Library { package, example, pending_key, max_lost: 0, max_repeated: 0, restart: Restart::Never }
@@ -94,7 +97,11 @@ pub(crate) fn trials() -> impl Iterator<Item = Trial> {
         }
         trials
     });
-    failovers.chain([moving])
+    let streaq = |kills| {
+        let name = format!("queues/{kills}_kills/{}", STREAQ.example);
+        STREAQ.need().trial(&name, move || a_member_that_stays_hides_kills(STREAQ, kills))
+    };
+    failovers.chain([moving, streaq(2), slow(streaq(20))])
 }
 
 /// Takes the steps of `docs/server/migrating.md`.

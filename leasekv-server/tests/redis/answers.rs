@@ -398,7 +398,8 @@ pub(crate) fn compare_command_info() {
             cluster|nodes cluster|shards cluster|slots evalsha evalsha_ro script|exists script|flush script|kill script|load command|count command|docs command|getkeys command|info command|list \
             config|get discard echo exec hello info multi ping psubscribe punsubscribe quit readonly readwrite role select shutdown \
             client|kill client|help latency|latest latency|reset slowlog|get slowlog|len xinfo|help wait \
-            subscribe time unsubscribe unwatch watch";
+            subscribe time unsubscribe unwatch watch function|delete function|flush function|kill function|list \
+            function|load function|stats";
         for name in names.split_whitespace() {
             assert_same(&mut both, &parse_commands(&[&format!("COMMAND INFO {name} zqxj")]));
         }

@@ -23,6 +23,7 @@ mod answers;
 mod connections;
 mod events;
 mod field_lifetimes;
+mod functions;
 mod options;
 mod parsing;
 pub(crate) mod releases;
@@ -66,6 +67,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         against_redis("scripts_are_answered_alike_in_resp2", || scripts::compare(Protocol::Resp2)),
         against_redis("scripts_are_answered_alike_in_resp3", || scripts::compare(Protocol::Resp3)),
         against_redis("chosen_scripts_are_answered_alike", scripts::compare_handwritten),
+        Release::REDIS_7_4.need().trial("functions_are_answered_alike", functions::compare),
         against_redis("statistics_count_alike", connections::compare_statistics),
         against_redis("command_tells_the_same", answers::compare_command_info),
         against_redis("decimal_sums_are_the_same", answers::compare_sums),

@@ -260,6 +260,8 @@ pub(crate) fn compare_command_info() {
     let skipped = ["memory", "object", "xgroup", "xinfo", "bitfield", "pfcount", "sort", "sort_ro", "xadd", "delifeq"];
     // `options` compares these with Redis 7.4.
     let skipped = [&skipped[..], &["zrank", "zrevrank"]].concat();
+    // Redis has notes on their keys, as for EVAL.
+    let skipped = [&skipped[..], &["fcall", "fcall_ro"]].concat();
     let typed = table::all().iter().filter(|it| it.needs_types_version() && !skipped.contains(&it.name));
     let typed = typed.filter(|it| it.since <= "7.0.0");
     let commands: Vec<_> = typed.flat_map(|it| parse_commands(&[&format!("command info {}", it.name)])).collect();

@@ -22,6 +22,7 @@ mod databases;
 mod dumping;
 mod first_start;
 mod forgetting;
+mod functions;
 mod harmful;
 mod history;
 mod identities;

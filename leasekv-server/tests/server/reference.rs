@@ -118,6 +118,8 @@ const LIMITS: &[[&str; 4]] = &[
     ["updating", "for instructions, up to #", "redis/script/frozen/budget", "MAX_CREDIT"],
     ["commands", "can have # levels of tables", "redis/script/replies", "MAX_DEPTH"],
     ["commands", "JSON and MessagePack #.", "redis/script/msgpack", "MAX_UNPACKED_DEPTH"],
+    ["commands", "up to # functions", "redis/script/functions", "MAX_FUNCTIONS"],
+    ["commands", "functions and # of texts", "redis/script/functions", "MAX_BYTES"],
     ["guarantees", "the last # tokens", "redis/keyspace/storage/tokens", "MAX_TOKENS"],
     ["guarantees", "replies take more than #", "redis/keyspace/storage/tokens", "MAX_BYTES"],
     ["guarantees", "reply was longer than #", "redis/keyspace/storage/tokens", "MAX_REPLY_BYTES"],

@@ -21,7 +21,7 @@ from pathlib import Path
 
 TYPES = ["string", "incr", "list", "list-2", "list-3", "hash", "set", "zset", "stream", "stream-cgroups"]
 VALUES = ["bitops", "bitfield", "hyperloglog", "sort"]
-KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "pubsubshard", "scripting", "tracking"]
+KEYS = ["keyspace", "expire", "scan", "multi", "pubsub", "pubsubshard", "scripting", "functions", "tracking"]
 SERVER = ["protocol", "quit", "other", "lazyfree", "info-command", "introspection", "introspection-2"]
 MONITORING = ["slowlog", "latency-monitor"]
 UNITS = [f"type/{name}" for name in TYPES] + VALUES + KEYS + SERVER + MONITORING

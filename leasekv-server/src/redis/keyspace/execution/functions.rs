@@ -18,9 +18,6 @@ impl Trial<'_> {
     /// Runs `FUNCTION LOAD`, `DELETE` or `FLUSH`.
     pub(super) fn change_libraries(&mut self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         spec.check_arity(args)?;
-        if !spec.exists_in(self.keyspace().clock().log_version()) {
-            return Err(spec.too_new_error());
-        }
         let (libraries, forget) = (&self.keyspace().replicated.libraries, FORGET_LIBRARIES.name.as_bytes());
         let is_mode = |how: &[u8]| how.eq_ignore_ascii_case(b"async") || how.eq_ignore_ascii_case(b"sync");
         match (spec.tag, &args[2..]) {
@@ -80,9 +77,6 @@ impl Keyspace {
 
     /// Runs `FUNCTION LIST` or `FUNCTION STATS`.
     pub(super) fn describe_libraries(&self, spec: &Spec, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-        if !spec.exists_in(self.clock().log_version()) {
-            return Err(spec.too_new_error());
-        }
         match spec.tag {
             Tag::FunctionList => list(&self.replicated.libraries, &args[2..], reply)?,
             _ => stats(&self.replicated.libraries, reply),

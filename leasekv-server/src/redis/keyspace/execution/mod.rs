@@ -15,6 +15,8 @@
 
 mod counting;
 mod dispatch;
+#[cfg(test)]
+mod function_tests;
 mod functions;
 mod old_scripts;
 pub mod outcome;

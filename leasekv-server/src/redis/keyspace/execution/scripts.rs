@@ -183,9 +183,6 @@ impl Keyspace {
     /// Returns what EVAL, EVALSHA, FCALL or a relative names by the argument `arg`.
     pub(super) fn program_named(&self, spec: &Spec, arg: &[u8]) -> Result<Program, Error> {
         if spec.tag == Tag::Fcall {
-            if !spec.exists_in(self.clock().log_version()) {
-                return Err(spec.too_new_error());
-            }
             let found = self.replicated.libraries.function(arg).cloned();
             let (library, position) = found.ok_or(Error::constant("ERR Function not found"))?;
             return Ok(Program::Function(library, position));

@@ -22,7 +22,7 @@ fn packed(lines: &[&str]) -> Vec<u8> {
     bytes
 }
 
-fn spec_of(args: &[&[u8]]) -> &'static Spec {
+pub(super) fn spec_of(args: &[&[u8]]) -> &'static Spec {
     match split_prefix(args).1 {
         [b"exec", ..] => &EXEC_WRITES,
         [b"script", ..] => &SCRIPT_READ,
@@ -30,14 +30,14 @@ fn spec_of(args: &[&[u8]]) -> &'static Spec {
     }
 }
 
-fn limited(limits: RequestLimits) -> Keyspace {
+pub(super) fn limited(limits: RequestLimits) -> Keyspace {
     let mut keyspace = Keyspace::latest(1);
     keyspace.set_limits(limits);
     keyspace
 }
 
 /// Runs a trial, applies its outcome, and returns that.
-fn commit(keyspace: &mut Keyspace, run: impl FnOnce(&mut Trial<'_>)) -> Vec<u8> {
+pub(super) fn commit(keyspace: &mut Keyspace, run: impl FnOnce(&mut Trial<'_>)) -> Vec<u8> {
     let outcome = keyspace.trial(keyspace.clock(), PART_BYTES, run).concat();
     keyspace.set_clock(keyspace.clock());
     let mut rest = &outcome[..];
@@ -50,18 +50,18 @@ fn commit(keyspace: &mut Keyspace, run: impl FnOnce(&mut Trial<'_>)) -> Vec<u8> 
 }
 
 /// Commits one request. Returns the beginning of its reply, with spaces in place of line ends.
-fn submit(keyspace: &mut Keyspace, args: &[&[u8]]) -> String {
+pub(super) fn submit(keyspace: &mut Keyspace, args: &[&[u8]]) -> String {
     let mut bytes = Vec::new();
     commit(keyspace, |trial| trial.request(spec_of(args), args, &mut Reply::new(Protocol::Resp2, &mut bytes)));
     bytes.truncate(200);
     String::from_utf8_lossy(&bytes).replace("\r\n", " ").trim_end().to_owned()
 }
 
-fn run(keyspace: &mut Keyspace, line: &str) -> String {
+pub(super) fn run(keyspace: &mut Keyspace, line: &str) -> String {
     submit(keyspace, &words(line))
 }
 
-fn eval(keyspace: &mut Keyspace, text: &str) -> String {
+pub(super) fn eval(keyspace: &mut Keyspace, text: &str) -> String {
     submit(keyspace, &[b"eval", text.as_bytes(), b"0"])
 }
 
