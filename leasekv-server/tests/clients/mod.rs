@@ -37,7 +37,7 @@ use rustix::process::Signal;
 
 use self::log::Log;
 use crate::cluster::{self, Cluster};
-use crate::needs::Need;
+use crate::needs::{Need, slow};
 use haproxy::Haproxy;
 use standalone::Members;
 
@@ -129,6 +129,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         balanced_trial("node", "libraries.js", node_libraries),
         cache_trial("python3", "caches.py", &python_modules(Command::new("python3"), &["cashews", "redis"])),
         cache_trial("node", "caches.js", node_clients),
+        cache_trial("python3", "redis_py_cache.py", redis_py),
+        large_library_trial("prefect", "prefect_redis", "prefect_events.py"),
+        large_library_trial("redis-om", "redis_om", "redis_om_fields.py"),
         traefik::trial(),
     ]);
     // The tests of job queue libraries are slow, so start them first.
@@ -223,14 +226,24 @@ fn balanced_trial(program: &'static str, script: &'static str, need: &Need) -> T
 
 /// Like [`stopped_leader_trial`], but the script has only the standalone port of a follower, and the leader is killed.
 fn cache_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
-    let test = move || {
-        let mut members = Members::start();
-        let leader = members.cluster.leader();
-        let mut command = Command::new(program);
-        command.arg(path_of(script)).arg(members.standalone[(leader + 1) % 3].port().to_string());
-        interrupt(&mut command, || members.cluster.kill(leader));
+    need.trial(script, move || stays_at_a_follower(Command::new(program), script))
+}
+
+/// The same for a large Python `package`, which `.ci/install-long` puts into a folder of its own.
+fn large_library_trial(package: &'static str, module: &str, script: &'static str) -> Trial {
+    let python = move || {
+        let mut python = Command::new("python3");
+        python.env("PYTHONPATH", format!("{}/../target/long-clients/{package}", env!("CARGO_MANIFEST_DIR")));
+        python
     };
-    need.trial(script, test)
+    slow(python_modules(python(), &[module]).trial(script, move || stays_at_a_follower(python(), script)))
+}
+
+fn stays_at_a_follower(mut interpreter: Command, script: &str) {
+    let mut members = Members::start();
+    let leader = members.cluster.leader();
+    interpreter.arg(path_of(script)).arg(members.standalone[(leader + 1) % 3].port().to_string());
+    interrupt(&mut interpreter, || members.cluster.kill(leader));
 }
 
 /// Runs a script until it prints "ready", calls `fault`, and closes the script's stdin. The script must then succeed.

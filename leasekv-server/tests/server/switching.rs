@@ -36,6 +36,16 @@ fn reported_versions(client: &mut Client) -> [String; 2] {
     [hello[3].text(), line.expect("a version").to_owned()]
 }
 
+/// Lets a blocked poll time out.
+fn consumers_after_an_empty_poll(client: &mut Client) -> usize {
+    client.submit(&["XGROUP", "CREATE", "polled", "g", "0", "MKSTREAM"]);
+    assert_eq!(client.submit(&["XREADGROUP", "GROUP", "g", "c", "BLOCK", "1", "STREAMS", "polled", ">"]), Value::Null);
+    match client.submit(&["XINFO", "CONSUMERS", "polled", "g"]) {
+        Value::List(consumers) => consumers.len(),
+        other => panic!("{other:?}"),
+    }
+}
+
 impl Cluster {
     /// Checks that a member of this build refuses all newer commands at both ports, and goes on serving.
     pub(crate) fn assert_has_not_switched(&self, position: usize) {
@@ -56,6 +66,7 @@ impl Cluster {
         assert_eq!(replies(&mut client, &[&["MULTI"], &["FUNCTION", "FLUSH"]])[1], "QUEUED");
         assert_eq!(client.submit(&["EXEC"]), Value::List(vec![Value::ok()]));
         assert_eq!(client.submit(&["EVAL", "return redis.REDIS_VERSION", "0"]), Value::bulk("7.0.15"));
+        assert_eq!(consumers_after_an_empty_poll(&mut client), 0);
         for mut client in [client, self.client(position)] {
             for (name, words) in newer_requests() {
                 assert!(client.submit(&words).text().starts_with(&format!("ERR '{name}' needs an upgrade")), "{name}");
@@ -83,6 +94,7 @@ impl Cluster {
         let rank = client.submit(&["ZRANK", "ranked", "a", "WITHSCORE"]);
         assert_eq!(rank, Value::List(vec![Value::Integer(0), Value::bulk("1.5")]));
         assert_eq!(client.submit(&["EVAL", "return redis.REDIS_VERSION", "0"]), Value::bulk("7.4.0"));
+        assert_eq!(consumers_after_an_empty_poll(&mut client), 1);
         assert_eq!(reported_versions(&mut client), ["7.4.0"; 2]);
         assert_eq!(self.disk_format(position), 7);
     }
