@@ -172,6 +172,11 @@ impl Keyspace {
         self.replicated.databases.get(database).prefetch(keys);
     }
 
+    /// Whether a stored field of any hash has a deadline.
+    pub(crate) fn has_field_lifetimes(&self) -> bool {
+        self.replicated.databases.all().any(|(_, items)| items.expiring_hashes() > 0)
+    }
+
     /// Returns the earliest expiry time of any stored key or field, in milliseconds on the keyspace's clock.
     ///
     /// Expired keys are removed only when a log entry is applied, and only a limited number per entry. So as long as

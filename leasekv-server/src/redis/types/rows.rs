@@ -98,11 +98,12 @@ pub(crate) type Words = Vec<Vec<u8>>;
 /// collection's type, which must not be a stream. `rows` are the encoded elements.
 ///
 /// Returns the command's name and the arguments for each element: for a hash, `HSET` and `[field, value]` pairs.
+/// The lifetimes of its fields need further commands: see [`field_deadline`].
 pub(crate) fn restore_command(tag: &[u8], rows: &[&[u8]]) -> postcard::Result<(&'static [u8], Vec<Words>)> {
     Ok(match tag {
         b"h" => {
             let mut fields: Vec<HashRow> =
-                rows.iter().map(|row| postcard::from_bytes(row)).collect::<Result<_, _>>()?;
+                rows.iter().map(|row| hash_row(row).map(|it| it.0)).collect::<Result<_, _>>()?;
             fields.sort_by_key(|(_, _, number, _)| *number);
             (b"HSET", fields.iter().map(|(name, value, ..)| vec![name.to_vec(), value.to_vec()]).collect())
         }
@@ -112,6 +113,12 @@ pub(crate) fn restore_command(tag: &[u8], rows: &[&[u8]]) -> postcard::Result<(&
         }
         _ => (if tag == b"l" { b"RPUSH" } else { b"SADD" }, rows.iter().map(|row| vec![row.to_vec()]).collect()),
     })
+}
+
+/// The name and the deadline of the field in a hash's `row`; `None` if it has no lifetime.
+pub(crate) fn field_deadline(row: &[u8]) -> Option<(&[u8], u64)> {
+    let ((name, ..), deadline_ms) = hash_row(row).ok()?;
+    Some((name, deadline_ms?))
 }
 
 /// Builds the Redis requests that restore one encoded `row` of the stream `key`, such as an entry or a consumer group.

@@ -1,14 +1,15 @@
 //! Dumps a point-in-time copy of the keyspace as Redis requests (RESP). Replaying the requests restores the keys.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
+use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::label::Format;
 use crate::redis::database::split_prefix;
 use crate::redis::keyspace::events::SETTING_NAME;
-use crate::redis::types::rows::{Words, restore_command, restore_stream_requests};
+use crate::redis::types::rows::{Words, field_deadline, restore_command, restore_stream_requests};
 use crate::redis::{Frozen, Keyspace, unpack};
 
 /// The approximate number of bytes of the keyspace that a dump encodes at a time, before converting them to requests.
@@ -21,6 +22,8 @@ const MAX_BYTES: usize = 1 << 20;
 const MAX_BYTES_PER_KEY_BYTE: usize = 4;
 /// An upper bound on RESP's framing overhead, in bytes. It is counted once per request and once per argument.
 const OVERHEAD_BYTES: usize = 32;
+/// The latest Unix time, in milliseconds, at which Redis lets a field of a hash expire.
+const MAX_FIELD_END_MS: u64 = (1 << 46) - 1;
 
 /// The maximum number of concurrent exports. Exports cost memory: each one keeps a frozen copy of the keyspace alive.
 const MAX_EXPORTS: usize = 4;
@@ -87,12 +90,12 @@ impl Drop for Export {
 
 fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut impl Write) -> io::Result<()> {
     let (mut next, mut selected) = (0, 0);
-    // The key being written, and its expiry time. A large value is written over several iterations of the loop.
-    let mut open: Option<(Vec<u8>, Option<u64>)> = None;
+    let mut open: Option<Open> = None;
     // The groups of the stream being written that have pending entries.
     let mut early_groups = BTreeSet::new();
     while next < frozen.end_number() {
         let (part, after) = frozen.encode_chunk(next, PART_BYTES);
+        let part = Rc::new(part);
         next = after;
         let mut rest = &part[..];
         while !rest.is_empty() {
@@ -101,7 +104,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
             rest = after;
             let (database, item) = split_prefix(&item);
             if has_extras && let Some(words) = extra_request(item) {
-                write_expiry(open.take(), to)?;
+                write_expiry(open.take(), frozen, to)?;
                 request(&words, to)?;
                 continue;
             }
@@ -116,10 +119,12 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
             if matches!(tag, b"t" | b"o" | b"w" | b"c" | b"f" | b"p") {
                 continue;
             }
-            let is_first = database != selected || open.as_ref().is_none_or(|(last, _)| last != key);
+            let is_first = database != selected || open.as_ref().is_none_or(|last| last.key != key);
+            let max_bytes = max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
             if is_first {
                 let end_ms = expiry.try_into().ok().map(|end| frozen.to_unix_ms(u64::from_le_bytes(end)));
-                write_expiry(open.replace((key.to_vec(), end_ms)), to)?;
+                let begun = Open { database, key: key.to_vec(), end_ms, max_bytes, expiring_fields: None };
+                write_expiry(open.replace(begun), frozen, to)?;
                 if database != selected {
                     select(database, to)?;
                     selected = database;
@@ -131,7 +136,12 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
                     early_groups = write_pending((database, key), (from_here, next), frozen, to)?;
                 }
             }
-            let max_bytes = max_request_bytes.min(MAX_BYTES.max(key.len() * MAX_BYTES_PER_KEY_BYTE));
+            if tag == b"h"
+                && let Some(Open { expiring_fields: first @ None, .. }) = &mut open
+                && rows.iter().any(|row| field_deadline(row).is_some())
+            {
+                *first = Some((Rc::clone(&part), part.len() - from_here.len(), next));
+            }
             match tag {
                 b"s" => write_string(key, rows[0], max_bytes, to)?,
                 b"x" => write_stream(key, rows, is_first, &early_groups, frozen, to)?,
@@ -142,7 +152,7 @@ fn write(frozen: &Frozen, max_request_bytes: usize, has_extras: bool, to: &mut i
             }
         }
     }
-    write_expiry(open, to)?;
+    write_expiry(open, frozen, to)?;
     match selected {
         0 => Ok(()),
         _ => select(0, to),
@@ -162,14 +172,52 @@ fn extra_request<'a>(item: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
     }
 }
 
-/// Writes `PEXPIREAT` for a key, if the key has an expiry time. Call this only after writing the whole value:
+/// The key that is being written. A large value has several items.
+struct Open {
+    database: usize,
+    key: Vec<u8>,
+    end_ms: Option<u64>,
+    /// The size limit for its requests.
+    max_bytes: usize,
+    /// A hash's first item in which a field has a lifetime: its chunk, its offset there, and the position of the next chunk.
+    expiring_fields: Option<(Rc<Vec<u8>>, usize, u64)>,
+}
+
+/// Writes the lifetimes of a key and of its fields, if there are any. Call this only after writing the whole value:
 /// `PEXPIREAT` deletes a key that has already expired, and later parts of the value would bring the key back.
-fn write_expiry(last: Option<(Vec<u8>, Option<u64>)>, to: &mut impl Write) -> io::Result<()> {
-    let Some((key, Some(end_ms))) = last else {
+fn write_expiry(last: Option<Open>, frozen: &Frozen, to: &mut impl Write) -> io::Result<()> {
+    let Some(Open { database, key, end_ms, max_bytes, expiring_fields }) = last else {
         return Ok(());
     };
+    if let Some((part, offset, next)) = expiring_fields {
+        let write = |rows: &[&[u8]]| write_field_lifetimes(&key, rows, max_bytes, frozen, to);
+        for_each_item((database, &key), (&part[offset..], next), frozen, write)?;
+    }
     // Cap the time at `i64::MAX`, because Redis accepts no larger integer.
-    request(&[b"PEXPIREAT", &key, end_ms.min(i64::MAX as u64).to_string().as_bytes()], to)
+    end_ms.map_or(Ok(()), |ms| request(&[b"PEXPIREAT", &key, ms.min(i64::MAX as u64).to_string().as_bytes()], to))
+}
+
+/// Writes `HPEXPIREAT` for those of a hash's `rows` that have a lifetime. Fields that expire together share a request.
+fn write_field_lifetimes(
+    key: &[u8],
+    rows: &[&[u8]],
+    max_bytes: usize,
+    frozen: &Frozen,
+    to: &mut impl Write,
+) -> io::Result<()> {
+    let mut by_end = BTreeMap::<u64, Vec<Words>>::new();
+    for (name, deadline) in rows.iter().filter_map(|row| field_deadline(row)) {
+        by_end.entry(frozen.to_unix_ms(deadline).min(MAX_FIELD_END_MS)).or_default().push(vec![name.to_vec()]);
+    }
+    for (end_ms, names) in by_end {
+        for some in split(key, &names, max_bytes.saturating_sub(3 * OVERHEAD_BYTES)) {
+            let (end_ms, count) = (end_ms.to_string(), some.len().to_string());
+            let mut words = vec![b"HPEXPIREAT", key, end_ms.as_bytes(), b"FIELDS", count.as_bytes()];
+            words.extend(some.iter().flatten().map(Vec::as_slice));
+            request(&words, to)?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes the pending entries of a stream, before all else of it. Returns the groups that it has created for them.
@@ -215,7 +263,7 @@ fn write_pending(
     Ok(groups)
 }
 
-/// Calls `visit` with the rows of each item of a stream. The arguments are those of [`write_pending`].
+/// Calls `visit` with the rows of each item of a collection. The arguments are those of [`write_pending`].
 fn for_each_item(
     (database, key): (usize, &[u8]),
     (part, mut next): (&[u8], u64),
@@ -229,7 +277,7 @@ fn for_each_item(
             let (item, after) = unpack(rest).map_err(io::Error::other)?;
             rest = after;
             match split_prefix(&item) {
-                (other, &[b"x", _, name, ref rows @ ..]) if (other, name) == (database, key) => visit(rows)?,
+                (other, &[b"x" | b"h", _, name, ref rows @ ..]) if (other, name) == (database, key) => visit(rows)?,
                 _ => return Ok(()),
             }
         }
@@ -285,23 +333,27 @@ fn write_string(key: &[u8], value: &[u8], max_bytes: usize, to: &mut impl Write)
 fn write_elements(
     command: &[u8],
     key: &[u8],
-    mut elements: &[Words],
+    elements: &[Words],
     max_bytes: usize,
     to: &mut impl Write,
 ) -> io::Result<()> {
-    while !elements.is_empty() {
+    split(key, elements, max_bytes).try_for_each(|some| {
+        let mut words = vec![command, key];
+        words.extend(some.iter().flatten().map(Vec::as_slice));
+        request(&words, to)
+    })
+}
+
+/// Splits `elements` into those of single requests for `key`. Each has at least one.
+fn split<'a>(key: &[u8], mut elements: &'a [Words], max_bytes: usize) -> impl Iterator<Item = &'a [Words]> {
+    std::iter::from_fn(move || {
         let mut bytes = key.len() + 3 * OVERHEAD_BYTES;
         let fitting = elements.iter().take_while(|element| {
             bytes += element.iter().map(|word| word.len() + OVERHEAD_BYTES).sum::<usize>();
             bytes <= max_bytes
         });
-        let (some, after) = elements.split_at(fitting.count().max(1));
-        elements = after;
-        let mut words = vec![command, key];
-        words.extend(some.iter().flatten().map(Vec::as_slice));
-        request(&words, to)?;
-    }
-    Ok(())
+        elements.split_off(..fitting.count().max(1))
+    })
 }
 
 pub(crate) fn request(words: &[&[u8]], to: &mut impl Write) -> io::Result<()> {
@@ -363,6 +415,45 @@ mod tests {
         assert_eq!(at, written.len());
         assert!(items(&restored) == items(&keyspace), "other keys");
     }
+
+    /// The large hash has many items in several chunks, and the first of them have no lifetimes.
+    #[test]
+    fn lifetimes_of_fields_follow_all_fields_of_their_hash() {
+        const MAX: usize = 2_000;
+        let (mut keyspace, value) = (Keyspace::latest(7), vec![b'v'; 1_000]);
+        let hashes = [("few", 2_000, 700), ("many", 2_000, 2), ("one", 1, 1), ("none", 3, usize::MAX)];
+        for (key, count, step) in hashes.map(|(key, count, step)| (key.as_bytes(), count, step)) {
+            for number in 1..=count {
+                let (name, end) = (format!("field {number}"), (4_000_000_000_000 + number / 500).to_string());
+                run(&mut keyspace, &[b"HSET", key, name.as_bytes(), &value[..if key == b"few" { 1_000 } else { 1 }]]);
+                if number % step == 0 {
+                    run(&mut keyspace, &[b"HPEXPIREAT", key, end.as_bytes(), b"FIELDS", b"1", name.as_bytes()]);
+                }
+            }
+        }
+        run(&mut keyspace, &[b"PEXPIREAT", b"one", b"5000000000000"]);
+        let mut written = Vec::new();
+        write(&keyspace.freeze(), MAX, false, &mut written).expect("memory takes anything");
+
+        let limits = Limits { request_bytes: MAX, is_authenticated: true, ..Limits::default() };
+        let (mut restored, mut parser, mut at, mut last) = (Keyspace::latest(7), Parser::new(), 0, Vec::new());
+        while let Some(args) = parser.next(&written, &mut at, &limits).expect("sound") {
+            assert!(args[0] != b"HSET" || last == b"DEL" || last == b"HSET");
+            last = args[0].to_vec();
+            run(&mut restored, &args);
+        }
+        let lifetimes = |keyspace: &Keyspace, key: &str| {
+            let names = Vec::from_iter((1..=2_000).map(|number| format!("field {number}")));
+            let words = ["HPEXPIRETIME", key, "FIELDS", "2000"].into_iter().chain(names.iter().map(String::as_str));
+            let (args, mut reply) = (Vec::from_iter(words.map(str::as_bytes)), Vec::new());
+            keyspace.read(look_up(&args).expect("a command"), &args, 0, &mut Reply::new(Protocol::Resp2, &mut reply));
+            reply
+        };
+        for (key, ..) in hashes {
+            assert!(lifetimes(&restored, key) == lifetimes(&keyspace, key), "{key}");
+        }
+    }
+
     /// A long string is dumped as a `SET` and several `APPEND`s, each of which repeats the key. Even with a huge key,
     /// the dump must be less than twice as long as the key and the value together.
     #[test]

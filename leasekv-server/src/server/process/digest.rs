@@ -9,6 +9,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::redis::database::split_prefix;
 use crate::redis::types::Collection;
+use crate::redis::types::rows::field_deadline;
 use crate::redis::{Frozen, unpack};
 use crate::server::storage::replay::skipping::quoted;
 
@@ -78,7 +79,7 @@ pub(crate) fn list(keys: &Frozen, buckets: &[usize], is_wanted: impl Fn() -> boo
     lines.concat()
 }
 
-/// Calls `visit` for each key that has not expired.
+/// Calls `visit` for each key that has not expired. Fields that have expired are left out.
 fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&Key)) {
     let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
     let (mut next, mut now_ms, mut open) = (0, None, None::<Key>);
@@ -99,11 +100,16 @@ fn each_key(keys: &Frozen, is_wanted: impl Fn() -> bool, mut visit: impl FnMut(&
                     if (tag == b"s" || Collection::from_type_tag(tag).is_some())
                         && (expiry.is_empty() || number(expiry) > now_ms) =>
                 {
+                    let is_overdue = |row| tag == b"h" && field_deadline(row).is_some_and(|(_, ms)| Some(ms) <= now_ms);
+                    let rows: Vec<&[u8]> = rows.iter().copied().filter(|row| !is_overdue(row)).collect();
+                    if rows.is_empty() {
+                        continue;
+                    }
                     // A large collection has several records.
                     if let Some(done) = open.take_if(|it| it.database != database || it.name != name) {
                         visit(&done);
                     }
-                    open.get_or_insert_with(|| Key::new(database, name, tag, expiry)).add(rows);
+                    open.get_or_insert_with(|| Key::new(database, name, tag, expiry)).add(&rows);
                 }
                 _ => {}
             }
@@ -154,6 +160,8 @@ mod tests {
             "hset a f 2",
             "function load #!lua\tname=a\nredis.register_function('f',function()end)",
             "function load #!lua\tname=a\nredis.register_function('f',function()return(1)end)",
+            "hset a f 1; hpexpire a 5 fields 1 f",
+            "hset a f 1; hpexpire a 6 fields 1 f",
             "zadd a 1 m",
             "zadd a 2 m",
             "xadd a 1-1 f 1",
@@ -169,6 +177,15 @@ mod tests {
     #[test]
     fn expired_keys_do_not_count() {
         let expiring: String = (0..6_000).map(|it| format!("set {it} 1 px 5; ")).collect();
+        let mut with_expired = keyspace(&format!("{expiring}set a 1"));
+        with_expired.set_time(5);
+        assert!(with_expired.len() > 1);
+        assert_eq!(digest(&with_expired), digest(&keyspace("set a 1")));
+    }
+
+    #[test]
+    fn expired_fields_do_not_count() {
+        let expiring: String = (0..6_000).map(|it| format!("hsetex {it} px 5 fields 1 f 1; ")).collect();
         let mut with_expired = keyspace(&format!("{expiring}set a 1"));
         with_expired.set_time(5);
         assert!(with_expired.len() > 1);
