@@ -7,14 +7,22 @@ use crate::cluster::wait_until;
 
 /// Sends a request, and returns its reply, which must not be an error.
 pub(crate) fn call(client: &mut Client, words: &[&[u8]]) -> Value {
+    let reply = try_call(client, words);
+    assert!(!matches!(reply, Value::Error(_)), "{}: {reply:?}", words[0].escape_ascii());
+    reply
+}
+
+fn try_call(client: &mut Client, words: &[&[u8]]) -> Value {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
         bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
     }
     client.send(&bytes).expect("it reads");
-    let reply = client.read().expect("a reply");
-    assert!(!matches!(reply, Value::Error(_)), "{}: {reply:?}", words[0].escape_ascii());
-    reply
+    client.read().expect("a reply")
+}
+
+pub(crate) fn has_command(client: &mut Client, name: &str) -> bool {
+    client.submit(&["COMMAND", "INFO", name]) != Value::List(vec![Value::Null])
 }
 
 /// Sends requests that are separated by `;`, and whose words are separated by spaces.
@@ -62,6 +70,38 @@ pub(crate) fn fill(client: &mut Client) {
          r('XADD', 'stream', i .. '-0', 'f', string.rep('v', 500))",
     );
     send(client, "XGROUP CREATE stream all 0; XREADGROUP GROUP all ann COUNT 300 STREAMS stream >; SELECT 0");
+}
+
+/// Stores small and large hashes whose fields have lifetimes.
+pub(crate) fn fill_with_field_lifetimes(client: &mut Client) {
+    call(client, &[b"HSET", b"odd\xff", b"", b"1", b"\0\r\n", b"2", b"FIELDS", b"3"]);
+    call(client, &[b"HEXPIRE", b"odd\xff", b"5000", b"FIELDS", b"2", b"", b"\0\r\n"]);
+    send(
+        client,
+        "HSET both a 1 b 2; HEXPIRE both 7000 FIELDS 1 a; HEXPIRE both 9000 FIELDS 1 b; EXPIRE both 8000; SELECT 1",
+    );
+    let body =
+        "r('HSET', 'large', i, i) if i % 3 > 0 then r('HEXPIRE', 'large', 1000 + i % 50 * 100, 'FIELDS', 1, i) end";
+    repeat(client, 3_000, body);
+    send(client, "SELECT 0");
+}
+
+/// The replies of `command`, such as `HPTTL`, for a hash's fields in the order of their names. They are -1 at a server
+/// without the command. Other types have no fields.
+fn field_times(client: &mut Client, command: &str, key: &[u8]) -> Vec<i64> {
+    let Value::List(names) = try_call(client, &[b"HKEYS", key]) else { return Vec::new() };
+    let mut names =
+        Vec::from_iter(names.iter().filter_map(|it| if let Value::Bulk(name) = it { Some(&name[..]) } else { None }));
+    names.sort_unstable();
+    // Some targets accept only short requests.
+    let times = names.chunks(200).flat_map(|names| {
+        let count = names.len().to_string();
+        match try_call(client, &[&[command.as_bytes(), key, b"FIELDS", count.as_bytes()], names].concat()) {
+            Value::List(times) => times.iter().map(|it| it.text().parse().expect("a time")).collect(),
+            _ => vec![-1; names.len()],
+        }
+    });
+    times.collect()
 }
 
 fn items(value: Value) -> Vec<Value> {
@@ -122,6 +162,7 @@ fn describe(client: &mut Client, key: &[u8]) -> Described {
         }
         _ => all.add_stream_fields(call(client, &[b"XINFO", b"STREAM", key, b"FULL", b"COUNT", b"0"])),
     }
+    all.times_ms.extend(field_times(client, "HPEXPIRETIME", key));
     if matches!(kind.as_str(), "set" | "hash") {
         all.rest.sort();
     }
@@ -140,14 +181,19 @@ fn contents(mut client: Client) -> BTreeMap<String, Described> {
     all
 }
 
-/// Waits until no key is left that expires within ten seconds.
+/// Waits until no key or field is left that expires within ten seconds.
 pub(crate) fn await_expiry(mut client: Client) {
     for database in 0..16 {
         send(&mut client, &format!("SELECT {database}"));
         for key in items(call(&mut client, &[b"KEYS", b"*"])) {
             let Value::Bulk(key) = key else { panic!("{key:?} is no key") };
             wait_until("a key expires", || {
-                (!matches!(call(&mut client, &[b"PTTL", &key]), Value::Integer(0..10_000))).then_some(())
+                let mut left_ms = field_times(&mut client, "HPTTL", &key);
+                left_ms.push(call(&mut client, &[b"PTTL", &key]).text().parse().expect("a time"));
+                // Redis keeps a hash whose fields have all expired for a moment.
+                let is_empty = try_call(&mut client, &[b"HKEYS", &key]) == Value::List(Vec::new());
+                let lingers = is_empty && call(&mut client, &[b"EXISTS", &key]) == Value::Integer(1);
+                (!lingers && !left_ms.iter().any(|ms| (0..10_000).contains(ms))).then_some(())
             });
         }
     }

@@ -28,7 +28,7 @@ fn follow(source: &Redis, target: &Cluster) -> Follower {
 }
 
 /// Sets a key at the source, and waits until the target has it.
-fn await_copy(source: &Redis, target: &Cluster, value: &str) {
+pub(super) fn await_copy(source: &Redis, target: &Cluster, value: &str) {
     send(&mut source.client(), &format!("SET latest {value}"));
     let mut client = target.client(0);
     wait_until("a write is copied", || (client.submit(&["GET", "latest"]) == Value::bulk(value)).then_some(()));
@@ -36,14 +36,14 @@ fn await_copy(source: &Redis, target: &Cluster, value: &str) {
 
 /// An application that never pauses, however slow the machine is: a proxy that writes to the source whenever the
 /// import sends anything.
-struct Application {
-    url: String,
+pub(super) struct Application {
+    pub(super) url: String,
     /// Its connection, and the requests that it repeats.
     work: Arc<Mutex<Option<(Client, &'static str)>>>,
 }
 
 impl Application {
-    fn start(source: &Redis, requests: &'static str) -> Application {
+    pub(super) fn start(source: &Redis, requests: &'static str) -> Application {
         let (listener, address) = (TcpListener::bind("127.0.0.1:0").expect("a port"), source.address);
         let url = format!("redis://{}", listener.local_addr().expect("an address"));
         let application = Application { url, work: Arc::new(Mutex::new(Some((source.client(), requests)))) };
@@ -70,7 +70,7 @@ impl Application {
         application
     }
 
-    fn stop(&self) {
+    pub(super) fn stop(&self) {
         *self.work.lock().expect("no panic") = None;
     }
 }

@@ -4,6 +4,7 @@
 
 mod contents;
 mod failures;
+mod fields;
 mod files;
 pub(crate) mod follower;
 mod following;
@@ -96,6 +97,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     let newer = [("redis_7_4", Release::REDIS_7_4), ("redis_8", Release::REDIS_8), ("valkey_9", Release::VALKEY_9)];
     for (name, release) in newer {
         let (need, program) = (release.need(), release.program);
+        all.extend(fields::trials(name, release));
         all.push(slow(need.trial(&format!("{name}_is_followed"), move || random_writes_are_followed(program))));
         let test = move || a_newer_server_moves_in_and_out(program);
         all.push(slow(need.and(&Need::program("redis-cli")).trial(&format!("{name}_moves_in_and_out"), test)));

@@ -1,6 +1,6 @@
 //! Starts sources, and runs imports.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
@@ -42,6 +42,15 @@ impl Redis {
 
     pub(crate) fn client(&self) -> Client {
         Client::connect(self.address).expect("it listens")
+    }
+
+    /// Sends a backup with `redis-cli`, which must report no errors.
+    pub(crate) fn restore(&self, backup: &[u8]) {
+        let mut pipe = Command::new("redis-cli");
+        pipe.args(["-p", &self.address.port().to_string(), "--pipe"]).stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut pipe = pipe.spawn().expect("redis-cli");
+        pipe.stdin.take().expect("a pipe").write_all(backup).expect("it reads");
+        assert!(pipe.wait().expect("a child").success());
     }
 }
 

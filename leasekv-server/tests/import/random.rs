@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rand::prelude::*;
 
-use super::contents::{assert_equal, await_expiry, fill};
+use super::contents::{assert_equal, await_expiry, fill, fill_with_field_lifetimes, has_command};
 use super::follower::Follower;
 use super::programs::{Redis, import};
 use crate::client::{Client, Value};
@@ -74,6 +74,25 @@ const WRITES: &[&str] = &[
     "EVAL redis.call('SADD',KEYS[2],redis.call('RPOP',KEYS[1])~or~0) 2 %list %set",
     "EVAL redis.call('SELECT',ARGV[1])~redis.call('XACK',KEYS[1],ARGV[2],ARGV[3]) 1 %stream %database %group %id",
 ];
+/// For a source that has `HEXPIRE`.
+const FIELD_WRITES: &[&str] = &[
+    "HSET %hash %n x; HPEXPIRE %hash %brief FIELDS 1 %n",
+    "HSET %hash %n x %n2 y %n3 z; HPEXPIRE %hash %brief FIELDS 2 %n %n2",
+    "HSET %hash %n x %n2 y; HEXPIRE %hash %long FIELDS 2 %n %n3",
+    "HEXPIRE %hash %long FIELDS 4 %n %n2 %n3 %n4",
+    "HPEXPIRE %hash %brief XX FIELDS 4 %n %n2 %n3 %n4",
+    "HPERSIST %hash FIELDS 4 %n %n2 %n3 %n4",
+    "HPEXPIREAT %hash 1 FIELDS 1 %n",
+    "DEL %hash; HSET %hash a %n; HPEXPIRE %hash %brief FIELDS 1 a",
+    "SELECT 1; HPEXPIRE large %brief FIELDS 1 %many; HPERSIST large FIELDS 1 %many2",
+];
+/// For a source that has `HSETEX`.
+const LATER_FIELD_WRITES: &[&str] = &[
+    "HSETEX %hash PX %brief FIELDS 1 %n x",
+    "HSETEX %hash KEEPTTL FIELDS 2 %n x %n2 y",
+    "HGETEX %hash EX %long FIELDS 3 %n %n2 %n3",
+    "HGETEX %hash PERSIST FIELDS 3 %n %n2 %n3",
+];
 
 struct Application {
     client: Client,
@@ -87,6 +106,7 @@ impl Application {
         let random = &mut self.random;
         match kind {
             "n" => random.random_range(0..10).to_string(),
+            "many" => random.random_range(0..3_000).to_string(),
             "brief" => random.random_range(1..1_500).to_string(),
             "long" => (100_000 * random.random_range(1..100)).to_string(),
             "id" => format!("1-{}", random.random_range(0..8)),
@@ -144,7 +164,16 @@ fn play(program: &str, seed: u64) {
     let mut faults = [Fault::CutConnections, Fault::KillLeader, Fault::KillImport];
     faults.shuffle(&mut application.random);
     fill(&mut source.client());
-    (0..3_000).for_each(|_| application.write(WRITES));
+    let mut lines = WRITES.to_vec();
+    if has_command(&mut source.client(), "HEXPIRE") {
+        fill_with_field_lifetimes(&mut source.client());
+        lines.extend(FIELD_WRITES);
+    }
+    if has_command(&mut source.client(), "HSETEX") {
+        lines.extend(LATER_FIELD_WRITES);
+    }
+    let lines = &lines;
+    (0..3_000).for_each(|_| application.write(lines));
 
     let (proxy, writes) = (Proxy::start(source.address), &AtomicUsize::new(0));
     let (url, at) = (format!("redis://{}", proxy.address), cluster.address(0));
@@ -158,7 +187,7 @@ fn play(program: &str, seed: u64) {
         let application = &mut application;
         scope.spawn(move || {
             while stopped.recv_timeout(Duration::from_millis(1)) == Err(RecvTimeoutError::Timeout) {
-                application.write(WRITES);
+                application.write(lines);
                 writes.fetch_add(1, SeqCst);
             }
         });
@@ -196,7 +225,7 @@ fn play(program: &str, seed: u64) {
     });
     // The last writes leave a backlog. Of streams, they change only groups and counters, which tracking does not report.
     let is_reported = |line: &str| ["XADD", "XDEL", "RENAME %stream", "CREATE"].iter().any(|it| line.contains(it));
-    let last: Vec<_> = WRITES.iter().copied().filter(|line| !is_reported(line)).collect();
+    let last: Vec<_> = lines.iter().copied().filter(|line| !is_reported(line)).collect();
     (0..500).for_each(|_| application.write(&last));
     follower.finish();
     await_expiry(source.client());

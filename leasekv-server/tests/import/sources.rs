@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::process::{Command, Stdio};
 
 use rcgen::DnType;
 
@@ -25,11 +24,7 @@ fn move_in_and_out(program: &str) {
     let script = cluster.leader_client().submit(&["SCRIPT", "LOAD", "return 42"]).text();
     cluster.submit_with_retries(&["CONFIG", "SET", "notify-keyspace-events", "Ex"]);
     let back = Redis::start_program(program, &[]);
-    let mut pipe = Command::new("redis-cli");
-    pipe.args(["-p", &back.address.port().to_string(), "--pipe"]).stdin(Stdio::piped()).stdout(Stdio::null());
-    let mut pipe = pipe.spawn().expect("redis-cli");
-    pipe.stdin.take().expect("a pipe").write_all(&cluster.dump(follower)).expect("it reads");
-    assert!(pipe.wait().expect("a child").success());
+    back.restore(&cluster.dump(follower));
     assert_equal(source.client(), back.client());
     assert_eq!(back.client().submit(&["EVALSHA", &script, "0"]), Value::Integer(42));
 }
@@ -42,13 +37,12 @@ pub(crate) fn a_newer_server_moves_in_and_out(program: &str) {
     move_in_and_out(program);
 
     let (source, target) = (Redis::start_program(program, &[]), Cluster::start(1, &[]));
-    send(&mut source.client(), "HSET plain a b; HSET fading a b c d; HEXPIRE fading 1000 FIELDS 1 c");
-    let mut expected = vec![r#""fading" in database 0: some of its fields have a lifetime"#];
+    send(&mut source.client(), "HSET plain a b");
     if source.client().submit(&["VADD", "vectors", "VALUES", "1", "1", "a"]) == Value::Integer(1) {
-        expected.push(r#""vectors" in database 0: its type vectorset is not supported"#);
+        let expected = r#""vectors" in database 0: its type vectorset is not supported"#;
+        run(&mut import(&source.url(), target.address(0)), 1, &[expected]);
+        assert_eq!(target.client(0).submit(&["EXISTS", "plain", "vectors"]), Value::Integer(1));
     }
-    run(&mut import(&source.url(), target.address(0)), 1, &expected);
-    assert_eq!(target.client(0).submit(&["EXISTS", "plain", "fading", "vectors"]), Value::Integer(1));
 }
 
 /// The user lacks `INFO` and `TIME`, and the target accepts only short requests.

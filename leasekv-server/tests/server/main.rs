@@ -20,6 +20,7 @@ mod crashes;
 mod cut_off;
 mod databases;
 mod dumping;
+mod field_backups;
 mod first_start;
 mod forgetting;
 mod functions;

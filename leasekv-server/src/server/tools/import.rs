@@ -8,6 +8,7 @@
 //! | `report` | prints the progress, and names the keys that are lost or differ |
 //! | `connection` | sends pipelines, and reads replies in bounded memory |
 //! | `link` | connects again after a failure |
+//! | `fields` | the fields of a hash with their lifetimes; no I/O |
 //! | `reading` | the requests that read a value in parts, and their replies; no I/O |
 //! | `eviction` | whether the source may evict keys, or has done so; no I/O |
 //! | `source` | the Redis that is copied |
@@ -16,6 +17,7 @@
 //! | `staging` | restores keys into a cluster in use, each at once; no I/O |
 //! | `writer` | applies writes exactly once, and keeps the marker of an unfinished import |
 //! | `copying` | turns the parts of values into writes |
+//! | `surplus_fields` | looks for fields that only the target has |
 //! | `comparing` | compares both sides |
 //! | `activity` | the source's counters of writes and commands; no I/O |
 //! | `tracking` | a thread that collects the names of the keys that change |
@@ -33,6 +35,7 @@ mod connection;
 mod copying;
 mod eviction;
 mod extras;
+mod fields;
 mod following;
 mod libraries;
 mod link;
@@ -47,6 +50,7 @@ mod restoring;
 mod selection;
 mod source;
 mod staging;
+mod surplus_fields;
 mod target;
 mod tracking;
 mod url;
@@ -66,6 +70,7 @@ use report::{Report, counted};
 pub use restoring::BackupFile;
 use selection::Selection;
 use source::Source;
+use target::{NO_FIELD_LIFETIMES, Target};
 use tracking::Tracking;
 use writer::Writer;
 
@@ -113,6 +118,9 @@ pub fn from_file(file: BackupFile, destination: &Destination) -> Result<String, 
 fn restore(file: BackupFile, selection: &Selection, destination: &Destination) -> Result<String, String> {
     let report = Report::new();
     let backup = restoring::Backup::check(file, selection, &report)?;
+    if backup.has_field_lifetimes && !Target::to(destination, 0, &report).check_field_lifetimes()? {
+        return Err(format!("the backup has lifetimes of hash fields, {NO_FIELD_LIFETIMES}. Nothing was imported"));
+    }
     let mut writer = Writer::begin(destination, backup.name(), selection, Some(&backup), &report)?;
     let restored = backup.restore(&mut writer, &report).and_then(|summary| {
         report.verdict()?;

@@ -1,5 +1,7 @@
 //! What the source's `INFO all` tells about changes that [tracking](super::tracking) does not name. No I/O.
 
+use std::ops::RangeInclusive;
+
 use super::connection::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +16,8 @@ pub(super) struct Activity {
     pub stream_calls: u64,
     /// The calls of `INFO`. They only fall if the statistics were reset.
     pub surveys: u64,
+    /// The number of hash fields that have expired. Each has sent the name of a key that may still exist.
+    pub expired_fields: Option<i64>,
     /// A replica may lag, and counts its master's expiries as writes.
     pub is_replica: bool,
 }
@@ -39,18 +43,19 @@ impl Activity {
             swaps: calls(&["swapdb"]),
             stream_calls: calls(&["xgroup", "xsetid"]),
             surveys: calls(&["info"]),
+            expired_fields: number("expired_subkeys").or(number("expired_fields")),
             is_replica: info.info("role") == Some("slave"),
         })
     }
 }
 
-/// The number of keys without a lifetime in each database that has any, from a reply to `INFO keyspace`.
-pub(super) fn lasting_keys(info: &Value) -> Vec<(usize, u64)> {
-    let counts = info.info_lines().filter_map(|(name, line)| {
-        let count = |name: &str| line.split(',').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
-        Some((name.strip_prefix("db")?.parse().ok()?, count("keys=")?.saturating_sub(count("expires=")?)))
-    });
-    counts.filter(|(_, keys)| *keys > 0).collect()
+/// The least and the most keys that cannot expire in `database`, from a reply to `INFO keyspace`. A hash can if its fields
+/// have lifetimes, but the reply does not tell whether it is also counted as a key with a lifetime.
+pub(super) fn lasting_keys(info: &Value, database: usize) -> RangeInclusive<u64> {
+    let line = info.info(&format!("db{database}")).unwrap_or_default();
+    let count = |name: &str| line.split(',').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok()).unwrap_or(0);
+    let most = count("keys=").saturating_sub(count("expires="));
+    most.saturating_sub(count("subexpiry=").max(count("keys_with_volatile_items=")))..=most
 }
 
 #[cfg(test)]
@@ -73,6 +78,7 @@ mod tests {
     #[test]
     fn keys_with_a_lifetime_are_not_counted() {
         let lines = "# Keyspace;db0:keys=3,expires=1,avg_ttl=5;db2:keys=1,expires=1,avg_ttl=5;db11:keys=4,expires=0";
-        assert_eq!(lasting_keys(&info(lines)), [(0, 2), (11, 4)]);
+        assert_eq!([0, 1, 2, 11].map(|it| lasting_keys(&info(lines), it)), [2..=2, 0..=0, 0..=0, 4..=4]);
+        assert_eq!(lasting_keys(&info("db0:keys=9,expires=2,avg_ttl=5,subexpiry=3"), 0), 4..=7);
     }
 }

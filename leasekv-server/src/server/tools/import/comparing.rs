@@ -1,26 +1,29 @@
 //! Compares the source with the target, part by part.
 //!
 //! For each part that the source returns, the target gets the same request. Sets and hashes have no common order, so
-//! there the lengths are compared, and each element is looked up.
+//! there the lengths are compared, and each element is looked up. Fields may expire meanwhile: see [`fields`].
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::connection::{Requests, Value, now_ms};
+use super::connection::{Requests, Value};
+use super::fields::{self, Field, TOLERANCE_MS, Tally, are_near};
 use super::link::{Arrival, Scan};
 use super::reading::{Depth, Key, Kind, Part, Query, Step};
 use super::report::Report;
 use super::source::{Database, Event, Source, total_keys};
+use super::surplus_fields;
 use super::writer::Writer;
 use crate::redis::database::DATABASES;
 
-/// How much two lifetimes or delivery times may differ. Clocks drift, and a failover prolongs lifetimes.
-const TOLERANCE_MS: u64 = 2_000;
-/// A key that expires within this time may have expired on one side already.
-const EXPIRY_MARGIN_MS: i64 = 250;
 /// The checks are sent when they and their expected replies have this size.
 const PIPELINE_BYTES: usize = 1 << 20;
+
+const ONLY_AT_SOURCE: &str = "only the source has it";
+const OTHER_VALUE: &str = "its value is another";
+const OTHER_FIELD_LIFETIME: &str = "the lifetime of a field is another";
 
 /// How a key differs.
 pub(super) struct Difference {
@@ -32,7 +35,7 @@ pub(super) struct Difference {
 impl Difference {
     /// Whether the key may have expired on one side already.
     pub(super) fn is_expiring(&self) -> bool {
-        self.end_ms.is_some_and(|end_ms| end_ms <= now_ms() + EXPIRY_MARGIN_MS)
+        fields::is_expiring(self.end_ms)
     }
 }
 
@@ -124,7 +127,11 @@ pub(super) fn only_at_target(
         Ok(())
     })?;
     let found = missing.into_iter().zip(lifetimes).filter(|(_, ms)| *ms != -2);
-    Ok(found.map(|(name, ms)| (name, (0..=TOLERANCE_MS as i64).contains(&ms))).collect())
+    let mut found: Vec<_> = found.map(|(name, ms)| (name, (0..=TOLERANCE_MS as i64).contains(&ms))).collect();
+    if source.tells_field_lifetimes && writer.has_field_lifetimes() {
+        surplus_fields::mark_expiring(source, writer, database, &mut found)?;
+    }
+    Ok(found)
 }
 
 /// Splits `names` into those that the target has in `database`, and the others.
@@ -167,6 +174,20 @@ pub(super) fn differences(
         }
     })?;
     checks.run(writer)?;
+    let may_expire = source.tells_field_lifetimes && writer.has_field_lifetimes();
+    for (key, tally) in checks.hashes.into_values().filter(|(_, tally)| !tally.is_even()) {
+        let differs = match tally.source_length.cmp(&tally.target_length) {
+            _ if checks.found.contains_key(&key.name) => continue,
+            Ordering::Greater if !database.has_field_lifetimes => true,
+            _ if may_expire => {
+                surplus_fields::exist(source, writer, (Some(database.number), database.into), &key.name)?
+            }
+            order => order.is_lt() || order.is_gt() && !source.tells_field_lifetimes,
+        };
+        if differs {
+            note(&mut checks.found, &key.name, key.end_ms, if tally.is_missing { ONLY_AT_SOURCE } else { OTHER_VALUE });
+        }
+    }
     Ok(checks.found)
 }
 
@@ -176,6 +197,9 @@ enum Expected {
     Lifetime,
     Part(Query, Part),
     Reply(Value),
+    /// The replies to `HMGET` and to `HPEXPIRETIME` for these fields.
+    Values(Rc<[Field]>),
+    FieldLifetimes(Rc<[Field]>),
 }
 
 /// Requests for the target, and their expected replies.
@@ -185,6 +209,7 @@ struct Checks {
     requests: Requests,
     expected: Vec<(Rc<Key>, Expected)>,
     expected_bytes: usize,
+    hashes: BTreeMap<Vec<u8>, (Rc<Key>, Tally)>,
     found: Differences,
 }
 
@@ -192,9 +217,12 @@ impl Checks {
     fn add(&mut self, event: Event, writer: &Writer) {
         match event {
             Event::Begin(key) if self.database >= DATABASES || !writer.fits_key(&key.name) => {
-                note(&mut self.found, &key.name, key.end_ms, "only the source has it");
+                note(&mut self.found, &key.name, key.end_ms, ONLY_AT_SOURCE);
             }
             Event::Begin(key) => {
+                if key.kind == Kind::Hash {
+                    self.hashes.insert(key.name.clone(), (Rc::clone(key), Tally::default()));
+                }
                 self.ask(key, &[b"TYPE", &key.name], Expected::Kind, writer);
                 self.ask(key, &[b"PEXPIRETIME", &key.name], Expected::Lifetime, writer);
             }
@@ -207,26 +235,49 @@ impl Checks {
 
     fn add_part(&mut self, key: &Rc<Key>, query: &Query, part: Part, writer: &Writer) {
         self.expected_bytes += part.bytes();
-        let (command, width, mut words): (&[u8], _, _) = match (&query.step, &part) {
-            (Step::Set { .. }, Part::Words(words)) => (b"SMISMEMBER", 1, &words[..]),
-            (Step::Hash { .. }, Part::Words(words)) => (b"HMGET", 2, &words[..]),
-            _ => {
+        match (&query.step, part) {
+            (Step::Set { .. }, Part::Words(words)) => self.add_members(key, &words, writer),
+            (_, Part::Fields(fields)) => self.add_fields(key, fields, writer),
+            (_, part) => {
                 query.encode(key, &mut self.requests);
-                return self.expected.push((Rc::clone(key), Expected::Part(query.clone(), part)));
+                self.expected.push((Rc::clone(key), Expected::Part(query.clone(), part)));
             }
-        };
-        while !words.is_empty() {
-            let some = writer.take_some(&key.name, &mut words, width);
-            let names = some.iter().step_by(width).map(Vec::as_slice);
-            let replies = some.chunks(width).map(|it| it.get(1).cloned().map_or(Value::Integer(1), Value::Text));
-            let request: Vec<_> = [command, &key.name].into_iter().chain(names).collect();
-            self.ask(key, &request, Expected::Reply(Value::List(replies.collect())), writer);
+        }
+    }
+
+    fn add_members(&mut self, key: &Rc<Key>, mut members: &[Vec<u8>], writer: &Writer) {
+        while !members.is_empty() {
+            let some = writer.take_some(&key.name, &mut members, 1);
+            let request: Vec<_> =
+                [b"SMISMEMBER", &key.name[..]].into_iter().chain(some.iter().map(Vec::as_slice)).collect();
+            self.ask(key, &request, Expected::Reply(Value::List(vec![Value::Integer(1); some.len()])), writer);
+        }
+    }
+
+    fn add_fields(&mut self, key: &Rc<Key>, mut rest: Vec<Field>, writer: &Writer) {
+        while !rest.is_empty() {
+            let names: Vec<&[u8]> = rest.iter().map(|it| &it.name[..]).collect();
+            let count = writer.take_some(&key.name, &mut &names[..], 1).len();
+            let some: Rc<[Field]> = rest.drain(..count).collect();
+            let names: Vec<&[u8]> = some.iter().map(|it| &it.name[..]).collect();
+            self.ask(
+                key,
+                &[&[b"HMGET", &key.name[..]], &names[..]].concat(),
+                Expected::Values(Rc::clone(&some)),
+                writer,
+            );
+            if writer.has_field_lifetimes() {
+                let expected = Expected::FieldLifetimes(Rc::clone(&some));
+                fields::request(&[b"HPEXPIRETIME", &key.name], &names, |words| self.ask(key, words, expected, writer));
+            } else if some.iter().any(|it| it.end_ms.is_some()) {
+                note(&mut self.found, &key.name, key.end_ms, OTHER_FIELD_LIFETIME);
+            }
         }
     }
 
     fn ask(&mut self, key: &Rc<Key>, words: &[&[u8]], expected: Expected, writer: &Writer) {
         if !writer.fits(words) {
-            return note(&mut self.found, &key.name, key.end_ms, "its value is another");
+            return note(&mut self.found, &key.name, key.end_ms, OTHER_VALUE);
         }
         self.requests.push(words);
         self.expected.push((Rc::clone(key), expected));
@@ -237,7 +288,8 @@ impl Checks {
         self.expected_bytes = 0;
         writer.settled_target()?.ask(self.database, &requests, |index, reply, arrival| {
             let (key, expected) = &expected[index];
-            if let Some(how) = mismatch(key, expected, reply, arrival) {
+            let tally = self.hashes.get_mut(&key.name).map(|(_, tally)| tally);
+            if let Some(how) = mismatch(key, tally, expected, reply, arrival) {
                 note(&mut self.found, &key.name, key.end_ms, how);
             }
             Ok(())
@@ -250,28 +302,51 @@ fn note(found: &mut Differences, name: &[u8], end_ms: Option<i64>, how: &'static
     found.entry(name.to_vec()).or_insert(Difference { how, end_ms });
 }
 
-fn mismatch(key: &Key, expected: &Expected, reply: Value, arrival: Arrival) -> Option<&'static str> {
+/// Returns how a reply differs. What a hash's `tally` takes is judged at the end.
+fn mismatch(
+    key: &Key,
+    tally: Option<&mut Tally>,
+    expected: &Expected,
+    reply: Value,
+    arrival: Arrival,
+) -> Option<&'static str> {
+    match (tally, expected) {
+        (Some(tally), Expected::Kind) if reply.bytes() == b"none" => tally.is_missing = true,
+        (Some(tally), Expected::Lifetime) if reply.integer() == Some(fields::MISSING) => tally.is_missing = true,
+        (Some(tally), Expected::Part(_, Part::Length(length))) => {
+            (tally.source_length, tally.target_length) = (*length, reply.integer().unwrap_or(i64::MAX));
+        }
+        (Some(tally), Expected::Values(fields)) => match fields::count_equal(fields, &reply) {
+            Some(count) => tally.equal += count,
+            None => return Some(if tally.is_missing { ONLY_AT_SOURCE } else { OTHER_VALUE }),
+        },
+        _ => return plain_mismatch(key, expected, reply, arrival),
+    }
+    None
+}
+
+fn plain_mismatch(key: &Key, expected: &Expected, reply: Value, arrival: Arrival) -> Option<&'static str> {
     let (is_equal, how) = match expected {
-        Expected::Kind if reply.bytes() == b"none" => (false, "only the source has it"),
+        Expected::Values(fields) => (fields::count_equal(fields, &reply).is_some(), OTHER_VALUE),
+        Expected::FieldLifetimes(fields) => {
+            (fields::have_same_lifetimes(fields, &reply, arrival), OTHER_FIELD_LIFETIME)
+        }
+        Expected::Kind if reply.bytes() == b"none" => (false, ONLY_AT_SOURCE),
         Expected::Kind => (Kind::parse(reply.bytes()) == Some(key.kind), "its type is another"),
         Expected::Lifetime => {
             let end_ms = reply.integer().filter(|ms| *ms >= 0).map(|ms| ms.saturating_sub(arrival.clock_offset_ms));
             (key.end_ms.zip(end_ms).map_or(key.end_ms == end_ms, |(a, b)| are_near(a, b)), "its lifetime is another")
         }
-        Expected::Reply(expected) => (*expected == reply, "its value is another"),
+        Expected::Reply(expected) => (*expected == reply, OTHER_VALUE),
         Expected::Part(query, part) => (
             query.decode(reply, arrival).is_ok_and(|(other, _)| are_equal(&query.step, part, &other)),
             match query.step {
                 Step::Groups | Step::Consumers { .. } | Step::Pending { .. } => "its consumer groups are others",
-                _ => "its value is another",
+                _ => OTHER_VALUE,
             },
         ),
     };
     (!is_equal).then_some(how)
-}
-
-fn are_near(a_ms: i64, b_ms: i64) -> bool {
-    a_ms.abs_diff(b_ms) <= TOLERANCE_MS
 }
 
 fn are_equal(step: &Step, a: &Part, b: &Part) -> bool {

@@ -4,12 +4,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 
 use super::comparing;
+use super::fields::{self, Field};
 use super::link::Scan;
 use super::ownership::{self, Fingerprint};
 use super::reading::{Depth, Failure, Id, Key, Kind, Part, Pending, Query, Step};
 use super::report::Report;
 use super::source::{Database, Event, Source, total_keys};
-use super::writer::Writer;
+use super::writer::{End, Writer};
 
 /// The most memory for the names of keys that wait to be removed.
 pub(super) const MAX_SURPLUS_BYTES: usize = 8 << 20;
@@ -165,7 +166,7 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
         (_, Part::String(text)) => writer.add_text(database, [b"APPEND", name], &text),
         (Step::List(_), Part::Words(words)) => writer.add(database, [b"RPUSH", name], &words, 1),
         (Step::Set { .. }, Part::Words(words)) => writer.add(database, [b"SADD", name], &words, 1),
-        (Step::Hash { .. }, Part::Words(words)) => writer.add(database, [b"HSET", name], &words, 2),
+        (_, Part::Fields(fields)) => copy_fields(name, &fields, database, writer),
         (Step::SortedSet(_), Part::Words(mut words)) => {
             words.chunks_mut(2).for_each(<[_]>::reverse);
             writer.add(database, [b"ZADD", name], &words, 2)
@@ -194,6 +195,14 @@ fn copy_part(key: &Key, step: &Step, part: Part, database: usize, writer: &mut W
         }
         (_, Part::Words(_) | Part::Length(_) | Part::Pending(_)) => Ok(()),
     }
+}
+
+/// Writes a part of a hash. If its fields expire before the next part, that creates the key again.
+fn copy_fields(name: &[u8], fields: &[Field], database: usize, writer: &mut Writer) -> Result<(), String> {
+    let words: Vec<&[u8]> = fields.iter().flat_map(|it| [&it.name[..], &it.value]).collect();
+    writer.add(database, [b"HSET", name], &words, 2)?;
+    let mut ends = fields::by_end(fields).into_iter();
+    ends.try_for_each(|(end_ms, names)| writer.expire_fields(database, name, &names, End::Own(end_ms)))
 }
 
 /// Makes entries pending in a stream that has no entries yet.

@@ -268,7 +268,7 @@ impl Follower<'_, '_> {
             // The source counts the writes to all keys together.
             let is_whole = selection.pattern.is_none() && others.is_empty();
             if !is_whole && after.writes != before.writes && changed.is_none() {
-                changed = self.find_rewritten(&others)?;
+                changed = self.find_rewritten(&others, before)?;
             }
             let is_counted = is_whole && after.saves == before.saves;
             if is_counted && after.writes != before.writes || !is_whole && changed.is_some() {
@@ -323,13 +323,16 @@ impl Follower<'_, '_> {
     }
 
     /// Returns a selected key that has sent its name since the last round, although it may look the same. The name must not
-    /// stand for a key in one of the `others` databases, too.
-    fn find_rewritten(&mut self, others: &[usize]) -> Result<Option<Place>, String> {
+    /// stand for a key in one of the `others` databases, too, nor for a hash if fields have expired since `before`.
+    fn find_rewritten(&mut self, others: &[usize], before: Activity) -> Result<Option<Place>, String> {
+        let sent = self.mirror.tracking.peek();
+        let may_have_expired = self.mirror.survey()?.expired_fields != before.expired_fields;
+        let is_telling = |kind: &[u8]| !(may_have_expired && kind == b"hash");
         for database in self.mirror.databases()? {
-            for page in pages(self.mirror.tracking.peek()) {
-                let mut names = self.mirror.source.existing(database.number, page)?;
+            for page in pages(sent.clone()) {
+                let mut names = self.mirror.source.existing(database.number, page, is_telling)?;
                 for other in others {
-                    let shared = Names::from_iter(self.mirror.source.existing(*other, names.clone())?);
+                    let shared = Names::from_iter(self.mirror.source.existing(*other, names.clone(), |_| true)?);
                     names.retain(|name| !shared.contains(name));
                 }
                 if let Some(name) = names.pop() {
@@ -340,16 +343,17 @@ impl Follower<'_, '_> {
         Ok(None)
     }
 
-    /// Whether each selected database has as many keys without a lifetime on both sides. Another client may have written to
+    /// Whether each selected database can have as many keys without a lifetime on both sides. Another client may have written to
     /// the target.
     fn has_same_counts(&mut self) -> Result<bool, String> {
         let (selection, request) = (self.mirror.source.selection(), [&b"INFO"[..], b"keyspace"]);
-        let at_source = lasting_keys(&self.mirror.source.link.ask_one(0, &request)?);
-        let at_target = lasting_keys(&self.mirror.writer.settled_target()?.ask_one(0, &request)?);
-        let count = |all: &[(usize, u64)], database| all.iter().find(|it| it.0 == database).map_or(0, |it| it.1);
+        let at_source = self.mirror.source.link.ask_one(0, &request)?;
+        let at_target = self.mirror.writer.settled_target()?.ask_one(0, &request)?;
         Ok(selection.scope().all(|into| {
             let marker = u64::from(into == selection.marker_database());
-            count(&at_source, selection.database.unwrap_or(into)).saturating_add(marker) == count(&at_target, into)
+            let (least, most) = lasting_keys(&at_source, selection.database.unwrap_or(into)).into_inner();
+            let copied = lasting_keys(&at_target, into);
+            least.saturating_add(marker) <= *copied.end() && *copied.start() <= most.saturating_add(marker)
         }))
     }
 }

@@ -34,6 +34,8 @@ pub(super) trait Dialer {
 pub(super) struct Arrival {
     /// When the first reply of its pipeline has arrived.
     pub at_ms: i64,
+    /// When this reply was read.
+    pub read_at_ms: i64,
     /// How far the server's clock is ahead of ours.
     pub clock_offset_ms: i64,
     pub bytes: usize,
@@ -145,8 +147,9 @@ impl<'a, D: Dialer> Link<'a, D> {
             let (mut first_ms, clock_offset_ms) = (None, connection.clock_offset_ms.unwrap_or(0));
             while *next < requests.len() {
                 let reply = connection.reply().inspect_err(&mut note_cut)?;
-                let at_ms = *first_ms.get_or_insert_with(now_ms);
-                let arrival = Arrival { at_ms, clock_offset_ms, bytes: connection.reply_bytes };
+                let read_at_ms = now_ms();
+                let at_ms = *first_ms.get_or_insert(read_at_ms);
+                let arrival = Arrival { at_ms, read_at_ms, clock_offset_ms, bytes: connection.reply_bytes };
                 take(*next, reply, arrival).map_err(Trouble::Lasting)?;
                 *next += 1;
             }

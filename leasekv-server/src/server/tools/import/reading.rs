@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 
 use super::connection::{Requests, Value};
+use super::fields::{self, Field, Timing};
 use super::link::Arrival;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorCode;
@@ -100,8 +101,8 @@ pub(super) enum Step {
     Hash {
         cursor: Bytes,
     },
-    /// Whether any of these fields of a hash expires.
-    FieldLifetimes(Vec<Bytes>),
+    /// The lifetimes of the fields that the last step has read.
+    FieldLifetimes(Timing, Vec<Bytes>),
     /// The length of a long string, which may be too long.
     StringLength,
     /// The number of elements in a collection.
@@ -121,8 +122,9 @@ pub(super) enum Step {
 #[derive(Debug, PartialEq)]
 pub(super) enum Part {
     String(Bytes),
-    /// Elements, members, or fields and their values, or members and their scores.
+    /// Elements, members, or members and their scores.
     Words(Vec<Bytes>),
+    Fields(Vec<Field>),
     Length(i64),
     Groups(Vec<Group>),
     Pending(Vec<Pending>),
@@ -138,6 +140,7 @@ impl Part {
         match self {
             Part::String(text) => size(text),
             Part::Words(words) => words.iter().map(size).sum(),
+            Part::Fields(all) => all.iter().map(|it| size(&it.name) + size(&it.value)).sum(),
             Part::Groups(all) => all.iter().map(|it| size(&it.name)).sum(),
             Part::Pending(all) => all.iter().map(|it| size(&it.consumer)).sum(),
             Part::Entries(all) => all.iter().flat_map(|it| &it.1).map(size).sum(),
@@ -224,11 +227,7 @@ impl Query {
             Step::SortedSet(from) => range(b"ZRANGE", *from, count, &[b"WITHSCORES"]),
             Step::Set { cursor } => to.push(&[b"SSCAN", name, cursor, b"COUNT", digits]),
             Step::Hash { cursor } => to.push(&[b"HSCAN", name, cursor, b"COUNT", digits]),
-            Step::FieldLifetimes(fields) => {
-                let mut words = vec![b"HPTTL", name, b"FIELDS", first.format(fields.len()).as_bytes()];
-                words.extend(fields.iter().map(Vec::as_slice));
-                to.push(&words);
-            }
+            Step::FieldLifetimes(timing, names) => fields::request(&[timing.command(), name], names, |it| to.push(it)),
             Step::StringLength => to.push(&[b"STRLEN", name]),
             Step::Length => {
                 let command: &[u8] = match key.kind {
@@ -265,17 +264,13 @@ impl Query {
             }
             Step::Set { .. } | Step::Hash { .. } => {
                 let [cursor, words] = array(reply)?;
-                let next = Some(text(cursor)?).filter(|cursor| cursor != b"0").map(|cursor| match self.step {
-                    Step::Set { .. } => Step::Set { cursor },
-                    _ => Step::Hash { cursor },
-                });
-                (Part::Words(texts(words)?), next)
+                let (next, words) = (Some(text(cursor)?).filter(|cursor| cursor != b"0"), texts(words)?);
+                match self.step {
+                    Step::Set { .. } => (Part::Words(words), next.map(|cursor| Step::Set { cursor })),
+                    _ => (Part::Fields(fields::pair(words)), next.map(|cursor| Step::Hash { cursor })),
+                }
             }
-            Step::FieldLifetimes(_) => match reply.items().iter().any(|ms| ms.integer() >= Some(0)) {
-                true => return Err(Failure::unfit("some of its fields have a lifetime of their own")),
-                false if matches!(reply, Value::Error(_)) => return Err(Failure::of(&reply)),
-                false => (Part::Words(Vec::new()), None),
-            },
+            Step::FieldLifetimes(..) => unreachable!("only its reading has the fields"),
             Step::StringLength if reply.integer() > Some(MAX_VALUE_BYTES as i64) => {
                 return Err(Failure::unfit("its value has more than 16 MiB"));
             }
@@ -374,7 +369,8 @@ pub(super) enum Depth {
 /// What is read besides the elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extras {
-    pub field_lifetimes: bool,
+    /// `None` if no field has a lifetime.
+    pub field_lifetimes: Option<Timing>,
     pub depth: Depth,
 }
 
@@ -395,6 +391,8 @@ pub(super) struct Reading {
     /// The number of elements in the next part, and in the first part of each step.
     count: usize,
     first_count: usize,
+    /// The fields of a hash that wait for their lifetimes.
+    fields: Vec<Field>,
     extras: Extras,
 }
 
@@ -415,7 +413,18 @@ impl Reading {
             steps.push(Step::Length);
         }
         let count = if is_large { 1 } else { bytes.map_or(FIRST_BLIND_COUNT, |_| FIRST_COUNT) };
-        Reading { steps, kind, bytes, length: None, group_bytes: 0, recent_bytes: 0, count, first_count: count, extras }
+        Reading {
+            steps,
+            kind,
+            bytes,
+            length: None,
+            group_bytes: 0,
+            recent_bytes: 0,
+            count,
+            first_count: count,
+            fields: Vec::new(),
+            extras,
+        }
     }
 
     /// Takes the next request, for a part of about `part_bytes` at most; `None` at the end of the value.
@@ -443,7 +452,7 @@ impl Reading {
                 Some(self.bytes.unwrap_or(usize::MAX).saturating_sub(*from).min(query.part_bytes) + SPARE_BYTES)
             }
             Step::StringLength | Step::Length => Some(SPARE_BYTES),
-            Step::FieldLifetimes(fields) => Some(fields.len() * SPARE_BYTES),
+            Step::FieldLifetimes(_, names) => Some(names.len() * SPARE_BYTES),
             // A few elements may make up most of a collection. The source packs them more tightly than a reply does.
             _ => Some(self.bytes?.saturating_mul(2).max(query.count.saturating_mul(self.recent_bytes))),
         }
@@ -461,6 +470,11 @@ impl Reading {
 
     /// Takes the reply to the last query. Returns its part, unless it has none or a smaller one must be requested.
     pub(super) fn accept(&mut self, query: &Query, reply: Value, arrival: Arrival) -> Result<Option<Part>, Failure> {
+        if let Step::FieldLifetimes(timing, names) = &query.step {
+            let told = known(fields::numbers(&reply, names.len()), &reply)?;
+            let fields = std::mem::take(&mut self.fields);
+            return Ok(Some(Part::Fields(fields::with_lifetimes(fields, &told, *timing, arrival))));
+        }
         let element_bytes = arrival.bytes.div_ceil(self.count);
         // Later elements may be larger than these. Pending entries are not the elements of their stream.
         let mean_bytes = if matches!(query.step, Step::Pending { .. }) { 0 } else { self.mean_bytes(0) };
@@ -476,15 +490,21 @@ impl Reading {
             self.steps.push(query.step.clone());
             return Ok(None);
         }
-        let (part, next) = query.decode(reply, arrival)?;
+        let (mut part, next) = query.decode(reply, arrival)?;
         match next {
             Some(next) => {
                 self.count = fitting.clamp(1, MAX_COUNT.min(4 * self.count));
                 self.recent_bytes = element_bytes;
                 self.steps.push(next);
             }
-            None if matches!(query.step, Step::FieldLifetimes(_)) => return Ok(None),
             None => self.count = self.count.min(self.first_count),
+        }
+        if let (Part::Fields(fields), Some(timing)) = (&mut part, self.extras.field_lifetimes)
+            && !fields.is_empty()
+        {
+            self.steps.push(Step::FieldLifetimes(timing, fields.iter().map(|it| it.name.clone()).collect()));
+            self.fields = std::mem::take(fields);
+            return Ok(None);
         }
         match (&query.step, &part) {
             (Step::String(0), Part::String(text)) if !self.is_done() || self.bytes > Some(text.len()) => {
@@ -492,9 +512,6 @@ impl Reading {
             }
             (Step::Length, &Part::Length(length)) => self.length = length.try_into().ok().and_then(NonZeroUsize::new),
             (Step::Consumers { .. }, _) => self.group_bytes = self.group_bytes.saturating_add(part.bytes()),
-            (Step::Hash { .. }, Part::Words(words)) if self.extras.field_lifetimes && !words.is_empty() => {
-                self.steps.push(Step::FieldLifetimes(words.iter().step_by(2).cloned().collect()));
-            }
             (_, Part::Groups(groups)) => {
                 for Group { name, consumers, pending, .. } in groups {
                     let items = usize::try_from(consumers.saturating_add(*pending)).unwrap_or(0).saturating_add(1);

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::Selection;
-use super::writer::Writer;
+use super::writer::{End, Writer};
 use super::{extras, staging};
 use crate::redis::database::DATABASES;
 use crate::server::backup::reading::{Flaw, Reader};
@@ -44,6 +44,8 @@ pub(super) struct Backup<'a> {
     selection: &'a Selection,
     /// The number of its keys that are selected.
     selected: u64,
+    /// Whether one of those has fields that expire.
+    pub has_field_lifetimes: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -71,12 +73,6 @@ impl Request<'_> {
         selection.is_default() || is_wanted && !extras::is_extra(self.words) && !staging::is_internal(self.key)
     }
 
-    /// The Unix time at which it lets its key expire, in milliseconds.
-    fn end_ms(&self) -> Option<i64> {
-        let [b"PEXPIREAT", _, time] = *self.words else { return None };
-        str::from_utf8(time).ok()?.parse().ok()
-    }
-
     fn write(self, writer: &mut Writer) -> Result<(), String> {
         let Request { database, key, words } = self;
         // The target may accept only shorter requests than the server that has made the backup.
@@ -84,9 +80,42 @@ impl Request<'_> {
             [command @ (b"SET" | b"APPEND"), _, text] => writer.add_text(database, [command, key], text),
             [command @ (b"RPUSH" | b"SADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 1),
             [command @ (b"HSET" | b"ZADD"), _, ref rest @ ..] => writer.add(database, [command, key], rest, 2),
+            [b"HPEXPIREAT", _, time, _, _, ref names @ ..] => {
+                writer.expire_fields(database, key, names, End::Unix(time))
+            }
             _ if extras::is_extra(words) => extras::restore(writer, words),
             _ => writer.write(database, key, words),
         }
+    }
+}
+
+/// Counts the keys that have expired, as a whole or field by field.
+#[derive(Default)]
+struct Expired {
+    keys: u64,
+    /// The number of the present key's fields that have not expired.
+    fields: usize,
+    /// Whether the present key is counted.
+    is_counted: bool,
+}
+
+impl Expired {
+    /// Takes a request that is sent at the Unix time `now_ms`.
+    fn add(&mut self, words: &[&[u8]], now_ms: impl Fn() -> i64) {
+        let is_past =
+            |time| str::from_utf8(time).ok().and_then(|it| it.parse().ok()).is_some_and(|ms: i64| ms <= now_ms());
+        let mut is_gone = false;
+        match *words {
+            [b"SET" | b"DEL", ..] => (self.fields, self.is_counted) = (0, false),
+            [b"HSET", _, ref rest @ ..] => self.fields += rest.len() / 2,
+            [b"HPEXPIREAT", _, time, _, _, ref names @ ..] if is_past(time) => {
+                self.fields = self.fields.saturating_sub(names.len());
+                is_gone = self.fields == 0;
+            }
+            [b"PEXPIREAT", _, time] => is_gone = is_past(time),
+            _ => {}
+        }
+        self.keys += u64::from(is_gone && !std::mem::replace(&mut self.is_counted, true));
     }
 }
 
@@ -98,7 +127,7 @@ impl<'a> Backup<'a> {
     ) -> Result<Backup<'a>, String> {
         report.begin("checked", None);
         let (mut selected, mut left_out, mut has_extras) = (0, [0; DATABASES], false);
-        let (mut last, mut is_scattered) = (None, false);
+        let (mut last, mut is_scattered, mut has_field_lifetimes) = (None, false, false);
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
                 has_extras = true;
@@ -106,6 +135,7 @@ impl<'a> Backup<'a> {
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
             }
+            has_field_lifetimes |= request.words[0] == b"HPEXPIREAT" && request.is_selected(selection);
             if request.is_first() && request.is_selected(selection) {
                 selected += 1;
             } else if let Some(keys) = left_out.get_mut(request.database).filter(|_| request.is_first()) {
@@ -131,7 +161,7 @@ impl<'a> Backup<'a> {
         if selected == 0 && contents.keys > 0 {
             report.say("warning: none of the backup's keys is selected");
         }
-        Ok(Backup { file, shown, contents, selection, selected })
+        Ok(Backup { file, shown, contents, selection, selected, has_field_lifetimes })
     }
 
     /// Identifies the backup when an import is continued.
@@ -145,7 +175,7 @@ impl<'a> Backup<'a> {
     pub(super) fn restore(&self, writer: &mut Writer, report: &Report) -> Result<String, String> {
         report.begin("copied", Some(self.selected));
         let earlier = writer.staging().map_or(0, |staging| staging.earlier);
-        let (mut begun, mut expired) = (0, 0);
+        let (mut begun, mut expired) = (0, Expired::default());
         // The database and the name of the key that is being written.
         let mut open: Option<(usize, Vec<u8>)> = None;
         let contents = read(&self.file, &self.shown, &Report::new(), |mut request| {
@@ -164,7 +194,7 @@ impl<'a> Backup<'a> {
                 writer.end_key(database, &key)?;
             }
             writer.advance();
-            expired += u64::from(request.end_ms().is_some_and(|end_ms| end_ms <= writer.target_ms()));
+            expired.add(request.words, || writer.target_ms());
             request.write(writer)
         })?;
         if contents != self.contents {
@@ -176,11 +206,11 @@ impl<'a> Backup<'a> {
         writer.end_staging(self.selection.scope());
         writer.drain()?;
         report.end();
-        let keys = counted(contents.keys.saturating_sub(expired), "key");
-        Ok(match (writer.staging(), expired) {
+        let keys = counted(contents.keys.saturating_sub(expired.keys), "key");
+        Ok(match (writer.staging(), expired.keys) {
             (Some(staging), _) => staging.summary(),
             (None, 0) => format!("restored {keys}\n"),
-            (None, _) => format!("restored {keys}; {} had expired\n", counted(expired, "key")),
+            (None, _) => format!("restored {keys}; {} had expired\n", counted(expired.keys, "key")),
         })
     }
 }
@@ -258,6 +288,7 @@ fn read(
             | [b"HSET" | b"ZADD" | b"XTRIM", key, _, _, ..]
             | [b"XADD" | b"XCLAIM", key, _, _, _, ..]
             | [b"XGROUP", b"CREATE" | b"SETID" | b"CREATECONSUMER", key, _, _, ..] => key,
+            [b"HPEXPIREAT", key, _, b"FIELDS", count, ref names @ ..] if number(count) == Some(names.len()) => key,
             _ if extras::is_extra(&words) => b"",
             // Read on, because the checksum may show that the file was changed.
             _ => {

@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::activity::Activity;
 use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
 use super::eviction::Eviction;
+use super::fields::Timing;
 use super::link::{Arrival, Dialer, Link, Scan};
 use super::origin::{Origin, PASSWORD_VARIABLE};
 use super::reading::{Depth, Extras, Failure, Key, Kind, PART_BYTES, Part, Query, Reading};
@@ -199,7 +200,7 @@ pub(super) struct Database {
     /// The number of keys that are known to have a lifetime.
     expiring_keys: u64,
     /// Whether its hashes must be searched for fields that expire.
-    has_field_lifetimes: bool,
+    pub has_field_lifetimes: bool,
 }
 
 impl Database {
@@ -267,6 +268,10 @@ pub(super) struct Source<'a> {
     pub eviction: Eviction,
     /// Whether it tells the time at which a key expires, and its own time. That is more exact than a time to live.
     has_expiry_times: bool,
+    /// How it is asked for the lifetimes of fields.
+    field_timing: Timing,
+    /// Whether it answers `HPTTL`.
+    pub tells_field_lifetimes: bool,
     /// Whether it answers `MEMORY USAGE`, as far as is known.
     has_sizes: bool,
     /// The budget for the replies to one pipeline. It is halved when the source cuts the connection, and recovers slowly.
@@ -296,6 +301,9 @@ impl<'a> Source<'a> {
         let has_expiry_times = link.retry(|connection| {
             Ok(connection.call(&[b"PEXPIRETIME", PROBE])?.integer().and(connection.clock_offset_ms).is_some())
         })?;
+        let probe = link.ask_one(0, &[Timing::Absolute.command(), PROBE, b"FIELDS", b"1", PROBE])?;
+        let is_absolute = has_expiry_times && !matches!(probe, Value::Error(_));
+        let field_timing = if is_absolute { Timing::Absolute } else { Timing::Relative };
         if let Value::Error(error) = link.ask_one(0, &[b"SCAN", b"0"])? {
             return Err(format!("{} does not list its keys with SCAN: {error}", link.dialer.name()));
         }
@@ -318,6 +326,8 @@ impl<'a> Source<'a> {
             link,
             eviction,
             has_expiry_times,
+            field_timing,
+            tells_field_lifetimes: false,
             has_sizes: true,
             budget_bytes,
             keys_at_start: None,
@@ -356,6 +366,7 @@ impl<'a> Source<'a> {
         };
         let probe = self.link.ask_one(0, &[b"HPTTL", PROBE, b"FIELDS", b"1", PROBE])?;
         let is_unknown = matches!(ErrorReply::parse(&probe.problem()), ErrorReply::UnknownCommand);
+        self.tells_field_lifetimes = !matches!(probe, Value::Error(_));
         let mut databases = Vec::new();
         for number in numbers {
             match self.link.retry(|connection| connection.select(number))? {
@@ -370,8 +381,9 @@ impl<'a> Source<'a> {
             let mut expiring =
                 counts.filter_map(|it| it.strip_prefix("subexpiry=").or(it.strip_prefix("keys_with_volatile_items=")));
             let has_field_lifetimes = match expiring.next() {
-                Some(count) => count != "0",
-                None => !is_unknown && (!is_listed || !matches!(probe, Value::Error(_))),
+                // A source that is being written may get its first one at any time.
+                Some(count) => count != "0" || self.link.dialer.origin.is_followed && self.tells_field_lifetimes,
+                None => !is_unknown && (!is_listed || self.tells_field_lifetimes),
             };
             let into = self.selection().into.unwrap_or(number);
             databases.push(Database { number, into, keys, expiring_keys, has_field_lifetimes });
@@ -443,12 +455,19 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Returns those of the keys `names` that `database` has.
-    pub(super) fn existing(&mut self, database: usize, mut names: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
+    /// Returns those of the keys `names` that `database` has with a type that `is_wanted`.
+    pub(super) fn existing(
+        &mut self,
+        database: usize,
+        mut names: Vec<Vec<u8>>,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<Vec<Vec<u8>>, String> {
         let (mut requests, mut found) = (Requests::default(), Vec::new());
         names.iter().for_each(|name| requests.push(&[b"TYPE", name]));
         self.link.ask(database, &requests, |index, reply, _| {
-            found.extend((reply.bytes() != b"none").then(|| std::mem::take(&mut names[index])));
+            found.extend(
+                (reply.bytes() != b"none" && is_wanted(reply.bytes())).then(|| std::mem::take(&mut names[index])),
+            );
             Ok(())
         })?;
         Ok(found)
@@ -462,7 +481,7 @@ impl<'a> Source<'a> {
         depth: Depth,
         mut visit: impl FnMut(Event) -> Result<(), String>,
     ) -> Result<(), String> {
-        let extras = Extras { field_lifetimes: database.has_field_lifetimes, depth };
+        let extras = Extras { field_lifetimes: database.has_field_lifetimes.then_some(self.field_timing), depth };
         let keys = self.look_up(database.number, names, &mut visit)?;
         let keys = self.measure(database.number, keys)?.into_iter();
         let mut unread: VecDeque<_> = keys

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::Destination;
-use super::connection::{Cause, Connection, Trouble};
+use super::connection::{Cause, Connection, Trouble, Value};
 use super::link::{Dialer, Link};
 use super::report::Report;
 use crate::redis::LogVersion;
@@ -19,6 +19,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new cluster may take to switch to the present log version.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 
+pub(super) const NO_FIELD_LIFETIMES: &str = "which the target cannot store before it has switched to log version 6: update \
+                                             all members, and start them without --hold-version";
+
 pub(super) type Target<'a> = Link<'a, TargetDialer<'a>>;
 
 pub(super) struct TargetDialer<'a> {
@@ -27,6 +30,8 @@ pub(super) struct TargetDialer<'a> {
     addresses: VecDeque<String>,
     /// When a leader was first seen with an earlier log version.
     held_since: Option<Instant>,
+    /// The log version that was last seen. The cluster may have switched since.
+    version: Option<LogVersion>,
     /// The leader's `--max-request`.
     pub max_request_bytes: usize,
     /// How far the last leader's clock is ahead of ours.
@@ -35,7 +40,16 @@ pub(super) struct TargetDialer<'a> {
     pub marker_database: usize,
 }
 
+fn log_version(info: &Value) -> Option<LogVersion> {
+    info.info("log_version")?.parse().ok().map(LogVersion::new)
+}
+
 impl TargetDialer<'_> {
+    /// Whether the target is known to support lifetimes of fields.
+    pub(super) fn has_field_lifetimes(&self) -> bool {
+        self.version.is_some_and(LogVersion::has_field_lifetimes)
+    }
+
     fn connect(&self, address: &str) -> Result<Connection, Trouble> {
         let Destination { settings, timeout, .. } = self.destination;
         match Server::resolve_and_connect(address, settings, TIMEOUT.min(*timeout)) {
@@ -60,8 +74,8 @@ impl TargetDialer<'_> {
                 "the target at {address} is not a leasekv-server, or runs an older release. Name a member with --at HOST:PORT"
             )));
         }
-        let version = info.info("log_version").and_then(|it| it.parse().ok()).map(LogVersion::new);
-        if !version.is_some_and(LogVersion::has_trials) {
+        self.version = log_version(&info);
+        if !self.version.is_some_and(LogVersion::has_trials) {
             let problem = "it has not switched to the present data format: start all members, without --hold-version";
             return Err(match self.held_since.get_or_insert_with(Instant::now).elapsed() < SWITCH_TIMEOUT {
                 true => Trouble::Passing(Cause::NotReady, problem.to_owned()),
@@ -115,11 +129,20 @@ impl<'a> Target<'a> {
             destination,
             addresses: destination.at.clone().into(),
             held_since: None,
+            version: None,
             max_request_bytes: usize::MAX,
             clock_offset_ms: 0,
             marker_database,
         };
         Link::new(dialer, destination.timeout, report)
+    }
+
+    /// Whether the target supports lifetimes of fields by now.
+    pub(super) fn check_field_lifetimes(&mut self) -> Result<bool, String> {
+        if !self.dialer.has_field_lifetimes() {
+            self.dialer.version = log_version(&self.ask_one(0, &[b"INFO"])?);
+        }
+        Ok(self.dialer.has_field_lifetimes())
     }
 
     /// Counts the keys in these databases.

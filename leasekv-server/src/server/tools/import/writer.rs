@@ -12,12 +12,13 @@ use std::ops::Range;
 
 use super::Destination;
 use super::connection::{Cause, Connection, Requests, Trouble, Value, now_ms};
+use super::fields;
 use super::link::{Dialer, Link};
 use super::ownership::{self, Fingerprint, Listing, MARKER};
 use super::report::{Report, counted};
 use super::selection::{Existing, Selection};
 use super::staging::Staging;
-use super::target::Target;
+use super::target::{NO_FIELD_LIFETIMES, Target};
 use crate::redis::database::DATABASES;
 use crate::redis::keyspace::MAX_VALUE_BYTES;
 use crate::server::tools::remote::ErrorCode;
@@ -55,6 +56,15 @@ fn request_bytes(words: &[&[u8]]) -> usize {
     header_bytes(words.len()) + words.iter().map(|word| word_bytes(word)).sum::<usize>()
 }
 
+/// When fields expire, in milliseconds.
+#[derive(Clone, Copy)]
+pub(super) enum End<'a> {
+    /// On the import's clock.
+    Own(i64),
+    /// The digits of a Unix time, as in a backup.
+    Unix(&'a [u8]),
+}
+
 #[derive(Default)]
 struct Batch {
     requests: Requests,
@@ -73,8 +83,9 @@ struct Note {
     database: usize,
     /// A range of [`Batch::keys`].
     key: Range<usize>,
-    /// The last word, as a time on the import's clock. Each leader gets it in its own time.
-    time_ms: Option<i64>,
+    /// The offset of a word in the request that stands for a time, and that time on the import's clock. Each leader gets
+    /// it in its own time.
+    time: Option<(usize, i64)>,
     /// Whether the request is a [`Staging::rename`].
     is_rename: bool,
 }
@@ -85,11 +96,14 @@ impl Batch {
         Batch { database: marker_database, ..Batch::default() }
     }
 
-    fn push(&mut self, database: usize, key: &[u8], words: &[&[u8]], time_ms: Option<i64>) {
+    /// `time` has the index of the empty word that stands for it.
+    fn push(&mut self, database: usize, key: &[u8], words: &[&[u8]], time: Option<(usize, i64)>) {
+        let offset = |index| request_bytes(words) - words[index..].iter().map(|word| word_bytes(word)).sum::<usize>();
+        let time = time.map(|(index, ms)| (offset(index), ms));
         self.select(database);
         self.requests.push(words);
         let range = self.keys.len()..self.keys.len() + key.len();
-        self.notes.push(Note { database, key: range, time_ms, is_rename: false });
+        self.notes.push(Note { database, key: range, time, is_rename: false });
         self.keys.extend(key);
     }
 
@@ -103,12 +117,14 @@ impl Batch {
         let mut bytes = Vec::with_capacity(self.requests.from(0).len() + 16 * self.notes.len());
         bytes.extend(b"*1\r\n$5\r\nMULTI\r\n");
         for (index, note) in self.notes.iter().enumerate() {
-            bytes.extend(self.requests.get(index));
-            if let Some(time_ms) = note.time_ms {
+            let mut request = self.requests.get(index);
+            if let Some((offset, time_ms)) = note.time {
                 let time = time_ms.saturating_add(clock_offset_ms).max(0).to_string();
-                bytes.truncate(bytes.len() - NO_TIME.len());
+                bytes.extend(&request[..offset]);
                 bytes.extend(format!("${}\r\n{time}\r\n", time.len()).bytes());
+                request = &request[offset + NO_TIME.len()..];
             }
+            bytes.extend(request);
         }
         bytes.extend(b"*1\r\n$4\r\nEXEC\r\n");
         bytes
@@ -448,24 +464,61 @@ impl<'a> Writer<'a> {
         words: &[&[u8]],
         ms: i64,
     ) -> Result<(), String> {
-        self.write_request(database, key, &[words, &[b""]].concat(), Some(ms))
+        self.write_request(database, key, &[words, &[b""]].concat(), Some((words.len(), ms)))
     }
 
-    fn write_request(&mut self, database: usize, key: &[u8], words: &[&[u8]], ms: Option<i64>) -> Result<(), String> {
+    /// Lets fields of a hash expire, in as many requests as it takes.
+    pub(super) fn expire_fields(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        mut names: &[&[u8]],
+        end: End,
+    ) -> Result<(), String> {
+        if !self.has_field_lifetimes()
+            && !self.report.is_lost(database, key)
+            && !self.settled_target()?.check_field_lifetimes()?
+        {
+            return self.give_up(database, key, &format!("some of its fields have a lifetime, {NO_FIELD_LIFETIMES}"));
+        }
+        let (word, time) = match end {
+            End::Own(ms) => (&b""[..], Some((2, ms))),
+            End::Unix(digits) => (digits, None),
+        };
+        while !names.is_empty() {
+            let some = self.take_some(key, &mut names, 1);
+            fields::request(&[b"HPEXPIREAT", key, word], some, |words| self.write_request(database, key, words, time))?;
+        }
+        Ok(())
+    }
+
+    /// Whether the target is known to support lifetimes of fields.
+    pub(super) fn has_field_lifetimes(&self) -> bool {
+        self.target.dialer.has_field_lifetimes()
+    }
+
+    /// `time` is as for [`Batch::push`].
+    fn write_request(
+        &mut self,
+        database: usize,
+        key: &[u8],
+        words: &[&[u8]],
+        time: Option<(usize, i64)>,
+    ) -> Result<(), String> {
         if self.report.is_lost(database, key) {
             return Ok(());
         }
         let name = self.staging.as_ref().map(|staging| staging.name);
         let staged = name.as_ref().map(|name| name.redirect(words));
         let words = staged.as_deref().unwrap_or(words);
-        let (bytes, limit) = (request_bytes(words) + ms.map_or(0, |_| 20), self.target.dialer.max_request_bytes);
+        let (bytes, limit) = (request_bytes(words) + time.map_or(0, |_| 20), self.target.dialer.max_request_bytes);
         if database >= DATABASES {
             return self.give_up(database, key, &format!("the target has only the databases 0 to {}", DATABASES - 1));
         } else if self.is_marker(database, key) {
             return self.give_up(database, key, "it marks an unfinished import");
         } else if !self.fits_key(key) {
             return self.give_up(database, key, "its name is too long for the target's requests");
-        } else if bytes > limit || bytes > MAX_BATCHED_BYTES && ms.is_some() {
+        } else if bytes > limit || bytes > MAX_BATCHED_BYTES && time.is_some() {
             return self.give_up(
                 database,
                 key,
@@ -478,7 +531,7 @@ impl<'a> Writer<'a> {
         if bytes > MAX_BATCHED_BYTES {
             return self.write_alone(database, key, words);
         }
-        self.filling.push(database, key, words, ms);
+        self.filling.push(database, key, words, time);
         self.send_if_full()
     }
 

@@ -1,0 +1,84 @@
+//! Looks for fields of a hash that only the target has.
+
+use super::connection::{Requests, Value};
+use super::fields::{self, MISSING, TOLERANCE_MS};
+use super::link::{Dialer, Link};
+use super::source::Source;
+use super::writer::Writer;
+
+/// The most fields that one `HSCAN` asks for.
+const MAX_COUNT: usize = 1_000;
+/// The size that a reply to `HSCAN` should have at most.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// Whether the target's hash `key` in `database` has a field that is not about to expire, and that the source lacks in
+/// `origin`. Without `origin`, the source has none of them. What cannot be read counts as such a field.
+pub(super) fn exist(
+    source: &mut Source,
+    writer: &mut Writer,
+    (origin, database): (Option<usize>, usize),
+    key: &[u8],
+) -> Result<bool, String> {
+    let (mut cursor, mut count) = (b"0".to_vec(), 1);
+    loop {
+        let digits = count.to_string();
+        let request: [&[u8]; 6] = [b"HSCAN", key, &cursor, b"COUNT", digits.as_bytes(), b"NOVALUES"];
+        let reply = writer.settled_target()?.ask_one(database, &request)?;
+        let [Value::Text(next), Value::List(page)] = reply.items() else { return Ok(true) };
+        let page: Vec<&[u8]> = page.iter().map(Value::bytes).collect();
+        let mut rest = &page[..];
+        while !rest.is_empty() {
+            let mut names = writer.take_some(key, &mut rest, 1).to_vec();
+            if let Some(origin) = origin {
+                let Some(left) = times_left(&mut source.link, origin, key, &names)? else { return Ok(true) };
+                names = names.into_iter().zip(left).filter_map(|(name, ms)| (ms == MISSING).then_some(name)).collect();
+            }
+            let is_ending = |ms: &i64| *ms == MISSING || (0..=TOLERANCE_MS as i64).contains(ms);
+            if !times_left(writer.settled_target()?, database, key, &names)?.is_some_and(|it| it.iter().all(is_ending))
+            {
+                return Ok(true);
+            }
+        }
+        if next == b"0" {
+            return Ok(false);
+        }
+        let bytes: usize = page.iter().map(|name| name.len()).sum();
+        (cursor, count) = (next.clone(), (count * PAGE_BYTES / bytes.max(1)).clamp(1, MAX_COUNT.min(8 * count)));
+    }
+}
+
+/// The replies of `HPTTL`; `None` for an error.
+fn times_left(
+    link: &mut Link<impl Dialer>,
+    database: usize,
+    key: &[u8],
+    names: &[&[u8]],
+) -> Result<Option<Vec<i64>>, String> {
+    if names.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
+    let reply = fields::request(&[b"HPTTL", key], names, |words| link.ask_one(database, words))?;
+    Ok(fields::numbers(&reply, names.len()))
+}
+
+/// Takes keys that only the target has, each with whether it is about to expire. Sets that for a hash whose fields all are.
+pub(super) fn mark_expiring(
+    source: &mut Source,
+    writer: &mut Writer,
+    database: usize,
+    keys: &mut [(Vec<u8>, bool)],
+) -> Result<(), String> {
+    let (mut requests, mut are_hashes) = (Requests::default(), Vec::new());
+    keys.iter().for_each(|(name, _)| requests.push(&[b"TYPE", name]));
+    writer.settled_target()?.ask(database, &requests, |_, reply, _| {
+        // A key that has no type any more may have been such a hash.
+        are_hashes.push(matches!(reply.bytes(), b"hash" | b"none"));
+        Ok(())
+    })?;
+    for ((name, is_expiring), is_hash) in keys.iter_mut().zip(are_hashes) {
+        if is_hash && !*is_expiring && writer.fits_key(name) {
+            *is_expiring = !exist(source, writer, (None, database), name)?;
+        }
+    }
+    Ok(())
+}
