@@ -56,6 +56,12 @@ pub(crate) enum Case {
     /// A member has lacked a majority for so long that it must have sent its clients away.
     GivenUp,
     PopTimedOut,
+    /// A read has missed a field of a hash that had expired.
+    FieldExpired,
+    /// Such a field has aborted a transaction.
+    FieldAbortedWatch,
+    /// A cached field was compared with the keys.
+    CachedField,
     /// A dialogue was played to its end.
     Dialogue,
     /// A lifetime was checked after a new leader had taken the time from times of day.

@@ -8,7 +8,8 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::connection::{ConnectionId, Manner, Owner, Port, Request, is_invalidation, is_refusal, request, words};
+use super::connection::{ConnectionId, Manner, Owner, Port, Request, is_invalidation, is_refusal, words};
+use crate::redis::LogVersion;
 use crate::redis::keyspace::clock::OUTCOME_VERSION;
 use crate::simulation::SECOND;
 use crate::simulation::cluster::Cluster;
@@ -49,6 +50,28 @@ const WRITES: &[&str] = &[
     "FLUSHDB",
 ];
 
+/// The same for keys with this prefix. They are hashes, of which the field `f` is cached.
+const HASH: &str = "cached-hash";
+const HASH_READS: &[&[&str]] = &[
+    &["HGET K f"],
+    &["HMGET K g f"],
+    &["MULTI", "HPTTL K FIELDS 1 f", "HGET K f", "EXEC"],
+    &["EVAL_RO return(redis.call('HGET',ARGV[1],'f')) 0 K"],
+];
+const HASH_READS_THAT_WRITE: &[&[&str]] = &[
+    &["HSETEX K PX 200 FIELDS 1 f V", "HGET K f"],
+    &["MULTI", "HPEXPIRE K 100 FIELDS 1 f", "HGET K f", "EXEC"],
+    &["EVAL return(redis.call('HGET',ARGV[1],'f')) 0 K"],
+];
+const HASH_WRITES: &[&str] = &[
+    "HSET K f V g V",
+    "HSETEX K PX 200 FIELDS 1 f V",
+    "HPEXPIRE K 100 FIELDS 2 f g",
+    "HPEXPIREAT K 1 FIELDS 1 f",
+    "HGETEX K PERSIST FIELDS 1 f",
+    "HGETDEL K FIELDS 1 f",
+];
+
 #[derive(Default)]
 pub(crate) struct Cache {
     connection: Option<ConnectionId>,
@@ -79,15 +102,20 @@ impl Cache {
         self.check(cluster, id);
         let mut pipeline: Vec<Request> = Vec::new();
         for _ in 0..cluster.rng.random_range(1..4) {
+            let version = LogVersion::new(cluster.version(cluster.connections[id].member));
+            let (prefix, reads, reads_that_write, writes) = match cluster.rng.random_bool(0.3) {
+                true if version.has_field_lifetimes() => (HASH, HASH_READS, HASH_READS_THAT_WRITE, HASH_WRITES),
+                _ => ("cached", READS, READS_THAT_WRITE, WRITES),
+            };
             let (key, value) =
-                (format!("cached{}", cluster.rng.random_range(0..KEYS)), format!("v{}", cluster.next_number()));
+                (format!("{prefix}{}", cluster.rng.random_range(0..KEYS)), format!("v{}", cluster.next_number()));
             let (lines, is_read) = match cluster.rng.random_range(0..10) {
                 0..3 if !self.is_readonly => {
-                    (std::slice::from_ref(WRITES.choose(&mut cluster.rng).expect("some")), false)
+                    (std::slice::from_ref(writes.choose(&mut cluster.rng).expect("some")), false)
                 }
                 _ if self.values.contains_key(&key) => continue,
-                3..6 if !self.is_readonly => (*READS_THAT_WRITE.choose(&mut cluster.rng).expect("some"), true),
-                _ => (*READS.choose(&mut cluster.rng).expect("some"), true),
+                3..6 if !self.is_readonly => (*reads_that_write.choose(&mut cluster.rng).expect("some"), true),
+                _ => (*reads.choose(&mut cluster.rng).expect("some"), true),
             };
             let fill = |line: &&str| {
                 line.replace(" K", &format!(" {key}"))
@@ -159,14 +187,19 @@ impl Cache {
             return;
         }
         for (key, (cached, read_in)) in &self.values {
-            let get =
-                |command| last_value(&read(cluster.member(member).keyspace(), DATABASE, &request(&[command, key])));
-            let value = get("GET");
-            // A read shows no expired key, although no entry may have removed it yet.
-            if *cached != value && (cached.is_some() || get("PTTL").as_deref() == Some(":-1")) {
+            let is_hash = key.starts_with(HASH);
+            let [value, time_left] = if is_hash { ["HGET K f", "HPTTL K FIELDS 1 f"] } else { ["GET K", "PTTL K"] }
+                .map(|line| {
+                    last_value(&read(cluster.member(member).keyspace(), DATABASE, &words(&line.replace('K', key))))
+                });
+            // A read shows no expired key or field, although no entry may have removed it yet.
+            if *cached != value && (cached.is_some() || time_left.as_deref() == Some(":-1")) {
                 return cluster.blame(id, format!("a cache keeps {cached:?} for {key}, but {member} has {value:?}"));
             }
             cluster.coverage.count(if *read_in < term { Case::CachedAcrossFailover } else { Case::Cached });
+            if is_hash {
+                cluster.coverage.count(Case::CachedField);
+            }
         }
     }
 }

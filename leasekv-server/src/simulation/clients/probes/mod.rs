@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `workers` | that blocked clients are woken, time out, and get each element once |
 //! | `lifetimes` | the lifetimes of keys of all types, which are rewritten |
+//! | `fields` | the lifetimes of hash fields, at all members, with watches and notifications |
 //! | `subscribers` | that a subscriber gets each message once, or is disconnected |
 //! | `dialogues` | what a session remembers: watches, databases, subscriptions and tracking |
 //! | `readers` | that a new leader serves no outdated keys |
@@ -11,6 +12,7 @@
 
 mod bystander;
 mod dialogues;
+mod fields;
 mod lifetimes;
 mod readers;
 mod subscribers;
@@ -60,6 +62,7 @@ impl Probes {
         let mut all: Vec<Box<dyn Probe>> = vec![
             Box::new(workers::Workers::default()),
             Box::new(lifetimes::Lifetimes::default()),
+            Box::new(fields::Fields::new(cluster)),
             Box::new(subscribers::Subscribers::default()),
             Box::new(dialogues::Dialogues::default()),
             Box::new(readers::Readers::default()),
