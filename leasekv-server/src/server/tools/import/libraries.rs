@@ -33,7 +33,7 @@ impl Libraries {
         }
         for (name, text) in wanted.iter().filter(|(name, text)| self.copied.get(*name) != Some(text)) {
             extras::restore(writer, &[b"FUNCTION", b"LOAD", b"REPLACE", text])
-                .map_err(|problem| format!("{problem}. {ONLY_KEYS}"))?;
+                .map_err(|problem| format!("{problem}\n{ONLY_KEYS}"))?;
             report.say(&format!("copied the library {}", name.escape_ascii()));
         }
         self.copied = wanted;
