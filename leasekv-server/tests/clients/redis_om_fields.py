@@ -3,6 +3,8 @@
 Usage: as for caches.py.
 """
 
+from __future__ import annotations
+
 import sys
 import time
 

@@ -134,8 +134,8 @@ pub(super) fn decide(
     let spec = match versions::check(client, spec, request.args, request.has_caught_up, shared, now) {
         Verdict::Run(spec) => spec,
         Verdict::AwaitSwitch => return Decision::Hold(Hold::Switch),
-        Verdict::CatchUp => return Decision::Hold(Hold::CatchUp),
-        Verdict::Refuse(error) => return Decision::Refuse(Refusal::Invalid(error)),
+        Verdict::CatchUp(_) if submitting::can_catch_up(client, shared, now) => return Decision::Hold(Hold::CatchUp),
+        Verdict::CatchUp(error) | Verdict::Refuse(error) => return Decision::Refuse(Refusal::Invalid(error)),
     };
     if client.is_monitor && spec.kind != Kind::Connection {
         return Decision::Refuse(Refusal::Invalid(monitor::NO_KEYS));

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `caller` | the client that has sent a command |
 //! | [`databases`] | `SELECT` |
+//! | `versions` | the reported version of Redis, and the refusal of commands that are too new |
 //! | `cluster` | `CLUSTER` |
 //! | `sentinel` | `SENTINEL` and `ROLE` |
 //! | [`channels`] | subscriptions and their messages |
@@ -21,7 +22,6 @@
 //! | [`scripts`] | `SCRIPT`, and the sources for `EVALSHA` |
 //! | [`wait`] | `WAIT` and `WAITAOF` |
 //! | `submitting` | passes a read or a write to the member |
-//! | `versions` | the reported version of Redis, and the refusal of commands that are too new |
 //! | [`transactions`] | `MULTI`, `WATCH`, and the queue of a transaction |
 //! | `answering` | picks among these for a command that the server answers itself |
 //! | `exec` | `EXEC` |

@@ -1,6 +1,5 @@
 //! What clients see of the log's version: the reported version of Redis, and the refusal of commands that are too new.
 
-use super::submitting::can_catch_up;
 use crate::redis::transaction::EMPTY_FUNCTION_FLUSH;
 use crate::redis::{Command, Error, Kind, LogVersion, Spec};
 use crate::server::session::client::Client;
@@ -26,8 +25,9 @@ pub(crate) enum Verdict {
     Run(&'static Spec),
     /// It waits for the switch that this leader has proposed.
     AwaitSwitch,
-    /// It waits until this member is up to date, because its client may know of the switch from another member.
-    CatchUp,
+    /// It waits until this member is up to date, because its client may know of the switch from another member. If
+    /// the member cannot catch up, it gets this error.
+    CatchUp(Error),
     Refuse(Error),
 }
 
@@ -70,8 +70,8 @@ pub(crate) fn check(
     };
     match knows_version {
         true if is_flush => Verdict::Run(&EMPTY_FUNCTION_FLUSH),
-        false if !client.is_standalone => Verdict::Run(spec),
-        false if can_catch_up(client, shared, now) => Verdict::CatchUp,
-        _ => Verdict::Refuse(error),
+        true => Verdict::Refuse(error),
+        false if client.is_standalone => Verdict::CatchUp(error),
+        false => Verdict::Run(spec),
     }
 }
