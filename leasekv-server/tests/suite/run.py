@@ -48,6 +48,14 @@ SKIPPED |= {
     ]
     for encoding in ["listpackex", "hashtable"]
 } | {"Test listpack converts to ht and active expiry works": "DEBUG"}
+# Redis 7.4 allows these commands in scripts, and so does this server.
+SKIPPED |= {
+    f"EVAL - Scripts can't run {what}": "Redis 7.0's refusal of blocking commands in scripts"
+    for what in [
+        *(f"{name} command" for name in ["blpop", "brpop", "brpoplpush", "blmove", "bzpopmin", "bzpopmax"]),
+        "XREAD and XREADGROUP with BLOCK option",
+    ]
+}
 HOST = "127.0.0.1"
 WANTED_SHARE = 0.97
 # The timeout in seconds for starting the server, and for each test.
