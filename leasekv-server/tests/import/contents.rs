@@ -92,16 +92,16 @@ fn field_times(client: &mut Client, command: &str, key: &[u8]) -> Vec<i64> {
     let Value::List(names) = try_call(client, &[b"HKEYS", key]) else { return Vec::new() };
     let mut names =
         Vec::from_iter(names.iter().filter_map(|it| if let Value::Bulk(name) = it { Some(&name[..]) } else { None }));
+    if !has_command(client, command) {
+        return vec![-1; names.len()];
+    }
     names.sort_unstable();
     // Some targets accept only short requests.
     let times = names.chunks(200).flat_map(|names| {
         let count = names.len().to_string();
-        match try_call(client, &[&[command.as_bytes(), key, b"FIELDS", count.as_bytes()], names].concat()) {
-            Value::List(times) => times.iter().map(|it| it.text().parse().expect("a time")).collect(),
-            _ => vec![-1; names.len()],
-        }
+        items(call(client, &[&[command.as_bytes(), key, b"FIELDS", count.as_bytes()], names].concat()))
     });
-    times.collect()
+    times.map(|it| it.text().parse().expect("a time")).collect()
 }
 
 fn items(value: Value) -> Vec<Value> {
