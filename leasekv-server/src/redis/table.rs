@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::database::split_prefix;
 use super::errors::Error;
 use super::keyspace::commands::expiry::FarExpiry;
-use super::keyspace::commands::{bitmaps, sorting};
+use super::keyspace::commands::{bitmaps, field_lifetimes, sorting};
 use super::keyspace::streams::reading::XreadArgs;
 use super::keyspace::{ReadHandler, WriteHandler};
 use super::number::integer;
@@ -183,6 +183,7 @@ pub(crate) enum Tag {
     FunctionDelete,
     FunctionList,
     FunctionLoad,
+    Hgetex,
     KeepLibrary,
     /// LMOVE or RPOPLPUSH.
     Lmove,
@@ -485,6 +486,7 @@ impl Spec {
             Command::Set | Command::Getex | Command::Expireat | Command::Pexpireat => {
                 FarExpiry::of(spec, args).is_some()
             }
+            _ if spec.tag == Tag::Hgetex => field_lifetimes::may_repeat_values(args),
             _ => spec.is_always_costly,
         }
     }

@@ -350,7 +350,7 @@ pub(super) const SPECS: &[Spec] = &[
         key_flags: "RW access delete", categories: "write hash fast", version: REDIS_7_4_VERSION,
         group: "hash", since: "8.0.0", syntax: "key FIELDS numfields field [field ...]",
         summary: "Remove fields, and return their values", ..write(field_lifetimes::hgetdel) },
-    Spec { name: "hgetex", arity: -5, flags: "write fast", keys: (1, 1, 1),
+    Spec { name: "hgetex", tag: Tag::Hgetex, arity: -5, flags: "write fast", keys: (1, 1, 1),
         key_flags: "RW access update", categories: "write hash fast", version: REDIS_7_4_VERSION,
         group: "hash", since: "8.0.0", syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields field [field ...]",
         summary: "The values of fields, with a change of their lifetimes", ..write(field_lifetimes::hgetex) },

@@ -1,6 +1,8 @@
 //! The commands for the lifetimes of hash fields. Their syntax and errors are those of Redis 7.4, and of Redis 8 for
 //! HGETDEL, HGETEX and HSETEX.
 
+use std::collections::BTreeSet;
+
 use super::arguments::{at_least, integer, is, require};
 use super::expiry::{Expiry, Unit};
 use crate::redis::errors::Error;
@@ -155,7 +157,7 @@ pub(in crate::redis::keyspace) fn ttl(
 /// A command calls this before it changes anything, because the reply may turn out too long.
 fn write_values(items: &Items, key: &[u8], names: Words, deletes: bool, reply: &mut Reply) -> Outcome {
     let hash = items.collection_or_empty::<Hash>(key)?;
-    let mut taken = std::collections::BTreeSet::new();
+    let mut taken = BTreeSet::new();
     reply.array(names.len());
     write_each(names, reply, |name, reply| {
         let field = hash.living_field(name, items.clock.ms).filter(|_| !deletes || taken.insert(name));
@@ -230,6 +232,13 @@ impl<'a> Options<'a> {
         require(!options.fields.is_empty(), "ERR missing FIELDS argument")?;
         Ok(options)
     }
+}
+
+/// Whether an HGETEX may name a field twice. Its reply, which all members compute, can then be far larger than the hash.
+pub(crate) fn may_repeat_values(args: &[&[u8]]) -> bool {
+    let mut seen = BTreeSet::new();
+    // The names follow `FIELDS count`.
+    args.iter().skip(2).skip_while(|word| !is(word, "fields")).skip(2).any(|name| !seen.insert(name))
 }
 
 pub(crate) fn hgetex(items: &mut Items, args: &[&[u8]], reply: &mut Reply) -> Outcome {

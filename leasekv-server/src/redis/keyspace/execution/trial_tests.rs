@@ -112,6 +112,18 @@ fn a_reply_that_is_too_long_takes_no_element_with_it() {
 }
 
 #[test]
+fn a_repeated_field_cannot_make_all_members_compute_a_huge_reply() {
+    let mut keyspace = limited(RequestLimits { max_memory: Some(8 << 20), ..RequestLimits::default() });
+    run(&mut keyspace, &format!("hset h a {} b 1", "x".repeat(1 << 20)));
+    let reply = run(&mut keyspace, &format!("hgetex h ex 9 fields 60{}", " a".repeat(60)));
+    assert!(reply.starts_with("-OOM") && reply.ends_with("changed nothing"), "{reply}");
+    assert_eq!(run(&mut keyspace, "hgetex h ex 9 fields 2 b b"), "*2 $1 1 $1 1");
+    assert_eq!(run(&mut keyspace, "httl h fields 2 a b"), "*2 :-1 :9");
+    let plain = words("hgetex h ex 2 fields 2 2 h");
+    assert!(!spec_of(&plain).is_costly(&plain));
+}
+
+#[test]
 fn a_read_waits_for_the_log_in_any_database_that_it_can_select() {
     let mut keyspace = Keyspace::latest(1);
     run(&mut keyspace, "#1 set k v px 5");
