@@ -114,6 +114,23 @@ fn each_entry_removes_a_limited_number_of_fields() {
     assert_eq!(keyspace.next_expiry_ms(), None);
 }
 
+#[test]
+fn the_cleanup_keeps_pace_with_writes_of_many_fields() {
+    for lines in [&["hsetex K px 1 fields 600P"][..], &["hset KP", "hpexpire K 1 fields 600N"]] {
+        let mut keyspace = keyspace_after(&["hset h0 kept v", "hset h1 kept v"]);
+        for round in 0..10 {
+            let fields = |value| String::from_iter((0..600).map(|number| format!(" f{round}-{number}{value}")));
+            for line in lines {
+                let line = line.replace('K', &format!("h{}", round % 2));
+                run(&mut keyspace, &line.replace('P', &fields(" v")).replace('N', &fields("")));
+            }
+            keyspace.set_time(1_001 + round);
+            assert!(keyspace.statistics().expired_fields.get() >= 600 * round, "{lines:?}, round {round}");
+        }
+        check(&keyspace);
+    }
+}
+
 /// K is a key, F a field, and T a time in milliseconds.
 const COMMANDS: &str = "hset K F 1 F 2, hsetnx K F 3, hdel K F F, hincrby K F 1, hincrbyfloat K F 1, \
     hpexpire K T fields 2 F F, hpexpire K T fields 3 F F F, hpexpire K T nx fields 1 F, hpexpire K T gt fields 1 F, \

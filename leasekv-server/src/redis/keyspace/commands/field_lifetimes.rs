@@ -56,7 +56,7 @@ fn set_deadlines<'n>(
     mut decide: impl FnMut(&Hash, &[u8]) -> bool,
 ) -> Outcome {
     let has_passed = deadline_ms <= items.clock.ms;
-    items.edit_fields(key, if has_passed { "hdel" } else { "hexpire" }, names.clone(), |hash| {
+    let changes = items.edit_fields(key, if has_passed { "hdel" } else { "hexpire" }, names.clone(), |hash| {
         let mut changes = 0;
         for name in names {
             if decide(hash, name) && hash.get(name).is_some() {
@@ -69,6 +69,10 @@ fn set_deadlines<'n>(
         }
         Ok(changes)
     })?;
+    // One write can give many lifetimes, and the cleanup must keep pace. This is part of the log's meaning.
+    if !has_passed {
+        items.clean_up_fields(changes);
+    }
     Ok(())
 }
 

@@ -139,6 +139,16 @@ impl Items {
         limit - left
     }
 
+    /// Removes up to `most` overdue fields of any hashes.
+    pub(in crate::redis::keyspace) fn clean_up_fields(&mut self, mut most: usize) {
+        while most > 0
+            && let Some(&entry) = self.expiries.fields.first().filter(|_| self.has_overdue_fields())
+        {
+            let position = locate(&self.trie, Item::field_expiry_ms, entry).expect("every time belongs to a key");
+            most -= self.clean_up_hash(position, most);
+        }
+    }
+
     /// Removes up to `most` overdue fields of a hash, and returns their number. An expired hash goes as a whole, and counts
     /// as one.
     fn clean_up_hash(&mut self, position: Position, most: usize) -> usize {
