@@ -27,7 +27,7 @@ impl LogVersion {
     pub(crate) const SCRIPT_FIXES: LogVersion = LogVersion(4);
     pub(crate) const OUTCOMES: LogVersion = LogVersion(5);
     pub(crate) const REDIS_7_4: LogVersion = LogVersion(6);
-    pub(crate) const LATEST: LogVersion = LogVersion(5);
+    pub(crate) const LATEST: LogVersion = LogVersion(6);
 
     pub(crate) const fn new(number: u32) -> LogVersion {
         LogVersion(number)
