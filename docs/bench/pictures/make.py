@@ -15,13 +15,21 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 PARTITIONS = "advanced-4 --seed 7"
+SHOW_KILL = "[...document.querySelectorAll('.event')].find((it) => it.textContent.includes('Kills')).click()"
 # For each picture: the run, and the JavaScript that does on its page what a reader would do.
 PICTURES = {
     "clean": ("simple-1 --seed 1", ""),
     "partition": (PARTITIONS, ""),
-    "kill": (
+    "kill": (PARTITIONS, SHOW_KILL),
+    # Only the diagram of that picture, for the README.
+    "election": (
         PARTITIONS,
-        "[...document.querySelectorAll('.event')].find((it) => it.textContent.includes('Kills')).click()",
+        f"""{SHOW_KILL};
+        setTimeout(() => Object.assign(document.body.style, {{
+            clipPath: 'inset(337px 350px calc(100% - 799px) 0)',
+            transform: 'scale(1.38) translate(-5px, -280px)',
+            transformOrigin: '0 0',
+        }}), 500)""",
     ),
     "request": (
         PARTITIONS,
