@@ -1,5 +1,6 @@
 //! Tests of what `INFO`, `SLOWLOG`, `LATENCY`, `/metrics` and the log tell an operator.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 
@@ -87,6 +88,34 @@ fn the_leader_shows_how_far_a_follower_is_behind() {
     assert!(line.contains(&format!("{:04}=", follower + 1)), "{line}");
     restart(&mut cluster, follower);
     wait_until("it has caught up", || (lags(&cluster) == [Some(0.0); 2]).then_some(()));
+}
+
+#[test]
+fn the_manual_lists_every_metric() {
+    // Only a leader with followers exports all metrics.
+    let mut cluster = Cluster::start(3, &[]);
+    let addresses = free_addresses(3);
+    for (position, address) in addresses.iter().enumerate() {
+        cluster.terminate(position);
+        cluster.restart_with(position, &["--http", &address.to_string()]);
+    }
+    let metrics = wait_until("a leader exports the lags", || {
+        let metrics = http(addresses[cluster.leader()], "GET", "/metrics");
+        LAGS.iter().all(|name| metrics.contains(&format!("# TYPE {name} "))).then_some(metrics)
+    });
+    let exported: BTreeSet<_> = metrics.lines().filter_map(|it| it.strip_prefix("# TYPE ")?.split_once(' ')).collect();
+
+    let page = include_str!("../../../docs/server/monitoring.md");
+    let rows = page.lines().filter(|it| it.starts_with("| `leasekv_"));
+    let listed: BTreeSet<_> = rows
+        .map(|row| {
+            let cells: Vec<_> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
+            (cells[1], cells[2])
+        })
+        .collect();
+    let missing: Vec<_> = exported.difference(&listed).collect();
+    assert!(missing.is_empty(), "docs/server/monitoring.md needs rows with these names and types: {missing:?}");
+    assert_eq!(listed, exported, "docs/server/monitoring.md lists a metric that no server exports");
 }
 
 #[test]
