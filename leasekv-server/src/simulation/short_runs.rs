@@ -12,10 +12,11 @@ use super::cluster::id;
 use super::coverage::Case;
 use super::link_faults::{check_reset, check_slow_links, is_whole};
 use super::machine::Machine;
-use super::operators::stop_forgotten_members;
+use super::operators::{outlives_removal, stop_forgotten_members};
 use super::system::with_network;
 use super::world::World;
 use crate::member::Member;
+use crate::server::process::links::REFUSED_BACKOFF;
 
 const FAULTS_END: Duration = Duration::from_secs(4);
 /// The longest pause of a client while there are faults, and after the recovery.
@@ -41,7 +42,10 @@ pub(super) fn play(world: &mut World) -> Result<(), String> {
     world.wait_for("a write", limit, |it| it.clients.written_at > FAULTS_END)?;
 
     world.clients.longest_pause = CALM_PAUSE;
-    world.wait_for("the end of the changes", REPAIR_TIME, |it| it.operators.is_done(&it.cluster))?;
+    // A member that was refused while its removal was not committed learns of it only with its next attempt.
+    let is_uninformed = (0..world.cluster.machines.len()).any(|it| outlives_removal(&world.cluster, it));
+    let limit = if is_uninformed { REFUSED_BACKOFF + SECOND } else { REPAIR_TIME };
+    world.wait_for("the end of the changes", limit, |it| it.operators.is_done(&it.cluster))?;
     world.finish_changes()?;
     world.wait_for("working links between all members", REPAIR_TIME, |it| {
         let is_handing_over = it.cluster.machines.iter().filter_map(Machine::member).any(Member::is_handing_over);
