@@ -14,6 +14,7 @@ use crate::simulation::SECOND;
 use crate::simulation::clients::connection::{ConnectionId, Owner, Port, words};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::judge::read;
+use crate::simulation::system::with_network;
 
 const PUBLISH: &str = "EVAL redis.call('PUBLISH','news',redis.call('INCR','news')) 0";
 
@@ -49,6 +50,7 @@ impl Subscribers {
         let is_calm = |index| cluster.is_undisturbed(index, self.changed_at) && cluster.sleeper(index).is_some();
         let is_settled = cluster.now > self.changed_at + SECOND / 10
             && cluster.limits.link_bytes.is_none()
+            && with_network(|network| network.speeds.is_empty())
             && (0..cluster.machines.len()).all(is_calm)
             && self
                 .all
