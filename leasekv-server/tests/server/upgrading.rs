@@ -52,7 +52,8 @@ fn program_of(release: &str) -> PathBuf {
         FIRST_RELEASE => &["--no-default-features", "--features", "server"],
         _ => &["--package", "leasekv-server"],
     };
-    let built = Command::new(env!("CARGO"))
+    // Use rustup's wrapper, if there is one. Without it, a dependency's `rust-toolchain.toml` would choose its compiler.
+    let built = Command::new("cargo")
         .arg("build")
         .args(selection)
         .args(["--bin", "leasekv-server"])
