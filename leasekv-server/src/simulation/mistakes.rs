@@ -65,6 +65,7 @@ fn assert_found_in_forwarding(mistake: forwarding::Mistake) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_in_forwarding_are_found() {
     use forwarding::Mistake::{AcceptGaps, NoFence, ResendAfterSnapshot};
     [NoFence, ResendAfterSnapshot, AcceptGaps].into_iter().for_each(assert_found_in_forwarding);

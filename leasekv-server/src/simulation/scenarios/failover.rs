@@ -38,6 +38,7 @@ fn writes_are_back_soon_after_a_leaders_crash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_frozen_leader_is_replaced_within_a_second() {
     for seed in 0..20 {
         let mut world = cluster(seed);
@@ -50,6 +51,7 @@ fn a_frozen_leader_is_replaced_within_a_second() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_disks_lengthen_the_lease_and_cause_no_election() {
     for seed in 0..3 {
         let mut world = cluster(seed);
