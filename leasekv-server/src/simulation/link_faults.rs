@@ -208,7 +208,6 @@ fn slow_links_carry_each_entry_once() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn writes_are_back_two_seconds_after_a_long_cut() {
     for (seed, seconds) in [(0, 15), (1, 30), (2, 60), (3, 61), (4, 62)] {
         let mut world = calm_world_of(seed, Plan { members: 2, ..plan(3) });

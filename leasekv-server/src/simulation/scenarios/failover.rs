@@ -51,7 +51,6 @@ fn a_frozen_leader_is_replaced_within_a_second() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn slow_disks_lengthen_the_lease_and_cause_no_election() {
     for seed in 0..3 {
         let mut world = cluster(seed);
