@@ -262,6 +262,18 @@ fn every_file_of_tests_is_part_of_a_program() {
 }
 
 #[test]
+fn tests_start_programs_in_a_known_environment() {
+    let mut files = Vec::new();
+    for folder in ["tests", "leasekv-sim/tests", "leasekv-server/tests"] {
+        collect_files_if(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), |_| true, &mut files);
+    }
+    for file in files.iter().filter(|file| !file.ends_with("child/mod.rs")) {
+        let starts_its_own = fs::read_to_string(file).expect("a text").contains(concat!("Command", "::new("));
+        assert!(!starts_its_own, "{} must use `child::command`", file.display());
+    }
+}
+
+#[test]
 fn uses_from_below_and_words_of_the_machine_are_found() {
     let table = table("//! | [`low`] | a | no |\n//! | [`high`] | b | yes |\n");
     let code = "use crate::low::A;\nuse crate::high::B; // crate::high\nuse std::time::{Duration, Instant};\n";

@@ -19,6 +19,8 @@ use leasekv::disk::recovered::RecoveredItem;
 use leasekv::disk::{Batch, HardState, Job, OpenError, Settings, SnapshotMeta, Writer};
 use leasekv::id::Id;
 
+use crate::child;
+
 const OWNER: DirectoryOwner = DirectoryOwner { seed: None, cluster: 0xABC, replica: Id(3) };
 /// The environment variable that tells a test's child process which data directory to use.
 const DIRECTORY_VARIABLE: &str = "LEASEKV_TEST_DIRECTORY";
@@ -155,7 +157,7 @@ fn a_directory_is_used_once_at_a_time() {
 
 /// A command that runs one test of this program in another process.
 fn other_process(test: &str, directory: &Path) -> Command {
-    let mut command = Command::new(std::env::current_exe().expect("this program"));
+    let mut command = child::command(std::env::current_exe().expect("this program"));
     command.args(["--ignored", "--exact", &format!("disk::{test}"), "--nocapture"]).env(DIRECTORY_VARIABLE, directory);
     command
 }

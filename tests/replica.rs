@@ -1,5 +1,6 @@
 //! The tests of the replica and its library, except for those in `protocol`.
 
+mod child;
 mod net;
 
 mod architecture;

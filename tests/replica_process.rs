@@ -8,10 +8,11 @@ use leasekv::course::MAX_NUMBER;
 use leasekv::course::decode::decode;
 use serde_json::{Value, json};
 
+use crate::child;
 use crate::net::{CLIENT, Net, TIMEOUT};
 
 pub(crate) fn replica() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_leasekv"))
+    child::command(env!("CARGO_BIN_EXE_leasekv"))
 }
 
 impl Net {

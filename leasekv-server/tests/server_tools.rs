@@ -1,5 +1,7 @@
 //! The server's tests that need something that a machine may lack: see [`needs`]. All others are in `server`.
 
+#[path = "../../tests/child/mod.rs"]
+mod child;
 #[path = "../../tests/needs/mod.rs"]
 mod needs;
 

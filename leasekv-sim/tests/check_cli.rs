@@ -8,6 +8,8 @@ use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
 
+use crate::child;
+
 /// Returns a history with a put of `v` to the key `k`, and a get of `k` that returns `got`.
 fn history(got: &str) -> String {
     let mut lines = String::new();
@@ -35,7 +37,7 @@ fn check(text: &str) -> Output {
 }
 
 fn simulator(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
+    let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-sim"));
     command.args(arguments);
     command
 }

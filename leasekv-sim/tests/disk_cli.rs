@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use leasekv::disk::directory::Directory;
 use leasekv::disk::header::DirectoryOwner;
 use leasekv::disk::real::RealFiles;
 use leasekv::disk::{Batch, Settings};
 use leasekv::id::Id;
+
+use crate::child;
 
 /// Opens a replica's directory, and creates it if necessary.
 fn open(path: &Path) -> Directory<RealFiles> {
@@ -19,7 +20,7 @@ fn open(path: &Path) -> Directory<RealFiles> {
 
 /// Runs the simulator with `--disk` on a directory. Returns the exit status and everything that was printed.
 fn show(path: &Path) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim")).arg("--disk").arg(path).output().expect("it runs");
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim")).arg("--disk").arg(path).output().expect("it runs");
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8(text).expect("text");
     (output.status.code(), text)

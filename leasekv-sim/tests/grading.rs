@@ -4,18 +4,18 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::child;
 use crate::needs::{Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
     let as_nobody = ["--reuid=nobody", "--regid=nogroup", "--clear-groups", "env", "python3", "--version"];
     let root = Need::new("root", rustix::process::geteuid().is_root())
         .and(&Need::program("make"))
-        .and(&Need::probe("setpriv, and a python3 for all users", Command::new("setpriv").args(as_nobody)));
+        .and(&Need::probe("setpriv, and a python3 for all users", child::command("setpriv").args(as_nobody)));
     let mut all = Vec::from(trials!(
         Need::program("python3"),
         [
@@ -82,7 +82,7 @@ impl Autograder {
         let script = script.expect("the page has the script");
         assert!(script.contains("\ntests=(all)\n"), "{script}");
         let script = script.replace("/autograder", self.0.path().to_str().unwrap()).replace("tests=(all)", tests);
-        let output = Command::new("bash").args(["-c", &script]).env_remove("LEASEKV_COMMAND").output().unwrap();
+        let output = child::command("bash").args(["-c", &script]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         self.results()
     }
@@ -165,7 +165,7 @@ fn the_milestones_of_the_page_select_their_tests() {
         let (tests, _) = command.split_once(" --").unwrap();
         assert!(PAGE.contains(&format!("tests=({tests})\n")), "the script offers {tests}");
         let line = format!("\"$0\" {}", command.replace("--seeds 10", "--seeds 1"));
-        let output = Command::new("sh").args(["-c", &line, BENCH]).current_dir(&directory).output().unwrap();
+        let output = child::command("sh").args(["-c", &line, BENCH]).current_dir(&directory).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let results = fs::read(directory.path().join("target/results.json")).unwrap();
         assert_eq!(names(&serde_json::from_slice(&results).unwrap()), expected);
@@ -191,7 +191,7 @@ Fixed().run()
     crate::programs::write(&autograder.path("submission/4730kvstore"), &format!("{PREAMBLE}{fixed}"), 0o755);
     autograder.write("source/points.json", r#"{"default": 8, "no_recovery": 0.25}"#);
     let run = |arguments: &str| {
-        let mut command = Command::new(BENCH);
+        let mut command = child::command(BENCH);
         command.args(arguments.split(' ')).args(["--gradescope", "../results/results.json"]);
         let output = command.current_dir(autograder.path("submission")).output().unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -260,7 +260,7 @@ Hasty().run()
         let line = format!(
             "chmod +x 3700kvstore && \"$0\" {arguments} --points ../source/points.json --gradescope ../results/results.json"
         );
-        let mut command = Command::new("sh");
+        let mut command = child::command("sh");
         let output = command.args(["-c", &line, BENCH]).current_dir(autograder.path("submission")).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         autograder.results()["score"].take()

@@ -3,10 +3,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use tempfile::TempDir;
 
+use crate::child;
 use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
@@ -44,7 +45,7 @@ impl Installed {
         let program = programs.path().join("leasekv-sim");
         // Use `cp` instead of `fs::copy`. If another test forked during `fs::copy`, its child would inherit the open
         // file. Running the copy would then fail with "Text file busy".
-        let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_leasekv-sim")).arg(program).status();
+        let copied = child::command("cp").arg(env!("CARGO_BIN_EXE_leasekv-sim")).arg(program).status();
         assert!(copied.unwrap().success());
         let folder = TempDir::new().unwrap();
         Installed { programs, folder }
@@ -58,13 +59,10 @@ impl Installed {
     /// Runs a shell command in the test's working directory.
     fn shell(&self, line: &str) -> Output {
         let path = std::env::var("PATH").unwrap();
-        Command::new("sh")
+        child::command("sh")
             .args(["-c", line])
             .current_dir(&self.folder)
             .env("PATH", format!("{}:{path}", self.programs.path().display()))
-            .env_remove("LEASEKV_COMMAND")
-            .env_remove("LEASEKV_CONFIG_DIRECTORY")
-            .env_remove("LEASEKV_OPTIONS")
             .output()
             .unwrap()
     }

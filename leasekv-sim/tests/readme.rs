@@ -22,9 +22,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Mutex;
 
+use crate::child;
 use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
@@ -313,15 +313,9 @@ fn run(commands: &str) -> String {
 }
 
 fn run_in(directory: &Path, command: &str) -> String {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
+    let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-sim"));
     // Pin the environment variables that affect the output.
-    program
-        .current_dir(directory)
-        .env_remove("RUST_LOG")
-        .env_remove("LEASEKV_OPTIONS")
-        .env_remove("LEASEKV_CONFIG_DIRECTORY")
-        .env("LEASEKV_COMMAND", "./run")
-        .env("LC_ALL", "C.UTF-8");
+    program.current_dir(directory).env("LEASEKV_COMMAND", "./run").env("LC_ALL", "C.UTF-8");
     let mut words = command.split_whitespace();
     for word in words.by_ref().take_while(|word| *word != "./run") {
         let (name, value) = word.split_once('=').expect("NAME=value before ./run");

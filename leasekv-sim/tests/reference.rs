@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
+
+use crate::child;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -183,11 +184,9 @@ fn written_lines(option: &str, config: &str) -> Vec<Value> {
 
 /// Runs the simulator. Returns everything that it prints.
 fn run(arguments: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .current_dir(ROOT)
         .env("LEASEKV_SKIPPED_PROGRAMS", "3700kvstore 4730kvstore")
-        .env_remove("LEASEKV_CONFIG_DIRECTORY")
-        .env_remove("LEASEKV_OPTIONS")
         .args(arguments)
         .output()
         .expect("the bench runs");

@@ -3,10 +3,11 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
+
+use crate::child;
 
 /// Sets up a checkout and a student's directory. Its `cargo` counts its calls, and provides the bench under test.
 const SETUP: &str = r#"
@@ -42,15 +43,12 @@ impl Machine {
 
     /// Runs shell commands, which must succeed, and returns their standard output.
     fn shell(&self, commands: &str) -> String {
-        let output = Command::new("sh")
+        let output = child::command("sh")
             .args(["-ec", commands])
             .current_dir(&self.0)
             .env("PATH", format!("{}:{}", self.path("bin").display(), std::env::var("PATH").unwrap()))
             .env("ROOT", concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
             .env("BENCH", env!("CARGO_BIN_EXE_leasekv-sim"))
-            .env_remove("CARGO_TARGET_DIR")
-            .env_remove("LEASEKV_CONFIG_DIRECTORY")
-            .env_remove("LEASEKV_OPTIONS")
             .output()
             .unwrap();
         assert!(output.status.success(), "{commands}: {output:?}");

@@ -1,11 +1,11 @@
 //! Tests of `--shrink`, with the faulty Python replicas of `mistakes/replica.py`.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::child;
 use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
@@ -37,12 +37,11 @@ impl Bench {
 
     /// Runs a shell command with the replica's `mistake` selected. Returns the exit status and all output.
     fn shell(&self, mistake: &str, command: &str) -> (i32, String) {
-        let output = Command::new("sh")
+        let output = child::command("sh")
             .args(["-c", &format!("{command} 2>&1")])
             .env("BENCH", env!("CARGO_BIN_EXE_leasekv-sim"))
             .env("REPLICA", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mistakes/replica.py"))
             .env("MISTAKE", mistake)
-            .env_remove("LEASEKV_COMMAND")
             .current_dir(&self.0)
             .output()
             .unwrap();

@@ -1,5 +1,7 @@
 //! The bench's tests that need nothing but its program. All others are in `sim_tools`.
 
+#[path = "../../tests/child/mod.rs"]
+mod child;
 mod programs;
 
 mod browser;

@@ -1,5 +1,7 @@
 //! The bench's tests that need something that a machine may lack: see [`needs`]. All others are in `sim`.
 
+#[path = "../../tests/child/mod.rs"]
+mod child;
 #[path = "../../tests/needs/mod.rs"]
 mod needs;
 mod programs;
@@ -38,8 +40,8 @@ fn use_plain_python() {
     let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python");
     let python = directory.join("bin/python3");
     let succeeds = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
-    if succeeds(Command::new(python).arg("--version"))
-        || succeeds(Command::new("python3").args(["-m", "venv", "--clear", "--without-pip"]).arg(&directory))
+    if succeeds(child::command(python).arg("--version"))
+        || succeeds(child::command("python3").args(["-m", "venv", "--clear", "--without-pip"]).arg(&directory))
     {
         let path = format!("{}/bin:{}", directory.display(), env::var("PATH").expect("a PATH"));
         // SAFETY: No other thread runs yet.

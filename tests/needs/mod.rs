@@ -1,6 +1,7 @@
 //! Tests that need something that a machine may lack, such as a program or a client library. All packages use this file.
 //!
-//! Such a test is shown as ignored, with the name of what is missing. With `LEASEKV_TOOLS=required` it fails instead.
+//! Such a test is shown as ignored, with the name of what is missing. With `--features all-tests` it fails instead.
+//! Other people's libraries and servers take part only with that switch, because their versions differ between machines.
 //!
 //! Rust's own harness cannot ignore a test at run time. So the programs `server_tools` and `sim_tools` have
 //! `harness = false`, and each of their modules lists its tests in a function `trials`. A test that is not listed causes
@@ -11,6 +12,10 @@
 use std::process::{Command, Stdio};
 
 use libtest_mimic::{Arguments, Trial};
+
+use crate::child;
+
+const ALL_TESTS: bool = cfg!(feature = "all-tests");
 
 /// Something that tests need.
 #[derive(Clone)]
@@ -26,14 +31,24 @@ impl Need {
         Need { missing: (!is_met).then(|| name.to_owned()) }
     }
 
-    /// A need that is met if the command succeeds.
+    /// The need of a test that takes too long for a plain `cargo test`.
+    pub(crate) fn all_tests() -> Need {
+        Need::new("--features all-tests", ALL_TESTS)
+    }
+
+    /// Somebody else's library or program. It needs `--features all-tests`, and is there if the command succeeds.
     pub(crate) fn probe(name: &str, command: &mut Command) -> Need {
+        if ALL_TESTS { Need::of_system(name, command) } else { Need::all_tests() }
+    }
+
+    /// A part of the system that a plain `cargo test` uses too, such as Python. It is there if the command succeeds.
+    pub(crate) fn of_system(name: &str, command: &mut Command) -> Need {
         let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
         Need::new(name, status.is_ok_and(|status| status.success()))
     }
 
     pub(crate) fn program(name: &str) -> Need {
-        Need::probe(name, Command::new(name).arg("--version"))
+        Need::probe(name, child::command(name).arg("--version"))
     }
 
     pub(crate) fn and(&self, other: &Need) -> Need {
@@ -48,12 +63,8 @@ impl Need {
             });
         };
         Trial::test(format!("{name} (needs {missing})"), move || Err(format!("missing: {missing}").into()))
-            .with_ignored_flag(!is_required())
+            .with_ignored_flag(!ALL_TESTS)
     }
-}
-
-fn is_required() -> bool {
-    std::env::var_os("LEASEKV_TOOLS").is_some_and(|value| value == "required")
 }
 
 /// Runs named groups of tests, and ends the program. The tests start in this order, so long ones should come first.
@@ -67,11 +78,6 @@ pub(crate) fn run(groups: impl IntoIterator<Item = (&'static str, Vec<Trial>)>) 
 /// Marks a test as slow, so that only `.ci/long` runs it.
 pub(crate) fn slow(trial: Trial) -> Trial {
     trial.with_ignored_flag(true)
-}
-
-/// Marks a long run with a student's replica. It is ignored unless `LEASEKV_TOOLS=required`, as in `.ci/run`.
-pub(crate) fn long(trial: Trial) -> Trial {
-    if is_required() { trial } else { trial.with_ignored_flag(true) }
 }
 
 /// Makes an array of trials from a [`Need`] and the names of functions.

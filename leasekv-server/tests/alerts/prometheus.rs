@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 
 use serde_json::json;
 
+use crate::child;
 use crate::needs::Need;
 
 const PAGE: &str = include_str!("../../../docs/server/monitoring.md");
@@ -17,7 +17,7 @@ const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/prometheus
 const MINUTES: [u32; 2] = [17, 63];
 
 pub(super) fn need() -> Need {
-    Need::probe("promtool", Command::new(PROGRAM).arg("--version"))
+    Need::probe("promtool", child::command(PROGRAM).arg("--version"))
 }
 
 pub(super) fn rules() -> &'static str {
@@ -86,7 +86,7 @@ pub(super) fn assert_alerts(rules: &str, before: &[Scrape], after: &[Scrape], ex
     let directory = tempfile::tempdir().expect("a directory");
     fs::write(directory.path().join("rules.yaml"), rules).expect("a file");
     fs::write(directory.path().join("test.json"), test.to_string()).expect("a file");
-    let output = Command::new(PROGRAM).args(["test", "rules", "test.json"]).current_dir(&directory).output();
+    let output = child::command(PROGRAM).args(["test", "rules", "test.json"]).current_dir(&directory).output();
     let output = output.expect("promtool");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }

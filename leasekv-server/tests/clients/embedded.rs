@@ -2,7 +2,6 @@
 //! request).
 
 use std::net::SocketAddr;
-use std::process::Command;
 use std::thread;
 
 use redis::cluster::{ClusterClient, ClusterConnection};
@@ -10,6 +9,7 @@ use redis::{Commands, RedisResult};
 
 use super::log::{Log, Request};
 use super::{KEYS, WORKERS};
+use crate::child;
 
 /// A common interface to the Redis clients under test.
 pub(crate) trait Store {
@@ -106,7 +106,7 @@ impl RedisCli {
     fn submit(&mut self, words: &[&str]) -> String {
         loop {
             let port = self.servers[0].port().to_string();
-            let mut command = Command::new("redis-cli");
+            let mut command = child::command("redis-cli");
             let output = command.args(["-e", "-c", "-p", &port]).args(words).output();
             let output = output.expect("it runs");
             if output.status.success() {

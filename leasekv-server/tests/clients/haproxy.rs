@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use super::standalone::Members;
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::needs::{Need, slow};
@@ -32,7 +33,7 @@ pub(crate) fn trials() -> [Trial; 2] {
 fn program() -> Command {
     // Only root has this directory in its PATH.
     let debian = "/usr/sbin/haproxy";
-    Command::new(if Path::new(debian).exists() { debian } else { "haproxy" })
+    child::command(if Path::new(debian).exists() { debian } else { "haproxy" })
 }
 
 /// A running HAProxy. Dropping this value ends it.

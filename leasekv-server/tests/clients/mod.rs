@@ -36,6 +36,7 @@ use libtest_mimic::Trial;
 use rustix::process::Signal;
 
 use self::log::Log;
+use crate::child;
 use crate::cluster::{self, Cluster};
 use crate::needs::{Need, slow};
 use haproxy::Haproxy;
@@ -88,10 +89,10 @@ const NODE_LIBRARIES: [&str; 17] = [
 type Workload = fn(&[SocketAddr], &Log);
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let redis_py = &python_modules(Command::new("python3"), &["redis.cluster"]);
+    let redis_py = &python_modules(child::command("python3"), &["redis.cluster"]);
     let ioredis = &node_packages(&["ioredis"]);
     let node_clients = &node_packages(&["ioredis", "redis"]);
-    let python_libraries = &python_modules(Command::new("python3"), &PYTHON_LIBRARIES);
+    let python_libraries = &python_modules(child::command("python3"), &PYTHON_LIBRARIES);
     let node_libraries = &node_packages(&NODE_LIBRARIES);
     let trials = vec![
         failover_trial("redis_rs", &Need::NOTHING, |servers, log| {
@@ -127,7 +128,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         stopped_leader_trial("node", "libraries.js", node_libraries, Cluster::kill),
         balanced_trial("python3", "libraries.py", python_libraries),
         balanced_trial("node", "libraries.js", node_libraries),
-        cache_trial("python3", "caches.py", &python_modules(Command::new("python3"), &["cashews", "redis"])),
+        cache_trial("python3", "caches.py", &python_modules(child::command("python3"), &["cashews", "redis"])),
         cache_trial("node", "caches.js", node_clients),
         cache_trial("python3", "redis_py_cache.py", redis_py),
         large_library_trial("prefect", "prefect_redis", "prefect_events.py"),
@@ -146,7 +147,7 @@ fn python_modules(mut python: Command, modules: &[&str]) -> Need {
 
 fn node_packages(packages: &[&str]) -> Need {
     let find = "process.argv.slice(1).forEach((name) => require.resolve(name))";
-    Need::probe(&format!("Node's {}", packages.join(", ")), Command::new("node").args(["-e", find]).args(packages))
+    Need::probe(&format!("Node's {}", packages.join(", ")), child::command("node").args(["-e", find]).args(packages))
 }
 
 fn failover_trial(client: &str, need: &Need, work: Workload) -> Trial {
@@ -167,7 +168,7 @@ fn dead_follower_trial(program: &'static str, script: &'static str, need: &Need)
                 (nodes.matches("fail").count() == 1).then_some(())
             });
         }
-        let mut command = Command::new(program);
+        let mut command = child::command(program);
         command.arg(path_of(script));
         command.args(positions.map(|position| cluster.address(position).port().to_string()));
         run(command)
@@ -179,7 +180,7 @@ fn dead_follower_trial(program: &'static str, script: &'static str, need: &Need)
 fn databases_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
     let test = move || {
         let server = Cluster::start(1, &[]);
-        let mut command = Command::new(program);
+        let mut command = child::command(program);
         command.arg(path_of(script));
         command.arg(server.address(0).port().to_string());
         run(command)
@@ -201,7 +202,7 @@ fn stopped_leader_trial(
         let mut cluster = Cluster::start(3, &[]);
         let leader = cluster.leader();
         let positions = [leader + 1, leader + 2, leader].map(|position| position % 3);
-        let mut command = Command::new(program);
+        let mut command = child::command(program);
         command.arg(path_of(script));
         command.args(positions.map(|position| cluster.address(position).port().to_string()));
         interrupt(command.env_remove("REDIS_URL"), || {
@@ -217,7 +218,7 @@ fn balanced_trial(program: &'static str, script: &'static str, need: &Need) -> T
     let test = move || {
         let mut members = Members::start();
         let haproxy = Haproxy::start(&members);
-        let mut command = Command::new(program);
+        let mut command = child::command(program);
         command.arg(path_of(script)).env("REDIS_URL", standalone::url(haproxy.address));
         interrupt(&mut command, || members.cluster.kill(members.cluster.leader()));
     };
@@ -226,13 +227,13 @@ fn balanced_trial(program: &'static str, script: &'static str, need: &Need) -> T
 
 /// Like [`stopped_leader_trial`], but the script has only the standalone port of a follower, and the leader is killed.
 fn cache_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
-    need.trial(script, move || stays_at_a_follower(Command::new(program), script))
+    need.trial(script, move || stays_at_a_follower(child::command(program), script))
 }
 
 /// The same for a large Python `package`, which `.ci/install-long` puts into a folder of its own.
 fn large_library_trial(package: &'static str, module: &str, script: &'static str) -> Trial {
     let python = move || {
-        let mut python = Command::new("python3");
+        let mut python = child::command("python3");
         python.env("PYTHONPATH", format!("{}/../target/long-clients/{package}", env!("CARGO_MANIFEST_DIR")));
         python
     };

@@ -20,6 +20,7 @@ use tempfile::TempDir;
 use super::haproxy::{self, Haproxy};
 use super::standalone::{Members, url};
 use super::{node_packages, path_of, python_modules};
+use crate::child;
 use crate::cluster::{Cluster, wait_until};
 use crate::import::follower::Follower;
 use crate::import::programs::{Redis, import};
@@ -219,7 +220,7 @@ impl Library {
     }
 
     fn interpreter(&self) -> Command {
-        let mut command = Command::new(if self.is_python() { "python3" } else { "node" });
+        let mut command = child::command(if self.is_python() { "python3" } else { "node" });
         command.env("PYTHONPATH", self.python_path());
         command
     }

@@ -3,16 +3,17 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread;
 
 use super::log::Log;
 use super::path_of;
+use crate::child;
 use crate::cluster::wait_until;
 
 /// Runs a script until the test ends. `kind` is the client's kind, `cluster` or `sentinel`.
 pub(crate) fn run(program: &str, script: &str, kind: &str, servers: &[SocketAddr], log: &Log) {
-    let mut command = Command::new(program);
+    let mut command = child::command(program);
     command.arg(path_of(script)).arg(kind);
     command.args(servers.iter().map(|address| address.port().to_string()));
     command.stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -1,9 +1,9 @@
 //! A cluster whose members have standalone ports.
 
 use std::net::SocketAddr;
-use std::process::Command;
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::Client;
 use crate::cluster::{Cluster, wait_until};
 
@@ -38,7 +38,7 @@ impl Members {
         let leader = wait_until("another member leads", || {
             let leader = self.cluster.leader();
             if leader == spared {
-                let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+                let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
                 command.args(["member", "transfer", "--at", &self.cluster.address(leader).to_string()]);
                 command.output().expect("it runs");
             }

@@ -2,12 +2,13 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use libtest_mimic::Trial;
 
 use super::standalone::Members;
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::wait_until;
 use crate::needs::{Need, slow};
@@ -16,7 +17,7 @@ use crate::needs::{Need, slow};
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/traefik-3/bin/traefik");
 
 pub(crate) fn trial() -> Trial {
-    let need = Need::probe("traefik", Command::new(PROGRAM).arg("version"));
+    let need = Need::probe("traefik", child::command(PROGRAM).arg("version"));
     slow(need.trial("traefik_sees_a_change_after_a_failover", sees_a_change_after_a_failover))
 }
 
@@ -48,7 +49,7 @@ fn sees_a_change_after_a_failover() {
     add_router("first");
 
     let api = free_addresses(1)[0];
-    let mut command = Command::new(PROGRAM);
+    let mut command = child::command(PROGRAM);
     command.args(["--global.checknewversion=false", "--global.sendanonymoususage=false", "--api.insecure"]);
     command.args([format!("--entrypoints.traefik.address={api}"), format!("--providers.redis.endpoints={watched}")]);
     let _traefik = Traefik(command.stdout(Stdio::null()).spawn().expect("it is installed"));

@@ -3,13 +3,14 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use libtest_mimic::Trial;
 use tempfile::TempDir;
 
+use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::needs::{Need, trials};
@@ -43,7 +44,7 @@ impl Disk {
     fn new() -> Option<Disk> {
         let mount_point = tempfile::tempdir().expect("a directory");
         let script = format!("mount -t tmpfs -o size={DISK_BYTES} none \"$0\" && echo && read line");
-        let mut command = Command::new("unshare");
+        let mut command = child::command("unshare");
         command.args(["-rm", "sh", "-c", &script]).arg(mount_point.path());
         let holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
         let mut disk = Disk {

@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -12,6 +11,7 @@ use super::contents::{assert_equal, call, fill, repeat, send};
 use super::follower::Follower;
 use super::memory::evict;
 use super::programs::{Redis, import, run};
+use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, wait_until};
 use crate::proxy::Proxy;
@@ -116,7 +116,7 @@ os.execv(sys.argv[1], sys.argv[1:])";
 
 pub(crate) fn enter_at_a_terminal_finishes() {
     let (source, target) = sides("SET a b");
-    let (plain, mut python) = (import(&source.url(), target.address(0)), Command::new("python3"));
+    let (plain, mut python) = (import(&source.url(), target.address(0)), child::command("python3"));
     let mut follower =
         Follower::ready(python.args(["-c", AT_A_TERMINAL]).arg(plain.get_program()).args(plain.get_args()));
     follower.press_enter();

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::Client;
 use crate::cluster::wait_until;
 
@@ -28,7 +29,7 @@ impl Redis {
 
     pub(crate) fn start_at(address: SocketAddr, program: &str, options: &[&str]) -> Redis {
         let directory = tempfile::tempdir().expect("a directory");
-        let mut command = Command::new(program);
+        let mut command = child::command(program);
         command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]).args(options);
         let process = command.current_dir(&directory).stdout(Stdio::null()).spawn().expect(program);
         let redis = Redis { address, process, _directory: directory };
@@ -46,7 +47,7 @@ impl Redis {
 
     /// Sends a backup with `redis-cli`, which must report no errors.
     pub(crate) fn restore(&self, backup: &[u8]) {
-        let mut pipe = Command::new("redis-cli");
+        let mut pipe = child::command("redis-cli");
         pipe.args(["-p", &self.address.port().to_string(), "--pipe"]).stdin(Stdio::piped()).stdout(Stdio::null());
         let mut pipe = pipe.spawn().expect("redis-cli");
         pipe.stdin.take().expect("a pipe").write_all(backup).expect("it reads");
@@ -63,9 +64,8 @@ impl Drop for Redis {
 
 /// Returns the command that imports from `source` into the cluster with a member at `at`.
 pub(crate) fn import(source: &str, at: SocketAddr) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+    let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
     command.args(["import", source, "--at", &at.to_string()]);
-    command.env_remove("LEASEKV_PASSWORD").env_remove("LEASEKV_SOURCE_PASSWORD");
     command
 }
 

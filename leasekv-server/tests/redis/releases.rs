@@ -1,7 +1,6 @@
 //! The real servers that tests start, as references for replies and as sources of imports.
 
-use std::process::Command;
-
+use crate::child;
 use crate::needs::Need;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +27,6 @@ impl Release {
         Release { name: "Valkey 9", program: in_target!("valkey-9/bin/valkey-server") };
 
     pub(crate) fn need(self) -> Need {
-        Need::probe(self.name, Command::new(self.program).arg("--version"))
+        Need::probe(self.name, child::command(self.program).arg("--version"))
     }
 }

@@ -2,11 +2,12 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use super::releases::Release;
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::cluster::wait_until;
 
 pub(crate) struct Redis {
@@ -22,7 +23,7 @@ impl Redis {
     /// Starts Redis on a free port, and waits until it accepts connections.
     pub(crate) fn start_release(release: Release) -> Redis {
         let address = free_addresses(1)[0];
-        let process = Command::new(release.program)
+        let process = child::command(release.program)
             .args(["--port", &address.port().to_string(), "--bind", "127.0.0.1"])
             .args(["--save", "", "--appendonly", "no", "--proto-max-bulk-len", "16mb"])
             .stdout(Stdio::null())

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use crate::certificates::Authority;
+use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
 use crate::crashes::StopGuard;
@@ -16,15 +17,14 @@ use crate::crashes::StopGuard;
 /// Runs `--dump` for server `position` in a cluster of `count` servers. `options` are additional options.
 fn dump(cluster: &Cluster, position: usize, count: usize, options: &[&str]) -> Output {
     let peers = (0..count).map(|at| format!("{}={}", at + 1, cluster.address(at)));
-    let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+    let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
     program
         .args(["--id", &format!("{}", position + 1)])
         .args(["--peers", &peers.collect::<Vec<_>>().join(",")])
         .arg("--data")
         .arg(cluster.data_dir(position))
         .args(options)
-        .arg("--dump")
-        .env_remove("LEASEKV_PASSWORD");
+        .arg("--dump");
     if !options.contains(&"--listen") {
         program.args(["--listen", &cluster.address(position).to_string()]);
     }
@@ -213,7 +213,7 @@ fn the_files_of_a_server_that_has_ended_are_read_and_not_changed() {
 
 /// Runs `--check-backup`. Returns the exit status and the output.
 fn check(file: &Path, input: Stdio) -> (Option<i32>, String) {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+    let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
     let output = program.arg("--check-backup").arg(file).stdin(input).output();
     let output = output.expect("it runs");
     let said = [output.stdout, output.stderr].concat();
@@ -260,7 +260,7 @@ fn a_backup_says_whether_it_is_whole() {
 fn a_dump_says_why_there_is_none() {
     let directory = tempfile::tempdir().expect("a directory");
     let program = |data: &Path| {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+        let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
         let output = program.arg("--dump").arg("--data").arg(data).output();
         expect_refusal(&output.expect("it runs"))
     };

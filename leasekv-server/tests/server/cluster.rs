@@ -15,6 +15,7 @@ use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
+use crate::child;
 use crate::client::{Client, Value};
 
 /// The timeout of [`wait_until`]. It is generous, because the machine may be busy.
@@ -203,15 +204,13 @@ impl Cluster {
     fn command(&self, position: usize) -> Command {
         let peers = self.peers.iter().zip(1..);
         let peers: Vec<String> = peers.map(|(address, id)| format!("{id}={address}")).collect();
-        let mut command = Command::new("sh");
+        let mut command = child::command("sh");
         command
             .args(["-c", &format!("{}exec \"$@\"", self.shell_prelude), "sh"])
             .arg(env!("CARGO_BIN_EXE_leasekv-server"))
             .args(["--listen", &self.addresses[position].to_string()])
             .arg("--data")
             .arg(self.data_dir(position))
-            .env_remove("RUST_LOG")
-            .env_remove("LEASEKV_PASSWORD")
             .stdin(Stdio::null())
             .stdout(Stdio::null());
         if let Some(address) = self.standalone.get(position) {

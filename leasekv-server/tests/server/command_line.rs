@@ -11,6 +11,7 @@ use std::process::Command;
 use leasekv_server::launcher::plan::Plan;
 use leasekv_server::server::config::options::{self, GivenOptions, SERVER_OPTIONS, SKIP_ENTRY};
 
+use crate::child;
 use crate::cluster::Cluster;
 use crate::operator::run_with_status;
 
@@ -169,8 +170,8 @@ fn odd_command_lines_keep_their_meaning() {
     };
     let mut failures = Vec::new();
     for &(line, status, expected) in CASES {
-        let mut command = Command::new(PROGRAM);
-        command.args(line.split_terminator(' ').map(argument)).current_dir(&directory).env_remove("LEASEKV_PASSWORD");
+        let mut command = child::command(PROGRAM);
+        command.args(line.split_terminator(' ').map(argument)).current_dir(&directory);
         let output = command.stdin(fs::File::open(path("backup")).expect("a file")).output().expect("it runs");
         let text = String::from_utf8_lossy(if status == 0 { &output.stdout } else { &output.stderr });
         let is_brief = status != 2 || (text.lines().count() == 1 && output.stdout.is_empty());
@@ -205,7 +206,7 @@ fn the_functions_of_earlier_releases_still_parse() {
 
 #[test]
 fn every_option_of_a_server_is_in_a_group() {
-    let help = run_with_status(Command::new(PROGRAM).arg("--help"), 0);
+    let help = run_with_status(child::command(PROGRAM).arg("--help"), 0);
     let (_, groups) = help.split_once("\nServer:").expect("the first group");
     for option in SERVER_OPTIONS {
         let is_listed = |line: &str| line.split(' ').nth(6) == Some(&format!("--{}", option.name));
@@ -224,13 +225,13 @@ fn version_and_info_name_the_same_release_and_formats() {
          disk format {disk} (reads and writes 2 to {disk})\n",
         field("leasekv_version")
     );
-    assert_eq!(run_with_status(Command::new(PROGRAM).arg("--version"), 0), expected);
+    assert_eq!(run_with_status(child::command(PROGRAM).arg("--version"), 0), expected);
 }
 
 #[test]
 fn the_man_page_and_the_completions_know_all_options() {
     let share = tempfile::tempdir().expect("a directory");
-    run_with_status(Command::new(PROGRAM).arg("--write-manuals").arg(share.path()), 0);
+    run_with_status(child::command(PROGRAM).arg("--write-manuals").arg(share.path()), 0);
     let bash = "bash-completion/completions/leasekv-server";
     for (file, prefix) in [
         ("man/man1/leasekv-server.1", "--"),
@@ -257,7 +258,7 @@ fn the_man_page_and_the_completions_know_all_options() {
         ("import --source-p", "--source-password-file"),
         ("cluster --k", "--keep"),
     ] {
-        let mut command = Command::new("bash");
+        let mut command = child::command("bash");
         command.args(["-c", script]).arg(share.path().join(bash)).args(words(line));
         assert_eq!(run_with_status(&mut command, 0).trim(), expected, "{line}");
     }

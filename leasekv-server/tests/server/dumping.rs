@@ -10,6 +10,7 @@ use rustix::process::Signal;
 
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
+use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operator::run_with_status;
@@ -18,8 +19,8 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_leasekv-server");
 
 /// Returns a command of `program` with the arguments in `line`.
 pub(crate) fn command(program: impl AsRef<Path>, line: &str) -> Command {
-    let mut command = Command::new(program.as_ref());
-    command.args(line.split(' ')).env_remove("LEASEKV_PASSWORD");
+    let mut command = child::command(program.as_ref());
+    command.args(line.split(' '));
     command
 }
 
@@ -64,7 +65,7 @@ fn download(mut client: Client, kind: &str) -> Vec<u8> {
 
 #[test]
 fn a_backup_names_its_time_cluster_index_and_origin() {
-    let today = || run_with_status(Command::new("date").args(["-u", "+time: %FT%TZ"]), 0).trim().to_owned();
+    let today = || run_with_status(child::command("date").args(["-u", "+time: %FT%TZ"]), 0).trim().to_owned();
     let mut cluster = Cluster::with_data(3, &["--cluster", "c0ffee"]);
     let follower = (cluster.leader() + 1) % 3;
     assert!(cluster.terminate(follower).success());

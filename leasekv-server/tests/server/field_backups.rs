@@ -1,5 +1,6 @@
 //! Tests that backups, restores and the history keep the lifetimes of hash fields.
 
+use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, wait_until};
 use crate::dumping::{PROGRAM, run_with_input};
@@ -71,7 +72,7 @@ fn a_past_moment_has_the_lifetimes_of_its_fields() {
     let requests = format!("HSETEX hash PXAT {END} FIELDS 2 a 1 b 2; HSET hash c 3; HGETEX hash PERSIST FIELDS 1 a");
     send(&mut source.client(0), &format!("{requests}; HPERSIST hash FIELDS 1 b; HGETDEL hash FIELDS 1 c; SET last 1"));
     let run = |line: &str| {
-        let mut command = std::process::Command::new(PROGRAM);
+        let mut command = child::command(PROGRAM);
         command.args(line.split(' ')).arg("--data").arg(source.data_dir(0)).output().expect("it runs").stdout
     };
     let listing = String::from_utf8(run("--list-writes")).expect("a text");

@@ -4,9 +4,9 @@ use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::Command;
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 
@@ -80,7 +80,7 @@ impl ProbedCluster {
 
 /// Copies a directory, as an administrator or a volume snapshot may do.
 fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-r").args([from, to]).status();
+    let copied = child::command("cp").arg("-r").args([from, to]).status();
     assert!(copied.expect("it runs").success());
 }
 

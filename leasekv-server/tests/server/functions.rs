@@ -1,7 +1,6 @@
 //! Tests of functions in a cluster. Replies are compared with a real Redis in `tests/redis`.
 
-use std::process::Command;
-
+use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::dumping::{PROGRAM, run_with_input};
@@ -114,7 +113,7 @@ fn backups_and_the_history_have_the_libraries() {
         String::from_utf8_lossy(backup).contains(&format!("leasekv backup, format {number}; time: "))
     };
     let read = |arguments: &[&str]| {
-        let output = Command::new(PROGRAM).args(arguments).arg("--data").arg(cluster.data_dir(0)).output();
+        let output = child::command(PROGRAM).args(arguments).arg("--data").arg(cluster.data_dir(0)).output();
         String::from_utf8(output.expect("it runs").stdout).expect("text")
     };
     let mut client = cluster.leader_client();

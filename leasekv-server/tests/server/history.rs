@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
+use crate::child;
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operator::run_with_status;
 
 fn shell(directory: &Path, line: &str) {
-    run_with_status(Command::new("sh").args(["-c", line]).current_dir(directory), 0);
+    run_with_status(child::command("sh").args(["-c", line]).current_dir(directory), 0);
 }
 
 fn info(cluster: &Cluster, position: usize, name: &str) -> u64 {
@@ -19,7 +19,7 @@ fn info(cluster: &Cluster, position: usize, name: &str) -> u64 {
 
 /// Runs `--dump --at`, and returns the backup with the warnings.
 fn dump(addresses: &str) -> String {
-    run_with_status(Command::new(env!("CARGO_BIN_EXE_leasekv-server")).args(["--dump", "--at", addresses]), 0)
+    run_with_status(child::command(env!("CARGO_BIN_EXE_leasekv-server")).args(["--dump", "--at", addresses]), 0)
 }
 
 fn set_aside(data: &Path) -> usize {

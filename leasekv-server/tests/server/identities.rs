@@ -3,9 +3,9 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 use crate::operator::{member_command, run_with_status};
@@ -61,7 +61,7 @@ fn an_old_copy_that_runs_beside_the_member_leaves_it_in() {
     let mut cluster = Cluster::with_data(3, &[]);
     let copy = cluster.add(free_addresses(1)[0]);
     cluster.terminate(2);
-    let mut cp = Command::new("cp");
+    let mut cp = child::command("cp");
     run_with_status(cp.arg("-r").args([2, copy].map(|it| cluster.data_dir(it))), 0);
     cluster.restart(2);
     cluster.assert_works();

@@ -2,9 +2,9 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
-use std::process::Command;
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::Value;
 use crate::cluster::Cluster;
 use crate::places::metric;
@@ -13,7 +13,7 @@ use crate::places::metric;
 fn a_server_whose_log_is_not_read_goes_on_and_counts_the_dropped_lines() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("log");
-    assert!(Command::new("mkfifo").arg(&path).status().expect("mkfifo").success());
+    assert!(child::command("mkfifo").arg(&path).status().expect("mkfifo").success());
     let pipe = File::options().read(true).write(true).open(&path).expect("a pipe");
     let (addresses, mut cluster) = (free_addresses(2), Cluster::launch(0, &[], None));
     cluster.add(addresses[0]);

@@ -3,6 +3,8 @@
 
 mod addresses;
 mod certificates;
+#[path = "../../../tests/child/mod.rs"]
+mod child;
 mod client;
 mod cluster;
 mod operator;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use crate::child;
 use crate::client::Value;
 use crate::cluster::{Cluster, Transport};
 use crate::dumping::{PROGRAM, run_with_input};
@@ -37,7 +38,7 @@ fn nested(yaml: &str, start: &str) -> String {
 /// A shell that runs in `directory`, finds the server's program, and has the members' password.
 pub(crate) fn shell(script: &str, directory: &Path, password: &str) -> Command {
     let programs = Path::new(PROGRAM).parent().expect("a directory").display();
-    let mut shell = Command::new("sh");
+    let mut shell = child::command("sh");
     shell.args(["-c", script]).current_dir(directory).env("LEASEKV_PASSWORD", password);
     shell.env("PATH", format!("{programs}:{}", std::env::var("PATH").expect("a search path")));
     shell

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::Value;
 use crate::cluster::{Cluster, wait_until};
 
@@ -18,8 +19,8 @@ pub(crate) fn run_with_status(command: &mut Command, status: i32) -> String {
 
 /// Returns the command `leasekv-server member`, with the arguments in `line`.
 pub(crate) fn member_command(line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-    command.arg("member").args(line.split(' ')).env_remove("LEASEKV_PASSWORD");
+    let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+    command.arg("member").args(line.split(' '));
     if !line.contains("--timeout") {
         command.args(["--timeout", "60"]);
     }

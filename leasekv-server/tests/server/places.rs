@@ -2,11 +2,11 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
 use crate::operating::http;
@@ -72,8 +72,8 @@ fn members_and_operators_get_in_at_a_full_leader() {
     let _silent = connect_silently(cluster.address(leader));
     assert!(cluster.run_member("list").contains("leader"));
     assert!(String::from_utf8_lossy(&cluster.dump(other)).contains("kept"));
-    let mut dump = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-    dump.args(["--dump", "--at", &cluster.running_addresses()]).env_remove("LEASEKV_PASSWORD");
+    let mut dump = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+    dump.args(["--dump", "--at", &cluster.running_addresses()]);
     assert!(run_with_status(&mut dump, 0).contains("kept"));
     cluster.kill(lost);
     let new = cluster.join();

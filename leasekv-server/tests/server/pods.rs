@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
+use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::{Transport, wait_until};
 
@@ -107,8 +108,8 @@ impl Pods {
     /// The command of a pod, with `action` before its options.
     pub(crate) fn command(&self, pod: usize, action: &[&str]) -> Command {
         assert_eq!(list("command:"), ["leasekv-server"]);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-        command.args(action).args(self.arguments(pod)).env_remove("RUST_LOG");
+        let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+        command.args(action).args(self.arguments(pod));
         for (name, secret) in
             [("LEASEKV_PASSWORD", self.password), ("LEASEKV_STANDALONE_PASSWORD", STANDALONE_PASSWORD)]
         {

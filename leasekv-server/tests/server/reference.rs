@@ -1,12 +1,13 @@
 //! Checks the reference pages in `docs/` against the server: commands, options and limits.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::{env, fs};
 
 use leasekv_server::redis::table;
 use leasekv_server::server::config::options::{GivenOptions, SERVER_OPTIONS};
 use leasekv_server::server::config::settings::{Purpose, Settings};
+
+use crate::child;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/server/commands.md");
 const TABLE_HEADER: &str = "| group | commands |\n| --- | --- |\n";
@@ -84,7 +85,7 @@ fn the_page_lists_all_options_with_their_defaults() {
 
 #[test]
 fn the_page_lists_all_commands_for_members() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+    let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
     let help = command.args(["member", "--help"]).output().expect("it starts");
     let help = String::from_utf8_lossy(&help.stdout);
     let usages = help.lines().filter_map(|it| it.split_once("leasekv-server member "));

@@ -1,12 +1,12 @@
 //! Tests with the data directories that earlier releases have written. `releases/README.md` describes them.
 
 use std::fs;
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Map, Value as Json, json};
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::{Cluster, STANDALONE};
 use crate::dumping::{PROGRAM, run_with_input};
@@ -30,7 +30,7 @@ impl Cluster {
             }
             let directory = cluster.data_dir(position);
             fs::create_dir(&directory).expect("a directory");
-            let mut tar = Command::new("tar");
+            let mut tar = child::command("tar");
             tar.args(["-xJof", &format!("{RELEASES}/{archive}"), "--strip-components=1", "-C"]);
             run_with_status(tar.arg(directory).arg(name), 0);
             cluster.restart(position);
@@ -152,7 +152,7 @@ fn read_stream(client: &mut Client, key: &str) -> Json {
 }
 
 fn unpack(file: &str) -> Vec<u8> {
-    let output = Command::new("xz").args(["-dc", &format!("{RELEASES}/{file}")]).output().expect("xz");
+    let output = child::command("xz").args(["-dc", &format!("{RELEASES}/{file}")]).output().expect("xz");
     assert!(output.status.success(), "{file}");
     output.stdout
 }

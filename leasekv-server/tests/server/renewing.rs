@@ -1,7 +1,6 @@
 //! Tests of renewing certificates and passwords while a cluster works.
 
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::SystemTime;
 use std::{fs, thread};
 
@@ -11,6 +10,7 @@ use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
 use crate::certificates::Authority;
+use crate::child;
 use crate::client::Value;
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::places::metric;
@@ -109,7 +109,7 @@ fn a_password_from_a_pipe_is_not_read_again() {
 }
 
 fn make_pipe(path: &str) {
-    assert!(Command::new("mkfifo").arg(path).status().expect("it runs").success());
+    assert!(child::command("mkfifo").arg(path).status().expect("it runs").success());
 }
 
 /// A single server with all the files that SIGHUP reads. Each password is the name of its file.

@@ -6,13 +6,14 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::child;
 use crate::client::Value;
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::dumping::{PROGRAM, run_with_input};
 use crate::operator::run_with_status;
 
 fn command(data: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = child::command(PROGRAM);
     command.args(arguments).arg("--data").arg(data);
     command
 }
@@ -148,7 +149,10 @@ fn a_flush_is_undone_by_index_by_time_or_by_skipping_it() {
 
     cluster.kill(0);
     assert_eq!(present(&run(&data, &["--dump", "--skip-entry", &flush]).0, "first later"), "first later");
-    run_with_status(Command::new("sh").args(["-c", "cp -al history ../copy && rm header log-*"]).current_dir(&data), 0);
+    run_with_status(
+        child::command("sh").args(["-c", "cp -al history ../copy && rm header log-*"]).current_dir(&data),
+        0,
+    );
     for directory in [data.with_file_name("copy"), data.join("history"), data] {
         assert_eq!(present(&run(&directory, &["--dump", "--until", &flush]).0, "first later"), "first");
         assert_eq!(present(&run(&directory, &["--dump", "--until", "now"]).0, "first later"), "later");

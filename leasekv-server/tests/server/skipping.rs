@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::child;
 use crate::client::Value;
 use crate::cluster::Cluster;
 use crate::operator::run_with_status;
@@ -14,7 +15,7 @@ const HARMFUL: &str = "for i=1,100 do redis.call('SETRANGE','big'..i,16000000,'x
 
 /// Returns a command line for a shell with little memory, in which `leasekv-server` is the program under test.
 fn shell(line: &str) -> Command {
-    let mut command = Command::new("sh");
+    let mut command = child::command("sh");
     let line = line.replacen("leasekv-server", "exec \"$0\"", 1);
     command.args(["-c", &format!("{LITTLE_MEMORY}{line}"), PROGRAM]);
     command
@@ -104,7 +105,7 @@ fn only_the_named_entries_are_dropped_and_mistakes_change_nothing() {
     });
     let data = cluster.data_dir(0);
     let run = |line: &str, status| {
-        let mut command = Command::new(PROGRAM);
+        let mut command = child::command(PROGRAM);
         run_with_status(command.args(line.split(' ')).arg("--data").arg(&data), status)
     };
     assert!(run("--dump --skip-entry 1", 2).contains("stop the server first"));
@@ -144,7 +145,7 @@ fn an_outcome_of_several_entries_is_dropped_as_a_whole() {
     cluster.submit_with_retries(&["SET", "later", "kept too"]);
     cluster.kill(0);
     for index in last - 3..=last {
-        let mut dump = Command::new(PROGRAM);
+        let mut dump = child::command(PROGRAM);
         dump.args(["--dump", "--skip-entry", &index.to_string(), "--data"]);
         let text = run_with_status(dump.arg(cluster.data_dir(0)), 0);
         assert!(text.contains("kept too") && !text.contains("\r\npart"), "{index}");

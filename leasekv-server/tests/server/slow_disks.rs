@@ -3,10 +3,10 @@
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Instant;
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::{Value, request};
 use crate::cluster::{Cluster, STANDALONE, wait_until};
 use crate::operating::http;
@@ -32,7 +32,7 @@ int fdatasync(int file) { return slow("fdatasync", file); }
 fn build(directory: &Path) -> PathBuf {
     let (source, library) = (directory.join("slow.c"), directory.join("slow.so"));
     fs::write(&source, SLOW_SYNCS).expect("a file");
-    let mut cc = Command::new("cc");
+    let mut cc = child::command("cc");
     cc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(&source);
     let status = cc.arg("-ldl").status().expect("a C compiler");
     assert!(status.success(), "cc: {status}");

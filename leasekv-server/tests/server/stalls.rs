@@ -3,9 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use tempfile::TempDir;
+
+use crate::child;
 
 /// A C library that delays calls while certain files, the *markers*, exist.
 const SOURCE: &str = r#"
@@ -43,7 +44,7 @@ impl Stalls {
     pub(crate) fn build() -> Stalls {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(directory.path().join("stalls.c"), SOURCE).expect("a file");
-        let mut cc = Command::new("cc");
+        let mut cc = child::command("cc");
         cc.args(["-shared", "-fPIC", "-o", "stalls.so", "stalls.c", "-ldl"]).current_dir(&directory);
         let status = cc.arg(format!("-DDIRECTORY={:?}", directory.path())).status().expect("a C compiler");
         assert!(status.success(), "cc: {status}");

@@ -2,13 +2,13 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread;
 
 use rustix::process::Signal;
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
 
@@ -68,7 +68,7 @@ fn operators_and_members_are_sent_to_the_other_port() {
         assert!(client.submit(words).text().contains("use the address of --listen"), "{words:?}");
     }
     let address = cluster.standalone_address(0).to_string();
-    let tool = Command::new(env!("CARGO_BIN_EXE_leasekv-server")).args(["member", "list", "--at", &address]).output();
+    let tool = child::command(env!("CARGO_BIN_EXE_leasekv-server")).args(["member", "list", "--at", &address]).output();
     assert!(String::from_utf8_lossy(&tool.expect("it runs").stderr).contains("--listen"));
     let mut member = Client::connect(cluster.standalone_address(0)).expect("it listens");
     member.send(b"\0leasekv\x01\0\0\0").expect("it is open");
@@ -367,8 +367,8 @@ fn the_port_takes_two_passwords_of_its_own_and_reloads_them() {
 #[test]
 fn without_a_password_the_port_is_not_opened_to_other_machines() {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-    command.args([STANDALONE, "0.0.0.0:6380", "--data"]).arg(directory.path()).env_remove("LEASEKV_PASSWORD");
+    let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+    command.args([STANDALONE, "0.0.0.0:6380", "--data"]).arg(directory.path());
     let output = command.output().expect("it runs");
     assert_eq!(output.status.code(), Some(2));
     assert!(

@@ -1,13 +1,11 @@
 //! Tests of the error messages for servers that cannot start.
 
-use std::process::Command;
-
+use crate::child;
 use crate::cluster::Cluster;
 
 /// Runs the program, and returns its output on stderr and its exit status.
 fn run(args: &[&str]) -> (String, Option<i32>) {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
-    program.env_remove("RUST_LOG").env_remove("LEASEKV_PASSWORD");
+    let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
     let output = program.args(args).output().expect("it runs");
     (String::from_utf8_lossy(&output.stderr).into_owned(), output.status.code())
 }

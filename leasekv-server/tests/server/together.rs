@@ -1,18 +1,19 @@
 //! Tests `./run cluster`, which starts three servers, shows their state, and stops them together.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::addresses::free_addresses;
+use crate::child;
 use crate::client::{Client, Value};
 use crate::cluster::wait_until;
 
 #[test]
 fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
     let [port, standalone_port] = [(); 2].map(|()| free_addresses(3)[0].port());
-    let mut program = Command::new(env!("CARGO_BIN_EXE_leasekv-server"))
+    let mut program = child::command(env!("CARGO_BIN_EXE_leasekv-server"))
         .args(["cluster", "--port", &port.to_string(), "--standalone-port", &standalone_port.to_string()])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::child;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Addresses, Cluster, STANDALONE, wait_until};
 use crate::dumping::{PROGRAM, command, dump, run_with_input};
@@ -38,14 +39,14 @@ fn program_of(release: &str) -> PathBuf {
         return program;
     }
     fs::create_dir_all(&directory).expect("a directory");
-    let mut archive = Command::new("git")
+    let mut archive = child::command("git")
         .args(["archive", release])
         .current_dir(repository)
         .stdout(Stdio::piped())
         .spawn()
         .expect("git");
     let unpacked =
-        Command::new("tar").arg("x").current_dir(&directory).stdin(archive.stdout.take().expect("a pipe")).status();
+        child::command("tar").arg("x").current_dir(&directory).stdin(archive.stdout.take().expect("a pipe")).status();
     assert!(unpacked.expect("tar").success());
     assert!(archive.wait().expect("git").success());
     let selection: &[&str] = match release {
@@ -53,7 +54,7 @@ fn program_of(release: &str) -> PathBuf {
         _ => &["--package", "leasekv-server"],
     };
     // Use rustup's wrapper, if there is one. Without it, a dependency's `rust-toolchain.toml` would choose its compiler.
-    let built = Command::new("cargo")
+    let built = child::command("cargo")
         .arg("build")
         .args(selection)
         .args(["--bin", "leasekv-server"])

@@ -4,6 +4,7 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::certificates::Authority;
+use crate::child;
 use crate::cluster::Cluster;
 use crate::operator::{member_command, run_with_status};
 
@@ -53,7 +54,7 @@ fn a_member_that_differs_is_named_with_the_key() {
         fs::copy(cluster.data_dir(1).join(name), copy.path().join(name)).expect("a file");
     }
     let with_copy = |line: String| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_leasekv-server"));
+        let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
         let output = command.args(line.split(' ')).arg("--data").arg(copy.path()).output();
         String::from_utf8_lossy(&output.expect("it runs").stderr).into_owned()
     };

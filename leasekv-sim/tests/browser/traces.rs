@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::child;
 
 /// A finished run, with its trace and its HTML report.
 pub(crate) struct FinishedRun {
@@ -15,7 +17,7 @@ pub(crate) struct FinishedRun {
 }
 
 pub(crate) fn simulator(arguments: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         // Run the simulator in the repository's root, so that HTML reports show the paths that a user would type.
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .env("LEASEKV_SKIPPED_PROGRAMS", "3700kvstore 4730kvstore")

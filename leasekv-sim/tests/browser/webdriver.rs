@@ -4,10 +4,12 @@
 mod addresses;
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+
+use crate::child;
 
 const BROWSER: &str = "/usr/bin/chromium";
 const DRIVER: &str = "/usr/bin/chromedriver";
@@ -39,7 +41,7 @@ impl Browser {
         let missing = [BROWSER, DRIVER].iter().find(|it| !Path::new(it).exists());
         assert!(missing.is_none(), "{} is missing (Debian: chromium, chromium-driver)", missing.unwrap_or(&""),);
         let port = addresses::free_addresses(1)[0].port();
-        let driver = Command::new(DRIVER)
+        let driver = child::command(DRIVER)
             .arg(format!("--port={port}"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -15,6 +15,8 @@ use leasekv_sim::drivers::virtual_time::run_spec::RunSpec;
 use leasekv_sim::world::random::md5hex;
 use rayon::prelude::*;
 
+use crate::child;
+
 /// The runs to compare, as (config, seed). Together they cover many kinds of faults:
 ///
 /// - `advanced-4` has message loss, partitions and a crash.
@@ -61,7 +63,7 @@ fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
         }
     }
 
-    let process = Command::new(std::env::current_exe().expect("this test is a program"))
+    let process = child::command(std::env::current_exe().expect("this test is a program"))
         .args(["--nocapture", "--test-threads=1", "a_run_is_the_same"])
         .env(SHOW_SUMS, "1")
         .output()

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
+use crate::child;
 use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
@@ -66,7 +66,7 @@ fn play_with_output(mistake: &str, changes: &Value) -> (Value, String) {
     config.as_object_mut().unwrap().extend(changes);
     fs::write(folder.path().join("short.json"), config.to_string()).unwrap();
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mistakes/replica.py");
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(["short.json", "--virtual", "--silence", "--json", "run.json", "-r"])
         .arg(program)
         .env("MISTAKE", mistake)
@@ -308,7 +308,7 @@ fn an_exit_shows_what_was_printed_on_stdout() {
     let program = folder.path().join("replica.py");
     crate::programs::write(&program, "#!/usr/bin/env python3\nprint('cannot read', 'term')\nexit(1)\n", 0o755);
     for time in [None, Some("--virtual")] {
-        let mut bench = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
+        let mut bench = child::command(env!("CARGO_BIN_EXE_leasekv-sim"));
         let output = bench.args(["election", "--silence", "-r"]).arg(&program).args(time).output().unwrap();
         assert_says(&String::from_utf8_lossy(&output.stdout), &["it last printed on stdout: cannot read term"], &[]);
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::UdpSocket;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use rayon::prelude::*;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::child;
 use crate::needs::{self, Need, trials};
 
 mod watching;
@@ -49,7 +50,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
         ]
     );
     all.extend(long.map(needs::long));
-    let oldest = Need::probe("Python 3.8 from .ci/install", Command::new(oldest_python().join("python3")).arg("-V"));
+    let oldest = Need::probe("Python 3.8 from .ci/install", child::command(oldest_python().join("python3")).arg("-V"));
     all.extend(trials!(oldest, [the_oldest_python_repeats_runs_and_behaves_as_in_real_time]));
     all.extend(watching::trials());
     all
@@ -99,7 +100,7 @@ fn play(name: &str, arguments: &[&str]) -> (Output, TempDir) {
 fn play_with(variables: &[(&str, &str)], name: &str, arguments: &[&str]) -> (Output, TempDir) {
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(["short.json", "--virtual", "-r"])
         .arg(replica(name))
         .args(arguments)
@@ -229,7 +230,7 @@ fn all_tests_get_a_seed_before_any_gets_the_next() {
     // This program ends at once, without the time that Python takes to start.
     let program = folder.path().join("3700kvstore");
     crate::programs::write(&program, "#!/bin/sh\nexit 1\npython3\n", 0o755);
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(["all", "-c", ".", "--virtual", "--seeds", "2", "--json", "-"])
         .current_dir(&folder)
         .output()
@@ -316,7 +317,7 @@ sys.stdout.buffer.write(seen)
 fn a_replica_can_stop_in_the_debugger() {
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();
-    let output = Command::new("python3")
+    let output = child::command("python3")
         .args(["-c", DEBUGGER_SCRIPT, env!("CARGO_BIN_EXE_leasekv-sim"), "short.json"])
         .args(["--virtual", "--seed", "1", "-r"])
         .arg(replica("debugged.py"))
@@ -332,7 +333,7 @@ fn a_replica_can_stop_in_the_debugger() {
 fn ctrl_c_is_no_crash_of_a_replica() {
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("short.json"), CONFIG).unwrap();
-    let bench = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let bench = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(["short.json", "--virtual", "--seeds", "40", "--jobs", "4"])
         .args(["--json", "r.jsonl", "-r"])
         .arg(replica("plain.py"))
@@ -347,7 +348,7 @@ fn ctrl_c_is_no_crash_of_a_replica() {
     // Send the signal to the whole process group: the simulator and all replicas. This is what a terminal does after
     // Ctrl-C.
     let group = format!("-{}", bench.id());
-    let kill = Command::new("kill").args(["-INT", "--", &group]).status();
+    let kill = child::command("kill").args(["-INT", "--", &group]).status();
     assert!(kill.unwrap().success());
     let said = text(&bench.wait_with_output().unwrap().stdout);
     assert!(said.contains(" 0 failed"), "{said}");
@@ -370,7 +371,7 @@ fn what_cannot_be_played_is_refused_with_the_command_for_real_time() {
         );
         assert_eq!(output.status.code(), Some(2));
     }
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(["x.json", "--virtual", "-r", "/bin/sh"])
         .output()
         .unwrap();

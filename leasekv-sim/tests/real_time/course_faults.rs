@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
+
+use crate::child;
 
 /// How many times as long a scenario takes in real time: 200 requests in 12 s are the course's 500 in 30 s.
 const REAL_TIME_STRETCH: f64 = 2.4;
@@ -73,7 +74,7 @@ fn run(config: &Value, arguments: &[&str]) -> Run {
     let directory = tempfile::tempdir().expect("a directory");
     let file = |name: &str| directory.path().join(name);
     fs::write(file("config.json"), config.to_string()).expect("a file");
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(arguments)
         .arg("--json")
         .arg(file("run.json"))

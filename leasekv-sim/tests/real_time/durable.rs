@@ -21,6 +21,8 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
+use crate::child;
+
 const REPLICAS: usize = 3;
 const REQUESTS_PER_SECOND: f64 = 200.0;
 /// The number of keys. With only a few keys, a lost put would often be overwritten before a get could detect the loss.
@@ -29,7 +31,7 @@ const KEYS: usize = 1_000;
 /// Returns the command that starts a leasekv replica. The simulator's binary acts as one when it is invoked as
 /// `leasekv`.
 fn replica() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
+    let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-sim"));
     command.arg0("leasekv");
     command
 }
@@ -133,7 +135,7 @@ fn run(directory: &Path, seed: u32, events: &[Value], lifetime: f64) -> (Value, 
         }
     });
     fs::write(file("kills.json"), config.to_string()).expect("a file");
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .arg("--seed")
         .arg(seed.to_string())
         .arg("--directories")

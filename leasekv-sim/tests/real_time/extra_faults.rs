@@ -2,9 +2,10 @@
 //! real processes, in real time.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
+
+use crate::child;
 
 /// Runs the simulator for 5 s, with 200 requests on two keys that all clients share. `changes` holds extra config
 /// fields, such as faults. Returns the JSON results and the terminal output.
@@ -27,7 +28,7 @@ fn run(changes: &Value) -> (Value, String) {
     let directory = tempfile::tempdir().expect("a directory");
     let file = |name: &str| directory.path().join(name);
     fs::write(file("config.json"), config.to_string()).expect("a file");
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .arg("--json")
         .arg(file("run.json"))
         .arg(file("config.json"))

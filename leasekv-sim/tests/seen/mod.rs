@@ -4,11 +4,12 @@
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::child;
 use crate::needs::{Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
@@ -63,7 +64,7 @@ impl Student {
 
     /// Runs a command of the bench as it would be typed, and returns the output.
     fn run(&self, command: &str, input: &str) -> String {
-        let mut bench = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"));
+        let mut bench = child::command(env!("CARGO_BIN_EXE_leasekv-sim"));
         bench.args(command.split(' ').skip(1)).env("LEASEKV_COMMAND", "./run").current_dir(&self.folder);
         let mut child = bench.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();

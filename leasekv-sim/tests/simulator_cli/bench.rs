@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::child;
+
 /// The timeout for things that usually happen at once. It is generous, because the machine may be busy.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -67,10 +69,9 @@ impl Bench {
     }
 
     pub(crate) fn command(&self, replica: &Path) -> Command {
-        let mut command = Command::new(simulator());
+        let mut command = child::command(simulator());
         command
             .current_dir(self.directory.path())
-            .env_remove("LEASEKV_CONFIG_DIRECTORY")
             .env("LEASEKV_COMMAND", "./run")
             .arg("--replica")
             .arg(replica)
@@ -118,7 +119,7 @@ pub(crate) fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 
 /// Sends a signal such as `-9` to a process. A `target` that begins with `-` is a process group.
 pub(crate) fn send_signal(signal: &str, target: &str) {
-    let kill = Command::new("kill").args([signal, "--", target]).status();
+    let kill = child::command("kill").args([signal, "--", target]).status();
     assert!(kill.unwrap().success(), "kill {signal} {target}");
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::bench::{Bench, stdout};
+use crate::child;
 
 /// In this draw, more clients begin with a get than the rule allows.
 const UNPASSABLE: &str = "11";
@@ -37,7 +38,7 @@ fn play(bench: &Bench, arguments: &[&str]) -> (i32, String) {
 
 /// Runs the bench without a test, for `--merge`.
 fn merge(bench: &Bench, arguments: &[&str]) -> (i32, String) {
-    let mut command = std::process::Command::new(super::bench::simulator());
+    let mut command = child::command(super::bench::simulator());
     let output = command.current_dir(bench.directory.path()).arg("--merge").args(arguments).output().unwrap();
     (output.status.code().unwrap(), stdout(&output))
 }

@@ -3,12 +3,13 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
 use super::bench::{Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stdout, wait_until};
+use crate::child;
 
 /// A shell script that runs the replica (`$ECHO`) as its child. It tests that the simulator kills more than the process
 /// that it has started: if only the shell were killed, the replica would keep running.
@@ -94,7 +95,7 @@ fn an_interrupted_run_shows_its_statistics_and_leaves_no_replica() {
 fn an_interrupted_sweep_sums_up_what_it_has_played() {
     let bench = Bench::new(json!({}));
     let page = bench.path("sweep.html");
-    let child = Command::new(simulator())
+    let child = child::command(simulator())
         .arg(bench.path("short.json"))
         .args(["--virtual", "--seeds", "100000", "--report"])
         .arg(&page)
@@ -122,7 +123,7 @@ fn an_interrupted_sweep_sums_up_what_it_has_played() {
 #[test]
 fn a_hangup_that_is_ignored_stays_ignored() {
     let bench = Bench::new(json!({"start_wait": 60}));
-    let mut command = Command::new("sh");
+    let mut command = child::command("sh");
     command
         .args(["-c", "trap '' HUP; exec \"$0\" \"$@\""])
         .arg(simulator())
@@ -277,7 +278,7 @@ fn the_watchdog_has_another_name_and_is_not_the_only_guard() {
 fn an_interrupted_suite_shows_what_it_has_of_the_test_under_way() {
     let bench = Bench::new(json!({}));
     let configs = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs");
-    let mut all = Command::new(simulator());
+    let mut all = child::command(simulator());
     all.arg("all").arg("-c").arg(configs).arg("-r").arg(echo_replica());
     all.args(["--seed", "3", "--json"]).arg(bench.path("out"));
     let child = all.stdout(Stdio::piped()).spawn().unwrap();

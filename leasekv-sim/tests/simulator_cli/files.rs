@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use serde_json::{Value, json};
 
 use super::bench::{Bench, simulator, stderr, stdout};
+use crate::child;
 
 /// Makes a short run in virtual time that writes its results, its history and its trace into files.
 fn finished_run() -> Bench {
@@ -19,7 +20,7 @@ fn finished_run() -> Bench {
 
 /// Returns the simulator's command with the words of `line` as its arguments.
 fn command(bench: &Bench, line: &str) -> Command {
-    let mut command = Command::new(simulator());
+    let mut command = child::command(simulator());
     command.current_dir(bench.directory.path());
     command.args(line.split(' '));
     command

@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 use serde_json::{Value, json};
 
 use super::bench::{
     Bench, echo_replica, ignores_signal, processes_with, send_signal, simulator, stderr, stdout, wait_until,
 };
+use crate::child;
 
 /// Runs the simulator on `short.json` in virtual time. `options` configures the replicas, and `arguments` go to the
 /// simulator.
 fn sweep(bench: &Bench, options: &str, arguments: &[&str]) -> Output {
-    let mut command = Command::new(simulator());
+    let mut command = child::command(simulator());
     command.current_dir(bench.directory.path());
     command.env("LEASEKV_OPTIONS", options);
     command.args(["short.json", "--virtual"]).args(arguments);
@@ -68,7 +69,7 @@ exec "$ECHO" "$@""#;
     assert_eq!(kept, suggested.len());
     for command in suggested {
         let arguments: Vec<&str> = command.split(' ').collect();
-        let drawn = Command::new(simulator())
+        let drawn = child::command(simulator())
             .current_dir(bench.directory.path())
             .arg("--from")
             .args(arguments)
@@ -83,7 +84,7 @@ exec "$ECHO" "$@""#;
 fn runs_at_the_same_time_are_told_in_their_order_and_their_times_are_marked() {
     let bench = Bench::new(json!({}));
     let configs = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs");
-    let mut all = Command::new(simulator());
+    let mut all = child::command(simulator());
     all.current_dir(bench.directory.path()).arg("all");
     all.arg("-c").arg(configs).arg("-r");
     // The replicas exit after varying delays, so that parallel runs finish out of order.
@@ -144,7 +145,7 @@ exit"#;
                 let copy = bench.path("leasekv");
                 // Copy in a subprocess. With `fs::copy`, another test could fork and inherit the open file. Executing
                 // the copy would then fail with "Text file busy".
-                let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_leasekv-sim")).arg(&copy).status();
+                let copied = child::command("cp").arg(env!("CARGO_BIN_EXE_leasekv-sim")).arg(&copy).status();
                 assert!(copied.unwrap().success());
                 copy
             }
@@ -233,7 +234,7 @@ fn merged_parts_are_the_whole() {
         sweep(&bench, "", &["--seeds", seeds, "--json", file]);
     }
     let merge = |arguments: &[&str]| {
-        let mut command = Command::new(simulator());
+        let mut command = child::command(simulator());
         command.current_dir(bench.directory.path()).arg("--merge");
         command.args(arguments).output().unwrap()
     };
@@ -304,7 +305,7 @@ fn a_run_that_a_broken_invariant_aborts_is_a_failure_in_all_results() {
 
 #[test]
 fn a_sweep_of_the_built_in_replica_has_a_thread_for_each_job() {
-    let mut child = Command::new(simulator())
+    let mut child = child::command(simulator())
         .args(["simple-1", "--virtual", "--seeds=100000", "--jobs=3"])
         .stdout(Stdio::null())
         .spawn()
@@ -335,7 +336,7 @@ fn merged_failures_have_the_status_of_their_sweep() {
         let line = json!({"config": "c", "seed": 1, "passed": passed, "command": command,
             "virtual": command.ends_with("--virtual")});
         let file = bench.write("r.jsonl", &line.to_string());
-        let output = Command::new(simulator()).arg("--merge").arg(file).output();
+        let output = child::command(simulator()).arg("--merge").arg(file).output();
         assert_eq!(output.unwrap().status.code(), Some(status), "{line}");
     }
 }

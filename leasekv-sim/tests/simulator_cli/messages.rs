@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::json;
 
 use super::bench::{Bench, echo_replica, processes_with, send_signal, simulator, stderr, stdout, wait_until};
+use crate::child;
 
 fn configs() -> PathBuf {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs")
@@ -17,7 +18,7 @@ fn configs() -> PathBuf {
 #[test]
 fn every_file_that_was_written_is_told() {
     let bench = Bench::new(json!({}));
-    let mut command = Command::new(simulator());
+    let mut command = child::command(simulator());
     command.current_dir(bench.directory.path());
     command.args(["short.json", "--virtual", "--seed", "1"]);
     for (option, file) in
@@ -29,7 +30,7 @@ fn every_file_that_was_written_is_told() {
     let expected = "Wrote h.jsonl (history)\nWrote r.html (report)\nWrote j.jsonl (results)\nWrote t.jsonl (trace)\n";
     assert!(text.ends_with(expected), "{text}");
 
-    let mut all = Command::new(simulator());
+    let mut all = child::command(simulator());
     all.current_dir(bench.directory.path());
     all.args(["all", "--virtual", "--history", "h.jsonl", "-c"]);
     let text = stdout(&all.arg(configs()).output().unwrap());
@@ -41,7 +42,7 @@ fn every_file_that_was_written_is_told() {
 fn a_run_that_is_ended_at_once_leaves_no_empty_file_and_an_old_one_as_it_was() {
     let bench = Bench::new(json!({"start_wait": 60}));
     bench.write("old.html", "old");
-    let mut command = Command::new(simulator());
+    let mut command = child::command(simulator());
     command.current_dir(bench.directory.path());
     let replica = bench.script("named", r#"exec "$ECHO" "$@" "$0""#);
     command.arg("all").arg("-c").arg(configs()).arg("-r").arg(&replica);
@@ -62,7 +63,7 @@ fn a_run_that_is_ended_at_once_leaves_no_empty_file_and_an_old_one_as_it_was() {
 #[test]
 fn a_name_that_no_config_has_is_told_with_all_that_there_are() {
     let run = |name: &str| {
-        let mut command = Command::new(simulator());
+        let mut command = child::command(simulator());
         command.arg(name).arg("--virtual").arg("-c").arg(configs());
         command.output().unwrap()
     };
@@ -87,7 +88,7 @@ fn a_name_that_no_config_has_is_told_with_all_that_there_are() {
 fn bad_options_of_our_replica_are_told_once_before_any_run() {
     let bench = Bench::new(json!({}));
     let run = |arguments: &[&str]| {
-        let mut command = Command::new(simulator());
+        let mut command = child::command(simulator());
         command.current_dir(bench.directory.path());
         command.env("LEASEKV_OPTIONS", "lees=1s").args(arguments);
         command.output().unwrap()
@@ -107,7 +108,7 @@ fn bad_options_of_our_replica_are_told_once_before_any_run() {
 #[test]
 fn cores_in_virtual_time_say_what_they_think_with_its_time_and_their_names() {
     let run = |level: &str, arguments: &[&str]| {
-        let mut command = Command::new(simulator());
+        let mut command = child::command(simulator());
         command.env("RUST_LOG", level).args(["--virtual", "-c"]);
         command.arg(configs()).args(arguments);
         stdout(&command.output().unwrap())
@@ -150,7 +151,7 @@ fn cores_in_virtual_time_say_what_they_think_with_its_time_and_their_names() {
 fn a_sweep_whose_files_cannot_be_written_still_shows_its_tables() {
     let bench = Bench::new(json!({}));
     for option in ["--json", "--report", "--history"] {
-        let mut command = Command::new(simulator());
+        let mut command = child::command(simulator());
         command.current_dir(bench.directory.path());
         command.args(["short.json", "--virtual", "--seeds", "1", option, "/dev/full"]);
         let output = command.output().unwrap();
@@ -170,7 +171,7 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
         let path = entry.path();
         let config: serde_json::Value = serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
         let purpose = config["purpose"].as_str().expect("a purpose");
-        let mut command = Command::new(simulator());
+        let mut command = child::command(simulator());
         let output = command.arg(&path).args(["--virtual"]).output().unwrap();
         let text = stdout(&output);
         assert_eq!(output.status.code(), Some(0), "{text}");
@@ -181,9 +182,8 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
     let runs: Vec<_> = ["election", "put", "get", "loss", "dead-follower"]
         .iter()
         .map(|name| {
-            let mut command = Command::new(simulator());
+            let mut command = child::command(simulator());
             command.args([name, "--silence", "-c"]).arg(configs());
-            command.env_remove("LEASEKV_OPTIONS");
             command.stdout(Stdio::piped()).spawn().unwrap()
         })
         .collect();
@@ -201,7 +201,7 @@ fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
 
 #[test]
 fn help_shows_as_required_only_what_is_and_git_does_not_show_what_is_kept() {
-    let mut command = Command::new(simulator());
+    let mut command = child::command(simulator());
     command.arg("--help").env("LEASEKV_COMMAND", "./run");
     let output = command.output().unwrap();
     let help = stdout(&output);

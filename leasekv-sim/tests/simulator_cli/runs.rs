@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::bench::{Bench, echo_replica, processes_with, simulator, stderr, stdout, wait_until};
+use crate::child;
 
 #[test]
 fn a_replica_that_exits_at_once_ends_the_run_with_its_last_words() {
@@ -159,7 +159,7 @@ fn a_broken_promise_in_virtual_time_is_told_and_fails() {
     let config = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs/extra/beyond-bound.json");
     let broken = (0..20).find_map(|seed: u64| {
         let output =
-            Command::new(simulator()).args(["--virtual", "--seed", &seed.to_string()]).arg(&config).output().unwrap();
+            child::command(simulator()).args(["--virtual", "--seed", &seed.to_string()]).arg(&config).output().unwrap();
         stdout(&output).contains("VIOLATION lease").then_some(output)
     });
     let output = broken.expect("the config breaks a lease");
@@ -200,7 +200,7 @@ fn check_history(text: &str, doomed: u64) {
 fn all_runs_the_seventeen_tests_in_their_groups() {
     let bench = Bench::new(json!({}));
     let configs = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs");
-    let mut command = Command::new(simulator());
+    let mut command = child::command(simulator());
     command.current_dir(bench.directory.path()).arg("all").arg("-c").arg(configs);
     // The replicas exit immediately, so every run ends immediately.
     command.arg("-r").arg(bench.script("exits", "echo sorry >&2; exit 1"));
@@ -282,7 +282,7 @@ fn what_cannot_be_written_costs_no_result() {
     let said = "error: /dev/full: No space left on device (os error 28)\n";
     assert_eq!(stderr(&output), said);
 
-    let mut all = Command::new(simulator());
+    let mut all = child::command(simulator());
     let configs = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).join("configs");
     all.args(["all", "--json", full, "-c"]).arg(configs);
     let output = all.arg("-r").arg(&exits).output().unwrap();

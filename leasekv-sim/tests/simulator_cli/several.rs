@@ -1,11 +1,12 @@
 //! Tests of commands with several tests, and of warnings about configs. The built-in replica plays in virtual time.
 
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::{Value, json};
 
 use super::bench::{Bench, simulator, stderr, stdout};
+use crate::child;
 
 /// Returns a directory with a short config under each of these paths.
 fn with_configs(paths: &[&str]) -> Bench {
@@ -19,9 +20,9 @@ fn with_configs(paths: &[&str]) -> Bench {
 
 /// Runs a line in a shell, in which `run` is the bench.
 fn shell(bench: &Bench, line: &str) -> Output {
-    let mut command = Command::new("sh");
+    let mut command = child::command("sh");
     command.args(["-c", &format!("run() {{ \"$0\" \"$@\"; }}; {line}")]).arg(simulator());
-    command.env_remove("LEASEKV_CONFIG_DIRECTORY").env("LEASEKV_COMMAND", "run");
+    command.env("LEASEKV_COMMAND", "run");
     command.current_dir(&bench.directory).output().unwrap()
 }
 

@@ -2,15 +2,15 @@
 //! clearly.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::json;
 
 use super::bench::{Bench, echo_replica, simulator, stderr, stdout};
+use crate::child;
 
 #[test]
 fn bad_usage_is_said_in_a_few_lines_with_status_2() {
-    let run = |arguments: &[&str]| Command::new(simulator()).args(arguments).output().unwrap();
+    let run = |arguments: &[&str]| child::command(simulator()).args(arguments).output().unwrap();
     for arguments in [
         &[][..],
         &["--bogus"],
@@ -38,7 +38,7 @@ fn a_bad_option_for_embedded_cores_is_one_line_with_status_2() {
     let config = bench.path("short.json");
     for arguments in [&["--virtual", "--seed", "1"][..], &["--virtual", "--seeds", "2"]] {
         let run = |options: &str| {
-            let mut command = Command::new(simulator());
+            let mut command = child::command(simulator());
             command.arg(&config).args(arguments);
             command.arg("--json").arg(bench.path("results"));
             command.env("LEASEKV_OPTIONS", options);
@@ -83,7 +83,7 @@ fn a_bad_config_is_one_line_with_status_2() {
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).starts_with("error: short.json: there is no such config\n"));
 
-    let mut all = Command::new(simulator());
+    let mut all = child::command(simulator());
     all.args(["all", "-c", "nowhere", "-r"]).arg(echo_replica()).current_dir(bench.directory.path());
     let output = all.output().unwrap();
     assert_eq!(output.status.code(), Some(2));
@@ -128,7 +128,7 @@ fn a_config_is_found_around_the_config_directory() {
     fs::create_dir(bench.path("elsewhere")).unwrap();
     fs::rename(bench.path("short.json"), bench.path("elsewhere/short.json")).unwrap();
     for name in ["elsewhere/short.json", "short.json", "short"] {
-        let mut command = Command::new(simulator());
+        let mut command = child::command(simulator());
         command.env("LEASEKV_CONFIG_DIRECTORY", bench.path("elsewhere")).current_dir("/");
         command.arg("-s").arg(name).arg("-r").arg(bench.script("exits", "exit 1"));
         let output = command.output().unwrap();
@@ -170,7 +170,7 @@ fn a_bad_trace_is_named_with_its_line_and_keeps_the_report() {
         (".", ".: a directory"),
         ("report.html", "report.html: --from and --report need different files"),
     ] {
-        let output = Command::new(simulator())
+        let output = child::command(simulator())
             .current_dir(bench.directory.path())
             .args(["--from", from, "--report", "report.html"])
             .output()

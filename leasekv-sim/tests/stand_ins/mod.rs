@@ -15,12 +15,13 @@ mod webdriver;
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use libtest_mimic::Trial;
 use serde_json::{Value, json};
 
+use crate::child;
 use crate::needs::{self, Need};
 use webdriver::Browser;
 
@@ -226,7 +227,7 @@ fn play(directory: &Path, program: &Path, events: &str, time: Clock) -> (Value, 
     });
     config["events"] = serde_json::from_str(events).expect("JSON");
     fs::write(path("short.json"), config.to_string()).expect("a config");
-    let output = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let output = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .arg(path("short.json"))
         .arg("--replica")
         .arg(program)

@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
 
 use super::{CONFIG, DEBUGGER_SCRIPT, oldest_python, play, replica, text};
+use crate::child;
 use crate::needs::{Need, trials};
 
 pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
@@ -23,7 +24,7 @@ pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
             a_breakpoint_that_cannot_be_reached_is_explained,
         ]
     ));
-    let oldest = Need::probe("Python 3.8 from .ci/install", Command::new(oldest_python().join("python3")).arg("-V"));
+    let oldest = Need::probe("Python 3.8 from .ci/install", child::command(oldest_python().join("python3")).arg("-V"));
     all.extend(trials!(oldest, [programs_of_each_style_are_seen_in_the_oldest_python]));
     all
 }
@@ -34,11 +35,11 @@ fn check_scenarios(mut python: Command) {
 }
 
 fn programs_of_each_style_are_seen() {
-    check_scenarios(Command::new("python3"));
+    check_scenarios(child::command("python3"));
 }
 
 fn programs_of_each_style_are_seen_in_the_oldest_python() {
-    check_scenarios(Command::new(oldest_python().join("python3")));
+    check_scenarios(child::command(oldest_python().join("python3")));
 }
 
 /// A folder with a `short.json` that has few requests.
@@ -64,7 +65,7 @@ fn the_report_of_a_failure_has_the_variables() {
 
 /// Plays `plain.py` with these arguments, and types `commands`.
 fn debug(folder: &TempDir, arguments: &[&str], commands: &str) -> Output {
-    let mut bench = Command::new(env!("CARGO_BIN_EXE_leasekv-sim"))
+    let mut bench = child::command(env!("CARGO_BIN_EXE_leasekv-sim"))
         .args(["short.json", "--seed", "1", "-r"])
         .arg(replica("plain.py"))
         .args(arguments)
@@ -101,7 +102,7 @@ fn the_debugger_takes_piped_commands_and_changes_no_message() {
 /// Plays `plain.py` to a breakpoint in the terminal of `script`, and returns what it shows.
 fn debug_in_terminal(script: &str) -> String {
     let folder = brief_test();
-    let output = Command::new("python3")
+    let output = child::command("python3")
         .args(["-c", script, env!("CARGO_BIN_EXE_leasekv-sim"), "short.json"])
         .args(["--virtual", "--seed", "1", "--break", "0002@1", "-r"])
         .arg(replica("plain.py"))
