@@ -139,6 +139,13 @@ def prices(rows: Rows) -> Iterator[list[str]]:
         ]
 
 
+def waits(rows: Rows) -> Iterator[list[str]]:
+    for config, options, *_ in rows:
+        runs = play(config, 200, options.strip("`"))
+        longest = quantile(run["request_latency_ms"]["max"] for run in runs)
+        yield [config, options, str(quantile(messages(runs))), f"{request_p99(runs):.0f}", f"{longest:.0f}"]
+
+
 def harder_tests(rows: Rows) -> Iterator[list[str]]:
     for config, *_ in rows:
         runs = play(f"extra/{config}", 50, "")
@@ -158,6 +165,7 @@ TABLES: dict[str, Callable[[Rows], Rows]] = {
     "### Why advanced-3 can fail": failures,
     "### What each departure earns": departures,
     "### More messages or longer waits": prices,
+    "### Waits in partitions": waits,
     "### Harder tests": harder_tests,
 }
 
