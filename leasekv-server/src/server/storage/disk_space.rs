@@ -39,8 +39,6 @@ const RESERVE_PER_DISK: u64 = 8;
 /// whichever is less. Deletions need it for their log entries.
 const MIN_RESERVE_BYTES: u64 = 16 << 20;
 const MIN_RESERVE_PER_DISK: u64 = 32;
-/// The history leaves `disk size / SPARE_PER_DISK` really free, and at least twice the space that the server needs.
-const SPARE_PER_DISK: u64 = 10;
 /// The length up to which a request that adds no data is logged although there is no headroom.
 const SMALL_REQUEST_BYTES: usize = 4 << 10;
 
@@ -283,8 +281,8 @@ impl Measurement {
         };
         guard.check();
         let needed = self.needed_bytes.load(Ordering::Relaxed);
-        let missing =
-            |(free, disk): (u64, u64)| needed.saturating_mul(2).max(disk / SPARE_PER_DISK).saturating_sub(free);
+        // The history leaves twice the space that the server needs really free.
+        let missing = |(free, _)| needed.saturating_mul(2).saturating_sub(free);
         guard.prune(free_and_total_bytes(directory).map_or(0, missing));
         guard.with_extent(|history| {
             self.measure(directory, history.reclaimable_bytes, free_and_total_bytes);
