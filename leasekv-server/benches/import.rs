@@ -155,13 +155,11 @@ fn follow(program: &str, keys: usize, from: SocketAddr, to: SocketAddr) -> Strin
 /// Calls `measure` with the leader of a new cluster of three.
 fn with_cluster<T>(program: &str, measure: impl FnOnce(SocketAddr) -> T) -> T {
     let (directory, addresses) = (tempfile::tempdir().expect("a directory"), addresses::free_addresses(3));
-    let peers = format!("1={},2={},3={}", addresses[0], addresses[1], addresses[2]);
+    let members = format!("{},{},{}", addresses[0], addresses[1], addresses[2]);
     let _members = [1, 2, 3].map(|id| {
         let (listen, id) = (addresses[id - 1].to_string(), id.to_string());
         let mut command = Command::new(program);
-        Server::start(
-            command.args(["--id", &id, "--listen", &listen, "--peers", &peers, "--data", &id]).current_dir(&directory),
-        )
+        Server::start(command.args(["--listen", &listen, "--members", &members, "--data", &id]).current_dir(&directory))
     });
     measure(await_info(&addresses, &["raft_role:leader", "\nlog_version:6"]))
 }

@@ -120,10 +120,10 @@ def relay(host: Host) -> None:
 
 def misses(cluster: Cluster) -> None:
     hosts = cluster.network.hosts
-    peers = ",".join(f"{host.number}={CLIENTS}:{PORT + host.number}" for host in hosts)
+    members = ",".join(f"{CLIENTS}:{PORT + host.number}" for host in hosts)
     for host in hosts:
         multiprocessing.get_context("fork").Process(target=relay, args=[host], daemon=True).start()
-        cluster.create(["--peers", peers, "--advertise", f"{CLIENTS}:{PORT + host.number}"])
+        cluster.create(["--members", members, "--advertise", f"{CLIENTS}:{PORT + host.number}"])
     cluster.wait_for_standalone_ports()
     keys = [f"key:{number}" for number in range(MISSES)]
 

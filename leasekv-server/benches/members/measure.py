@@ -77,9 +77,9 @@ class Cluster:
         return leaders[0]
 
     def start(self, program: str, member: int) -> None:
-        peers = ",".join(f"{founder}={self.address(founder)}" for founder in FOUNDERS)
+        founders = ",".join(map(self.address, FOUNDERS))
         command = [program, "--listen", self.address(member), "--data", str(self.directory / str(member))]
-        command += ["--id", str(member), "--peers", peers] if member in FOUNDERS else ["--join", self.addresses()]
+        command += ["--members", founders] if member in FOUNDERS else ["--join", self.addresses()]
         with open(self.directory / f"{member}.log", "ab") as log:
             self.running[member] = subprocess.Popen(command, stderr=log)
 

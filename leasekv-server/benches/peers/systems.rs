@@ -165,9 +165,9 @@ impl System {
     }
 
     fn spawn(&self, position: usize) -> Child {
-        let named = |addresses: &[SocketAddr], scheme: &str| {
+        let named = |addresses: &[SocketAddr]| {
             let named = addresses.iter().zip(1..);
-            let named: Vec<String> = named.map(|(address, id)| format!("{id}={scheme}{address}")).collect();
+            let named: Vec<String> = named.map(|(address, id)| format!("{id}=http://{address}")).collect();
             named.join(",")
         };
         let (address, peer_address) = (self.addresses[position], self.peer_addresses[position]);
@@ -177,9 +177,10 @@ impl System {
         let mut command = Command::new(&self.program);
         match self.kind {
             Kind::Leasekv | Kind::LeasekvAlone => {
+                let members: Vec<String> = self.addresses.iter().map(SocketAddr::to_string).collect();
                 command
-                    .args(["--id", &id, "--listen", &address.to_string()])
-                    .args(["--peers", &named(&self.addresses, "")])
+                    .args(["--listen", &address.to_string()])
+                    .args(["--members", &members.join(",")])
                     .arg("--data")
                     .arg(&data);
                 if let Some(address) = self.standalone_addresses.get(position) {
@@ -190,7 +191,7 @@ impl System {
                 let (address, peer_address) = (format!("http://{address}"), format!("http://{peer_address}"));
                 command
                     .args(["--name", &id, "--initial-cluster"])
-                    .arg(named(&self.peer_addresses, "http://"))
+                    .arg(named(&self.peer_addresses))
                     .args(["--listen-client-urls", &address])
                     .args(["--advertise-client-urls", &address])
                     .args(["--listen-peer-urls", &peer_address])

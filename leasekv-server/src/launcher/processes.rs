@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::server::storage::identity;
+
 /// The grace period after SIGTERM. A server that is still running afterwards is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A server process that the launcher has started.
 #[derive(Debug)]
 pub struct Server {
-    /// The server's number, from 1. The number is also its member ID.
+    /// The server's number, from 1.
     pub number: usize,
     pub address: SocketAddr,
     /// The file that receives the server's stderr.
@@ -44,16 +46,13 @@ impl Server {
         options: &[&str],
     ) -> io::Result<Server> {
         let address = addresses[number - 1];
-        let peers = addresses.iter().zip(1..);
-        let peers: Vec<String> = peers.map(|(address, id)| format!("{id}={address}")).collect();
         let data = directory.join(number.to_string());
         fs::create_dir_all(&data)?;
         let log = directory.join(format!("{number}.log"));
         let mut command = Command::new(program);
         command
-            .args(["--id", &number.to_string()])
             .args(["--listen", &address.to_string()])
-            .args(["--peers", &peers.join(",")])
+            .args(membership(addresses, directory))
             .arg("--data")
             .arg(&data)
             .args(options)
@@ -81,6 +80,17 @@ impl Server {
     pub fn last_log_line(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         text.lines().last().unwrap_or_default().to_owned()
+    }
+}
+
+/// The option that lists the servers. A kept cluster may come back at other ports, which it can learn only from `--peers`.
+fn membership(addresses: &[SocketAddr], directory: &Path) -> [String; 2] {
+    let peer = |(address, number): (&SocketAddr, usize)| {
+        Some(format!("{}={address}", identity::stored_id(&directory.join(number.to_string()))?))
+    };
+    match addresses.iter().zip(1..).map(peer).collect::<Option<Vec<_>>>() {
+        Some(peers) => ["--peers".to_owned(), peers.join(",")],
+        None => ["--members".to_owned(), addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",")],
     }
 }
 

@@ -132,9 +132,9 @@ class Cluster:
             command.wait()
 
     def found(self, members: int) -> None:
-        peers = ",".join(f"{number:x}={host.address}" for number, host in enumerate(self.free_hosts[:members], 1))
+        addresses = ",".join(host.address for host in self.free_hosts[:members])
         for _ in range(members):
-            self.create(["--peers", peers] if members > 1 else [])
+            self.create(["--members", addresses] if members > 1 else [])
         self.wait_until_healthy()
         self.wait_for_standalone_ports()
 
@@ -145,7 +145,9 @@ class Cluster:
     def create(self, options: list[str]) -> Server:
         self.last_id += 1
         name, host = f"{self.last_id:04x}", self.free_hosts.pop(0)
-        options = [*options, "--id", name, "--listen", host.address, "--data", str(self.directory / name)]
+        # A founder's ID is its position in the sorted list, which is also the order of the hosts.
+        identity = [] if "--members" in options else ["--id", name]
+        options = [*options, *identity, "--listen", host.address, "--data", str(self.directory / name)]
         options += ["--listen-standalone", f"{host.ip}:{STANDALONE_PORT}"] if self.has_standalone_ports else []
         server = Server(name, host, options + self.tls_options, self.directory / f"{name}.log")
         self.servers.append(server)

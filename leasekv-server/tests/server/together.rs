@@ -53,3 +53,25 @@ fn three_servers_are_started_shown_and_ended_with_all_that_they_left() {
     assert!(!std::path::Path::new(&directory).exists());
     assert!(client.is_closed() && Client::connect(address).is_err());
 }
+
+#[test]
+fn a_kept_cluster_comes_back_at_other_ports() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for start in 1..=2 {
+        let [address, standalone] = [(); 2].map(|()| free_addresses(3)[0]);
+        let mut command = child::command(env!("CARGO_BIN_EXE_leasekv-server"));
+        command.args(["cluster", "--port", &address.port().to_string(), "--keep"]).arg(directory.path());
+        command.args(["--standalone-port", &standalone.port().to_string()]).stdout(Stdio::null());
+        let mut program = command.spawn().expect("it runs");
+        let mut client = wait_until("the cluster serves", || {
+            let mut client = Client::connect(standalone).ok()?;
+            matches!(client.try_submit(&["DBSIZE"]), Ok(Value::Integer(_))).then_some(client)
+        });
+        let count = client.submit(&["INCR", "starts"]);
+        kill_process(Pid::from_child(&program), Signal::INT).expect("it lives");
+        assert!(program.wait().expect("a child").success());
+        assert_eq!(count, Value::Integer(start));
+        let log = std::fs::read_to_string(directory.path().join("1.log")).expect("a log");
+        assert_eq!(log.contains("all members are empty: founding"), start == 1, "{log}");
+    }
+}

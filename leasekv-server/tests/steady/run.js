@@ -48,10 +48,10 @@ async function freePorts(count) {
 async function startMembers(program) {
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), "leasekv-steady-"));
   const ports = await freePorts(9);
-  const peers = range(3).map((at) => `${at + 1}=${HOST}:${ports[at]}`);
+  const addresses = range(3).map((at) => `${HOST}:${ports[at]}`);
   const members = range(3).map((at) => {
     const [listen, standalone, http] = [0, 3, 6].map((first) => `${HOST}:${ports[first + at]}`);
-    const options = ["--id", at + 1, "--peers", peers.join(), "--data", path.join(directory, `${at + 1}`)];
+    const options = ["--members", addresses.join(), "--data", path.join(directory, `${at + 1}`)];
     options.push("--listen", listen, "--listen-standalone", standalone, "--http", http, "--end-with-parent");
     const env = { PATH: process.env.PATH, RUST_LOG: "warn" };
     const child = spawn(program, options, { env, stdio: ["ignore", "ignore", "inherit"] });

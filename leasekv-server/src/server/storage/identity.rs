@@ -4,6 +4,7 @@
 //! from the leader. Either way, the identity is stored in the data directory's `header` file for later starts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use super::read_only::ReadOnly;
 use crate::member::peers::{INITIAL_MEMBERS, Metadata};
@@ -29,6 +30,11 @@ pub struct Identity {
 /// Whether the data directory belongs to a member already.
 pub fn exists(settings: &Settings) -> bool {
     settings.data.join("header").exists()
+}
+
+/// The ID of the member to which a data directory belongs; `None` if it has no readable header.
+pub(crate) fn stored_id(data: &Path) -> Option<Id> {
+    header::read_owner(ReadOnly(data)).ok().map(|owner| owner.replica)
 }
 
 /// Checks that a directory without a header has no other files of a member, so that it may count as empty.
