@@ -11,7 +11,7 @@ use crate::child;
 use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
-    let python = Need::program("python3");
+    let python = Need::python();
     let mut all = Vec::from(trials!(
         python,
         [the_suggested_commands_work, a_program_that_a_shell_would_misread_is_refused_with_the_remedy]

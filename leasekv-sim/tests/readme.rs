@@ -28,11 +28,10 @@ use crate::child;
 use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
-    let python = Need::program("python3");
+    let python = Need::python();
     let mut all = Vec::from(trials!(
         Need::NOTHING,
         [
-            samples_in_virtual_time_are_what_is_printed,
             commands_in_the_pages_write_into_target_only,
             links_lead_to_files_and_the_readme_to_every_page,
             files_that_the_pages_name_exist,
@@ -40,6 +39,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             readme_is_short,
         ]
     ));
+    all.extend(trials!(Need::all_tests(), [samples_in_virtual_time_are_what_is_printed]));
     all.extend(trials!(python, [samples_of_real_processes_have_the_shape_of_what_is_printed]).map(needs::slow));
     all
 }

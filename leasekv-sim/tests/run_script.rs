@@ -68,6 +68,7 @@ impl Machine {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_checkout_plays_its_sources_instead_of_what_make_has_built() {
     let machine = Machine::new();
     machine.shell(MAKE);

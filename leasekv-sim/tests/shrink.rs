@@ -9,7 +9,7 @@ use crate::child;
 use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
-    let python = Need::program("python3");
+    let python = Need::python();
     let mut all = Vec::from(trials!(python, [a_crash_is_cut_to_the_event_that_causes_it, nothing_to_shrink_is_said]));
     all.extend(trials!(python, [a_wrong_value_is_shrunk_and_a_sweep_suggests_that]).map(needs::slow));
     all

@@ -38,11 +38,16 @@ impl Need {
 
     /// Somebody else's library or program. It needs `--features all-tests`, and is there if the command succeeds.
     pub(crate) fn probe(name: &str, command: &mut Command) -> Need {
-        if ALL_TESTS { Need::of_system(name, command) } else { Need::all_tests() }
+        if ALL_TESTS { Need::succeeding(name, command) } else { Need::all_tests() }
     }
 
-    /// A part of the system that a plain `cargo test` uses too, such as Python. It is there if the command succeeds.
-    pub(crate) fn of_system(name: &str, command: &mut Command) -> Need {
+    /// Python with its standard library, which a plain `cargo test` uses too.
+    pub(crate) fn python() -> Need {
+        let check = "import asyncio, json, pdb, sys; assert sys.version_info >= (3, 8)";
+        Need::succeeding("Python 3.8 or newer", child::command("python3").args(["-c", check]))
+    }
+
+    fn succeeding(name: &str, command: &mut Command) -> Need {
         let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
         Need::new(name, status.is_ok_and(|status| status.success()))
     }

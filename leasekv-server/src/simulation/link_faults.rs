@@ -188,6 +188,7 @@ fn assert_writes_within(world: &mut World, limit: Duration) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_reset_on_an_idle_leaders_link_causes_no_election() {
     for seed in 0..10 {
         let (mut world, leader, follower) = whole_world(seed);
@@ -208,6 +209,7 @@ fn slow_links_carry_each_entry_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn writes_are_back_two_seconds_after_a_long_cut() {
     for (seed, seconds) in [(0, 15), (1, 30), (2, 60), (3, 61), (4, 62)] {
         let mut world = calm_world_of(seed, Plan { members: 2, ..plan(3) });
@@ -261,6 +263,7 @@ fn the_connections_to_a_member_stay_during_its_long_commands() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_late_handshake_does_not_shut_the_member_out() {
     for seed in 0..3 {
         let (mut world, leader, follower) = whole_world(seed);

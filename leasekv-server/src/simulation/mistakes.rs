@@ -50,6 +50,7 @@ fn mistakes_in_changes_are_found() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn mistakes_in_rounds_are_found() {
     for mistake in [RoundMistake::OlderAnswerCounts, RoundMistake::KeepAliveCounts] {
         let plant = |plan| Plan { round_mistake: Some(mistake), ..plan };

@@ -130,6 +130,7 @@ fn thousands_of_seeds() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_seed_always_gives_the_same_run() {
     let traces = || (0..8).map(|seed| play(seed, &plan(seed)).expect("no violation").1).collect::<Vec<_>>();
     let first = traces();

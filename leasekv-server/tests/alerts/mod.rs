@@ -48,7 +48,7 @@ impl Watched {
     /// Starts `count` members in a `cluster` that has none yet, and waits until they are ready.
     fn start(mut cluster: Cluster, count: usize) -> Watched {
         let addresses = free_addresses(count);
-        cluster.set_peers(&addresses);
+        cluster.set_members(if count > 1 { &addresses } else { &[] });
         let mut watched = Watched { cluster, http: Vec::new() };
         for address in addresses {
             watched.add(address, &[]);

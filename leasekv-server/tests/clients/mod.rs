@@ -85,14 +85,17 @@ const NODE_LIBRARIES: [&str; 17] = [
     "socket.io-client",
 ];
 
+/// Where `.ci/install` puts the pinned libraries.
+const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/clients");
+
 /// A function that runs Redis clients against the given servers until the test ends.
 type Workload = fn(&[SocketAddr], &Log);
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let redis_py = &python_modules(child::command("python3"), &["redis.cluster"]);
+    let redis_py = &python_modules(interpreter("python3"), &["redis.cluster"]);
     let ioredis = &node_packages(&["ioredis"]);
     let node_clients = &node_packages(&["ioredis", "redis"]);
-    let python_libraries = &python_modules(child::command("python3"), &PYTHON_LIBRARIES);
+    let python_libraries = &python_modules(interpreter("python3"), &PYTHON_LIBRARIES);
     let node_libraries = &node_packages(&NODE_LIBRARIES);
     let trials = vec![
         failover_trial("redis_rs", &Need::NOTHING, |servers, log| {
@@ -128,7 +131,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         stopped_leader_trial("node", "libraries.js", node_libraries, Cluster::kill),
         balanced_trial("python3", "libraries.py", python_libraries),
         balanced_trial("node", "libraries.js", node_libraries),
-        cache_trial("python3", "caches.py", &python_modules(child::command("python3"), &["cashews", "redis"])),
+        cache_trial("python3", "caches.py", &python_modules(interpreter("python3"), &["cashews", "redis"])),
         cache_trial("node", "caches.js", node_clients),
         cache_trial("python3", "redis_py_cache.py", redis_py),
         large_library_trial("prefect", "prefect_redis", "prefect_events.py"),
@@ -140,6 +143,13 @@ pub(crate) fn trials() -> Vec<Trial> {
     trials.collect()
 }
 
+/// Python or Node.js, with the pinned libraries.
+fn interpreter(program: &str) -> Command {
+    let mut command = child::command(program);
+    command.env("PYTHONPATH", CLIENTS).env("NODE_PATH", format!("{CLIENTS}/node_modules"));
+    command
+}
+
 fn python_modules(mut python: Command, modules: &[&str]) -> Need {
     let find = "import sys; from importlib.util import find_spec; assert all(map(find_spec, sys.argv[1:]))";
     Need::probe(&format!("Python's {}", modules.join(", ")), python.args(["-c", find]).args(modules))
@@ -147,7 +157,7 @@ fn python_modules(mut python: Command, modules: &[&str]) -> Need {
 
 fn node_packages(packages: &[&str]) -> Need {
     let find = "process.argv.slice(1).forEach((name) => require.resolve(name))";
-    Need::probe(&format!("Node's {}", packages.join(", ")), child::command("node").args(["-e", find]).args(packages))
+    Need::probe(&format!("Node's {}", packages.join(", ")), interpreter("node").args(["-e", find]).args(packages))
 }
 
 fn failover_trial(client: &str, need: &Need, work: Workload) -> Trial {
@@ -168,7 +178,7 @@ fn dead_follower_trial(program: &'static str, script: &'static str, need: &Need)
                 (nodes.matches("fail").count() == 1).then_some(())
             });
         }
-        let mut command = child::command(program);
+        let mut command = interpreter(program);
         command.arg(path_of(script));
         command.args(positions.map(|position| cluster.address(position).port().to_string()));
         run(command)
@@ -180,7 +190,7 @@ fn dead_follower_trial(program: &'static str, script: &'static str, need: &Need)
 fn databases_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
     let test = move || {
         let server = Cluster::start(1, &[]);
-        let mut command = child::command(program);
+        let mut command = interpreter(program);
         command.arg(path_of(script));
         command.arg(server.address(0).port().to_string());
         run(command)
@@ -202,10 +212,10 @@ fn stopped_leader_trial(
         let mut cluster = Cluster::start(3, &[]);
         let leader = cluster.leader();
         let positions = [leader + 1, leader + 2, leader].map(|position| position % 3);
-        let mut command = child::command(program);
+        let mut command = interpreter(program);
         command.arg(path_of(script));
         command.args(positions.map(|position| cluster.address(position).port().to_string()));
-        interrupt(command.env_remove("REDIS_URL"), || {
+        interrupt(&mut command, || {
             assert_eq!(cluster.leader(), leader);
             stop(&mut cluster, leader);
         });
@@ -218,7 +228,7 @@ fn balanced_trial(program: &'static str, script: &'static str, need: &Need) -> T
     let test = move || {
         let mut members = Members::start();
         let haproxy = Haproxy::start(&members);
-        let mut command = child::command(program);
+        let mut command = interpreter(program);
         command.arg(path_of(script)).env("REDIS_URL", standalone::url(haproxy.address));
         interrupt(&mut command, || members.cluster.kill(members.cluster.leader()));
     };
@@ -227,13 +237,13 @@ fn balanced_trial(program: &'static str, script: &'static str, need: &Need) -> T
 
 /// Like [`stopped_leader_trial`], but the script has only the standalone port of a follower, and the leader is killed.
 fn cache_trial(program: &'static str, script: &'static str, need: &Need) -> Trial {
-    need.trial(script, move || stays_at_a_follower(child::command(program), script))
+    need.trial(script, move || stays_at_a_follower(interpreter(program), script))
 }
 
 /// The same for a large Python `package`, which `.ci/install-long` puts into a folder of its own.
 fn large_library_trial(package: &'static str, module: &str, script: &'static str) -> Trial {
     let python = move || {
-        let mut python = child::command("python3");
+        let mut python = interpreter("python3");
         python.env("PYTHONPATH", format!("{}/../target/long-clients/{package}", env!("CARGO_MANIFEST_DIR")));
         python
     };

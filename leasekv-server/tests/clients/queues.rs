@@ -19,8 +19,7 @@ use tempfile::TempDir;
 
 use super::haproxy::{self, Haproxy};
 use super::standalone::{Members, url};
-use super::{node_packages, path_of, python_modules};
-use crate::child;
+use super::{CLIENTS, interpreter, node_packages, path_of, python_modules};
 use crate::cluster::{Cluster, wait_until};
 use crate::import::follower::Follower;
 use crate::import::programs::{Redis, import};
@@ -211,16 +210,14 @@ impl Library {
         self.example.ends_with(".py")
     }
 
-    /// Returns the current `PYTHONPATH` with `DIR/for-PACKAGE` inserted before each entry `DIR`. These subdirectories
-    /// let each library have its own versions of its dependencies.
+    /// The folder `for-PACKAGE` comes first, so that a library can have its own versions of its dependencies.
     fn python_path(&self) -> OsString {
-        let shared = env::var_os("PYTHONPATH").unwrap_or_default();
-        let paths = env::split_paths(&shared).flat_map(|path| [path.join(format!("for-{}", self.package)), path]);
-        env::join_paths(paths.chain([path_of("")])).expect("paths without colons")
+        let paths = [format!("{CLIENTS}/for-{}", self.package).into(), CLIENTS.into(), path_of("")];
+        env::join_paths(paths).expect("paths without colons")
     }
 
     fn interpreter(&self) -> Command {
-        let mut command = child::command(if self.is_python() { "python3" } else { "node" });
+        let mut command = interpreter(if self.is_python() { "python3" } else { "node" });
         command.env("PYTHONPATH", self.python_path());
         command
     }

@@ -7,13 +7,12 @@ use std::process::Stdio;
 use std::thread;
 
 use super::log::Log;
-use super::path_of;
-use crate::child;
+use super::{interpreter, path_of};
 use crate::cluster::wait_until;
 
 /// Runs a script until the test ends. `kind` is the client's kind, `cluster` or `sentinel`.
 pub(crate) fn run(program: &str, script: &str, kind: &str, servers: &[SocketAddr], log: &Log) {
-    let mut command = child::command(program);
+    let mut command = interpreter(program);
     command.arg(path_of(script)).arg(kind);
     command.args(servers.iter().map(|address| address.port().to_string()));
     command.stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -16,10 +16,10 @@ pub(crate) struct Members {
 impl Members {
     /// Starts the members, and waits until all of them serve applications.
     pub(crate) fn start() -> Members {
-        let (mut cluster, peers) = (Cluster::launch(0, &[], None), free_addresses(3));
-        cluster.set_peers(&peers);
+        let (mut cluster, addresses) = (Cluster::launch(0, &[], None), free_addresses(3));
+        cluster.set_members(&addresses);
         let mut members = Members { cluster, standalone: free_addresses(3) };
-        for address in peers {
+        for address in addresses {
             let position = members.cluster.add(address);
             members.spawn(position);
         }

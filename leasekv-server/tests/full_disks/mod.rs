@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, wait_until};
 use crate::needs::{Need, trials};
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let tmpfs = Need::new("a tmpfs from `unshare -rm`", Disk::new().is_some());
+    let tmpfs = Need::all_tests().and(&Need::new("a tmpfs from `unshare -rm`", Disk::new().is_some()));
     Vec::from(trials!(
         tmpfs,
         [

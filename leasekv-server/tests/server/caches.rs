@@ -256,6 +256,7 @@ fn a_snapshot_invalidates_all_before_a_reply_shows_the_new_keys() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_member_that_is_cut_off_closes_the_connections_that_track_or_get_invalidations() {
     let cluster = Cluster::with_data(3, &[]);
     let follower = (cluster.leader() + 1) % 3;

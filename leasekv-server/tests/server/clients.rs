@@ -10,6 +10,7 @@ use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, STANDALONE, Transport, wait_until, with_and_without_tls};
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn ten_thousand_clients_are_served() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -116,6 +117,7 @@ fn a_half_closed_connection_still_gets_its_replies(transport: Transport) {
 
 with_and_without_tls!(
     a_slow_reader_gets_everything_in_the_end,
+    #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
     a_client_that_never_reads_is_cut_off,
     a_half_closed_connection_still_gets_its_replies,
 );

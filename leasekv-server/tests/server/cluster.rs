@@ -32,14 +32,16 @@ pub(crate) enum Transport {
 
 /// Makes two tests of each function that takes a [`Transport`].
 macro_rules! with_and_without_tls {
-    ($($name:ident),+ $(,)?) => {$(
+    ($($(#[$attribute:meta])* $name:ident),+ $(,)?) => {$(
         mod $name {
             #[test]
+            $(#[$attribute])*
             fn plain() {
                 super::$name($crate::cluster::Transport::Plain);
             }
 
             #[test]
+            $(#[$attribute])*
             fn tls() {
                 super::$name($crate::cluster::Transport::Tls);
             }
@@ -56,9 +58,10 @@ pub(crate) struct Cluster {
     addresses: Vec<SocketAddr>,
     /// The addresses to pass in `--listen-standalone`; empty without that option.
     standalone: Vec<SocketAddr>,
-    /// The addresses to pass in `--peers`. A server whose index is `peers.len()` or higher gets neither `--peers` nor
-    /// `--id`.
-    peers: Vec<SocketAddr>,
+    /// The addresses to pass in `--members`. A server whose index is `founders.len()` or higher gets no such list.
+    founders: Vec<SocketAddr>,
+    /// Whether the founders get `--id` and `--peers` instead.
+    uses_peers: bool,
     /// Additional command-line options for all servers.
     options: Vec<String>,
     /// Shell commands that run before a server is started.
@@ -110,7 +113,8 @@ impl Cluster {
         let addresses = free_addresses(count);
         let mut cluster = Cluster {
             directory: tempfile::tempdir().expect("a directory"),
-            peers: addresses.clone(),
+            founders: if count > 1 { addresses.clone() } else { Vec::new() },
+            uses_peers: false,
             addresses,
             standalone: free_addresses(if options.contains(&STANDALONE) { count + 2 } else { 0 }),
             options: options.iter().filter(|word| **word != STANDALONE).map(|&word| word.to_owned()).collect(),
@@ -120,6 +124,8 @@ impl Cluster {
             processes: (0..count).map(|_| None).collect(),
         };
         (0..count).for_each(|position| cluster.restart(position));
+        let is_founder = |position| cluster.log(position).contains("] listening on ");
+        wait_until("all have founded the cluster", || (0..cluster.founders.len()).all(is_founder).then_some(()));
         cluster
     }
 
@@ -134,7 +140,7 @@ impl Cluster {
         self.addresses.len() - 1
     }
 
-    /// Moves a stopped server to a free address, and returns that address. The `--peers` option is not updated.
+    /// Moves a stopped server to a free address, and returns that address. The list of founders is not updated.
     pub(crate) fn relocate(&mut self, position: usize) -> SocketAddr {
         self.addresses[position] = free_addresses(1)[0];
         self.addresses[position]
@@ -142,7 +148,22 @@ impl Cluster {
 
     /// Sets `--peers` for all later starts. Without addresses, `--peers` and `--id` are left out.
     pub(crate) fn set_peers(&mut self, peers: &[SocketAddr]) {
-        self.peers = peers.to_vec();
+        (self.founders, self.uses_peers) = (peers.to_vec(), true);
+    }
+
+    /// Sets `--members` for all later starts.
+    pub(crate) fn set_members(&mut self, members: &[SocketAddr]) {
+        (self.founders, self.uses_peers) = (members.to_vec(), false);
+    }
+
+    /// Replaces `--members` with `--id` and `--peers` at later starts.
+    pub(crate) fn with_peers(mut self) -> Cluster {
+        self.uses_peers = true;
+        self
+    }
+
+    pub(crate) fn process_ids(&self) -> Vec<u32> {
+        self.processes.iter().flatten().map(Child::id).collect()
     }
 
     /// The indexes of the servers that were started and not stopped.
@@ -202,8 +223,6 @@ impl Cluster {
     }
 
     fn command(&self, position: usize) -> Command {
-        let peers = self.peers.iter().zip(1..);
-        let peers: Vec<String> = peers.map(|(address, id)| format!("{id}={address}")).collect();
         let mut command = child::command("sh");
         command
             .args(["-c", &format!("{}exec \"$@\"", self.shell_prelude), "sh"])
@@ -216,8 +235,13 @@ impl Cluster {
         if let Some(address) = self.standalone.get(position) {
             command.args([STANDALONE, &address.to_string()]);
         }
-        if position < peers.len() {
+        if position < self.founders.len() && self.uses_peers {
+            let peers: Vec<String> =
+                self.founders.iter().zip(1..).map(|(address, id)| format!("{id}={address}")).collect();
             command.args(["--id", &format!("{}", position + 1), "--peers", &peers.join(",")]);
+        } else if position < self.founders.len() {
+            let members: Vec<String> = self.founders.iter().map(SocketAddr::to_string).collect();
+            command.args(["--members", &members.join(",")]);
         }
         command
     }

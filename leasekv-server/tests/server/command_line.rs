@@ -6,7 +6,6 @@ use std::fs;
 use std::net::TcpListener;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
-use std::process::Command;
 
 use leasekv_server::launcher::plan::Plan;
 use leasekv_server::server::config::options::{self, GivenOptions, SERVER_OPTIONS, SKIP_ENTRY};
@@ -150,6 +149,7 @@ const CASES: &[(&str, i32, &str)] = &[
 ];
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn odd_command_lines_keep_their_meaning() {
     let (running, mut stopped) = (Cluster::with_data(1, &[]), Cluster::with_data(1, &[]));
     stopped.terminate(0);

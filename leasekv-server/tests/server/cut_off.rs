@@ -18,6 +18,7 @@ fn signal_others(cluster: &Cluster, own: usize, signal: Signal) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_leader_that_is_cut_off_closes_its_clients_and_stops_claiming_to_lead() {
     let cluster = Cluster::with_data(3, &[]);
     let leader = cluster.leader();

@@ -19,7 +19,7 @@ struct ProbedCluster {
 impl ProbedCluster {
     /// Starts a cluster, sets a key, and waits until all members have it.
     fn start() -> ProbedCluster {
-        let three = ProbedCluster { cluster: Cluster::start(3, &[]), http: free_addresses(3) };
+        let three = ProbedCluster { cluster: Cluster::start(3, &[]).with_peers(), http: free_addresses(3) };
         assert_eq!(three.cluster.submit_with_retries(&["SET", "a", "1"]), Value::ok());
         for position in 0..3 {
             three.await_key(position, "a");
@@ -87,6 +87,7 @@ fn copy(from: &Path, to: &Path) {
 /// Two of three members restart with empty directories, as in a rolling update without persistent volumes. They must
 /// not bootstrap a new cluster, because the third member still has data.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn two_emptied_members_found_no_cluster_beside_one_with_data() {
     for _ in 0..3 {
         let mut three = ProbedCluster::start();
@@ -146,6 +147,7 @@ fn a_member_ends_when_its_directory_is_emptied_while_it_runs() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn an_older_copy_of_a_directory_is_refused_and_the_latest_one_welcome() {
     for is_running in [false, true, false, true] {
         let mut three = ProbedCluster::start();
@@ -184,7 +186,7 @@ fn an_older_copy_of_a_directory_is_refused_and_the_latest_one_welcome() {
 
 #[test]
 fn two_new_members_found_a_cluster_and_the_third_joins_later() {
-    let mut three = ProbedCluster { cluster: Cluster::start(3, &[]), http: free_addresses(3) };
+    let mut three = ProbedCluster { cluster: Cluster::start(3, &[]).with_peers(), http: free_addresses(3) };
     for position in 0..3 {
         three.cluster.kill(position);
         three.wipe(position);

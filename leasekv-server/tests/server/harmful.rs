@@ -58,6 +58,7 @@ fn await_everywhere(cluster: &Cluster, words: &[&str], expected: &Value) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn requests_that_need_too_much_memory_change_nothing_and_end_no_member() {
     let mut cluster = small_cluster(&[]);
     let mut client = cluster.leader_client();
@@ -100,6 +101,7 @@ fn requests_that_take_too_long_change_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn an_outcome_of_many_entries_reaches_all_members_and_survives_restarts() {
     const MOVE_DUE_JOBS: &str = "local due = redis.call('zrangebyscore', 'delayed', '-inf', '+inf') \
         redis.call('zremrangebyrank', 'delayed', 0, #due - 1) \
@@ -118,6 +120,7 @@ fn an_outcome_of_many_entries_reaches_all_members_and_survives_restarts() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn replies_that_are_far_longer_than_expected_end_only_their_connection() {
     let cluster = small_cluster(&["--max-buffers", "4mb"]);
     let grow = request(&["EVAL", "redis.call('SETRANGE', KEYS[1] .. '!', 4000000, 'x')", "1", "k"]);
@@ -134,6 +137,7 @@ fn replies_that_are_far_longer_than_expected_end_only_their_connection() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn many_clients_that_read_a_large_value_take_turns() {
     let cluster = small_cluster(&[]);
     let length = cluster.submit_with_retries(&["SETRANGE", "k", "15999999", "x"]);
@@ -181,6 +185,7 @@ fn a_transaction_that_reaches_a_limit_selects_no_database() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn many_short_elements_reach_the_limit_before_the_process_does() {
     let cluster = small_cluster(&[]);
     let mut client = cluster.leader_client();
@@ -192,6 +197,7 @@ fn many_short_elements_reach_the_limit_before_the_process_does() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn large_outcomes_in_a_pipeline_do_not_add_up() {
     let cluster = small_cluster(&[]);
     let script = "local s = string.rep('x', 1000000) for i = 1, 140 do redis.call('SET', 'k', s) end return 1";

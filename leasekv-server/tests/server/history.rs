@@ -111,6 +111,7 @@ fn members_that_have_all_lost_files_refuse_writes_and_give_their_keys() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_member_that_has_lost_files_completes_no_majority_and_gives_its_keys_without_a_leader() {
     let mut cluster = Cluster::with_data(3, &["--keep-history", "0"]);
     let leader = cluster.leader();

@@ -21,6 +21,7 @@ fn await_readiness(http: SocketAddr, expected: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_machine_of_the_former_cluster_is_refused_and_stops_nobody() {
     for options in [&[][..], &["--hold-version"]] {
         let mut cluster = Cluster::with_data(3, options);
@@ -76,8 +77,14 @@ fn an_old_copy_that_runs_beside_the_member_leaves_it_in() {
 
 #[test]
 fn a_member_that_is_restarted_without_its_peers_does_not_lead_alone() {
-    let mut cluster = Cluster::with_data(3, &["--cluster", "abc", "--hold-version"]);
-    let peers = [0, 1, 2].map(|position| cluster.address(position));
+    let (mut cluster, peers) = (Cluster::launch(0, &["--cluster", "abc", "--hold-version"], None), free_addresses(3));
+    cluster.set_peers(&peers);
+    for address in &peers {
+        let position = cluster.add(*address);
+        cluster.restart(position);
+    }
+    cluster.submit_with_retries(&["SET", "first", "kept"]);
+    (0..3).for_each(|position| cluster.await_value(position, "first", "kept"));
     cluster.terminate(1);
     for wrong in [&[][..], &peers[..2]] {
         cluster.set_peers(wrong);

@@ -56,7 +56,7 @@ fn a_member_with_a_wrong_password_or_of_another_cluster_is_refused() {
         std::fs::write(&path, name).expect("a file");
         path.to_str().expect("a plain name").to_owned()
     };
-    let mut cluster = Cluster::start(3, &["--password-file", &file("right")]);
+    let mut cluster = Cluster::start(3, &["--password-file", &file("right")]).with_peers();
     cluster.terminate(2);
     cluster.set_options(&[]);
     cluster.restart_with(2, &["--password-file", &file("wrong")]);

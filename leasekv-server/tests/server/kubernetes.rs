@@ -12,7 +12,10 @@ use crate::cluster::{wait_until, with_and_without_tls};
 use crate::operator::run_with_status;
 use crate::pods::Pods;
 
-with_and_without_tls!(three_pods_found_a_cluster_and_replace_lost_directories);
+with_and_without_tls!(
+    #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+    three_pods_found_a_cluster_and_replace_lost_directories
+);
 
 fn three_pods_found_a_cluster_and_replace_lost_directories(transport: Transport) {
     let mut pods = Pods::new(transport);
@@ -172,6 +175,7 @@ fn three_pods_grow_to_five_of_which_two_may_be_lost_at_once() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_pod_that_is_killed_after_any_step_goes_on_with_or_without_its_directory() {
     for keeps_directory in [true, false] {
         let mut pods = Pods::new(Plain);

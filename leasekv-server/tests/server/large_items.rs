@@ -85,6 +85,7 @@ fn keys_of_any_size_survive_snapshots_transfers_and_restarts(transport: Transpor
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn plain() {
     keys_of_any_size_survive_snapshots_transfers_and_restarts(Transport::Plain);
 }

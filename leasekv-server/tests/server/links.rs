@@ -53,6 +53,7 @@ fn stalled_links_are_opened_again_also_between_idle_followers() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_silent_cut_closes_both_ends_of_all_links_and_heals() {
     let (cluster, proxies) = behind_proxies();
     proxies.iter().for_each(|it| it.stall(true));
@@ -78,6 +79,7 @@ fn resets_cause_no_election() {
 
 /// The long value alone takes more time than the timeouts for elections and for links.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_slow_link_carries_each_byte_once_and_stays_open() {
     let (cluster, proxies) = behind_proxies();
     let follower = &proxies[(cluster.leader() + 1) % 3];

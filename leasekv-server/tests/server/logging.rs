@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::places::metric;
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_server_whose_log_is_not_read_goes_on_and_counts_the_dropped_lines() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("log");

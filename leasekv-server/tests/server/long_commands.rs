@@ -9,6 +9,7 @@ use rustix::process::Signal;
 use crate::certificates::Authority;
 use crate::client::{Client, Value, request};
 use crate::cluster::{Cluster, wait_until};
+use crate::pauses::without_pauses;
 
 /// The number of elements in the sorted set `z`.
 const ELEMENTS: usize = 2_000;
@@ -67,10 +68,9 @@ fn disturbances(cluster: &Cluster) -> usize {
     logs.flat_map(|log| signs.map(|sign| log.matches(sign).count())).sum()
 }
 
-fn clients_wait_for_long_commands(count: usize, is_encrypted: bool) {
-    let cluster = start(count, is_encrypted);
+fn clients_wait_for_long_commands(cluster: &mut Cluster) {
     let (mut client, mut other) = (cluster.leader_client(), cluster.leader_client());
-    let before = disturbances(&cluster);
+    let before = disturbances(cluster);
     let mut writes = 0;
     let mut write = || {
         writes += 1;
@@ -79,22 +79,28 @@ fn clients_wait_for_long_commands(count: usize, is_encrypted: bool) {
     run_for(PAST_ELECTION, &mut client, &["ZINTERCARD"], &mut write);
     run_for(PAST_ELECTION, &mut client, &["ZUNIONSTORE", "d"], &mut write);
     write();
-    assert_eq!(disturbances(&cluster), before);
+    assert_eq!(disturbances(cluster), before);
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn long_reads_and_writes_cause_no_election() {
-    clients_wait_for_long_commands(3, false);
+    without_pauses(|| start(3, false), clients_wait_for_long_commands);
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn long_reads_and_writes_cause_no_election_among_five_members_with_tls() {
-    clients_wait_for_long_commands(5, true);
+    without_pauses(|| start(5, true), clients_wait_for_long_commands);
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_leader_and_readers_wait_for_a_busy_follower() {
-    let mut cluster = start(3, true);
+    without_pauses(|| start(3, true), wait_for_a_busy_follower);
+}
+
+fn wait_for_a_busy_follower(cluster: &mut Cluster) {
     let leader = cluster.leader();
     let (busy, absent) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(absent);
@@ -124,6 +130,7 @@ fn a_leader_and_readers_wait_for_a_busy_follower() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_leader_that_freezes_in_a_long_command_is_replaced() {
     let cluster = start(3, false);
     let leader = cluster.leader();

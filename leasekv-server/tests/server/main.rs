@@ -8,6 +8,7 @@ mod child;
 mod client;
 mod cluster;
 mod operator;
+mod pauses;
 mod pods;
 mod proxy;
 mod stalls;

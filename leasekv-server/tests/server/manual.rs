@@ -107,6 +107,7 @@ fn assert_keeps_backups_without_a_cluster(job: &mut Command, directory: &Path) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_nightly_backup_for_systemd_works_while_its_own_member_is_stopped() {
     let (mut cluster, directory) = (Cluster::with_data(3, &[]), tempfile::tempdir().expect("a directory"));
     cluster.terminate(0);
@@ -130,6 +131,7 @@ fn the_nightly_backup_for_systemd_works_while_its_own_member_is_stopped() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_commands_for_backups_work_with_the_manifest() {
     let (mut pods, directory) = (Pods::with_data(Transport::Plain, 3), tempfile::tempdir().expect("a directory"));
     let (config, own) = (nested(MANIFEST, "server.conf: |"), pods.pods[0].address.to_string());

@@ -102,6 +102,7 @@ fn a_replacement_goes_on_after_the_command_and_the_leader_were_killed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn another_leader_finishes_a_replacement_that_is_half_done() {
     for half in ["add 4", "remove 2"] {
         let mut cluster = Cluster::with_data(3, &[]);
@@ -117,6 +118,7 @@ fn another_leader_finishes_a_replacement_that_is_half_done() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_single_server_grows_and_shrinks_with_all_its_databases() {
     let mut cluster = Cluster::with_data(1, &[]);
     let in_database = |cluster: &Cluster, request: &[&str]| {

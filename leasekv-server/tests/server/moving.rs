@@ -10,6 +10,7 @@ fn restart_all(cluster: &mut Cluster) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_stored_members_count_if_peers_is_stale_or_missing() {
     let mut cluster = Cluster::with_data(3, &[]);
     cluster.join();
@@ -22,7 +23,7 @@ fn the_stored_members_count_if_peers_is_stale_or_missing() {
 
 #[test]
 fn a_directory_of_the_old_format_needs_peers_only_until_it_is_migrated() {
-    let mut cluster = Cluster::with_data(3, &["--hold-version"]);
+    let mut cluster = Cluster::with_data(3, &["--hold-version"]).with_peers();
     cluster.set_options(&[]);
     restart_all(&mut cluster);
     for position in 0..3 {

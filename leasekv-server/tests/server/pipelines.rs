@@ -134,10 +134,13 @@ fn without_a_leader_a_long_pipeline_is_refused(transport: Transport) {
 with_and_without_tls!(
     a_pipeline_is_answered_though_nothing_is_read_before_its_end,
     each_request_of_a_pipeline_that_fills_both_directions_runs_once,
+    #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
     a_million_pings_behind_a_write_are_answered,
     requests_whose_replies_find_no_room_are_refused,
+    #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
     long_values_that_are_read_behind_a_write_are_not_all_fetched_at_once,
     short_writes_with_long_replies_are_not_all_run_at_once,
     a_pipeline_to_a_follower_is_sent_to_the_leader,
+    #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
     without_a_leader_a_long_pipeline_is_refused,
 );

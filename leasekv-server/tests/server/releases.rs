@@ -38,17 +38,17 @@ impl Cluster {
         cluster
     }
 
-    /// Starts the single server that e7062f87 has left, and holds it in that release's format. Servers that join it are
+    /// Starts the single server that 0.1.0-late has left, and holds it in that release's format. Servers that join it are
     /// held, too.
     pub(crate) fn held_at_version_4() -> Cluster {
-        let cluster = Cluster::from_archive("e7062f87/directories.tar.xz", &["9"], &["--hold-version"]);
+        let cluster = Cluster::from_archive("0.1.0-late/directories.tar.xz", &["9"], &["--hold-version"]);
         cluster.submit_with_retries(&["SET", "first", "kept"]);
         cluster
     }
 
-    /// The same for 3568a1e6. The server and one more have a standalone port.
+    /// The same for 0.2.0. The server and one more have a standalone port.
     pub(crate) fn held_at_version_5() -> Cluster {
-        let cluster = Cluster::from_archive("3568a1e6/directories.tar.xz", &["9"], &["--hold-version", STANDALONE]);
+        let cluster = Cluster::from_archive("0.2.0/directories.tar.xz", &["9"], &["--hold-version", STANDALONE]);
         cluster.submit_with_retries(&["SET", "first", "kept"]);
         cluster
     }
@@ -157,9 +157,9 @@ fn unpack(file: &str) -> Vec<u8> {
     output.stdout
 }
 
-fn assert_keys_of_e7062f87(cluster: &Cluster, name: &str, databases: &[&str]) {
+fn assert_keys_of_0_1_0_late(cluster: &Cluster, name: &str, databases: &[&str]) {
     assert_remembers_token(cluster);
-    assert_keys(cluster, "e7062f87", name, databases);
+    assert_keys(cluster, "0.1.0-late", name, databases);
 }
 
 fn assert_remembers_token(cluster: &Cluster) {
@@ -189,8 +189,8 @@ fn assert_keys(cluster: &Cluster, release: &str, name: &str, databases: &[&str])
 }
 
 /// Checks the keys, the loaded script and the setting for notifications.
-fn assert_contents_of_3568a1e6(cluster: &Cluster, name: &str) {
-    assert_keys(cluster, "3568a1e6", name, &["0", "3"]);
+fn assert_contents_of_0_2_0(cluster: &Cluster, name: &str) {
+    assert_keys(cluster, "0.2.0", name, &["0", "3"]);
     // The SHA-1 of `return 6 * 7`.
     let script = "e2aca4cb538e825ddd7f3ac0e9fc4807500e570f";
     assert_eq!(cluster.submit_with_retries(&["EVALSHA", script, "0"]), Value::Integer(42));
@@ -204,42 +204,42 @@ fn restored(backup: &[u8]) -> Cluster {
 }
 
 #[test]
-fn a_cluster_of_3568a1e6_keeps_its_contents() {
-    let cluster = Cluster::from_archive("3568a1e6/directories.tar.xz", &["1", "2", "", "4"], &[]);
+fn a_cluster_of_0_2_0_keeps_its_contents() {
+    let cluster = Cluster::from_archive("0.2.0/directories.tar.xz", &["1", "2", "", "4"], &[]);
     assert_remembers_token(&cluster);
-    assert_contents_of_3568a1e6(&cluster, "cluster");
+    assert_contents_of_0_2_0(&cluster, "cluster");
 }
 
 #[test]
-fn a_single_server_of_3568a1e6_keeps_its_contents_also_through_a_backup() {
-    let cluster = Cluster::from_archive("3568a1e6/directories.tar.xz", &["9"], &[]);
+fn a_single_server_of_0_2_0_keeps_its_contents_also_through_a_backup() {
+    let cluster = Cluster::from_archive("0.2.0/directories.tar.xz", &["9"], &[]);
     assert_remembers_token(&cluster);
-    assert_contents_of_3568a1e6(&cluster, "single");
-    assert_contents_of_3568a1e6(&restored(&cluster.dump(0)), "single");
+    assert_contents_of_0_2_0(&cluster, "single");
+    assert_contents_of_0_2_0(&restored(&cluster.dump(0)), "single");
 }
 
 #[test]
-fn a_backup_of_3568a1e6_is_whole_and_is_restored() {
-    let backup = unpack("3568a1e6/backup.resp.xz");
+fn a_backup_of_0_2_0_is_whole_and_is_restored() {
+    let backup = unpack("0.2.0/backup.resp.xz");
     let said = run_with_input(PROGRAM, "--check-backup -", &backup, 0);
     assert_eq!(said, "the standard input: the backup is whole, with 64 keys\n");
-    assert_keys(&restored(&backup), "3568a1e6", "single", &["0", "3"]);
+    assert_keys(&restored(&backup), "0.2.0", "single", &["0", "3"]);
 }
 
 #[test]
-fn a_cluster_of_e7062f87_keeps_its_keys() {
-    let cluster = Cluster::from_archive("e7062f87/directories.tar.xz", &["1", "2", "", "4"], &[]);
-    assert_keys_of_e7062f87(&cluster, "cluster", &["0"]);
+fn a_cluster_of_0_1_0_late_keeps_its_keys() {
+    let cluster = Cluster::from_archive("0.1.0-late/directories.tar.xz", &["1", "2", "", "4"], &[]);
+    assert_keys_of_0_1_0_late(&cluster, "cluster", &["0"]);
 }
 
 #[test]
-fn a_single_server_of_e7062f87_keeps_its_keys() {
-    let mut cluster = Cluster::from_archive("e7062f87/directories.tar.xz", &["9"], &[]);
-    assert_keys_of_e7062f87(&cluster, "single", &["0", "3"]);
+fn a_single_server_of_0_1_0_late_keeps_its_keys() {
+    let mut cluster = Cluster::from_archive("0.1.0-late/directories.tar.xz", &["9"], &[]);
+    assert_keys_of_0_1_0_late(&cluster, "single", &["0", "3"]);
     // This time the log has entries of both versions.
     cluster.kill(0);
     cluster.restart(0);
-    assert_keys_of_e7062f87(&cluster, "single", &["0", "3"]);
+    assert_keys_of_0_1_0_late(&cluster, "single", &["0", "3"]);
 }
 
 #[test]
@@ -254,14 +254,14 @@ fn a_held_cluster_keeps_its_format_while_members_change() {
     let script = "return redis.call('HSET', 'first', 'a', 1)";
     cluster.submit_with_retries(&["DEL", "first"]);
     assert_eq!(cluster.submit_with_retries(&["EVAL", script, "0"]), Value::Integer(1));
-    assert_keys_of_e7062f87(&cluster, "single", &["0", "3"]);
+    assert_keys_of_0_1_0_late(&cluster, "single", &["0", "3"]);
     (0..3).for_each(|position| cluster.kill(position));
     run_with_status(member_command("recover").arg("--data").arg(cluster.data_dir(2)), 0);
     assert_eq!([0, 1, 2].map(|position| cluster.disk_format(position)), [5; 3]);
 }
 
-/// The keys that 3f83848 has stored for a tag, with their values and the Unix times in milliseconds at which they end.
-fn keys_of_3f83848(tag: &str) -> Vec<(String, Json, Option<i64>)> {
+/// The keys that 0.1.0-early has stored for a tag, with their values and the Unix times in milliseconds at which they end.
+fn keys_of_0_1_0_early(tag: &str) -> Vec<(String, Json, Option<i64>)> {
     let utf8 = |text: &str| latin1(text.as_bytes());
     let every = latin1(&Vec::from_iter(0..=u8::MAX));
     let elements = ["a", "\0\r\n$3", "", "ü"].map(utf8).into_iter();
@@ -284,7 +284,7 @@ fn keys_of_3f83848(tag: &str) -> Vec<(String, Json, Option<i64>)> {
     keys.map(|(key, value, end)| (format!("{key}:{tag}"), value, end)).into()
 }
 
-fn assert_keys_of_3f83848(cluster: &Cluster, tags: &[&str], more: Option<(&str, &str)>) {
+fn assert_keys_of_0_1_0_early(cluster: &Cluster, tags: &[&str], more: Option<(&str, &str)>) {
     for tag in tags {
         let [token, push_token, number, list] =
             ["token-", "token-push-", "once:", "oncelist:"].map(|it| format!("{it}{tag}"));
@@ -292,7 +292,7 @@ fn assert_keys_of_3f83848(cluster: &Cluster, tags: &[&str], more: Option<(&str, 
             assert_eq!(cluster.submit_with_retries(request), Value::Integer(1));
         }
     }
-    let mut expected: Vec<_> = tags.iter().flat_map(|tag| keys_of_3f83848(tag)).collect();
+    let mut expected: Vec<_> = tags.iter().flat_map(|tag| keys_of_0_1_0_early(tag)).collect();
     let others = more.into_iter().chain([("new", "1")]);
     expected.extend(others.map(|(key, value)| (key.to_owned(), json!(value), None)));
     for mut client in cluster.readers() {
@@ -310,20 +310,20 @@ fn assert_keys_of_3f83848(cluster: &Cluster, tags: &[&str], more: Option<(&str, 
 }
 
 #[test]
-fn a_cluster_of_3f83848_keeps_its_keys() {
-    let cluster = Cluster::from_archive("3f83848/directories.tar.xz", &["1", "2", "3"], &[]);
-    assert_keys_of_3f83848(&cluster, &["before", "after", "last"], Some(("filler", "gone")));
+fn a_cluster_of_0_1_0_early_keeps_its_keys() {
+    let cluster = Cluster::from_archive("0.1.0-early/directories.tar.xz", &["1", "2", "3"], &[]);
+    assert_keys_of_0_1_0_early(&cluster, &["before", "after", "last"], Some(("filler", "gone")));
 }
 
 #[test]
-fn a_single_server_of_3f83848_keeps_its_keys() {
-    let cluster = Cluster::from_archive("3f83848/directories.tar.xz", &["single"], &[]);
-    assert_keys_of_3f83848(&cluster, &["alone", "again"], None);
+fn a_single_server_of_0_1_0_early_keeps_its_keys() {
+    let cluster = Cluster::from_archive("0.1.0-early/directories.tar.xz", &["single"], &[]);
+    assert_keys_of_0_1_0_early(&cluster, &["alone", "again"], None);
 }
 
 #[test]
-fn a_snapshot_of_3f83848_with_large_values_is_read() {
-    let cluster = Cluster::from_archive("3f83848/large-item.tar.xz", &["d"], &[]);
+fn a_snapshot_of_0_1_0_early_with_large_values_is_read() {
+    let cluster = Cluster::from_archive("0.1.0-early/large-item.tar.xz", &["d"], &[]);
     for (request, expected) in [
         (&["STRLEN", "page"][..], 1_100_000),
         (&["LLEN", "jobs"], 100_000),

@@ -194,6 +194,7 @@ fn a_pipe_in_the_place_of_any_file_fails_the_reload_and_stops_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_file_that_hangs_delays_neither_clients_nor_other_files_nor_the_end() {
     let mut server = Reloading::start();
     let hang = |name| Stalls::hang_file(&server.path(name));

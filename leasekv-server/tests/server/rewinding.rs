@@ -65,6 +65,7 @@ fn outgrow_segment(cluster: &Cluster, number: u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_listing_names_each_write_and_no_value() {
     let cluster = Cluster::with_data(3, &[STANDALONE]);
     let leader = cluster.leader();
@@ -160,6 +161,7 @@ fn a_flush_is_undone_by_index_by_time_or_by_skipping_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_moment_that_is_not_covered_is_refused_with_those_that_are() {
     let mut cluster = Cluster::with_data(1, &[]);
     let (data, history) = (cluster.data_dir(0), cluster.data_dir(0).join("history"));
@@ -200,6 +202,7 @@ fn a_moment_that_is_not_covered_is_refused_with_those_that_are() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_quiet_cluster_gives_its_last_acknowledged_write_but_no_write_that_lacks_a_majority() {
     let mut cluster = Cluster::with_data(3, &[]);
     cluster.submit_with_retries(&["SET", "acknowledged", "1"]);
@@ -225,6 +228,7 @@ fn a_quiet_cluster_gives_its_last_acknowledged_write_but_no_write_that_lacks_a_m
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn dumps_are_consistent_while_files_are_added_and_removed() {
     let cluster = Cluster::with_data(1, &["--max-history", "1mb", "--disk-reserve", "8mb"]);
     let (data, addresses, is_done) = (cluster.data_dir(0), cluster.addresses(), AtomicBool::new(false));

@@ -23,9 +23,8 @@ impl Cluster {
 
     /// Replaces `--id` and `--peers` with `--members` at later starts.
     fn use_members(&mut self, options: &[&str]) {
-        let list = [0, 1, 2].map(|position| self.address(position).to_string()).join(",");
-        self.set_peers(&[]);
-        self.set_options(&[&["--members", &list], options].concat());
+        self.set_members(&[0, 1, 2].map(|position| self.address(position)));
+        self.set_options(options);
     }
 
     /// Starts three servers, and gives them the key `first`.
@@ -109,6 +108,7 @@ fn unsorted_peers(options: &[&str]) -> Cluster {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_cluster_changes_from_peers_to_members_one_at_a_time() {
     let mut cluster = unsorted_peers(&[]);
     cluster.found();
@@ -138,7 +138,7 @@ fn the_change_to_members_is_refused_while_the_log_lacks_the_addresses() {
 
 /// Lets two members with `--peers` found a second cluster, and then starts the survivor of the first.
 fn second_cluster_with_a_survivor(options: &[&str]) -> (Cluster, Vec<SocketAddr>) {
-    let mut cluster = Cluster::with_data(3, options);
+    let mut cluster = Cluster::with_data(3, options).with_peers();
     cluster.lose_the_majority();
     let probes = cluster.restart_two_with_probes();
     await_readiness(&probes, 200, "");
@@ -152,6 +152,7 @@ fn second_cluster_with_a_survivor(options: &[&str]) -> (Cluster, Vec<SocketAddr>
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_second_cluster_is_not_ready_and_the_survivors_data_can_be_kept() {
     for options in [&[][..], &["--hold-version"]] {
         let (mut cluster, _) = second_cluster_with_a_survivor(options);
@@ -166,6 +167,7 @@ fn a_second_cluster_is_not_ready_and_the_survivors_data_can_be_kept() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_second_cluster_is_ready_once_the_survivor_has_stopped_and_takes_it_in_empty() {
     let (mut cluster, probes) = second_cluster_with_a_survivor(&[]);
     cluster.terminate(2);
@@ -194,9 +196,10 @@ fn assert_former_members_end(cluster: &mut Cluster) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn former_members_end_and_start_again_after_a_mistaken_recovery() {
     for options in [&[][..], &["--cluster", "abc"], &["--hold-version"]] {
-        let mut cluster = Cluster::with_data(3, options);
+        let mut cluster = Cluster::with_data(3, options).with_peers();
         assert_former_members_end(&mut cluster);
         cluster.terminate(2);
         cluster.set_options(options);
@@ -239,7 +242,7 @@ fn a_forced_recovery_ends_nobody_even_after_an_ordinary_one() {
 #[test]
 fn a_recovered_member_does_not_end_another_cluster_with_the_same_ids() {
     for options in [&[][..], &["--hold-version"]] {
-        let mut cluster = Cluster::with_data(3, options);
+        let mut cluster = Cluster::with_data(3, options).with_peers();
         cluster.lose_the_majority();
         cluster.recover(2, "recover");
         (0..2).for_each(|position| cluster.restart(position));

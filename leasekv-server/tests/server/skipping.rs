@@ -54,6 +54,7 @@ fn log_files(directory: &Path) -> Vec<Vec<u8>> {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_start_after_a_failed_replay_names_commands_that_get_past_the_entry() {
     let mut cluster = harmed();
     for _ in 0..2 {

@@ -62,6 +62,7 @@ fn a_cluster_survives_its_leader_with_syncs_of_100_ms() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_cluster_survives_its_leader_with_syncs_of_a_second() {
     survives_its_leader(1_000);
 }
@@ -105,6 +106,7 @@ impl Hanging {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
     let it = Hanging::start(3);
     let old = it.cluster.leader();
@@ -124,6 +126,7 @@ fn a_leader_whose_disk_hangs_says_so_and_hands_over() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn members_whose_disks_all_hang_are_not_ready_and_go_on_afterwards() {
     for count in [1, 3] {
         let it = Hanging::start(count);
@@ -138,6 +141,7 @@ fn members_whose_disks_all_hang_are_not_ready_and_go_on_afterwards() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_follower_that_its_hung_disk_leaves_behind_closes_its_standalone_port_and_can_be_stopped() {
     let mut it = Hanging::start(3);
     let follower = (it.cluster.leader() + 1) % 3;

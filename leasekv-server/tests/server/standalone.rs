@@ -296,6 +296,7 @@ fn a_follower_that_is_stopped_answers_every_write_that_takes_effect() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_member_without_a_leader_closes_its_port_until_it_has_one() {
     let mut cluster = start();
     let [mut idle, mut writer] = [(); 2].map(|()| cluster.standalone_client(0));

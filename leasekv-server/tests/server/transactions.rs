@@ -123,6 +123,7 @@ fn nobody_sees_half_a_transaction_even_if_leaders_are_killed() {
 
 /// Each client reads a counter and writes the next number. Without `WATCH`, they would overwrite each other's numbers.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn clients_that_watch_a_counter_lose_no_count_even_if_leaders_are_killed() {
     let mut cluster = Cluster::start(3, &[]);
     let (done, unknown) = (AtomicUsize::new(0), AtomicUsize::new(0));

@@ -36,6 +36,7 @@ fn every_member_takes_a_failover() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn only_a_voter_that_responds_can_take_over() {
     let mut cluster = Cluster::with_data(1, &[]);
     cluster.assert_member_fails("transfer", 1, "the only one with a vote");

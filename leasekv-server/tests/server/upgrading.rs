@@ -13,11 +13,12 @@ use crate::cluster::{Addresses, Cluster, STANDALONE, wait_until};
 use crate::dumping::{PROGRAM, command, dump, run_with_input};
 use crate::operator::run_with_status;
 
-/// The Git commits of the releases.
-const FIRST_RELEASE: &str = "3f83848";
-const SECOND_RELEASE: &str = "e7062f87";
-const THIRD_RELEASE: &str = "3568a1e6";
-const FOURTH_RELEASE: &str = "f858be60";
+const COMMITS: &str = include_str!("releases/commits.txt");
+const FIRST_RELEASE: &str = "0.1.0-early";
+const SECOND_RELEASE: &str = "0.1.0-late";
+const THIRD_RELEASE: &str = "0.2.0";
+const FOURTH_RELEASE: &str = "0.3.0";
+const FIFTH_RELEASE: &str = "0.4.0";
 /// The message that a server prints when it upgrades the log format. From then on, earlier releases cannot read the
 /// data.
 const FORMAT_UPGRADED: &str = "the log's contents have version 6";
@@ -28,19 +29,20 @@ const HAS_VERSION_5: &str = "the log's contents have version 5";
 /// that is built from the Git history.
 fn program_of(release: &str) -> PathBuf {
     static BUILDING: Mutex<()> = Mutex::new(());
-    if let Some(program) = std::env::var_os(format!("LEASEKV_RELEASE_{release}")) {
+    let commit = COMMITS.lines().find_map(|line| line.strip_prefix(release)?.strip_prefix(' ')).expect("a release");
+    if let Some(program) = std::env::var_os(format!("LEASEKV_RELEASE_{commit}")) {
         return program.into();
     }
     let _alone = BUILDING.lock();
     let repository = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    let directory = repository.join("target").join(format!("release-{release}"));
+    let directory = repository.join("target").join(format!("release-{commit}"));
     let program = directory.join("target/debug/leasekv-server");
     if program.exists() {
         return program;
     }
     fs::create_dir_all(&directory).expect("a directory");
     let mut archive = child::command("git")
-        .args(["archive", release])
+        .args(["archive", commit])
         .current_dir(repository)
         .stdout(Stdio::piped())
         .spawn()
@@ -55,6 +57,7 @@ fn program_of(release: &str) -> PathBuf {
     };
     // Use rustup's wrapper, if there is one. Without it, a dependency's `rust-toolchain.toml` would choose its compiler.
     let built = child::command("cargo")
+        .envs(std::env::vars_os())
         .arg("build")
         .args(selection)
         .args(["--bin", "leasekv-server"])
@@ -73,8 +76,11 @@ fn select_binary(cluster: &mut Cluster, release: Option<&str>) {
 
 /// Creates a cluster of three members that run an earlier release, starting from empty directories.
 fn old_cluster(release: &str) -> Cluster {
-    let has_standalone_port = [THIRD_RELEASE, FOURTH_RELEASE].contains(&release);
+    let has_standalone_port = ![FIRST_RELEASE, SECOND_RELEASE].contains(&release);
     let mut cluster = Cluster::launch(3, if has_standalone_port { &[STANDALONE] } else { &[] }, None);
+    if release != FIFTH_RELEASE {
+        cluster = cluster.with_peers();
+    }
     for position in 0..3 {
         cluster.kill(position);
         fs::remove_dir_all(cluster.data_dir(position)).expect("a directory");
@@ -270,6 +276,23 @@ fn an_update_from_the_fourth_release_loses_nothing() {
     let cluster = old_cluster(FOURTH_RELEASE);
     (0..3).for_each(|position| cluster.await_log(position, HAS_VERSION_5));
     update_under_scripts_and_transactions(cluster, |it| update_from_version_5(it, FOURTH_RELEASE));
+}
+
+/// Both releases have the same formats, so members can go back at any time.
+#[test]
+#[ignore = "builds the fifth release, which takes minutes: cargo test --test server upgrading -- --ignored"]
+fn an_update_from_the_fifth_release_loses_nothing() {
+    let cluster = old_cluster(FIFTH_RELEASE);
+    (0..3).for_each(|position| cluster.await_log(position, FORMAT_UPGRADED));
+    update_under_scripts_and_transactions(cluster, |cluster| {
+        for release in [None, Some(FIFTH_RELEASE), None] {
+            for position in 0..3 {
+                restart_on_binary(cluster, position, release);
+                (1..=3).for_each(|id| _ = cluster.run_member(&format!("transfer {id}")));
+                cluster.run_member("verify");
+            }
+        }
+    });
 }
 
 #[test]

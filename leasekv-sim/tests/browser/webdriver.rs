@@ -26,12 +26,6 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Whether a browser and its driver are installed on this machine.
-    #[allow(dead_code)] // Not every test program uses this function.
-    pub(crate) fn is_installed() -> bool {
-        [BROWSER, DRIVER].iter().all(|it| Path::new(it).exists())
-    }
-
     /// Starts a browser.
     ///
     /// # Panics

@@ -6,7 +6,6 @@
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 
 use leasekv_sim::config::Config;
@@ -43,6 +42,7 @@ fn trace_md5(name: &str, seed: u64) -> String {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_run_is_the_same_on_any_number_of_threads_and_in_any_process() {
     let expected = RUNS.map(|(name, seed)| trace_md5(name, seed));
     if std::env::var_os(SHOW_SUMS).is_some() {

@@ -13,22 +13,16 @@ use crate::child;
 use crate::needs::{self, Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
-    let python = Need::program("python3");
-    let mut all = Vec::from(trials!(
-        python,
+    let python = Need::python();
+    let mut all = Vec::from(trials!(python, [a_refused_put_takes_effect, an_exit_shows_what_was_printed_on_stdout]));
+    all.extend(trials!(
+        Need::all_tests().and(&python),
         [
             a_deposed_leader_answers_a_get,
-            a_refused_put_takes_effect,
             an_unclear_reply_is_no_confirmation,
             a_candidate_that_names_itself_does_not_lead,
             a_silent_replica_is_not_called_blocked,
             redirects_between_replicas_are_called_so,
-            an_exit_shows_what_was_printed_on_stdout
-        ]
-    ));
-    let long = trials!(
-        python,
-        [
             mistakes_in_the_hello,
             mistakes_in_elections,
             other_styles_of_messages,
@@ -36,8 +30,7 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             an_earlier_leader_lacked_a_put,
             a_value_is_read_too_early
         ]
-    );
-    all.extend(long.map(needs::long));
+    ));
     all.extend(trials!(python, [mistakes_in_answers, mistakes_in_replication]).map(needs::slow));
     all
 }

@@ -13,19 +13,28 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::child;
-use crate::needs::{self, Need, trials};
+use crate::needs::{Need, trials};
 
 mod watching;
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
-    let python = Need::program("python3");
+    let python = Need::python();
     let mut all = Vec::from(trials!(
         python,
+        [
+            a_seed_repeats_the_run_of_a_replica_that_selects,
+            only_one_replica_can_bind_a_port,
+            a_shell_script_can_start_python,
+            a_run_is_refused_if_virtual_time_cannot_be_set_up,
+            a_replica_can_stop_in_the_debugger
+        ]
+    ));
+    all.extend(trials!(
+        Need::all_tests().and(&python),
         [
             an_endless_loop_fails_the_run_with_its_line,
             a_hang_costs_only_its_run,
             a_sweep_marks_the_runs_that_ended_early,
-            a_seed_repeats_the_run_of_a_replica_that_selects,
             failures_of_many_seeds_are_summed_up_with_the_commands_that_repeat_them,
             a_failure_that_the_seed_does_not_repeat_is_marked,
             replicas_are_slower_on_an_overloaded_machine,
@@ -33,23 +42,13 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             all_tests_get_a_seed_before_any_gets_the_next,
             a_datagram_to_the_ipv6_loopback_address_is_lost,
             the_standard_library_behaves_as_in_real_time,
-            only_one_replica_can_bind_a_port,
-            a_shell_script_can_start_python,
-            a_run_is_refused_if_virtual_time_cannot_be_set_up,
-            a_replica_can_stop_in_the_debugger,
             what_a_replica_prints_and_why_it_fails_is_shown,
             what_cannot_be_played_is_refused_with_the_command_for_real_time,
-        ]
-    ));
-    let long = trials!(
-        python,
-        [
             a_seed_repeats_the_run_of_each_style_of_replica,
             a_storm_that_lasts_is_slowed_down_and_only_replayed_to_be_watched,
             ctrl_c_is_no_crash_of_a_replica
         ]
-    );
-    all.extend(long.map(needs::long));
+    ));
     let oldest = Need::probe("Python 3.8 from .ci/install", child::command(oldest_python().join("python3")).arg("-V"));
     all.extend(trials!(oldest, [the_oldest_python_repeats_runs_and_behaves_as_in_real_time]));
     all.extend(watching::trials());
@@ -342,7 +341,9 @@ fn ctrl_c_is_no_crash_of_a_replica() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
+    let began = std::time::Instant::now();
     while !folder.path().join("r.jsonl").exists() {
+        assert!(began.elapsed() < Duration::from_secs(300), "no run has ended");
         sleep(Duration::from_millis(20));
     }
     // Send the signal to the whole process group: the simulator and all replicas. This is what a terminal does after

@@ -135,6 +135,7 @@ fn count_ok(history: &[Value]) -> usize {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn without_faults_every_request_is_answered() {
     for Run { result, history, .. } in runs(&json!({})) {
         assert_eq!(result["unanswered"], 0, "{result:#}");
@@ -167,6 +168,7 @@ fn slowest_answer_ns(history: &[Value], end_ns: u64) -> u64 {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_killed_leader_is_replaced() {
     for Run { result, history, trace } in runs(&json!({"events": [{"type": "kill_leader", "time": 2}]})) {
         let outages = result["outages_ms"].as_array().expect("a list");
@@ -204,6 +206,7 @@ fn killed_followers_are_not_missed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn partitions_delay_but_lose_nothing() {
     let events = json!([
         {"type": "part_hard", "time": 1}, {"type": "part_end", "time": 2.5},

@@ -37,6 +37,7 @@ fn replica() -> Command {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn what_is_acknowledged_survives_twelve_kills() {
     survives(12);
 }

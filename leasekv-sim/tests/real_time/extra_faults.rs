@@ -60,6 +60,7 @@ fn a_leader_that_stands_still_is_replaced_and_one_that_never_goes_on_is_ended_wi
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn late_and_doubled_messages_break_nothing() {
     let (result, text) = run(&json!({
         "latency": {"type": "uniform", "min_ms": 5, "max_ms": 8},

@@ -13,14 +13,17 @@ use crate::child;
 use crate::needs::{Need, trials};
 
 pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
-    Vec::from(trials!(
-        Need::program("python3"),
+    let python = Need::python();
+    let mut all = Vec::from(trials!(
+        python,
+        [a_leader_without_a_majority_shows_the_line_that_counts, a_caught_exception_has_its_line]
+    ));
+    all.extend(trials!(
+        Need::all_tests().and(&python),
         [
             a_stuck_candidate_still_reads,
-            a_leader_without_a_majority_shows_the_line_that_counts,
             logs_differ_since_the_line_that_truncates,
             a_put_that_only_came_by_was_never_stored,
-            a_caught_exception_has_its_line,
             a_storm_has_the_line_that_sends_it,
             the_branch_behind_the_read_never_ran,
             a_malformed_message_has_the_line_that_queued_it,
@@ -31,9 +34,10 @@ pub(crate) fn trials() -> Vec<libtest_mimic::Trial> {
             an_answer_to_the_wrong_receiver_is_shown,
             missing_variables_are_announced,
             a_passing_run_gets_no_finding,
-            the_manual_shows_a_real_session,
+            the_manual_shows_a_real_session
         ]
-    ))
+    ));
+    all
 }
 
 const CLASS: &str = include_str!("../patches/with_class.py");

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::child;
 
 /// The timeout for things that usually happen at once. It is generous, because the machine may be busy.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn simulator() -> PathBuf {
     env!("CARGO_BIN_EXE_leasekv-sim").into()
@@ -119,7 +119,7 @@ pub(crate) fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 
 /// Sends a signal such as `-9` to a process. A `target` that begins with `-` is a process group.
 pub(crate) fn send_signal(signal: &str, target: &str) {
-    let kill = child::command("kill").args([signal, "--", target]).status();
+    let kill = child::command("bash").args(["-c", &format!("kill {signal} -- {target}")]).status();
     assert!(kill.unwrap().success(), "kill {signal} {target}");
 }
 

@@ -140,6 +140,7 @@ fn what_was_sent_to_the_leader_at_the_moment_of_its_kill_is_doomed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_replica_counts_as_dead_if_it_sends_no_text_or_gets_a_message_too_soon() {
     let mut puppets = Puppets::start(json!({"requests": 20, "mix": 0}));
     for replica in [0, 1, 2, 3] {

@@ -34,6 +34,7 @@ fn files(bench: &Bench) -> BTreeSet<String> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn what_failed_how_often_is_told_and_the_worst_of_each_kind_is_kept() {
     let bench = Bench::new(json!({"seed": 7, "mix": 0}));
     // Provoke two kinds of failures. In all runs, the replicas do not replicate anything. Replica 0003 also crashes,

@@ -85,6 +85,7 @@ fn a_name_that_no_config_has_is_told_with_all_that_there_are() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn bad_options_of_our_replica_are_told_once_before_any_run() {
     let bench = Bench::new(json!({}));
     let run = |arguments: &[&str]| {
@@ -164,6 +165,7 @@ fn a_sweep_whose_files_cannot_be_written_still_shows_its_tables() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_configs_to_begin_with_each_teach_one_thing_and_are_passed() {
     let mut found = 0;
     for entry in fs::read_dir(configs().join("start")).unwrap().flatten() {

@@ -24,6 +24,7 @@ fn a_replica_that_exits_at_once_ends_the_run_with_its_last_words() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_replica_that_dies_later_fails_a_run_that_goes_on() {
     let bench = Bench::new(json!({}));
     let script = r#"[ "$2" = 0003 ] || exec "$ECHO" "$@"
@@ -116,6 +117,7 @@ fn a_stand_in_without_replication_fails_and_every_file_is_well_formed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_history_that_cannot_be_explained_is_a_finding_beside_the_courses_verdict() {
     // When clients share keys, the university course's rules do not check the values that clients read. So only the
     // linearizability check can catch the wrong values in this run.
@@ -242,6 +244,7 @@ fn all_runs_the_seventeen_tests_in_their_groups() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_death_in_the_last_moment_or_just_before_a_scheduled_kill_counts() {
     // Replica 0003 dies, but leaves a `sleep` process behind that holds its stderr open. The simulator must notice the
     // death without waiting for EOF.
@@ -299,6 +302,7 @@ fn what_cannot_be_written_costs_no_result() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn what_a_replica_sent_before_its_death_is_heard_first() {
     let bench = Bench::new(json!({"start_wait": 3}));
     // Replica 0004 sends `hello` and dies while the simulator is suspended. The simulator then finds both events
@@ -317,6 +321,7 @@ exit 1"#;
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_replica_may_say_hello_again_from_elsewhere() {
     let bench = Bench::new(json!({"start_wait": 2}));
     let script = r#""$ECHO" "$@" &

@@ -4,7 +4,7 @@
 //! These replicas are Python programs in this directory. They are called *stand-ins*, because they take the place of a
 //! student's program.
 //!
-//! Without Python 3, the tests are skipped. Without a browser, only the size of the HTML page is checked.
+//! Without Python 3, the tests are skipped. Only with `--features all-tests` is the page opened in a browser.
 //!
 //! With `LEASEKV_BROWSER=required`, a page must also open within 3 s. This check is off by default, because it could
 //! fail on a busy machine.
@@ -149,26 +149,20 @@ const ALL: [StandIn; 13] = [
 const POWER_LOSS: &str = r#"[{"type": "power_loss", "time": 2, "down": 0.1}]"#;
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let python = Need::program("python3");
+    let python = Need::python();
+    let longer = Need::all_tests().and(&python);
     let trial = |stand_in: &'static StandIn| {
-        let trial = python.trial(stand_in.name, || check_stand_in(stand_in));
+        let need = if ["crash_at_start", "answer_twice"].contains(&stand_in.name) { &python } else { &longer };
+        let trial = need.trial(stand_in.name, || check_stand_in(stand_in));
         // A run in real time takes 12 s.
-        match stand_in.time == Clock::Real && stand_in.name != "crash_later" {
-            true => needs::slow(trial),
-            false if stand_in.name == "late_hello" => needs::long(trial),
-            false => trial,
-        }
+        if stand_in.time == Clock::Real && stand_in.name != "crash_later" { needs::slow(trial) } else { trial }
     };
     let mut trials: Vec<Trial> = ALL.iter().map(trial).collect();
     for (step, outcome) in TUTORIAL_STEPS.iter().enumerate() {
         let name = format!("the_replica_of_the_page_step_{}", step + 1);
         trials.push(python.trial(&name, move || check_tutorial_step(step, outcome)));
     }
-    trials.push(python.trial("remembers", check_durable_replica));
-    if !has_browser() {
-        // The tests above then leave out their pages.
-        trials.push(Need::new("chromium and chromium-driver", false).trial("pages", || ()));
-    }
+    trials.push(longer.trial("remembers", check_durable_replica));
     trials
 }
 
@@ -183,13 +177,6 @@ fn check_durable_replica() {
     assert_eq!(results["incorrect"], 0, "{terminal}");
     let started = terminal.matches("]: starts replica ").count();
     assert_eq!(started, 5, "{terminal}");
-}
-
-/// Whether to open pages in a browser. With `LEASEKV_BROWSER=required`, this is `true` even if no browser is installed,
-/// so that the tests fail instead of skipping the check.
-fn has_browser() -> bool {
-    let is_required = std::env::var("LEASEKV_BROWSER").is_ok_and(|it| it == "required");
-    is_required || Browser::is_installed()
 }
 
 /// `docs/bench/protocol.md` builds a replica in three steps. For each step's program, this is the kind of cause with
@@ -306,7 +293,7 @@ fn check_json(stand_in: &StandIn, results: &Value, terminal: &str) {
 fn check_page(stand_in: &StandIn, page: &Path) {
     let size = fs::metadata(page).expect("a page").len();
     assert!(size <= MAX_PAGE_BYTES, "{size} bytes");
-    if !has_browser() {
+    if !cfg!(feature = "all-tests") {
         return;
     }
     let browser = Browser::start();

@@ -400,6 +400,7 @@ fn an_ordinary_error_keeps_earlier_writes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn reads_have_the_time_limit_too() {
     let mut keyspace = limited(None);
     let members: Vec<_> = (0..1_000).map(|number| number.to_string()).collect();

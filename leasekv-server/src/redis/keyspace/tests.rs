@@ -494,6 +494,7 @@ proptest! {
 
     /// Each database behaves like a separate keyspace, except that FLUSHALL clears all of them.
     #[test]
+    #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
     fn databases_do_not_mix(lines in prop::collection::vec((0_usize..3, command(), 0_u64..3), 1..60)) {
         let mut keyspace = Keyspace::new(7);
         let mut alone = [7; 3].map(Keyspace::new);

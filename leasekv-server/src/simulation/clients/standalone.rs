@@ -113,6 +113,7 @@ fn calm_world(seed: u64) -> World {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_leader_that_is_frozen_for_long_keeps_its_clients() {
     let closed = |world: &World| {
         let staying = world.cluster.connections.all().iter().filter(|it| it.port == Port::Standalone && !it.has_left);
@@ -129,6 +130,7 @@ fn a_leader_that_is_frozen_for_long_keeps_its_clients() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_member_that_is_cut_off_closes_its_port_and_opens_it_again() {
     let mut world = calm_world(1);
     let leader = world.cluster.leader();

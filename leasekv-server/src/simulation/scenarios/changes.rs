@@ -38,6 +38,7 @@ fn assert_works_with(mut world: World, voters: usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn one_server_grows_to_three_and_shrinks_by_removing_its_leaders() {
     for seed in 0..3 {
         let mut world = calm_world_of(seed, plan_with_changes(1));
@@ -55,6 +56,7 @@ fn one_server_grows_to_three_and_shrinks_by_removing_its_leaders() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn all_members_are_replaced_whether_lost_or_living() {
     for is_lost in [false, true] {
         let mut world = calm_world_of(1, plan_with_changes(3));

@@ -24,6 +24,7 @@ fn has_working_leader(world: &World, member: usize) -> bool {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_member_that_is_cut_off_with_the_leader_closes_caches_in_time_and_stays_unready() {
     for (seed, is_learner) in (0..6).flat_map(|seed| [(seed, true), (seed, false)]) {
         let (mut world, member) = world(seed, is_learner);

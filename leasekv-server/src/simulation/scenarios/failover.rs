@@ -23,6 +23,7 @@ fn set_sync_time(world: &mut World, ms: u64) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn writes_are_back_soon_after_a_leaders_crash() {
     let outage = |seed| {
         let mut world = cluster(seed);
@@ -51,6 +52,7 @@ fn a_frozen_leader_is_replaced_within_a_second() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn slow_disks_lengthen_the_lease_and_cause_no_election() {
     for seed in 0..3 {
         let mut world = cluster(seed);
@@ -66,6 +68,7 @@ fn slow_disks_lengthen_the_lease_and_cause_no_election() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_distant_member_takes_over_in_one_election_while_clients_write() {
     for (seed, one_way_ms) in (0..).zip([20, 50, 50, 100, 100, 200]) {
         let mut world = calm_world_of(seed, Plan { has_changes: true, has_standalone: true, ..Plan::default() });

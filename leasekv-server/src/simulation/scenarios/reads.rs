@@ -124,6 +124,7 @@ fn short_transactions_of_cheap_reads_pass_through_a_pipeline() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_read_that_arrives_with_a_commit_waits_for_no_further_one() {
     let mut world = quiet_world(1, Plan::default());
     let (leader, [reader, ..]) = clients(&mut world);

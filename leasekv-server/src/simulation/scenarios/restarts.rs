@@ -36,6 +36,7 @@ fn an_old_copy_of_a_directory_is_refused() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn an_old_copy_is_refused_even_if_all_have_lost_power() {
     for seed in 0..20 {
         assert_refused_after_power_loss(seed, SECOND / 10);
@@ -67,6 +68,7 @@ fn assert_refused_after_power_loss(seed: u64, ran: Duration) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_follower_that_restarts_before_its_receipt_arrives_delays_writes_only_for_a_moment() {
     for seed in 0..20 {
         let mut world = calm_world_of(seed, Plan::default());

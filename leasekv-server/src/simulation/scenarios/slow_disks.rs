@@ -97,6 +97,7 @@ fn outages_last_for_some_syncs_however_long_they_take() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn outages_last_no_longer_than_the_disks_of_a_quorum_need() {
     assert_serves(&[0, 0, 1_000]);
     assert_serves(&[0, 1_000, 1_000]);

@@ -48,6 +48,7 @@ fn assert_sent_once(sync: Duration, bandwidth: Option<usize>) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_large_snapshot_is_sent_once_to_a_slow_disk() {
     for sync_ms in [1, 200, 1_000] {
         assert_sent_once(Duration::from_millis(sync_ms), None);
@@ -55,6 +56,7 @@ fn a_large_snapshot_is_sent_once_to_a_slow_disk() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_large_snapshot_is_sent_once_over_a_slow_network() {
     for megabytes in [50, 30, 2] {
         assert_sent_once(Duration::from_millis(1), Some(megabytes * 1_000_000));

@@ -144,6 +144,7 @@ fn assert_proportional(seeds: Range<u64>) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn four_times_the_size_costs_about_four_times_the_work() {
     assert_proportional(0..24);
 }

@@ -158,6 +158,7 @@ fn the_writes_of_a_bad_script_are_undone() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn without_the_flush_later_writes_count_on_the_old_values() {
     let cluster = Cluster::with_data(3, &[]);
     let mut client = cluster.leader_client();

@@ -11,17 +11,19 @@ use crate::child;
 use crate::needs::{Need, trials};
 
 pub(super) fn trials() -> Vec<libtest_mimic::Trial> {
-    let python = Need::program("python3");
+    let python = Need::python();
     let mut all = Vec::from(trials!(
         python,
+        [the_report_of_a_failure_has_the_variables, a_breakpoint_that_cannot_be_reached_is_explained]
+    ));
+    all.extend(trials!(
+        Need::all_tests().and(&python),
         [
             programs_of_each_style_are_seen,
             a_series_watches_only_its_worst_failure,
-            the_report_of_a_failure_has_the_variables,
             the_debugger_takes_piped_commands_and_changes_no_message,
             the_debugger_works_in_a_terminal_and_thinking_is_no_hang,
-            ctrl_c_in_the_debugger_ends_the_run,
-            a_breakpoint_that_cannot_be_reached_is_explained,
+            ctrl_c_in_the_debugger_ends_the_run
         ]
     ));
     let oldest = Need::probe("Python 3.8 from .ci/install", child::command(oldest_python().join("python3")).arg("-V"));

@@ -174,6 +174,7 @@ fn absolute_ends_are_those_of_the_leaders_wall_clock() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_new_leader_goes_on_with_the_time_whatever_its_wall_clock_shows() {
     for wrong_ms in [-7_200_000, 7_200_000] {
         let mut machines = upgraded_cluster(3);
@@ -275,6 +276,7 @@ fn an_idle_leader_is_fresh_until_it_cannot_know_that_it_leads() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn many_keys_that_expire_together_go_at_once_on_an_idle_cluster() {
     let mut machines = upgraded_cluster(3);
     let fill = "eval for\ti=1,30000\tdo\tredis.call('set',i,'x','px',5000)end 0";

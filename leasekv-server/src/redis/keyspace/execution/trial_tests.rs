@@ -96,6 +96,7 @@ fn keys_that_a_script_adds_and_removes_leave_no_records() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn a_reply_that_is_too_long_takes_no_element_with_it() {
     let mut keyspace = Keyspace::latest(1);
     let value = "x".repeat(16_000_000);

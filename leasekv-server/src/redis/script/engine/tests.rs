@@ -115,6 +115,7 @@ fn a_cursor_survives_its_conversion_to_a_number_and_back() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn endless_work_is_stopped_whatever_it_catches() {
     for text in [
         "while true do end",

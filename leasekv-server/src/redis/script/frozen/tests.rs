@@ -283,6 +283,7 @@ fn settings_end_with_the_script() {
 
 /// The functions that both interpreters use must keep their costs. The numbers of rounds are those of release e7062f87.
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn shared_functions_cost_what_they_did() {
     for (body, expected) in [
         ("cjson.decode(cjson.encode(t))", 6349),

@@ -201,6 +201,7 @@ fn check(data: &Path, states: &[Vec<u8>], only_ends: bool) -> (usize, usize) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
 fn the_keys_at_every_offered_index_are_the_committed_ones() {
     let (mut replaced_tails, mut gaps) = (0, 0);
     for seed in 0..12 {

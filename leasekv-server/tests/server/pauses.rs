@@ -1,0 +1,52 @@
+//! Tells a failure of the servers from a pause of the machine, after which an election is the right result.
+
+use std::collections::HashMap;
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::cluster::Cluster;
+
+/// A shorter pause explains no election.
+const LONG_PAUSE: Duration = Duration::from_millis(300);
+const ATTEMPTS: usize = 5;
+
+/// Runs `test` on a cluster from `start`. A failed run is repeated only if a server was seen to stand still during it.
+pub(crate) fn without_pauses(start: impl Fn() -> Cluster, test: impl Fn(&mut Cluster)) {
+    for attempt in 1..=ATTEMPTS {
+        let (mut cluster, (running, ended)) = (start(), channel());
+        let processes = cluster.process_ids();
+        let watcher = thread::spawn(move || longest_pause(&processes, &ended));
+        let result = catch_unwind(AssertUnwindSafe(|| test(&mut cluster)));
+        drop(running);
+        let pause = watcher.join().expect("it does not panic");
+        match result {
+            Ok(()) => return,
+            Err(panic) if pause < LONG_PAUSE || attempt == ATTEMPTS => resume_unwind(panic),
+            Err(_) => eprintln!("repeating the test, because a server stood still for {pause:?}"),
+        }
+    }
+}
+
+/// The longest time for which the machine stood still, a process was stopped, or a thread waited for a processor.
+fn longest_pause(processes: &[u32], ended: &Receiver<()>) -> Duration {
+    let (mut longest, mut all_ran_at, mut waits_ns) = (Duration::ZERO, Instant::now(), HashMap::new());
+    while ended.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
+        let mut is_stopped = false;
+        for thread in processes.iter().flat_map(|id| fs::read_dir(format!("/proc/{id}/task"))).flatten().flatten() {
+            let read = |name| fs::read_to_string(thread.path().join(name)).unwrap_or_default();
+            is_stopped |= read("stat").contains(") T ");
+            let wait_ns: u64 = read("schedstat").split(' ').nth(1).and_then(|it| it.parse().ok()).unwrap_or(0);
+            let before = waits_ns.insert(thread.path(), wait_ns).unwrap_or(wait_ns);
+            longest = longest.max(Duration::from_nanos(wait_ns.saturating_sub(before)));
+        }
+        let now = Instant::now();
+        longest = longest.max(now - all_ran_at);
+        if !is_stopped {
+            all_ran_at = now;
+        }
+    }
+    longest.max(all_ran_at.elapsed())
+}
