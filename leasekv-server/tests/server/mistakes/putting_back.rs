@@ -194,3 +194,34 @@ fn a_running_server_gives_some_keys_to_another_database() {
     run(&mut copy(source.address(0), "--database 0 --into 1"), 0, &["imported 1 key"]);
     assert_eq!(strings(&mut from, 1), "user:0=a");
 }
+
+#[test]
+fn missing_libraries_are_loaded_and_none_is_replaced() {
+    let load = |client: &mut Client, name: &str, function: &str, result: &str| {
+        let text =
+            format!("#!lua name={name}\nredis.register_function('{function}', function() return '{result}' end)");
+        assert_eq!(client.submit(&["FUNCTION", "LOAD", &text]), Value::bulk(name));
+    };
+    let cluster = Cluster::with_data(1, &[]);
+    let (mut client, at) = (cluster.client(0), cluster.address(0));
+    let names = ["changed", "lost", "moved", "same"];
+    names.iter().for_each(|name| load(&mut client, name, name, "old"));
+    send(&mut client, "CONFIG SET notify-keyspace-events KEA");
+    let file = file_with(&cluster.dump(0));
+    for mode in ["--existing keep", "--existing replace"] {
+        send(&mut client, "FUNCTION FLUSH; CONFIG SET notify-keyspace-events xE");
+        load(&mut client, "changed", "changed", "new");
+        load(&mut client, "other", "moved", "new");
+        load(&mut client, "same", "same", "old");
+        for part in ["--database 0", "--match *"] {
+            run(&mut restore(&file, at, &format!("{mode} {part}")), 0, &["and any libraries"]);
+            assert!(matches!(client.submit(&["FCALL", "lost", "0"]), Value::Error(_)));
+        }
+        let said =
+            ["restored the library \"#!lua name=lost", "changed, which differs", "Function moved already exists"];
+        assert!(!run(&mut restore(&file, at, mode), 0, &said).contains("same"));
+        assert_eq!(names.map(|name| client.submit(&["FCALL", name, "0"]).text()), ["new", "old", "new", "old"]);
+        let setting = client.submit(&["CONFIG", "GET", "notify-keyspace-events"]);
+        assert_eq!(setting, Value::List(["notify-keyspace-events", "xE"].map(Value::bulk).into()));
+    }
+}

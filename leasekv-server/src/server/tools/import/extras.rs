@@ -14,15 +14,17 @@ pub(super) fn is_extra(words: &[&[u8]]) -> bool {
     }
 }
 
+pub(super) fn describe_library(text: &[u8]) -> String {
+    let first_line = text.iter().take(MAX_SHOWN_BYTES).take_while(|byte| **byte != b'\n').count();
+    format!("the library \"{}\"", text[..first_line].escape_ascii())
+}
+
 /// Sends such a request, after all earlier writes. Repeating it does no harm.
 pub(super) fn restore(writer: &mut Writer, words: &[&[u8]]) -> Result<(), String> {
     writer.drain()?;
     let what = match *words {
         [b"SCRIPT", _, text] => format!("a script of {} bytes", text.len()),
-        [b"FUNCTION", .., text] => {
-            let first_line = text.iter().take(MAX_SHOWN_BYTES).take_while(|byte| **byte != b'\n').count();
-            format!("the library \"{}\"", text[..first_line].escape_ascii())
-        }
+        [b"FUNCTION", .., text] => describe_library(text),
         _ => format!("the setting {SETTING_NAME}"),
     };
     if !writer.fits(words) {

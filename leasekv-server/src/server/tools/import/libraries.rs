@@ -51,7 +51,7 @@ impl Libraries {
         if wanted.is_empty() && self.copied.is_empty() {
             return Ok(None);
         }
-        let Listed::All(present) = list(writer.settled_target()?)? else {
+        let Listed::All(present) = list(writer.settled_target()?, &[])? else {
             return Err("the target does not list its libraries".to_owned());
         };
         let differing = wanted.keys().chain(self.copied.keys()).find(|name| wanted.get(*name) != present.get(*name));
@@ -66,7 +66,7 @@ impl Libraries {
     /// The source's libraries, if they are to be copied.
     fn wanted(&mut self, source: &mut Source, report: &Report) -> Result<Texts, String> {
         let is_selected = source.selection().is_default();
-        let explanation = match list(&mut source.link)? {
+        let explanation = match list(&mut source.link, &[])? {
             Listed::All(all) if is_selected || all.is_empty() => return Ok(all),
             Listed::TooLarge if is_selected => {
                 return Err(format!("the source's libraries are too large. {ONLY_KEYS}"));
@@ -87,6 +87,27 @@ impl Libraries {
     }
 }
 
+/// Loads a backup's library unless the target has one of that name. A refusal does not keep the keys from being restored.
+pub(super) fn load_if_missing(text: &[u8], writer: &mut Writer, report: &Report) -> Result<(), String> {
+    let (words, what) = ([b"FUNCTION", &b"LOAD"[..], text], extras::describe_library(text));
+    let reply = match writer.fits(&words) {
+        true => writer.settled_target()?.retry(|connection| connection.call(&words))?,
+        false => Value::Error("it exceeds --max-request".to_owned()),
+    };
+    let Value::Error(error) = reply else {
+        report.say(&format!("restored {what}"));
+        return Ok(());
+    };
+    match error.strip_prefix("ERR Library '").and_then(|rest| rest.strip_suffix("' already exists")) {
+        Some(name) => match list(writer.settled_target()?, &[b"LIBRARYNAME", name.as_bytes()])? {
+            Listed::All(present) if present.values().any(|it| it == text) => {}
+            _ => report.say(&format!("kept: the target's library {name}, which differs from the backup's")),
+        },
+        None => report.say(&format!("warning: {what} is left out, because the target refuses it: {error}")),
+    }
+    Ok(())
+}
+
 enum Listed {
     All(Texts),
     TooLarge,
@@ -94,8 +115,9 @@ enum Listed {
 }
 
 /// Lists a server's libraries. A server without the commands has none.
-fn list(link: &mut Link<impl Dialer>) -> Result<Listed, String> {
-    let reply = link.retry(|connection| connection.call(&[b"FUNCTION", b"LIST", b"WITHCODE"]))?;
+fn list(link: &mut Link<impl Dialer>, filter: &[&[u8]]) -> Result<Listed, String> {
+    let words = [&[&b"FUNCTION"[..], b"LIST", b"WITHCODE"], filter].concat();
+    let reply = link.retry(|connection| connection.call(&words))?;
     let lacks_functions = |error: &str| {
         ErrorReply::parse(error) == ErrorReply::UnknownCommand
             || error.starts_with("ERR unknown subcommand")

@@ -8,7 +8,7 @@ use super::ownership::{Fingerprint, Listing};
 use super::report::{Report, counted};
 use super::selection::Selection;
 use super::writer::{End, Writer};
-use super::{extras, staging};
+use super::{extras, libraries, staging};
 use crate::redis::database::DATABASES;
 use crate::server::backup::reading::{Flaw, Reader};
 use crate::server::backup::seal::number;
@@ -130,7 +130,7 @@ impl<'a> Backup<'a> {
         let (mut last, mut is_scattered, mut has_field_lifetimes) = (None, false, false);
         let contents = read(&file, &shown, report, |request| {
             if extras::is_extra(request.words) {
-                has_extras = true;
+                has_extras |= request.words[0] != b"FUNCTION" || !selection.takes_all_keys();
             } else if !selection.is_default() {
                 let key = Some(Fingerprint::of(request.database, request.key));
                 is_scattered |= std::mem::replace(&mut last, key) != key && !request.is_first();
@@ -156,7 +156,8 @@ impl<'a> Backup<'a> {
             report.say(&format!("left out: {} of database {database}", counted(keys, "key")));
         }
         if has_extras && !selection.is_default() {
-            report.say("left out: the backup's scripts and settings, and any libraries");
+            let libraries = if selection.takes_all_keys() { "" } else { ", and any libraries" };
+            report.say(&format!("left out: the backup's scripts and settings{libraries}"));
         }
         if selected == 0 && contents.keys > 0 {
             report.say("warning: none of the backup's keys is selected");
@@ -180,7 +181,12 @@ impl<'a> Backup<'a> {
         let mut open: Option<(usize, Vec<u8>)> = None;
         let contents = read(&self.file, &self.shown, &Report::new(), |mut request| {
             if !request.is_selected(self.selection) {
-                return Ok(());
+                return match *request.words {
+                    [b"FUNCTION", .., text] if self.selection.takes_all_keys() => {
+                        libraries::load_if_missing(text, writer, report)
+                    }
+                    _ => Ok(()),
+                };
             }
             request.database = self.selection.into.unwrap_or(request.database);
             begun += u64::from(request.is_first());

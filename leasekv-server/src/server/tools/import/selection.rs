@@ -52,6 +52,10 @@ impl Selection {
         *self == Selection::default()
     }
 
+    pub(super) fn takes_all_keys(&self) -> bool {
+        self.database.is_none() && self.pattern.is_none()
+    }
+
     pub(super) fn matches(&self, key: &[u8]) -> bool {
         self.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern.as_bytes(), key))
     }

@@ -154,7 +154,9 @@ fn refusal(error: &str) -> Trouble {
             ErrorCode::OutOfMemory => {
                 format!("the target is out of memory; raise --max-memory on all members: {error}")
             }
-            ErrorCode::Misconf => format!("the target is out of disk space: {error}"),
+            ErrorCode::Misconf if !error.contains("stores nothing more") => format!(
+                "the target is out of disk space: {error}\nIf a member has a copy of its history, such as `saved`, remove that"
+            ),
             _ => format!("the target refuses the writes: {error}"),
         })
     })
