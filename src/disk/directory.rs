@@ -267,6 +267,11 @@ impl<F: Files> Directory<F> {
         unfinished.add(&mut self.access, piece)
     }
 
+    /// Whether a snapshot is in progress, and all its pieces so far are synced.
+    pub(super) fn has_synced_pieces(&self) -> bool {
+        self.unfinished.as_ref().is_some_and(SnapshotWriter::is_synced)
+    }
+
     /// Completes the snapshot in progress: makes it durable, and removes the files that it replaces.
     ///
     /// # Errors

@@ -61,6 +61,10 @@ impl<File> SnapshotWriter<File> {
         Ok(())
     }
 
+    pub(super) fn is_synced(&self) -> bool {
+        self.synced == self.length
+    }
+
     /// Makes the snapshot durable and gives the file its final name.
     pub(super) fn end<F: Files<File = File>>(mut self, access: &mut Access<F>, log_from: u64) -> Result<(), Failure> {
         let bytes = self.bytes;

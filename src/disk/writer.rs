@@ -129,7 +129,8 @@ impl Shared {
 }
 
 impl Writer {
-    /// Starts the writing thread, which calls `wake` after every change of its [`Progress`].
+    /// Starts the writing thread, which calls `wake` after every change of its [`Progress`], and after every sync of an
+    /// unfinished snapshot.
     ///
     /// # Panics
     ///
@@ -369,7 +370,7 @@ impl<W: Fn()> Worker<W> {
             *compaction = None;
             directory.begin_snapshot(&meta)?;
             for piece in pieces {
-                directory.add_piece(&piece)?;
+                self.add_piece(directory, &piece)?;
             }
             directory.commit_snapshot(ValidLog::Nothing)?;
             self.report_snapshot(directory, turn.compaction.is_some());
@@ -404,7 +405,7 @@ impl<W: Fn()> Worker<W> {
         while written < share {
             if let Some(piece) = pieces.next() {
                 written += piece.len();
-                directory.add_piece(&piece)?;
+                self.add_piece(directory, &piece)?;
                 continue;
             }
             if self.shared.state().progress.durable >= *after {
@@ -413,6 +414,15 @@ impl<W: Fn()> Worker<W> {
                 self.report_snapshot(directory, false);
             }
             break;
+        }
+        Ok(())
+    }
+
+    /// Wakes the caller after a sync, so that it can tell a long snapshot from a disk that hangs.
+    fn add_piece<F: Files>(&self, directory: &mut Directory<F>, piece: &[u8]) -> Result<(), Failure> {
+        directory.add_piece(piece)?;
+        if directory.has_synced_pieces() {
+            (self.wake)();
         }
         Ok(())
     }

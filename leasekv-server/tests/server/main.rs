@@ -53,6 +53,7 @@ mod polling;
 mod reference;
 mod releases;
 mod renewing;
+mod rescuing;
 mod rewinding;
 mod scripts;
 mod second_clusters;

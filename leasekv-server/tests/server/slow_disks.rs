@@ -67,6 +67,32 @@ fn a_cluster_survives_its_leader_with_syncs_of_a_second() {
     survives_its_leader(1_000);
 }
 
+#[test]
+#[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
+fn a_follower_that_stores_a_long_snapshot_is_catching_up_and_its_disk_does_not_hang() {
+    let (directory, mut cluster) = (tempfile::tempdir().expect("a directory"), Cluster::with_data(3, &[]));
+    let follower = (cluster.leader() + 1) % 3;
+    cluster.kill(follower);
+    // The snapshot takes eight syncs, and the leader drops the log before it.
+    for number in 0..96 {
+        cluster.submit_with_retries(&["SET", &format!("large{}", number % 32), &"x".repeat(1 << 20)]);
+    }
+    cluster.submit_with_retries(&["SET", "last", "1"]);
+    cluster.set_shell_prelude(&format!("export LD_PRELOAD='{}' SYNC_MS=800; ", build(directory.path()).display()));
+    cluster.restart(follower);
+    cluster.await_value(follower, "last", "1");
+
+    let row = format!("{}  follower  catching up", cluster.address(follower));
+    let mut was_listed = false;
+    wait_until("it is ready", || {
+        was_listed = was_listed || cluster.run_member("list").contains(&row);
+        cluster.client(follower).submit(&["INFO", "replication"]).text().contains("\nready:1").then_some(())
+    });
+    let mut names = fs::read_dir(cluster.data_dir(follower)).expect("a directory").flatten().map(|it| it.file_name());
+    assert!(names.any(|it| it.to_str().is_some_and(|it| it.starts_with("snapshot-") && !it.ends_with(".tmp"))));
+    assert!(was_listed && !cluster.log(follower).contains("the disk hangs"));
+}
+
 /// A cluster in which a test can make each disk hang.
 struct Hanging {
     cluster: Cluster,

@@ -109,9 +109,15 @@ pub(super) fn wait_for_identity(settings: &Settings, signals: &EarlySignals) -> 
             room.listeners.push((token, listener.map_err(|error| format!("--{option} {address}: {error}"))?));
         }
     }
+    let refusal = identity::refusal_to_found(&settings.data);
+    room.has_history = refusal.is_some();
+    if let Some(refusal) = &refusal {
+        warn!("--data {}: {refusal}", settings.data.display());
+    }
     // Sending fails only if the process is about to end.
-    let owner =
-        room.wait(signals, |own, reasons| enrolling::find_identity(own, |reason| drop(reasons.send(reason))))?;
+    let owner = room.wait(signals, move |own, reasons| {
+        enrolling::find_identity(own, refusal.as_deref(), |reason| drop(reasons.send(reason)))
+    })?;
     owner.map_or(Ok(()), |owner| asking::create_directory(files, owner))
 }
 
@@ -143,6 +149,8 @@ struct WaitingRoom<'s> {
     next_token: usize,
     /// Why the server waits.
     reason: String,
+    /// Whether the directory's history has data. Then no other server may take this one for empty.
+    has_history: bool,
 }
 
 struct Visitor {
@@ -162,7 +170,16 @@ impl WaitingRoom<'_> {
     fn new(settings: &Settings, tls: Option<Tls>, reason: String) -> Result<WaitingRoom<'_>, String> {
         let poll = Poll::new().map_err(|error| error.to_string())?;
         let (listeners, visitors) = (Vec::new(), BTreeMap::new());
-        Ok(WaitingRoom { settings, poll, listeners, tls, visitors, next_token: FIRST_CONNECTION, reason })
+        Ok(WaitingRoom {
+            settings,
+            poll,
+            listeners,
+            tls,
+            visitors,
+            next_token: FIRST_CONNECTION,
+            reason,
+            has_history: false,
+        })
     }
 
     /// Serves visitors while a thread runs `ask`, which may send new reasons for the wait. Returns its result, or `None`
@@ -170,7 +187,7 @@ impl WaitingRoom<'_> {
     fn wait<T: Send + 'static>(
         mut self,
         signals: &EarlySignals,
-        ask: fn(&Settings, &mpsc::SyncSender<String>) -> T,
+        ask: impl FnOnce(&Settings, &mpsc::SyncSender<String>) -> T + Send + 'static,
     ) -> Result<Option<T>, String> {
         info!("{}", self.reason);
         let ((sender, reasons), own) = (mpsc::sync_channel(1), self.settings.clone());
@@ -215,7 +232,7 @@ impl WaitingRoom<'_> {
         }
         for token in events.iter().map(Event::token) {
             let visitor = self.visitors.get_mut(&token);
-            if visitor.is_some_and(|it| !it.serve(self.settings, &self.reason).unwrap_or(false)) {
+            if visitor.is_some_and(|it| !it.serve(self.settings, &self.reason, self.has_history).unwrap_or(false)) {
                 self.visitors.remove(&token);
             }
         }
@@ -255,14 +272,14 @@ impl WaitingRoom<'_> {
 
 impl Visitor {
     /// Reads and answers all that has arrived. Returns whether the connection stays open.
-    fn serve(&mut self, settings: &Settings, reason: &str) -> io::Result<bool> {
+    fn serve(&mut self, settings: &Settings, reason: &str, has_history: bool) -> io::Result<bool> {
         let mut buffer = [0; 4_096];
         while !self.is_closing {
             match self.stream.read(&mut buffer) {
                 Ok(0) => self.is_closing = true,
                 Ok(count) => {
                     self.input.extend_from_slice(&buffer[..count]);
-                    self.is_closing = !self.answer(settings, reason) || self.input.len() > MAX_INPUT_BYTES;
+                    self.is_closing = !self.answer(settings, reason, has_history) || self.input.len() > MAX_INPUT_BYTES;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -274,7 +291,7 @@ impl Visitor {
     }
 
     /// Answers the complete requests. Returns whether more may follow.
-    fn answer(&mut self, settings: &Settings, reason: &str) -> bool {
+    fn answer(&mut self, settings: &Settings, reason: &str, has_history: bool) -> bool {
         if self.is_http {
             let page = |path: &str| match path {
                 "/live" => Some(("200 OK", "it lives\n".to_owned())),
@@ -291,7 +308,7 @@ impl Visitor {
             let limits = Limits { is_authenticated: self.is_authenticated, ..Limits::default() };
             match self.parser.next(&self.input, &mut self.answered, &limits) {
                 Ok(Some(args)) => {
-                    let reply = reply(&args, &mut self.is_authenticated, settings, reason);
+                    let reply = reply(&args, &mut self.is_authenticated, settings, reason, has_history);
                     self.output.buffer_mut().extend_from_slice(format!("{reply}\r\n").as_bytes());
                 }
                 Ok(None) => return true,
@@ -302,7 +319,7 @@ impl Visitor {
 }
 
 /// The reply to a request, without its last line break.
-fn reply(args: &[&[u8]], is_authenticated: &mut bool, settings: &Settings, reason: &str) -> String {
+fn reply(args: &[&[u8]], is_authenticated: &mut bool, settings: &Settings, reason: &str, has_history: bool) -> String {
     let is = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
     let reason = reason.replace(char::is_control, " ");
     match args[1..] {
@@ -315,6 +332,10 @@ fn reply(args: &[&[u8]], is_authenticated: &mut bool, settings: &Settings, reaso
         }
         _ if !*is_authenticated => "-NOAUTH Authentication required.".to_owned(),
         [] if is("PING") => "+PONG".to_owned(),
+        // All releases take an error for a reason to wait, and show it.
+        _ if is(COMMAND) && has_history => {
+            format!("-{TRY_AGAIN}its files were removed, but its history has data. Its log says what to do")
+        }
         [b"STATE"] if is(COMMAND) => {
             let state = State::empty(settings).to_string();
             format!("${}\r\n{state}", state.len())

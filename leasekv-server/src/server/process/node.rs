@@ -1,8 +1,9 @@
 //! Connects a Raft member to the real clocks and to its data directory.
 
 use std::borrow::BorrowMut;
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use log::{Level, error, info, log, warn};
@@ -22,9 +23,9 @@ use crate::redis::{RequestLimits, Stopwatch};
 use crate::server::config::safeguards::Safeguards;
 use crate::server::config::settings::{NEEDS_AUTHORITIES, Settings};
 use crate::server::storage::directory::Ticket;
-use crate::server::storage::identity::Identity;
+use crate::server::storage::identity::{self, Identity};
 use leasekv::consensus::message::Body;
-use leasekv::consensus::{Envelope, LogId, Message, Term, Time};
+use leasekv::consensus::{Envelope, Index, LogId, Message, Term, Time};
 use leasekv::disk::Failure;
 use leasekv::id::Id;
 
@@ -81,8 +82,10 @@ pub struct Node {
     written: (Term, Option<Id>, LogId),
     /// The pending disk write, if any, that saves the persistent part of `self.peers`.
     storing_peers: Option<Ticket>,
-    /// When the disk has last completed a write of Raft, or had none to do.
+    /// When the disk has last completed a write or a part of a snapshot, or had no write of Raft to do.
     disk_current_at: Time,
+    /// Set by the disk's thread after each sync.
+    has_synced: Arc<AtomicBool>,
     /// Since when the others have done without this member, which has lost files.
     dispensable_since: Option<Time>,
     /// Until this time, stale keys are put down to the member's own long turns.
@@ -116,14 +119,23 @@ impl Node {
         wake: impl Fn() + Send + 'static,
     ) -> Result<Node, String> {
         let clock = Clock::start();
+        if !identity::exists(settings)
+            && let Some(refusal) = identity::refusal_to_found(&settings.data)
+        {
+            return Err(format!("--data {}: {refusal}", settings.data.display()));
+        }
         let identity = Identity::read(settings)?;
+        let has_synced = Arc::new(AtomicBool::new(false));
+        let synced = Arc::clone(&has_synced);
         let (woken, wakes) = sync_channel(1);
         let (directory, recovered) =
             Directory::open_with_limits(&settings.data, settings.disk_reserve, retention, &identity, move || {
                 // Wake the loop below that waits for the first disk write. After startup, this send fails harmlessly.
                 let _ = woken.try_send(());
+                synced.store(true, Ordering::Relaxed);
                 wake();
-            })?;
+            })
+            .map_err(|problem| identity::explain_damage(problem, &settings.data))?;
         let options = Options { max_reply_bytes: settings.max_unread_bytes(), ..Options::default() };
         #[cfg(feature = "mistakes")]
         let options = super::mistakes::add_to(options)?;
@@ -133,6 +145,7 @@ impl Node {
         };
         let (mut node, record) = Node::new(settings, clock, identity, directory, recovered, options, version)?;
         node.member.refuse_flushes(refuses_flush);
+        node.has_synced = has_synced;
         loop {
             // This cannot block forever: the disk thread also sends a wake-up if the write fails.
             let _ = wakes.recv();
@@ -205,6 +218,7 @@ impl Node {
             written: Default::default(),
             storing_peers: None,
             disk_current_at: now,
+            has_synced: Arc::default(),
             dispensable_since: None,
             catches_up_until: Time::ZERO,
             was_current: false,
@@ -289,6 +303,9 @@ impl Node {
             self.member.note_durable(now, number);
             self.disk_current_at = now;
         }
+        if self.has_synced.swap(false, Ordering::Relaxed) {
+            self.disk_current_at = now;
+        }
         self.check_disk(now)?;
         let ticket = self.storing_peers;
         if ticket.is_some_and(|ticket| self.directory.is_durable(ticket)) {
@@ -341,7 +358,7 @@ impl Node {
         self.directory.has_lost_files() && !self.peers.are_others_a_majority()
     }
 
-    /// For how long writes have waited without the disk completing one; zero if none waits.
+    /// For how long writes have waited without the disk completing a sync; zero if none waits.
     pub(crate) fn sync_wait(&self, now: Time) -> Duration {
         match self.directory.unsynced() {
             0 => Duration::ZERO,
@@ -527,9 +544,15 @@ impl Node {
             DiskState::Hangs => Some(Unready::DiskHangs),
             DiskState::LostFiles => Some(Unready::LostFiles),
             DiskState::Works => {
+                let problem = problem.or(self.is_storing_received_snapshot().then_some(Problem::Behind));
                 self.peers.rival(self.now()).map(Unready::SecondCluster).or(problem.map(Unready::Problem))
             }
         }
+    }
+
+    /// Until a leader's snapshot is stored, no entry counts as durable, and so this member acknowledges none.
+    fn is_storing_received_snapshot(&self) -> bool {
+        self.member.durable_index() == Index::ZERO && self.member.consensus().log().base().index > Index::ZERO
     }
 
     fn present_problem(&self) -> Option<Problem> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::member::peers;
 use leasekv::id::Id;
 
-/// A disk *hangs* once writes have waited for this long, and it has completed none of them.
+/// A disk *hangs* once writes have waited for this long, and it has completed no sync.
 pub(crate) const DISK_HANGS_AFTER: Duration = Duration::from_secs(5);
 
 /// The reason why `/ready` says no. New reasons go here, because [`Problem`] is public and exhaustive.
@@ -49,7 +49,7 @@ impl fmt::Display for Unready {
                  cluster's data: stop member {id}, move its directory aside, and start it again"
             ),
             Unready::LostFiles => f.write_str(
-                "files of the data directory were removed, so this member stores nothing more. It ends if the other members work. \
+                "files of the data directory were removed or replaced, so this member stores nothing more. It ends if the other members work. \
                  Otherwise do not stop it, because its memory may be the last copy: save that with \
                  `leasekv-server --dump --at HOST:PORT > backup.resp`",
             ),

@@ -4,13 +4,16 @@
 //! from the leader. Either way, the identity is stored in the data directory's `header` file for later starts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::path::Path;
 
+use super::history::HISTORY;
 use super::read_only::ReadOnly;
 use crate::member::peers::{INITIAL_MEMBERS, Metadata};
 use crate::member::{self, Member};
 use crate::redis::Keyspace;
 use crate::server::config::settings::Settings;
+use leasekv::disk::history::{History, Logged};
 use leasekv::disk::{self, Directory, DirectoryOwner, OpenError, header};
 use leasekv::id::Id;
 use leasekv::stored::opening::{self, LOG_BYTES, RecoveryOptions};
@@ -46,9 +49,49 @@ pub(crate) fn check_empty(settings: &Settings) -> Result<(), String> {
     // Opening tries to create the header, which this view ignores. So it fails in any case.
     let (files, owner) = (ReadOnly(&settings.data), of_founder(settings));
     match Directory::open_in(files, owner, disk::Settings::default(), |_| Ok(())) {
-        Err(error @ OpenError::Damaged(_)) => Err(error.to_string()),
+        Err(error @ OpenError::Damaged(_)) => Err(explain_damage(error.to_string(), &settings.data)),
         _ => Ok(()),
     }
+}
+
+/// Says how to get the keys from a directory's history. `None` if that has neither a snapshot nor an entry, as after an
+/// interrupted first start. What cannot be read counts as data.
+pub(crate) fn rescue_advice(data: &Path) -> Option<String> {
+    let history = data.join(HISTORY);
+    let find_entry = |logged: Logged<'_>| match logged {
+        Logged::Entry(_) | Logged::Flaw(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    let is_empty = |it: History| it.snapshots().next().is_none() && it.read_log(0, find_entry).is_continue();
+    (history.is_dir() && !History::list(vec![history.clone()]).is_ok_and(is_empty)).then(|| {
+        let (history, data) = (history.display(), data.display());
+        format!("{history} still has data: save its keys with `leasekv-server --data {data} --dump --until now > rescued.resp`")
+    })
+}
+
+/// Adds the [`rescue_advice`], if there is any, to an error message.
+pub(crate) fn with_rescue_advice(problem: &str, data: &Path) -> String {
+    rescue_advice(data).map_or_else(|| problem.to_owned(), |advice| format!("{problem}. But {advice}"))
+}
+
+/// Points to the history if the `problem` of opening a directory is an [`OpenError::Damaged`].
+pub(crate) fn explain_damage(problem: String, data: &Path) -> String {
+    match problem.contains("durable data is lost").then(|| rescue_advice(data)).flatten() {
+        Some(advice) => {
+            format!("{problem}. But {advice}. For an empty start, move `{HISTORY}` away with all other files")
+        }
+        None => problem,
+    }
+}
+
+/// Why a directory without a header must not found a cluster, which would grant locks that are still held. The files
+/// are not put back from the history, because that may lack votes.
+pub(crate) fn refusal_to_found(data: &Path) -> Option<String> {
+    let advice = rescue_advice(data)?;
+    Some(format!(
+        "its files were removed, so it founds no cluster, and can only join one. {advice}. For an empty start, move \
+         `{HISTORY}` away, and start the server again"
+    ))
 }
 
 /// The members in `--members`, with the IDs that they get if they found a cluster.

@@ -1,12 +1,12 @@
 //! Finds the leader of a running cluster, and copies its keys.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use super::{seal, warn};
 use crate::server::backup::label::Format;
-use crate::server::config::settings::Settings;
+use crate::server::config::settings::{Settings, read_address};
 use crate::server::session::commands::export::{COMMAND, directory_id};
 use crate::server::storage::identity::Identity;
 use crate::server::tools::members::asking::{MAX_ADDRESSES, explained};
@@ -119,10 +119,11 @@ fn search(
     let mut reason = "the members name different leaders".to_owned();
     // One redirect is no reason to wait.
     let mut is_redirected = false;
-    let mut last_copies = BTreeMap::new();
+    let (mut last_copies, mut unasked) = (BTreeMap::new(), addresses.clone());
     loop {
         let address = addresses.front().ok_or("no member is named")?.clone();
         addresses.rotate_left(1);
+        unasked.retain(|other| *other != address && addresses.contains(other));
         let attempt = connect(&address, wait).and_then(|mut server| {
             let seen = last_copies.remove(&address);
             let Some(applied) = last_copy(&mut server)? else {
@@ -131,7 +132,7 @@ fn search(
                 server.request(&["DBSIZE"])?;
                 return Download::begin(server, settings.max_request_bytes).map(Some);
             };
-            let is_best = seen.is_some() && last_copies.values().all(|other| *other <= applied);
+            let is_best = seen.is_some() && unasked.is_empty() && last_copies.values().all(|other| *other <= applied);
             last_copies.insert(address.clone(), applied);
             if !is_best {
                 return Ok(None);
@@ -140,6 +141,15 @@ fn search(
                 "files of the member at {address} were removed, and no majority can store writes. This backup is its memory \
                  as of entry {applied}, and may lack later writes that were acknowledged"
             ));
+            let mut others: BTreeSet<String> = addresses.iter().cloned().chain(known_members(&mut server)).collect();
+            others.retain(|it| !last_copies.contains_key(it) && connect(it, wait).is_ok_and(has_files));
+            for other in others {
+                warn(&format!(
+                    "the member at {} still has its files, which may have later writes. Run `leasekv-server --data DIR --dump \
+                     --until now` there, and take the backup with the highest log index",
+                    printable(&other)
+                ));
+            }
             Download::begin(server, settings.max_request_bytes).map(Some)
         });
         match attempt {
@@ -177,6 +187,20 @@ fn last_copy(server: &mut Server) -> Result<Option<u64>, RequestError> {
         // Earlier releases do not know the request. Any other error comes again with the next one.
         Err(RequestError::Reply(_)) => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+/// The addresses of the members that a server knows. It needs no leader for that.
+fn known_members(server: &mut Server) -> Vec<String> {
+    let nodes = server.request(&["CLUSTER", "NODES"]).unwrap_or_default();
+    nodes.split(' ').filter_map(|word| read_address(word.split_once('@')?.0)).take(MAX_ADDRESSES).collect()
+}
+
+/// Whether a server is a member that reports no loss of files. Earlier releases do not know the request.
+fn has_files(mut server: Server) -> bool {
+    match server.request(&[COMMAND, "LAST"]) {
+        Err(RequestError::Reply(error)) => ErrorReply::parse(&error) == ErrorReply::Syntax,
+        reply => reply.is_ok_and(|it| it == "no"),
     }
 }
 

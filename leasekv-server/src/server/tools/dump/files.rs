@@ -44,7 +44,7 @@ pub(super) fn open(settings: &Settings) -> Result<Source, String> {
     let problem = |problem: &dyn std::fmt::Display| format!("--data {}: {problem}", path.display());
     fs::read_dir(path).map_err(|error| problem(&error))?;
     if !identity::exists(settings) {
-        return Err(problem(&"there is no store in this directory"));
+        return Err(problem(&identity::with_rescue_advice("there is no store in this directory", path)));
     }
     // Take the lock, so that no server starts while the files are read. A copied directory may have no lock file; it is
     // read without locking.
@@ -69,7 +69,8 @@ pub(super) fn open(settings: &Settings) -> Result<Source, String> {
     }
     let mut marker = Marker::for_command(settings);
     let options = Replay::options(&identity, skipped, &mut marker);
-    let (_, contents) = opening::read_and_apply(ReadOnly(path), disk::Settings::default(), options)?;
+    let (_, contents) = opening::read_and_apply(ReadOnly(path), disk::Settings::default(), options)
+        .map_err(|problem| identity::explain_damage(problem, path))?;
     let (index, keys) = match contents.recovered {
         Some(recovered) => (recovered.consensus.base().index, Replay::finish(recovered).store),
         None => (Index::ZERO, Keyspace::new(identity.seed)),

@@ -5,7 +5,7 @@
 //! - If all are empty and have the same list, it becomes a *founder*. Its ID is its position in the sorted list.
 //! - If one belongs to a cluster, it joins that as a learner under a new ID. Then it asks for a vote, in place of the
 //!   voter that had its address.
-//! - Otherwise it waits.
+//! - Otherwise it waits. A server whose history has data does not count as empty.
 //!
 //! A founder answers that it is empty until it has a log, and the first election needs all founders. So the founders
 //! need not decide at the same moment, and one that loses its directory before that election can found again.
@@ -33,10 +33,11 @@ const ROUND: Duration = Duration::from_secs(2);
 type Answer<'a> = (&'a str, Result<State, String>);
 
 /// Runs rounds until this server has an identity, as a founder or a learner. `report` gets the reason for each delay.
-pub(crate) fn find_identity(settings: &Settings, report: impl Fn(String)) -> DirectoryOwner {
+/// With a `refusal` to found a cluster, it only joins one.
+pub(crate) fn find_identity(settings: &Settings, refusal: Option<&str>, report: impl Fn(String)) -> DirectoryOwner {
     let ticket = rand::random();
     loop {
-        match round(settings, ticket) {
+        match round(settings, refusal, ticket) {
             Ok(owner) => return owner,
             Err(reason) => report(format!("this directory is empty, and {reason}")),
         }
@@ -44,12 +45,15 @@ pub(crate) fn find_identity(settings: &Settings, report: impl Fn(String)) -> Dir
     }
 }
 
-fn round(settings: &Settings, ticket: u64) -> Result<DirectoryOwner, String> {
+fn round(settings: &Settings, refusal: Option<&str>, ticket: u64) -> Result<DirectoryOwner, String> {
     let answers = ask_others(settings);
     let members = answers.iter().filter(|(_, state)| *state == Ok(State::Member));
     let members: Vec<String> = members.map(|(address, _)| (*address).to_owned()).collect();
     if members.is_empty() {
         let obstacles: Vec<String> = answers.iter().filter_map(|answer| obstacle(answer, settings)).collect();
+        if let Some(refusal) = refusal {
+            return Err([vec![refusal.to_owned()], obstacles].concat().join("; "));
+        }
         if !obstacles.is_empty() {
             let obstacles = obstacles.join("; ");
             return Err(format!(

@@ -43,7 +43,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub fn recover(settings: &Settings) -> Result<String, String> {
     let no_data = || format!("--data {}: there is no data in this directory", settings.data.display());
     if !identity::exists(settings) {
-        return Err(no_data());
+        return Err(identity::with_rescue_advice(&no_data(), &settings.data));
     }
     check_user(settings)?;
     let files = RealFiles::lock(&settings.data).map_err(|error| match error {
@@ -54,7 +54,8 @@ pub fn recover(settings: &Settings) -> Result<String, String> {
     let (skipped, mut report) = entries_to_skip(settings, &identity)?;
     let mut marker = Marker::for_command(settings);
     let options = Replay::options(&identity, &skipped, &mut marker);
-    let (mut directory, contents) = opening::read_and_apply(files, disk::Settings::default(), options)?;
+    let (mut directory, contents) = opening::read_and_apply(files, disk::Settings::default(), options)
+        .map_err(|problem| identity::explain_damage(problem, &settings.data))?;
     let Recovered { consensus: log, store, attachment } = contents.recovered.map(Replay::finish).ok_or_else(no_data)?;
     let snapshot = log.snapshot.as_ref().ok_or_else(no_data)?;
     // A forced recovery may be that of a copy, which must not end the members of the original.
