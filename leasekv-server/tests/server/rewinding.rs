@@ -253,3 +253,67 @@ fn dumps_are_consistent_while_files_are_added_and_removed() {
         });
     });
 }
+
+#[test]
+fn skipping_an_entry_warns_of_the_writes_that_run_on_other_data() {
+    let cluster = Cluster::with_data(1, &[]);
+    let data = cluster.data_dir(0);
+    for line in ["RPUSH jobs a b", "FLUSHALL", "RPOP jobs", "DEL other", "EVAL redis.call('RPOP','jobs') 0", "DEL last"]
+    {
+        cluster.submit_with_retries(&line.split(' ').collect::<Vec<_>>());
+    }
+    let [flush, other, last] = ["FLUSHALL", "other", "last"].map(|text| find(&data, text).0);
+    let said = run(&data, &["--dump", "--until", "now", "--skip-entry", &flush]).1;
+    assert!(said.contains("warning: 4 later writes ran on other data") && said.contains("Pops that found"), "{said}");
+    let said = run(&data, &["--dump", "--until", &last, "--skip-entry", &flush, "--skip-entry", &other]).1;
+    assert!(said.contains("warning: 2 later writes"), "{said}");
+    assert!(!run(&data, &["--dump", "--until", "now", "--skip-entry", &last]).1.contains("warning"));
+}
+
+/// A library that adds `SHIFT` seconds to the time of day.
+const SHIFTED_CLOCK: &str = r#"
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    int result = syscall(SYS_clock_gettime, clock, time);
+    if (clock == CLOCK_REALTIME) time->tv_sec += atoi(getenv("SHIFT"));
+    return result;
+}
+"#;
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_time_that_the_log_passes_more_than_once_is_refused() {
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::write(directory.path().join("clock.c"), SHIFTED_CLOCK).expect("a file");
+    run_with_status(
+        child::command("cc").args(["-shared", "-fPIC", "-o", "clock.so", "clock.c"]).current_dir(&directory),
+        0,
+    );
+    let mut cluster = Cluster::with_data(1, &[]);
+    let (data, library) = (cluster.data_dir(0), directory.path().join("clock.so"));
+    let mut write_at = |hours: i32, key: &str| {
+        cluster.kill(0);
+        cluster.set_shell_prelude(&format!("export LD_PRELOAD='{}' SHIFT={}; ", library.display(), hours * 3_600));
+        cluster.restart(0);
+        cluster.submit_with_retries(&["SET", key, "1"]);
+    };
+    write_at(1, "ahead");
+    assert!(run(&data, &["--dump", "--until", "0s ago"]).1.contains("a clock is or was wrong"));
+
+    write_at(0, "later");
+    let said = refused(&data, &["--dump", "--until", "0s ago"]);
+    assert!(said.contains("more than once") && said.matches("\n  entry ").count() == 2, "{said}");
+    let jump = said.split_once("\n  entry ").and_then(|it| it.1.split(' ').next()).expect("an index");
+    assert!(run(&data, &["--list-writes", "--until", "0s ago"]).1.contains("steps back"));
+    let before_jump = find(&data, "first").1;
+    for until in [jump, &before_jump] {
+        assert_eq!(present(&run(&data, &["--dump", "--until", until]).0, "first ahead later"), "first");
+    }
+
+    write_at(-1, "behind");
+    write_at(0, "last");
+    assert_eq!(refused(&data, &["--dump", "--until", &before_jump]).matches("\n  entry ").count(), 3);
+}

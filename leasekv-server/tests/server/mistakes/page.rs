@@ -46,6 +46,23 @@ impl Machine {
         run_with_status(&mut shell(&format!("set -e\n{script}"), self.directory.path(), "unused"), 0)
     }
 
+    /// Runs all blocks of a section in their order, and returns the output. `word` is in the listed write to go back to.
+    fn follow(&mut self, heading: &str, word: &str) -> String {
+        let section = PAGE.split("\n## ").find(|it| it.starts_with(heading)).expect(heading);
+        let mut output = String::new();
+        for script in section.split("```").filter_map(|it| it.strip_prefix("sh\n")) {
+            if script.contains(" import ") {
+                // The import may need the space.
+                self.run_script("test ! -e /var/lib/leasekv/saved");
+            }
+            match script.contains("--list-writes") {
+                true => self.find(script, word),
+                false => output += &self.run_script(script),
+            }
+        }
+        output
+    }
+
     /// Runs a listing, and uses the index of its first line with `word` in all later commands.
     fn find(&mut self, part: &str, word: &str) {
         let listing = self.run(part);
@@ -100,17 +117,17 @@ fn drill(keys: usize) {
 
         let (mut machine, start) = (Machine::of(&cluster, cluster.leader()), Instant::now());
         machine.run("cp -al");
-        machine.find("+FLUSH", "FLUSHALL");
+        machine.find("grep -E", "FLUSHALL");
         time("the flush is found", start);
         machine.run("> before.resp");
         time("the backup is made", start);
-        assert!(machine.run("server.conf --existing keep").contains("kept: "));
-        time("all are back", start);
         // As the page says, a write that precedes the flush in the same entry is not in the backup.
         let entry = machine
             .run_script("leasekv-server --data /var/lib/leasekv/saved --list-writes --since 1042 | sed /FLUSH/q");
         let lost = entry.split_whitespace().find_map(|key| key.strip_prefix("new:")?.parse::<usize>().ok());
         machine.run("rm -r");
+        assert!(machine.run("server.conf --existing keep").contains("kept: "));
+        time("all are back", start);
         drop(stop);
         let longest = load.join().expect("it writes");
         println!("the slowest of {} other writes took {longest:.0?}", rounds.load(Ordering::Relaxed));
@@ -159,20 +176,74 @@ fn the_writes_of_a_bad_script_are_undone() {
 
 #[test]
 #[cfg_attr(not(feature = "all-tests"), ignore = "needs --features all-tests")]
-fn without_the_flush_later_writes_count_on_the_old_values() {
+fn workers_that_go_on_polling_get_each_flushed_job_once() {
     let cluster = Cluster::with_data(3, &[]);
-    let mut client = cluster.leader_client();
-    send(&mut client, "SET visits 100; FLUSHALL; INCR visits; INCR visits");
-    let mut machine = Machine::of(&cluster, cluster.leader());
+    repeat(&mut cluster.leader_client(), 100, "r('LPUSH', 'jobs', i)");
+    send(&mut cluster.leader_client(), "FLUSHALL");
+    let polls =
+        [&["RPOP", "jobs"][..], &["BRPOP", "jobs", "0.01"], &["EVAL", "return redis.call('RPOP', 'jobs')", "0"]];
+    let (is_over, empty_polls) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let work = |poll: &[&str]| {
+        let (mut client, mut jobs) = (cluster.leader_client(), Vec::new());
+        while !is_over.load(Ordering::Relaxed) {
+            match client.submit(poll) {
+                job @ Value::Bulk(_) => jobs.push(job),
+                Value::List(mut key_and_job) => jobs.extend(key_and_job.pop()),
+                _ => _ = empty_polls.fetch_add(1, Ordering::Relaxed),
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        jobs
+    };
+    let mut jobs: Vec<usize> = std::thread::scope(|scope| {
+        let stop = StopGuard(&is_over);
+        let workers = polls.map(|poll| scope.spawn(move || work(poll)));
+        wait_until("there are more polls than jobs", || (empty_polls.load(Ordering::Relaxed) > 150).then_some(()));
+        let mut machine = Machine::of(&cluster, cluster.leader());
+        machine.run("cp -al");
+        assert!(machine.follow("After a flush", "FLUSHALL").contains("restored 2 keys"));
+        wait_until("all are taken", || {
+            (cluster.submit_with_retries(&["LLEN", "jobs"]) == Value::Integer(0)).then_some(())
+        });
+        drop(stop);
+        workers
+            .into_iter()
+            .flat_map(|it| it.join().expect("it polls"))
+            .map(|it| it.text().parse().expect("a job"))
+            .collect()
+    });
+    jobs.sort_unstable();
+    assert_eq!(jobs, (1..=100).collect::<Vec<_>>());
+}
+
+#[test]
+fn no_import_sets_back_a_counter_in_another_database() {
+    let cluster = Cluster::with_data(1, &[]);
+    let (mut client, mut machine) = (cluster.client(0), Machine::of(&cluster, 0));
+    send(&mut client, "SELECT 1; SET user:count 10; SELECT 0; FLUSHDB; SELECT 1; INCRBY user:count 50");
     machine.run("cp -al");
-    machine.find("+FLUSH", "FLUSHALL");
-    machine.run("--skip-entry");
-    assert_eq!(client.submit(&["MGET", "first", "visits"]), Value::List(["kept", "102"].map(Value::bulk).into()));
+    machine.follow("After a flush", "FLUSHDB");
+    PAGE.lines()
+        .filter(|it| it.contains(" import ") && it.ends_with("replace"))
+        .for_each(|it| _ = machine.run_script(it));
+    assert_eq!(client.submit(&["GET", "user:count"]), Value::bulk("60"));
+    assert_eq!(cluster.submit_with_retries(&["GET", "first"]), Value::bulk("kept"));
+}
+
+#[test]
+fn flushed_functions_come_back() {
+    let cluster = Cluster::with_data(1, &[]);
+    let (mut client, mut machine) = (cluster.client(0), Machine::of(&cluster, 0));
+    client.submit(&["FUNCTION", "LOAD", "#!lua name=numbers\nredis.register_function('one', function() return 1 end)"]);
+    send(&mut client, "FUNCTION FLUSH");
+    machine.run("cp -al");
+    machine.follow("After a flush", "FUNCTION FLUSH");
+    assert_eq!(client.submit(&["FCALL", "one", "0"]), Value::Integer(1));
 }
 
 /// Checks the rescued keys, and restores them into a new server in place of the stopped one.
 fn assert_is_rescued(cluster: &mut Cluster, machine: &Machine) {
-    assert!(machine.run("--check-backup").contains("is whole, with 1 key"));
+    assert!(machine.run("--check-backup rescued").contains("is whole, with 1 key"));
     machine.run_script("mv /var/lib/leasekv /var/lib/leasekv.old");
     cluster.restart(0);
     machine.run("import rescued.resp");
@@ -199,7 +270,6 @@ fn the_keys_of_a_stopped_server_are_rescued_after_rm() {
     let machine = Machine::of(&cluster, 0);
     cluster.terminate(0);
     machine.run_script("rm /var/lib/leasekv/header /var/lib/leasekv/log-*");
-    machine.run("cp -al");
     machine.run("--until now > rescued.resp");
     assert_is_rescued(&mut cluster, &machine);
 }

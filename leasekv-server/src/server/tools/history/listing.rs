@@ -38,8 +38,7 @@ pub fn list_writes(
     let timeline = Timeline::open(&settings.data)?;
     timeline.flaws.iter().for_each(|flaw| say(&format!("warning: {flaw}")));
     let start = timeline.start(Index(range.indexes.0.0 - 1));
-    let mut listing =
-        Listing { to: BufWriter::new(to), range, last: (start, Stamp::NONE), outcome: Vec::new(), parts: 0, lines: 0 };
+    let mut listing = Listing::new(to, range, start);
     let ended = timeline.walk(start, |event| match listing.add(event) {
         Ok(()) if listing.last.0 < range.indexes.1 => Continue(()),
         result => Break(result),
@@ -54,6 +53,17 @@ pub fn list_writes(
     Ok(())
 }
 
+/// The number of writes that a listing of the entries after `before`, through `last`, would show.
+pub(super) fn count_writes(timeline: &Timeline, before: Index, last: Index) -> u64 {
+    let start = timeline.start(before);
+    let mut listing = Listing::new(io::sink(), Range { indexes: (before.next(), last), ..Range::ALL }, start);
+    timeline.walk(start, |event| match listing.add(event) {
+        Ok(()) if listing.last.0 < last => Continue(()),
+        _ => Break(()),
+    });
+    listing.lines
+}
+
 /// The first and the last index and time of the entries to list.
 #[derive(Clone, Copy, Debug)]
 struct Range {
@@ -62,8 +72,10 @@ struct Range {
 }
 
 impl Range {
+    const ALL: Range = Range { indexes: (Index(1), Index(u64::MAX)), times: (Stamp::NONE, Stamp(u64::MAX)) };
+
     fn read(since: Option<&str>, until: Option<&str>) -> Result<Range, String> {
-        let mut range = Range { indexes: (Index(1), Index(u64::MAX)), times: (Stamp::NONE, Stamp(u64::MAX)) };
+        let mut range = Range::ALL;
         match since.map(|text| Moment::read("since", text)).transpose()? {
             Some(Moment::Index(index)) => range.indexes.0 = index,
             Some(Moment::Time(time)) => range.times.0 = time,
@@ -99,10 +111,21 @@ struct Listing<W: Write> {
 }
 
 impl<W: Write> Listing<W> {
+    fn new(to: W, range: Range, start: Index) -> Self {
+        Listing { to: BufWriter::new(to), range, last: (start, Stamp::NONE), outcome: Vec::new(), parts: 0, lines: 0 }
+    }
+
     fn add(&mut self, event: Event<'_>) -> io::Result<()> {
         match event {
             Event::Snapshot(index, stamp) => self.advance(index, (index, stamp)),
             Event::Entry(step) => {
+                let (Index(index), (since, until)) = (step.index, self.range.times);
+                let side = |stamp| (stamp >= since, stamp > until);
+                if step.is_reachable && side(step.stamp) < side(self.last.1) {
+                    self.remark(&format!(
+                        "warning: the time steps back at entry {index}, so writes may be missing here"
+                    ))?;
+                }
                 self.advance(Index(step.index.0 - 1), (step.index, step.stamp))?;
                 self.add_entry(&step)
             }

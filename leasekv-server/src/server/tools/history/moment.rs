@@ -4,7 +4,7 @@ use std::fmt;
 
 use jiff::civil::{Date, Time};
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Span, Timestamp};
+use jiff::{Span, Timestamp, Zoned};
 
 use crate::server::process::machine;
 use leasekv::consensus::Index;
@@ -68,9 +68,15 @@ impl Moment {
             return index.map(|index| Moment::Index(Index(index))).ok_or_else(|| EXPECTED.to_owned());
         } else if let Some(seconds) = text.strip_prefix('@') {
             Timestamp::strptime("%s%.f", seconds).ok()
-        } else if let Some(length) = text.strip_suffix("ago").or(text.strip_prefix('-')) {
-            before(now, length.trim())
+        } else if let Some(length) = text.strip_suffix("ago").or(text.strip_prefix('-'))
+            // America/Chicago ends with "ago", too.
+            && !text.contains('/')
+        {
+            before(now, &length.trim().replace(" and ", " "))
         } else if let Ok(time) = text.parse() {
+            if text.contains('[') && text.parse::<Zoned>().is_err() && !jiff::tz::db().is_definitively_empty() {
+                return Err("the zone in brackets is unknown here, or has another offset at that time".to_owned());
+            }
             Some(time)
         } else {
             Some(Fields::read(&text).ok_or(EXPECTED)?.resolve(now, local)?)
@@ -92,10 +98,13 @@ struct Fields<'t> {
     year: Option<i16>,
     month: Option<i8>,
     day: Option<i8>,
+    /// Monday is 0.
+    weekday: Option<i8>,
     days_ago: Option<i8>,
     time: Option<Time>,
     is_afternoon: Option<bool>,
-    zone: Option<&'t str>,
+    /// Some programs print two, as in `+0100 CET`.
+    zones: Vec<&'t str>,
 }
 
 /// Sets a field. Returns `None` if it has a value already.
@@ -111,21 +120,34 @@ fn position(names: &str, word: &str) -> Option<usize> {
 impl<'t> Fields<'t> {
     fn read(text: &'t str) -> Option<Fields<'t>> {
         let mut fields = Fields::default();
-        text.split_whitespace().try_for_each(|word| fields.add(word.trim_end_matches([',', ']'])))?;
+        let mut words = text.split_whitespace().map(|word| word.trim_end_matches([',', '.', ']'])).peekable();
+        while let Some(word) = words.next() {
+            match (word.parse(), words.peek()) {
+                (Ok(hour), Some(&("am" | "pm" | "a.m" | "p.m"))) => fields.set_hour(hour)?,
+                _ => fields.add(word)?,
+            }
+        }
         (fields.time.is_some() || fields.day.is_some() || fields.days_ago.is_some()).then_some(fields)
+    }
+
+    fn set_hour(&mut self, hour: i8) -> Option<()> {
+        set(&mut self.time, Time::new(hour, 0, 0, 0).ok()?)
     }
 
     fn add(&mut self, word: &'t str) -> Option<()> {
         if let Some(month) = position(MONTHS, word) {
             return set(&mut self.month, month as i8 + 1);
         }
+        if let Some(weekday) = position(WEEKDAYS, word) {
+            return set(&mut self.weekday, weekday as i8);
+        }
         match word {
-            "" | "at" => Some(()),
-            _ if position(WEEKDAYS, word).is_some() => Some(()),
+            "" | "at" | "on" | "of" => Some(()),
+            "noon" | "midnight" => self.set_hour(12).and(set(&mut self.is_afternoon, word == "noon")),
             "today" | "yesterday" => set(&mut self.days_ago, i8::from(word == "yesterday")),
-            "am" | "pm" => set(&mut self.is_afternoon, word == "pm"),
+            "am" | "pm" | "a.m" | "p.m" => set(&mut self.is_afternoon, word.starts_with('p')),
             _ if word.starts_with(|first: char| first.is_ascii_digit()) => self.add_numbers(word),
-            _ => set(&mut self.zone, word),
+            _ => (self.zones.len() < 2).then(|| self.zones.push(word)),
         }
     }
 
@@ -148,25 +170,32 @@ impl<'t> Fields<'t> {
                 set(&mut self.time, format!("{}{time}", "0".repeat(2 - number.len())).parse().ok()?)?;
                 self.add(rest)
             }
-            (1 | 2, Some('a' | 'p')) => {
-                set(&mut self.time, Time::new(number.parse().ok()?, 0, 0, 0).ok()?)?;
-                self.add(rest)
+            (1 | 2, _) if matches!(rest, "am" | "pm" | "a.m" | "p.m") => {
+                self.set_hour(number.parse().ok()?).and(self.add(rest))
             }
             (4, None) => set(&mut self.year, number.parse().ok()?),
-            (1 | 2, None) => set(&mut self.day, number.parse().ok()?),
+            (1 | 2, _) if matches!(rest, "" | "st" | "nd" | "rd" | "th") => set(&mut self.day, number.parse().ok()?),
             _ => None,
         }
     }
 
-    /// A time without a date, or a date without a year, means the last time that it was so.
     fn resolve(&self, now: Timestamp, local: Option<&TimeZone>) -> Result<Timestamp, String> {
-        let name = self.zone.ok_or_else(|| format!("the time has no zone: add {ZONES}"))?;
-        let unknown = || format!("this time zone is unknown here, or ambiguous: use {ZONES}");
+        let mut times = self.zones.iter().map(|name| self.resolve_in(name, now, local));
+        let time = times.next().ok_or_else(|| format!("the time has no zone: add {ZONES}"))??;
+        match times.next().transpose()? {
+            Some(other) if other != time => Err("expected one time zone, but found two that differ".to_owned()),
+            _ => Ok(time),
+        }
+    }
+
+    /// A time without a date, or a date without a year, means the last time that it was so in the zone `name`.
+    fn resolve_in(&self, name: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Timestamp, String> {
+        let unknown = || format!("{:?} is unknown here, or ambiguous. A time zone is {ZONES}", excerpt(name, 80));
         let named = read_zone(name);
         let zone = named.as_ref().or(local).ok_or_else(unknown)?;
         let present = zone.to_datetime(now);
         let time = self.time_of_day().ok_or(EXPECTED)?;
-        let is_ahead = |date: &Date| date.to_datetime(time) > present;
+        let is_ahead = |date: &Date| zone.to_timestamp(date.to_datetime(time)).is_ok_and(|first| first > now);
         let date = match (self.year, self.month, self.day, self.days_ago) {
             (Some(year), Some(month), Some(day), None) => Date::new(year, month, day),
             (None, Some(month), Some(day), None) => match Date::new(present.year(), month, day) {
@@ -178,7 +207,14 @@ impl<'t> Fields<'t> {
             (None, None, None, _) => Ok(present.date()),
             _ => return Err(EXPECTED.to_owned()),
         };
-        let civil = zone.to_ambiguous_timestamp(date.map_err(|_| "there is no such date")?.to_datetime(time));
+        let date = date.map_err(|_| "there is no such date")?;
+        if self.weekday.is_some_and(|weekday| weekday != date.weekday().to_monday_zero_offset()) {
+            return Err(format!(
+                "the weekday does not fit: {}. Give the date that you mean",
+                date.strftime("%F is a %A")
+            ));
+        }
+        let civil = zone.to_ambiguous_timestamp(date.to_datetime(time));
         if named.is_none() && name != "local" {
             // An abbreviation such as IST has several meanings, so it counts only if this machine uses it.
             let is_own = |time: &Timestamp| zone.to_offset_info(*time).abbreviation().eq_ignore_ascii_case(name);
@@ -255,6 +291,11 @@ mod tests {
             "Thu, 31 Jan 2030 14:05:00 GMT",
             "Jan 31 15:05:00 local",
             "January 31, 2030 at 2:05 PM UTC",
+            "Thursday 14:05 UTC",
+            "Fri 01:05 +11",
+            "2:05 p.m. UTC on Thu. 31st of Jan.",
+            "2030-01-31 15:05:00 +0100 CET",
+            "24 minutes and 60 seconds ago",
             "14:05Z",
             "15:05+01:00",
             "today 3:05pm local",
@@ -273,6 +314,10 @@ mod tests {
         for (text, expected) in [
             ("14:31 UTC", "2030-01-30T14:31"),
             ("yesterday 1:00 UTC", "2030-01-30T01:00"),
+            ("Wed 14:31 UTC", "2030-01-30T14:31"),
+            ("Jan 5 3 pm UTC", "2030-01-05T15:00"),
+            ("yesterday at noon UTC", "2030-01-30T12:00"),
+            ("midnight UTC", "2030-01-31T00:00"),
             ("12am UTC", "2030-01-31T00:00"),
             ("Jul 1 12:00 local", "2029-07-01T10:00"),
             ("2030-01-31 local", "2030-01-30T23:00"),
@@ -286,6 +331,21 @@ mod tests {
     }
 
     #[test]
+    fn a_time_in_the_hour_that_is_being_repeated_is_not_yesterdays() {
+        let local = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("a zone");
+        let parse = |text| Moment::parse(text, "2029-10-28T02:10+01:00".parse().expect("a time"), Some(&local));
+        assert_eq!(parse("02:30 CEST"), parse("40 minutes ago"));
+        assert!(parse("02:30 local").is_err_and(|problem| problem.contains("clocks were changed")));
+    }
+
+    #[test]
+    fn names_of_zones_count_if_the_machine_knows_them() {
+        let is_known = TimeZone::get("America/Chicago").is_ok();
+        assert_eq!(parse("8:05 America/Chicago") == parse("14:05Z"), is_known);
+        assert_eq!(parse("2030-01-31T15:05+01:00[America/Chicago]").is_err(), is_known);
+    }
+
+    #[test]
     fn nothing_is_guessed() {
         for (text, reason) in [
             ("2030-01-31T14:05:00", "has no zone"),
@@ -293,6 +353,12 @@ mod tests {
             ("2030-01-31", "has no zone"),
             ("14:05", "has no zone"),
             ("yesterday", "has no zone"),
+            ("Saturday 13:01:44 UTC", "2030-01-31 is a Thursday"),
+            ("Thu 14:31 UTC", "2030-01-30 is a Wednesday"),
+            ("Fri Jan 31 14:05:00 UTC 2030", "weekday does not fit"),
+            ("Thu yesterday 14:05 UTC", "weekday does not fit"),
+            ("Wed Thu 14:05 UTC", "expected"),
+            ("last Thursday 14:05 UTC", "\"last\" is unknown"),
             ("14:05 IST", "unknown here"),
             ("14:05 CEST", "unknown here"),
             ("14:05 Mars/Olympus", "unknown here"),

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::coverage::Coverage;
+use super::listing::count_writes;
 use super::moment::{Moment, Stamp};
 use super::say;
 use super::timeline::{Event, Step, Timeline};
@@ -25,6 +26,8 @@ const MAX_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often to begin again because the member has removed files meanwhile.
 const MAX_RESTARTS: usize = 3;
+/// The most places that are named for an ambiguous time.
+const MAX_CROSSINGS: usize = 10;
 /// An index from here on is probably meant as a Unix time.
 const UNIX_TIMES: u64 = 1_000_000_000;
 
@@ -57,8 +60,11 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
         let modified = timeline.files.modified();
         let place = match moment {
             Moment::Index(index) => find_index(&timeline, Index(index.0 - 1)),
-            // A copy of a history has no lock file, and its member may have gone on without it.
-            Moment::Time(time) => find_time(&timeline, time, settings.data.join(LOCK).exists()),
+            Moment::Time(time) => {
+                check_crossings(&timeline, time)?;
+                // A copy of a history has no lock file, and its member may have gone on without it.
+                find_time(&timeline, time, settings.data.join(LOCK).exists())
+            }
             Moment::Now => find_end(&timeline),
         };
         // A busy log always has newer entries to wait for, so only the first one counts.
@@ -72,6 +78,7 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
         {
             timeline.flaws.iter().chain(&flaws).for_each(|flaw| say(&format!("warning: {flaw}")));
             dropped.iter().for_each(|text| say(text));
+            warn_of_later_writes(&timeline, &settings.skipped_entries, index);
             say(&summary(index, Stamp(keys.clock().unix_ms())));
             place.remark.iter().for_each(|remark| say(remark));
             return Ok(Rewound { keys, identity: timeline.identity, index });
@@ -80,6 +87,20 @@ pub(crate) fn rewind(settings: &Settings, until: &str) -> Result<Rewound, String
         if restarts > MAX_RESTARTS || Timeline::open(&settings.data)?.files == timeline.files {
             return Err(refusal(&timeline, until, moment, &settings.skipped_entries, &flaws));
         }
+    }
+}
+
+fn warn_of_later_writes(timeline: &Timeline, skipped: &BTreeSet<Index>, last: Index) {
+    let ends = skipped.iter().skip(1).map(|next| Index(next.0 - 1)).chain([last]);
+    let between = skipped.iter().zip(ends).filter(|(entry, end)| *entry < end);
+    let count: u64 = between.map(|(entry, end)| count_writes(timeline, *entry, end)).sum();
+    if let Some(Index(first)) = skipped.first().filter(|_| count > 0) {
+        say(&format!(
+            "warning: {count} later {} ran on other data than the first time. Pops that found nothing then now remove \
+             elements, which no client has got. After a flush, use --until {first} without --skip-entry, and import \
+             with --existing keep",
+            if count == 1 { "write" } else { "writes" }
+        ));
     }
 }
 
@@ -135,10 +156,33 @@ pub(super) fn find_index(timeline: &Timeline, last: Index) -> Place {
     place.unwrap_or_default()
 }
 
+/// Refuses a time across which the stamps step back. The log does not tell which of them were wrong.
+fn check_crossings(timeline: &Timeline, time: Stamp) -> Result<(), String> {
+    let (mut is_later, mut crossings) = (false, Vec::new());
+    timeline.walk(Index::ZERO, |event| {
+        if let Event::Snapshot(Index(index), stamp) | Event::Entry(Step { index: Index(index), stamp, .. }) = event
+            && is_later != (stamp > time)
+        {
+            is_later = !is_later;
+            crossings.push(format!("\n  entry {index} goes {} to {stamp}", if is_later { "forward" } else { "back" }));
+        }
+        if crossings.len() < MAX_CROSSINGS { Continue(()) } else { Break(()) }
+    });
+    if crossings.len() < 2 {
+        return Ok(());
+    }
+    Err(format!(
+        "--until {time}: the time of day has jumped, so the log passes that time more than once:{}\n\
+         Give --until an index, or now. --list-writes shows the indexes",
+        crossings.concat()
+    ))
+}
+
 /// `is_complete` says that the member has no later entries than these.
 fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Place {
     // The last entry so far, if the keys after it can be rebuilt, and its time.
     let (mut last, mut stamp) = (None, Stamp::NONE);
+    let mut in_future = None;
     let (mut is_committed, mut is_sole_voter, mut first_at_time) = (true, false, None);
     let later = timeline.walk(Index::ZERO, |event| {
         match event {
@@ -146,7 +190,10 @@ fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Place {
             Event::Snapshot(index, at) => {
                 (last, stamp, is_sole_voter) = (Some(index), at, timeline.is_sole_voter_at(index))
             }
-            Event::Entry(step) if step.stamp > time => return Break(step.is_reachable && stamp != Stamp::NONE),
+            Event::Entry(step) if step.stamp > time => {
+                in_future = (step.stamp > Stamp::now()).then_some((step.index.0, step.stamp));
+                return Break(step.is_reachable && stamp != Stamp::NONE);
+            }
             Event::Entry(step) => {
                 (last, stamp, is_committed) = (step.is_reachable.then_some(step.index), step.stamp, step.is_committed);
                 is_sole_voter = step.is_sole_voter;
@@ -159,6 +206,11 @@ fn find_time(timeline: &Timeline, time: Stamp, is_complete: bool) -> Place {
     let remark = first_at_time.map(|Index(index)| {
         format!("entry {index} has exactly this time, so it is included. --until {index} leaves it out")
     });
+    let remark = remark.or(in_future.map(|(index, at)| {
+        format!(
+            "warning: entry {index} is left out for its time, {at}, which is still to come: a clock is or was wrong"
+        )
+    }));
     match later {
         Some(true) if is_committed => Place { last, awaited: None, remark },
         Some(true) => Place { awaited: last, ..Place::default() },
